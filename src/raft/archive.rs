@@ -32,8 +32,10 @@ impl RawNode {
 
     /// The archived entry that a follower needs next, if flow control allows sending it now.
     pub fn wanted_from_archive(&self, follower: NodeId) -> Option<Index> {
-        let is_leader = self.raft.role == Role::Leader;
-        let progress = self.raft.tracker.progress(follower).filter(|_| is_leader)?;
+        if self.raft.role != Role::Leader {
+            return None;
+        }
+        let progress = self.raft.tracker.progress(follower)?;
 
         let is_archived = progress.next < self.raft.log.first_index()
             && self.raft.archived_term(progress.next.prev()).is_some();
@@ -57,7 +59,7 @@ impl RawNode {
         self.raft.send_archived(follower, entries);
     }
 
-    /// Reports that the snapshot on its way to a follower is newer than the one that raft asked
+    /// Reports that the snapshot on its way to a follower is newer than the one that Raft asked
     /// for. Replication then resumes after `index`, and needs no earlier entries.
     pub fn update_pending_snapshot(&mut self, follower: NodeId, index: Index) {
         if let Some(progress) = self.raft.tracker.progress_mut(follower)
@@ -73,7 +75,7 @@ impl Raft {
     pub(crate) fn archived_term(&self, index: Index) -> Option<Term> {
         let is_promised = self.archived_after.is_some_and(|after| after <= index);
 
-        self.log.storage.compacted_term(index).filter(|_| is_promised)
+        if is_promised { self.log.storage.compacted_term(index) } else { None }
     }
 
     /// Continues the search for a conflict among the archived entries. Returns the highest index up
@@ -87,8 +89,9 @@ impl Raft {
         conflict.expect("the entry at `index` has a higher term").prev()
     }
 
-    /// Stands in for an append to a follower whose next entry is archived. The application sends
-    /// the entries, unless the window is full. An empty append then shows whether it was lost.
+    /// Takes the place of an append for a follower whose next entry is archived, which only the
+    /// application can send. If the window is full, this sends an empty append, whose response
+    /// shows whether the appends in flight were lost. Returns whether it was sent.
     pub(crate) fn maybe_probe_full_window(&mut self, to: NodeId, even_empty: bool) -> bool {
         let must_probe = even_empty && self.tracker.progress(to).is_some_and(is_window_full);
         if must_probe {

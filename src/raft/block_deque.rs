@@ -37,17 +37,17 @@ impl<T> BlockDeque<T> {
         self.len == 0
     }
 
-    pub(crate) fn get(&self, at: usize) -> Option<&T> {
-        let (block, within) = self.locate(at);
-        self.blocks.get(block)?.get(within)
+    pub(crate) fn get(&self, index: usize) -> Option<&T> {
+        let (block, offset) = self.locate(index);
+        self.blocks.get(block)?.get(offset)
     }
 
-    /// The block index and the offset in that block of element `at`.
-    fn locate(&self, at: usize) -> (usize, usize) {
+    /// The block index and the offset in that block of element `index`.
+    fn locate(&self, index: usize) -> (usize, usize) {
         let first = self.blocks.front().map_or(0, VecDeque::len);
-        match at.checked_sub(first) {
-            Some(behind) => (1 + behind / BLOCK_LEN.get(), behind % BLOCK_LEN.get()),
-            None => (0, at),
+        match index.checked_sub(first) {
+            Some(later) => (1 + later / BLOCK_LEN.get(), later % BLOCK_LEN.get()),
+            None => (0, index),
         }
     }
 
@@ -59,10 +59,12 @@ impl<T> BlockDeque<T> {
     /// If the queue has fewer elements.
     pub(crate) fn range(&self, range: Range<usize>) -> impl ExactSizeIterator<Item = &T> {
         assert!(range.end <= self.len, "{range:?} of {}", self.len);
-        let (block, within) = self.locate(range.start);
+
+        let (block, offset) = self.locate(range.start);
         let mut blocks = self.blocks.range(block.min(self.blocks.len())..);
         let block =
-            blocks.next().map_or_else(vec_deque::Iter::default, |first| first.range(within..));
+            blocks.next().map_or_else(vec_deque::Iter::default, |first| first.range(offset..));
+
         Iter { block, blocks, left: range.len() }
     }
 
@@ -70,15 +72,16 @@ impl<T> BlockDeque<T> {
     pub(crate) fn truncate(&mut self, len: usize) {
         while self.len > len {
             let Some(last) = self.blocks.back_mut() else { return };
-            let more = self.len - len;
-            if last.len() <= more {
+            let excess = self.len - len;
+            if last.len() <= excess {
                 self.len -= last.len();
                 self.blocks.pop_back();
             } else {
-                last.truncate(last.len() - more);
+                last.truncate(last.len() - excess);
                 self.len = len;
             }
         }
+
         self.assert_shape();
     }
 
@@ -88,6 +91,7 @@ impl<T> BlockDeque<T> {
     /// If the queue has fewer elements.
     pub(crate) fn drop_first(&mut self, count: usize) {
         assert!(count <= self.len, "the first {count} of {}", self.len);
+
         let mut left = count;
         while left > 0 {
             let Some(first) = self.blocks.front_mut() else { return };
@@ -98,6 +102,7 @@ impl<T> BlockDeque<T> {
             }
             left -= dropped;
         }
+
         self.len -= count;
         self.assert_shape();
     }
@@ -106,6 +111,7 @@ impl<T> BlockDeque<T> {
     fn assert_shape(&self) {
         let lens = self.blocks.iter().map(VecDeque::len);
         debug_assert_eq!(lens.clone().sum::<usize>(), self.len, "elements in all blocks");
+
         let between = lens.skip(1).take(self.blocks.len().saturating_sub(2));
         debug_assert!(
             between.clone().all(|len| len == BLOCK_LEN.get()),
@@ -140,11 +146,13 @@ impl<T> Extend<T> for BlockDeque<T> {
             if self.blocks.back().is_none_or(|last| last.len() == BLOCK_LEN.get()) {
                 self.blocks.push_back(VecDeque::new());
             }
+
             let Some(last) = self.blocks.back_mut() else { return };
             let before = last.len();
             last.extend(elements.by_ref().take(BLOCK_LEN.get() - before));
             self.len += last.len() - before;
         }
+
         self.assert_shape();
     }
 }
@@ -220,6 +228,7 @@ mod tests {
             let mut blocks = BlockDeque::default();
             let mut model = VecDeque::new();
             let mut next = 0u64;
+
             for op in ops {
                 match op {
                     Op::Extend(count) => {
@@ -241,21 +250,25 @@ mod tests {
                         model.clear();
                     }
                 }
+
                 prop_assert_eq!(blocks.len(), model.len());
                 prop_assert_eq!(blocks.is_empty(), model.is_empty());
                 prop_assert_eq!(blocks.last(), model.back());
                 prop_assert_eq!(blocks.get(probe), model.get(probe));
                 prop_assert_eq!(blocks.get(model.len()), None);
+
                 prop_assert!(blocks.range(0..model.len()).eq(model.iter()));
                 let from = probe.min(model.len());
                 let tail = blocks.range(from..model.len());
                 prop_assert_eq!(tail.len(), model.len() - from);
                 prop_assert!(tail.eq(model.range(from..)));
+
                 let pivot = model.get(from).copied().unwrap_or(next);
                 let point = blocks.partition_point(|element| *element < pivot);
                 prop_assert_eq!(point, model.partition_point(|element| *element < pivot));
-                // The queue is cheap because no block is empty, or larger than allowed, and the
-                // blocks in between are full.
+
+                // No block is empty or too large, and all blocks but the first and the last are
+                // full.
                 let sizes: Vec<usize> = blocks.blocks.iter().map(VecDeque::len).collect();
                 prop_assert!(sizes.iter().all(|size| (1..=BLOCK_LEN.get()).contains(size)));
                 prop_assert!(sizes.iter().rev().skip(1).rev().skip(1).all(|size| *size == BLOCK_LEN.get()));

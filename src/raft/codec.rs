@@ -16,10 +16,10 @@
 //! ConfChangeV2  1 transition  2 changes* { 1 type  2 node_id }  3 context
 //! ```
 
-use norn_words::put_varint;
 use std::fmt;
 
 use bytes::Bytes;
+use norn_words::put_varint;
 
 use crate::message::{Message, MessageKind};
 use crate::types::{
@@ -65,19 +65,30 @@ impl fmt::Display for CodecError {
 
 impl std::error::Error for CodecError {}
 
-/// Limit for responses within responses. Only one level is ever written; deeper nesting is an
-/// attack on our stack.
+/// The limit for responses within responses. Only one level is ever written, and unlimited nesting
+/// would let a peer overflow our stack.
 const DEPTH_MAX: u32 = 4;
-/// Limit for the responses in one message, nested ones included. A response of two bytes takes a
-/// hundred times as much memory. Messages between members have none: responses are for a node's own
-/// storage threads.
+/// The limit for the responses in one message, nested ones included. A response of two bytes takes
+/// a hundred times as much memory once it is decoded. Messages between members have no responses:
+/// only those for a node's own storage threads do.
 pub const RESPONSES_MAX: usize = 64;
+
+// Protobuf's wire types, which are the lowest three bits of a tag.
+const VARINT: u8 = 0;
+const FIXED_64: u8 = 1;
+const LENGTH_DELIMITED: u8 = 2;
+const FIXED_32: u8 = 5;
+
+/// Encoded size of a field that holds a bool or one of our enums: a tag and one byte.
+const SMALL_FIELD_LEN: usize = 2;
 
 // ---- encoding ----
 
 /// Bytes of `value` as a variable-length integer.
 fn varint_len(value: u64) -> usize {
-    ((64 - (value | 1).leading_zeros() as usize) * 9 + 64) / 64
+    // For up to 64 bits, this equals `bits.div_ceil(7)`, without a division by 7.
+    let bits = 64 - (value | 1).leading_zeros() as usize;
+    (bits * 9 + 64) / 64
 }
 
 /// Writes the tag of a field. Fields have numbers up to 14, so every tag is one byte.
@@ -87,7 +98,7 @@ fn put_tag(out: &mut Vec<u8>, field: u8, wire_type: u8) {
 }
 
 fn put_u64(out: &mut Vec<u8>, field: u8, value: u64) {
-    put_tag(out, field, 0);
+    put_tag(out, field, VARINT);
     put_varint(out, value);
 }
 
@@ -99,7 +110,7 @@ fn put_bytes(out: &mut Vec<u8>, field: u8, bytes: &[u8]) {
 }
 
 fn put_header(out: &mut Vec<u8>, field: u8, len: usize) {
-    put_tag(out, field, 2);
+    put_tag(out, field, LENGTH_DELIMITED);
     put_varint(out, len as u64);
 }
 
@@ -119,7 +130,7 @@ fn bytes_len(bytes: &Bytes) -> usize {
 
 /// Encoded size of an entry. Size limits count this.
 pub fn entry_len(entry: &Entry) -> usize {
-    2 + u64_len(entry.term.0) + u64_len(entry.index.0) + bytes_len(&entry.data)
+    SMALL_FIELD_LEN + u64_len(entry.term.0) + u64_len(entry.index.0) + bytes_len(&entry.data)
 }
 
 /// Appends the encoded `raftpb.Entry` to `out`.
@@ -157,7 +168,7 @@ fn id_lists(state: &ConfState) -> [&[NodeId]; 4] {
 
 /// Encoded size of a membership, in bytes.
 pub fn conf_state_len(state: &ConfState) -> usize {
-    2 + id_lists(state).into_iter().flatten().map(|id| u64_len(id.0)).sum::<usize>()
+    SMALL_FIELD_LEN + id_lists(state).into_iter().flatten().map(|id| u64_len(id.0)).sum::<usize>()
 }
 
 /// Appends the encoded `raftpb.ConfState` to `out`.
@@ -184,6 +195,8 @@ pub fn snapshot_len(snapshot: &Snapshot) -> usize {
 /// Appends the encoded `raftpb.Snapshot` to `out`.
 pub fn encode_snapshot_into(snapshot: &Snapshot, out: &mut Vec<u8>) {
     put_bytes(out, 1, &snapshot.data);
+
+    // The metadata is a nested message, with field numbers of its own.
     put_header(out, 2, metadata_len(snapshot));
     put_header(out, 1, conf_state_len(&snapshot.conf_state));
     encode_conf_state_into(&snapshot.conf_state, out);
@@ -205,18 +218,20 @@ pub fn message_len(message: &Message) -> usize {
         message.reject_hint.0,
         message.vote.0,
     ];
-    scalars.into_iter().map(u64_len).sum::<usize>()
-        + message.entries.iter().map(|entry| length_delimited_len(entry_len(entry))).sum::<usize>()
-        + message
-            .snapshot
-            .as_ref()
-            .map_or(0, |snapshot| length_delimited_len(snapshot_len(snapshot)))
-        + bytes_len(&message.context)
-        + message
-            .responses
-            .iter()
-            .map(|response| length_delimited_len(message_len(response)))
-            .sum::<usize>()
+    let mut len: usize = scalars.into_iter().map(u64_len).sum();
+
+    for entry in &message.entries {
+        len += length_delimited_len(entry_len(entry));
+    }
+    if let Some(snapshot) = &message.snapshot {
+        len += length_delimited_len(snapshot_len(snapshot));
+    }
+    len += bytes_len(&message.context);
+    for response in &message.responses {
+        len += length_delimited_len(message_len(response));
+    }
+
+    len
 }
 
 /// Appends the encoded `raftpb.Message` to `out`.
@@ -248,7 +263,7 @@ pub fn encode_message_into(message: &Message, out: &mut Vec<u8>) {
 
 /// Encoded size of a configuration change, in bytes.
 pub fn conf_change_len(change: &ConfChange) -> usize {
-    2 + u64_len(change.id) + u64_len(change.node_id.0) + bytes_len(&change.context)
+    SMALL_FIELD_LEN + u64_len(change.id) + u64_len(change.node_id.0) + bytes_len(&change.context)
 }
 
 /// Appends the encoded `raftpb.ConfChange` to `out`.
@@ -260,14 +275,14 @@ pub fn encode_conf_change_into(change: &ConfChange, out: &mut Vec<u8>) {
 }
 
 fn single_len(change: &ConfChangeSingle) -> usize {
-    2 + u64_len(change.node_id.0)
+    SMALL_FIELD_LEN + u64_len(change.node_id.0)
 }
 
 /// Encoded size of a V2 configuration change, in bytes.
 pub fn conf_change_v2_len(change: &ConfChangeV2) -> usize {
     let changes: usize =
         change.changes.iter().map(|single| length_delimited_len(single_len(single))).sum();
-    2 + changes + bytes_len(&change.context)
+    SMALL_FIELD_LEN + changes + bytes_len(&change.context)
 }
 
 /// Appends the encoded `raftpb.ConfChangeV2` to `out`.
@@ -308,7 +323,7 @@ encoders! {
 /// Reads fields one after the other.
 struct Reader {
     bytes: Bytes,
-    at: usize,
+    position: usize,
 }
 
 /// The value of a field, by wire type.
@@ -321,14 +336,16 @@ enum Value {
 
 impl Reader {
     fn new(bytes: Bytes) -> Reader {
-        Reader { bytes, at: 0 }
+        Reader { bytes, position: 0 }
     }
 
     fn varint(&mut self) -> Result<u64, CodecError> {
         let mut value = 0u64;
         for shift in (0..64).step_by(7) {
-            let byte = *self.bytes.get(self.at).ok_or(CodecError::Truncated)?;
-            self.at += 1;
+            let byte = *self.bytes.get(self.position).ok_or(CodecError::Truncated)?;
+            self.position += 1;
+
+            // The tenth byte has room for only one bit.
             if shift == 63 && byte > 1 {
                 return Err(CodecError::Varint);
             }
@@ -337,45 +354,49 @@ impl Reader {
                 return Ok(value);
             }
         }
+
         Err(CodecError::Varint)
     }
 
     fn skip(&mut self, len: usize) -> Result<(), CodecError> {
-        if len > self.bytes.len() - self.at {
+        if len > self.bytes.len() - self.position {
             return Err(CodecError::Truncated);
         }
-        self.at += len;
+        self.position += len;
         Ok(())
     }
 
     /// The next field, or `None` at the end.
     fn field(&mut self) -> Result<Option<(u64, Value)>, CodecError> {
-        if self.at == self.bytes.len() {
+        if self.position == self.bytes.len() {
             return Ok(None);
         }
+
         let tag = self.varint()?;
-        let value = match tag & 7 {
-            0 => Value::Varint(self.varint()?),
-            1 => {
+        let value = match (tag & 7) as u8 {
+            VARINT => Value::Varint(self.varint()?),
+            FIXED_64 => {
                 self.skip(8)?;
                 Value::Other
             }
-            2 => {
+            LENGTH_DELIMITED => {
                 let len = usize::try_from(self.varint()?).map_err(|_| CodecError::Truncated)?;
-                let from = self.at;
+                let from = self.position;
                 self.skip(len)?;
-                Value::Block(self.bytes.slice(from..self.at))
+                Value::Block(self.bytes.slice(from..self.position))
             }
-            5 => {
+            FIXED_32 => {
                 self.skip(4)?;
                 Value::Other
             }
             _ => return Err(CodecError::Tag(tag)),
         };
-        if tag >> 3 == 0 {
+
+        let number = tag >> 3;
+        if number == 0 {
             return Err(CodecError::Tag(tag));
         }
-        Ok(Some((tag >> 3, value)))
+        Ok(Some((number, value)))
     }
 }
 
@@ -383,16 +404,16 @@ impl Value {
     fn u64(self) -> Result<u64, CodecError> {
         match self {
             Value::Varint(value) => Ok(value),
-            Value::Block(_) => Err(CodecError::Tag(2)),
-            Value::Other => Err(CodecError::Tag(1)),
+            Value::Block(_) => Err(CodecError::Tag(LENGTH_DELIMITED.into())),
+            Value::Other => Err(CodecError::Tag(FIXED_64.into())),
         }
     }
 
     fn block(self) -> Result<Bytes, CodecError> {
         match self {
             Value::Block(bytes) => Ok(bytes),
-            Value::Varint(_) => Err(CodecError::Tag(0)),
-            Value::Other => Err(CodecError::Tag(1)),
+            Value::Varint(_) => Err(CodecError::Tag(VARINT.into())),
+            Value::Other => Err(CodecError::Tag(FIXED_64.into())),
         }
     }
 
@@ -402,11 +423,11 @@ impl Value {
             Value::Varint(id) => ids.push(NodeId(id)),
             Value::Block(bytes) => {
                 let mut reader = Reader::new(bytes);
-                while reader.at < reader.bytes.len() {
+                while reader.position < reader.bytes.len() {
                     ids.push(NodeId(reader.varint()?));
                 }
             }
-            Value::Other => return Err(CodecError::Tag(1)),
+            Value::Other => return Err(CodecError::Tag(FIXED_64.into())),
         }
         Ok(())
     }
@@ -506,15 +527,21 @@ pub fn decode_snapshot(bytes: Bytes) -> Result<Snapshot, CodecError> {
 /// Decodes a `raftpb.Message`. Fails if it has more than [`RESPONSES_MAX`] responses, or nests them
 /// too deeply.
 pub fn decode_message(bytes: Bytes) -> Result<Message, CodecError> {
-    let mut left = RESPONSES_MAX;
-    decode_message_at(bytes, 0, &mut left)
+    let mut responses_left = RESPONSES_MAX;
+    decode_message_at(bytes, 0, &mut responses_left)
 }
 
-/// `left`: number of responses that may still follow.
-fn decode_message_at(bytes: Bytes, depth: u32, left: &mut usize) -> Result<Message, CodecError> {
+/// Decodes a message that is nested `depth` levels deep. Its responses are deducted from
+/// `responses_left`.
+fn decode_message_at(
+    bytes: Bytes,
+    depth: u32,
+    responses_left: &mut usize,
+) -> Result<Message, CodecError> {
     if depth > DEPTH_MAX {
         return Err(CodecError::Depth);
     }
+
     let mut message = Message::default();
     each_field(bytes, |number, value| {
         match number {
@@ -536,13 +563,18 @@ fn decode_message_at(bytes: Bytes, depth: u32, left: &mut usize) -> Result<Messa
             12 => message.context = value.block()?,
             13 => message.vote = NodeId(value.u64()?),
             14 => {
-                *left = left.checked_sub(1).ok_or(CodecError::Responses)?;
-                message.responses.push(decode_message_at(value.block()?, depth + 1, left)?);
+                *responses_left = responses_left.checked_sub(1).ok_or(CodecError::Responses)?;
+                message.responses.push(decode_message_at(
+                    value.block()?,
+                    depth + 1,
+                    responses_left,
+                )?);
             }
             _ => {}
         }
         Ok(())
     })?;
+
     // Old peers attach an empty snapshot to everything.
     message.snapshot = message.snapshot.filter(|snapshot| **snapshot != Snapshot::default());
     Ok(message)
@@ -621,6 +653,7 @@ impl norn_words::Codec for Message {
             bare = Message { responses: Vec::new(), ..self.clone() };
             message = &bare;
         }
+
         message_len(message).put(out);
         encode_message_into(message, out);
         self.responses.put(out);

@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 
 use crate::types::{Index, Term};
 
-/// Terms that are remembered. A follower that has missed more elections gets a snapshot.
+/// The number of terms that are remembered. A follower that has missed more elections gets a
+/// snapshot.
 const TERMS_MAX: usize = 256;
 
 /// The terms of the entries that were compacted most recently.
@@ -27,7 +28,7 @@ impl CompactedTerms {
         self.starts.push_back((index, term));
     }
 
-    /// The first known index with a higher term than this one.
+    /// The first known index with a higher term than `term`.
     pub(crate) fn first_index_after(&self, term: Term) -> Option<Index> {
         let later = self.starts.partition_point(|(_, known)| *known <= term);
 

@@ -1,6 +1,7 @@
 //! Membership changes: computes the next membership, or explains why it is not possible.
 //!
-//! Pure functions of the tracker; nothing here takes effect until the result is put in place.
+//! These are pure functions of the tracker. A result takes effect only through
+//! [`Tracker::replace`].
 
 use std::fmt;
 
@@ -59,8 +60,8 @@ impl std::error::Error for ChangeError {}
 pub struct Changer<'a> {
     /// The current membership and progress.
     pub tracker: &'a Tracker,
-    /// Index at which new members are probed first. Too high costs a round trip; too low would send
-    /// the whole log.
+    /// The index at which new members are probed first. A value that is too high costs a round
+    /// trip, and one that is too low resends entries.
     pub last_index: Index,
 }
 
@@ -71,13 +72,18 @@ impl Changer<'_> {
         if draft.membership.voters.is_joint() {
             return Err(ChangeError::SimpleWhileJoint);
         }
+
         draft.apply(changes)?;
+
         let before = &self.tracker.membership.voters.incoming;
         let after = &draft.membership.voters.incoming;
-        let only_in = |a: &[NodeId], b: &[NodeId]| a.iter().filter(|id| !b.contains(id)).count();
+        let only_in = |ids: &[NodeId], others: &[NodeId]| {
+            ids.iter().filter(|id| !others.contains(id)).count()
+        };
         if only_in(before, after) + only_in(after, before) > 1 {
             return Err(ChangeError::ManyVotersAtOnce);
         }
+
         draft.finish()
     }
 
@@ -96,6 +102,7 @@ impl Changer<'_> {
         if voters.incoming.is_empty() {
             return Err(ChangeError::NoVotersToJoin);
         }
+
         voters.outgoing = voters.incoming.clone();
         draft.apply(changes)?;
         draft.membership.auto_leave = auto_leave;
@@ -108,17 +115,22 @@ impl Changer<'_> {
         if !draft.membership.voters.is_joint() {
             return Err(ChangeError::NotJoint);
         }
+
+        // Demoted voters become learners.
         for id in std::mem::take(&mut draft.membership.learners_next) {
             sorted_insert(&mut draft.membership.learners, id);
             if let Some(progress) = draft.progress_mut(id) {
                 progress.is_learner = true;
             }
         }
+
+        // Outgoing voters that have no other role leave the group.
         for id in std::mem::take(&mut draft.membership.voters.outgoing) {
             if !draft.membership.voters.contains(id) && !draft.membership.learners.contains(&id) {
                 draft.remove_progress(id);
             }
         }
+
         draft.membership.auto_leave = false;
         draft.finish()
     }
@@ -150,11 +162,13 @@ pub fn restore(
     ) -> impl Iterator<Item = ConfChangeSingle> + use<'_> {
         ids.iter().map(move |&node_id| ConfChangeSingle { kind, node_id })
     }
+
     let learner = ConfChangeKind::AddLearnerNode;
     let mut changes: Vec<_> = each(&state.voters, ConfChangeKind::AddNode)
         .chain(each(&state.learners, learner))
-        .chain(each(&state.learners_next, ConfChangeKind::AddLearnerNode))
+        .chain(each(&state.learners_next, learner))
         .collect();
+
     let mut one_by_one = |changes: &[ConfChangeSingle]| {
         for change in changes {
             let changer = Changer { tracker: &tracker, last_index };
@@ -163,10 +177,13 @@ pub fn restore(
         }
         Ok(())
     };
+
     if state.voters_outgoing.is_empty() {
         one_by_one(&changes)?;
         return Ok((tracker.membership, tracker.progress));
     }
+
+    // Build the outgoing configuration, and then replace its voters in one joint change.
     let outgoing: Vec<_> = each(&state.voters_outgoing, ConfChangeKind::AddNode).collect();
     one_by_one(&outgoing)?;
     changes.splice(0..0, each(&state.voters_outgoing, ConfChangeKind::RemoveNode));
@@ -195,6 +212,7 @@ impl Draft<'_> {
                 ConfChangeKind::UpdateNode => {}
             }
         }
+
         if self.membership.voters.incoming.is_empty() {
             return Err(ChangeError::NoVotersLeft);
         }
@@ -212,6 +230,7 @@ impl Draft<'_> {
         if self.membership.learners.contains(&id) {
             return;
         }
+
         sorted_remove(&mut self.membership.voters.incoming, id);
         if self.membership.voters.outgoing.contains(&id) {
             // The member is still a voter of the outgoing half, and no member may be both. It
@@ -238,17 +257,18 @@ impl Draft<'_> {
     }
 
     fn progress_or_new(&mut self, id: NodeId) -> &mut Progress {
-        let at = match self.progress.binary_search_by_key(&id, |(member, _)| *member) {
-            Ok(at) => at,
-            Err(at) => {
+        let position = match self.progress.binary_search_by_key(&id, |(member, _)| *member) {
+            Ok(position) => position,
+            Err(position) => {
                 let mut progress = Progress::new(self.next, self.tracker.new_inflights(), false);
                 // Count a new member as active until the next quorum check.
                 progress.recent_active = true;
-                self.progress.insert(at, (id, progress));
-                at
+                self.progress.insert(position, (id, progress));
+                position
             }
         };
-        &mut self.progress[at].1
+
+        &mut self.progress[position].1
     }
 
     fn remove_progress(&mut self, id: NodeId) {
@@ -263,40 +283,45 @@ impl Draft<'_> {
     fn check(&self) -> Result<(), ChangeError> {
         let Membership { voters, learners, learners_next, auto_leave } = &self.membership;
         let progress = |id: &NodeId| {
-            let at = self.progress.binary_search_by_key(id, |(member, _)| *member).ok()?;
-            Some(&self.progress[at].1)
+            let position = self.progress.binary_search_by_key(id, |(member, _)| *member).ok()?;
+            Some(&self.progress[position].1)
         };
+
         let all = [&voters.incoming, &voters.outgoing, learners, learners_next];
         if all.into_iter().flatten().any(|id| progress(id).is_none()) {
             return Err(ChangeError::Broken("a member has no progress"));
         }
+
         if learners_next.iter().any(|id| !voters.outgoing.contains(id)) {
             return Err(ChangeError::Broken("a learner-to-be is not an outgoing voter"));
         }
-        if learners_next.iter().any(|id| progress(id).is_some_and(|p| p.is_learner)) {
+        if learners_next.iter().any(|id| progress(id).is_some_and(|progress| progress.is_learner)) {
             return Err(ChangeError::Broken("a learner-to-be is a learner already"));
         }
+
         if learners.iter().any(|id| voters.contains(*id)) {
             return Err(ChangeError::Broken("a learner is a voter"));
         }
-        if learners.iter().any(|id| progress(id).is_some_and(|p| !p.is_learner)) {
+        if learners.iter().any(|id| progress(id).is_some_and(|progress| !progress.is_learner)) {
             return Err(ChangeError::Broken("a learner is not marked as one"));
         }
+
         if !voters.is_joint() && (!learners_next.is_empty() || *auto_leave) {
             return Err(ChangeError::Broken("joint leftovers without a joint configuration"));
         }
+
         Ok(())
     }
 }
 
 fn sorted_insert(ids: &mut Vec<NodeId>, id: NodeId) {
-    if let Err(at) = ids.binary_search(&id) {
-        ids.insert(at, id);
+    if let Err(position) = ids.binary_search(&id) {
+        ids.insert(position, id);
     }
 }
 
 fn sorted_remove(ids: &mut Vec<NodeId>, id: NodeId) {
-    if let Ok(at) = ids.binary_search(&id) {
-        ids.remove(at);
+    if let Ok(position) = ids.binary_search(&id) {
+        ids.remove(position);
     }
 }

@@ -1,4 +1,4 @@
-//! The fixed parameters of one node, with the reason of every limit.
+//! The fixed parameters of one node, with the reason for each limit.
 
 use std::fmt;
 
@@ -17,14 +17,14 @@ pub enum ReadOnly {
 /// Parameters of a node. Construct with [`Config::new`] and overwrite fields.
 #[derive(Clone, Debug, norn_words::Codec)]
 pub struct Config {
-    /// Id of this node. Neither [`NodeId::NONE`] nor that of a storage thread.
+    /// This node's ID. It must be neither [`NodeId::NONE`] nor the ID of a storage thread.
     pub id: NodeId,
     /// Ticks without a leader before a follower campaigns; the actual value is drawn anew from
     /// `election_ticks..2 * election_ticks` at every change of role, so that votes seldom split.
     pub election_ticks: u32,
-    /// Ticks between two heartbeats of a leader. Below `election_ticks`.
+    /// Ticks between two heartbeats of a leader. It must be less than `election_ticks`.
     pub heartbeat_ticks: u32,
-    /// Seed of the election jitter. Give every node its own, or elections tie.
+    /// The seed of the election jitter. The node mixes its ID into it.
     pub seed: u64,
     /// Last index the application has already applied; 0 means the storage's snapshot index.
     pub applied: Index,
@@ -41,9 +41,8 @@ pub struct Config {
     pub inflight_messages_max: usize,
     /// Payload bytes in flight to one follower. 0: unlimited, else at least `message_bytes_max`.
     pub inflight_bytes_max: u64,
-    /// Limit for reads that wait for a quorum, and another as high for reads that wait for the
-    /// first commit of a term. Reads beyond it are dropped. Callers batch and retry, so only a
-    /// runaway caller reaches it. At least 1.
+    /// The limit for reads that wait for a quorum. The same limit applies separately to reads that
+    /// wait for the first commit of a term. Further reads are dropped. It must be at least 1.
     pub reads_max: usize,
     /// A leader that does not hear from a quorum for `election_ticks` steps down, and followers
     /// that do hear from a leader refuse to vote.
@@ -93,6 +92,7 @@ impl Config {
         if self.id.is_none() || self.id.is_local_thread() {
             return Err(ConfigError::BadId(self.id));
         }
+
         if self.heartbeat_ticks == 0 {
             return Err(ConfigError::NoHeartbeat);
         }
@@ -102,6 +102,7 @@ impl Config {
                 heartbeat_ticks: self.heartbeat_ticks,
             });
         }
+
         if self.inflight_messages_max == 0 {
             return Err(ConfigError::NoInflight);
         }
@@ -114,13 +115,16 @@ impl Config {
                 message_bytes_max: self.message_bytes_max,
             });
         }
+
         if self.read_only == ReadOnly::LeaseBased && !self.check_quorum {
             return Err(ConfigError::LeaseWithoutCheckQuorum);
         }
+
         Ok(())
     }
 
-    /// `committed_bytes_max` with its default resolved. Never 0: no amount of bytes is below that.
+    /// `committed_bytes_max` with its default resolved. It is never 0, which would pause applying
+    /// forever.
     pub(crate) fn committed_bytes_limit(&self) -> u64 {
         match self.committed_bytes_max {
             0 => self.message_bytes_max.max(1),

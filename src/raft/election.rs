@@ -58,6 +58,7 @@ impl Raft {
             note!(self.sink, Warn, "{} is unpromotable and can not campaign", self.id);
             return;
         }
+
         // With a committed but unapplied membership change, we could count votes in an outdated
         // configuration.
         if self.log.has_unapplied_conf_change() {
@@ -71,6 +72,7 @@ impl Raft {
             );
             return;
         }
+
         note!(self.sink, Info, "{} is starting a new election at term {}", self.id, self.term);
         self.campaign(kind);
     }
@@ -88,14 +90,16 @@ impl Raft {
         } else {
             Bytes::new()
         };
+
         let index = self.log.last_index();
         let log_term = self.log.last_term();
         for to in self.tracker.membership.voters.ids() {
             if to == self.id {
-                // Our own vote counts once it is durable, like any other.
+                // Our own vote counts only once it is durable, like any other vote.
                 self.send(Message { term, ..Message::new(response, to) });
                 continue;
             }
+
             note!(
                 self.sink,
                 Info,
@@ -121,32 +125,39 @@ impl Raft {
     pub(crate) fn on_vote_request(&mut self, message: &Message) {
         let is_pre_vote = message.kind == MessageKind::PreVote;
         let response = if is_pre_vote { MessageKind::PreVoteResp } else { MessageKind::VoteResp };
+
         let can_vote = self.vote == message.from
             || (self.vote.is_none() && self.leader.is_none())
             // A pre-vote does not bind the voter.
             || (is_pre_vote && message.term > self.term);
+
         // Learners vote, too: a candidate may know of a learner's promotion, and need its vote,
         // before the learner knows.
         if can_vote && self.log.is_up_to_date(message.index, message.log_term) {
             self.log_vote(message, format_args!("cast {} for", message.kind.name()), None);
-            // Respond with the request's term, which the candidate compares. For a pre-vote it is
-            // ahead of ours.
+
+            // Respond with the request's term, or the candidate would discard the response as
+            // stale. The term of a pre-vote is ahead of ours.
             self.send(Message { term: message.term, ..Message::new(response, message.from) });
+
             if !is_pre_vote {
                 let from = message.from;
                 let term = self.term;
-                let before = self.vote;
-                let is_only = before.is_none() || before == from;
-                assert!(is_only, "a vote for {from} in term {term} after one for {before}");
+                let previous = self.vote;
+                let is_only_vote = previous.is_none() || previous == from;
+                assert!(is_only_vote, "a vote for {from} in term {term} after one for {previous}");
+
                 self.election_elapsed = 0;
                 self.vote = from;
             }
         } else {
             self.log_vote(message, format_args!("rejected {} from", message.kind.name()), None);
+
             let term = self.term;
             let (commit, log_term) = self.commit_hint();
             let refusal = Message::new(response, message.from);
             self.send(Message { term, commit, log_term, reject: true, ..refusal });
+
             self.defer_campaign_for(message);
         }
     }
@@ -155,10 +166,15 @@ impl Raft {
     /// up to date. Our membership is then outdated, and the candidate needs time for another
     /// attempt.
     ///
-    /// We never request such a candidate's vote, so it learns our term only from our responses.
-    /// While both campaign, we would already have voted for ourselves in each of its terms. It
-    /// would never get a term ahead, because no randomized timeout is twice as long as another. So
-    /// this sets twice the minimum timeout. etcd does not do this.
+    /// Without the delay, the two could compete forever:
+    ///
+    /// 1. We never request the candidate's vote, so it learns our term only from our rejection.
+    /// 2. It waits for its election timeout, and campaigns in the next term.
+    /// 3. If our timeout has expired first, we have voted for ourselves in that term, and reject it
+    ///    again.
+    ///
+    /// So our next timeout is twice the minimum, which is longer than any randomized timeout. etcd
+    /// does not do this.
     fn defer_campaign_for(&mut self, candidate: &Message) {
         if !self.is_known_voter(candidate.from)
             && self.log.is_up_to_date(candidate.index, candidate.log_term)
@@ -176,15 +192,19 @@ impl Raft {
 
     /// The commit index and its term, which a non-voter adds to a vote rejection. Zeros on a voter.
     ///
-    /// For example, the leader of two voters removes itself. The other voter may not know that the
-    /// removal is committed, so it needs the removed member's vote. If the removed member has the
-    /// longer log, it must reject, because its entries may be committed in the old configuration,
-    /// yet it cannot lead either. The hint lets the other voter apply the removal and win alone.
-    /// The same holds for a voter demoted to learner. etcd neither sends nor reads this.
+    /// Without this hint, a group of two voters could deadlock:
+    ///
+    /// 1. The leader removes itself, or demotes itself to a learner, and commits the change.
+    /// 2. The other voter does not learn of the commit, so it still needs the old leader's vote.
+    /// 3. The old leader has the longer log, so it must reject. As a non-voter, it cannot lead.
+    ///
+    /// The hint lets the other voter apply the change and win alone. etcd neither sends nor reads
+    /// the hint.
     fn commit_hint(&self) -> (Index, Term) {
         if self.is_voter() {
             return (Index::ZERO, Term(0));
         }
+
         let committed = self.log.committed();
         (committed, self.log.term_or_zero(committed))
     }
@@ -199,6 +219,7 @@ impl Raft {
         if !self.sink.accepts(LogLevel::Info) {
             return;
         }
+
         let mut line = format!(
             "{} [logterm: {}, index: {}, vote: {}] {decision} {} [logterm: {}, index: {}] at term {}",
             self.id,
@@ -213,10 +234,11 @@ impl Raft {
         if let Some(ticks) = lease_ticks_left {
             line += &format!(": lease is not expired (remaining ticks: {ticks})");
         }
+
         self.sink.push(LogLevel::Info, line);
     }
 
-    /// Candidates and pre-candidates: counts a vote.
+    /// Counts a vote for this candidate or pre-candidate, and acts on the outcome.
     pub(crate) fn on_vote_response(&mut self, message: &Message) {
         let name = message.kind.name();
         note!(
@@ -228,11 +250,13 @@ impl Raft {
             message.from,
             self.term
         );
-        // A non-voter adds its commit index: see `commit_hint`. If our log has the same entry
-        // there, it is committed here too.
+
+        // A non-voter adds its commit index: see `commit_hint`. If our log has the same entry at
+        // that index, the entry is committed here too.
         if message.log_term != Term(0) && self.log.matches(message.commit, message.log_term) {
             self.log.commit_to(message.commit);
         }
+
         self.tracker.record_vote(message.from, !message.reject);
         let (granted, rejected, result) = self.tracker.tally();
         note!(
@@ -241,6 +265,7 @@ impl Raft {
             "{} has received {granted} {name} votes and {rejected} vote rejections",
             self.id
         );
+
         match result {
             VoteResult::Won if self.role == Role::PreCandidate => {
                 self.campaign(Campaign::Election);
@@ -266,6 +291,7 @@ impl Raft {
             );
             self.become_follower(self.term, NodeId::NONE);
         }
+
         self.tracker.reset_activity(self.id);
     }
 
@@ -274,6 +300,7 @@ impl Raft {
             note!(self.sink, Error, "ignoring MsgForgetLeader due to ReadOnlyLeaseBased");
             return;
         }
+
         if !self.leader.is_none() {
             note!(
                 self.sink,
@@ -300,6 +327,7 @@ impl Raft {
             );
             return;
         }
+
         // Keep `from`, which names the transferee. `send` fills in our own term.
         self.send(Message { to: self.leader, term: Term(0), ..message });
     }
@@ -312,10 +340,12 @@ impl Raft {
         let matched = progress.matched;
         let id = self.id;
         let term = self.term;
+
         if is_learner {
             note!(self.sink, Debug, "{to} is learner. Ignored transferring leadership");
             return;
         }
+
         if !self.leader_transferee.is_none() {
             if self.leader_transferee == to {
                 note!(
@@ -326,6 +356,7 @@ impl Raft {
                 );
                 return;
             }
+
             let old = self.leader_transferee;
             self.leader_transferee = NodeId::NONE;
             note!(
@@ -334,6 +365,7 @@ impl Raft {
                 "{id} [term {term}] abort previous transferring leadership to {old}"
             );
         }
+
         if to == id {
             note!(
                 self.sink,
@@ -342,10 +374,12 @@ impl Raft {
             );
             return;
         }
+
         note!(self.sink, Info, "{id} [term {term}] starts to transfer leadership to {to}");
         // The transferee has one election timeout to take over.
         self.election_elapsed = 0;
         self.leader_transferee = to;
+
         if matched == self.log.last_index() {
             self.send(Message::new(MessageKind::TimeoutNow, to));
             note!(
@@ -379,13 +413,11 @@ impl Raft {
         }
     }
 
+    /// Former leader of this term: tells `successor` to campaign, unless the term has a leader.
     pub(crate) fn nominate(&mut self, successor: NodeId) {
-        let is_vacant = self.role == Role::Follower && self.leader.is_none();
-        if is_vacant
-            && self.vote == self.id
-            && successor != self.id
-            && self.is_known_voter(successor)
-        {
+        let has_no_leader = self.role == Role::Follower && self.leader.is_none();
+        let is_other_voter = successor != self.id && self.is_known_voter(successor);
+        if has_no_leader && self.vote == self.id && is_other_voter {
             self.send(Message::new(MessageKind::TimeoutNow, successor));
         }
     }
@@ -399,7 +431,8 @@ impl Raft {
             self.term,
             message.from
         );
-        // No pre-vote: we know that the leader is alive, and that it wants this.
+
+        // Skip the pre-vote: the leader itself has asked for this election.
         self.hup(Campaign::Transfer);
     }
 }

@@ -113,7 +113,7 @@ impl fmt::Display for StepError {
             StepError::Local => f.write_str("raft: cannot step raft local message"),
             StepError::PeerNotFound => f.write_str("raft: cannot step as peer not found"),
             StepError::Dropped(reason) => ProposeError(*reason).fmt(f),
-            StepError::Broken(breach) => breach.fmt(f),
+            StepError::Broken(violation) => violation.fmt(f),
         }
     }
 }

@@ -11,8 +11,8 @@ pub struct Inflights {
     window: VecDeque<(Index, u64)>,
     bytes: u64,
     count_max: usize,
-    /// Limit of `bytes`. 0: unlimited. One append may exceed it, else a large entry could never be
-    /// sent.
+    /// The limit of `bytes`, or 0 for no limit. The last append may exceed it, or a large entry
+    /// could never be sent.
     bytes_max: u64,
 }
 
@@ -37,12 +37,15 @@ impl Inflights {
         self.window.len() >= self.count_max || (self.bytes_max != 0 && self.bytes >= self.bytes_max)
     }
 
+    /// Records an append that ends at `last` and has `bytes` of payload.
+    ///
     /// # Panics
     /// If the window is full: the sender must check first.
     pub(crate) fn add(&mut self, last: Index, bytes: u64) {
         assert!(!self.is_full(), "append up to {last} exceeds a full window of {}", self.count());
         let before = self.window.back().map(|(before, _)| *before);
         assert!(before < Some(last), "an append up to {last} follows one up to {before:?}");
+
         self.window.push_back((last, bytes));
         self.bytes += bytes;
     }
@@ -56,6 +59,7 @@ impl Inflights {
             self.bytes -= bytes;
             self.window.pop_front();
         }
+
         let bytes = self.bytes;
         assert!(bytes == 0 || !self.window.is_empty(), "{bytes} bytes of no append");
     }
@@ -77,10 +81,12 @@ mod tests {
         window.add(Index(1), 4);
         window.add(Index(2), 7);
         assert!(window.is_full());
+
         window.free_to(Index(1));
         assert!(!window.is_full());
         window.add(Index(3), 3);
         assert!(window.is_full());
+
         window.reset();
         for i in 4..6 {
             window.add(Index(i), 1);
@@ -96,6 +102,7 @@ mod tests {
         let mut window = Inflights::new(3, 10);
         window.add(Index(1), 1000);
         assert!(window.is_full());
+
         window.free_to(Index(1));
         assert!(!window.is_full());
     }

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! The application was handed entries up to `applying`, and has acknowledged them up to `applied`.
-//! `committed` may lie beyond what is durable *here*: the quorum that holds the entries may be
-//! elsewhere.
+//! `committed` may lie beyond what is durable on this node, because other members can form the
+//! quorum.
 
 use norn_knobs::Knob;
 
@@ -75,16 +75,18 @@ impl Log {
         if let Some(term) = self.unstable.term(index) {
             return Ok(term);
         }
+
         if index.next() < self.first_index() {
             return Err(StorageError::Compacted);
         }
         if index > self.last_index() {
             return Err(StorageError::Unavailable);
         }
+
         self.storage.term(index)
     }
 
-    /// Term at `index`. 0: not known.
+    /// The term of the entry at `index`, or 0 if it is not known.
     pub(crate) fn term_or_zero(&self, index: Index) -> Term {
         self.term(index).unwrap_or_default()
     }
@@ -110,8 +112,9 @@ impl Log {
             Ok(own) if own <= term => return (index, own),
             Ok(_) => {}
         }
-        // Terms never fall along the log, so a binary search works: the term at `high` is greater
-        // than `term`, the one at `low` is not. So `low` is the lower index.
+
+        // Terms never decrease along the log, so a binary search works. Its invariant is that the
+        // term at `high` is greater than `term`, and the term at `low` is not.
         let mut low = self.first_index().prev();
         let mut high = index;
         match self.term(low) {
@@ -120,6 +123,7 @@ impl Log {
             _ => return (low.prev(), Term(0)),
         }
         assert!(low < high, "a search for term {term} from {low} to {high}");
+
         while low.next() < high {
             let middle = Index(low.0 + (high.0 - low.0) / 2);
             if self.term_or_zero(middle) <= term {
@@ -128,6 +132,7 @@ impl Log {
                 high = middle;
             }
         }
+
         (low, self.term_or_zero(low))
     }
 
@@ -145,10 +150,13 @@ impl Log {
         if !self.matches(prev, prev_term) {
             return None;
         }
+
+        // Skip the entries that we already have. Replacing them would also cut off later entries,
+        // which we may have acknowledged.
         let last_new = prev.plus(entries.len());
         let last = self.last_index();
         let first_new = if prev == last {
-            // The common case: nothing to compare.
+            // In the common case, the entries continue our log, and there is nothing to compare.
             0
         } else {
             entries
@@ -156,6 +164,7 @@ impl Log {
                 .position(|entry| !self.matches(entry.index, entry.term))
                 .unwrap_or(entries.len())
         };
+
         if let Some(conflict) = entries.get(first_new) {
             if conflict.index <= last {
                 note!(
@@ -173,9 +182,12 @@ impl Log {
                 conflict.index,
                 self.committed
             );
+
             entries.drain(..first_new);
             self.append(sink, entries);
         }
+
+        // Our entries after `last_new` were not compared, and may differ from the leader's.
         self.commit_to(leader_commit.min(last_new));
         Some(last_new)
     }
@@ -215,6 +227,7 @@ impl Log {
         if index <= self.committed || !is_own {
             return false;
         }
+
         self.commit_to(index);
         true
     }
@@ -238,9 +251,11 @@ impl Log {
             return Err(StorageError::Compacted);
         }
         assert!(high <= self.last_index().next(), "slice {low}..{high} beyond the end");
+
         let offset = self.unstable.offset();
         let mut out = Vec::new();
         let mut bytes = 0;
+
         if low < offset {
             let stable_end = high.min(offset);
             bytes = self.storage.entries_into(low, stable_end, bytes_max, &mut out)?;
@@ -249,15 +264,17 @@ impl Log {
                 return Ok(out);
             }
         }
+
         if high > offset {
             let stable_count = out.len();
             let rest = self.unstable.range(low.max(offset), high);
             let added = storage::take_limited(rest, bytes_max - bytes, &mut out);
             if stable_count > 0 && added > bytes_max - bytes {
-                // "At least one" holds for the whole, not for each part.
+                // Only the first entry of the whole result may exceed the limit.
                 out.truncate(stable_count);
             }
         }
+
         Ok(out)
     }
 
@@ -265,6 +282,7 @@ impl Log {
     pub(crate) fn has_unapplied_conf_change(&self) -> bool {
         // Scan in batches, so that a node far behind does not copy its whole backlog.
         const BATCH_BYTES: Knob<u64> = Knob::new(1 << 20, 1..=200);
+
         let mut low = self.applied.next();
         while low <= self.committed {
             let Ok(batch) = self.slice(low, self.committed.next(), BATCH_BYTES.get()) else {
@@ -273,11 +291,13 @@ impl Log {
                 return true;
             };
             assert!(!batch.is_empty(), "no entry at {low}, and {} is committed", self.committed);
+
             if batch.iter().any(|entry| entry.kind != EntryKind::Normal) {
                 return true;
             }
             low = low.plus(batch.len());
         }
+
         false
     }
 
@@ -316,6 +336,7 @@ impl Log {
         if !self.has_next_committed(applies_unstable) {
             return Vec::new();
         }
+
         let high = self.max_appliable(applies_unstable).next();
         let bytes_max = self.applying_bytes_max.saturating_sub(self.applying_bytes);
         self.slice(self.applying.next(), high, bytes_max)
@@ -323,12 +344,13 @@ impl Log {
     }
 
     pub(crate) fn has_next_committed(&self, applies_unstable: bool) -> bool {
-        // A snapshot goes first, and it may cover what we would hand out.
+        // A pending snapshot must be applied first, and may cover the committed entries.
         !self.applying_paused
             && !self.has_unstable_snapshot()
             && self.applying < self.max_appliable(applies_unstable)
     }
 
+    /// The highest index that may be handed to the application.
     fn max_appliable(&self, applies_unstable: bool) -> Index {
         if applies_unstable {
             self.committed
@@ -347,9 +369,12 @@ impl Log {
         assert!(last <= self.committed, "applying {last} beyond committed {}", self.committed);
         let max = self.max_appliable(applies_unstable);
         assert!(last <= max, "{last} is handed out, and only {max} may be");
+
         self.applying = last;
         self.applying_bytes += bytes;
-        // A batch that was cut short has reached the bound, even if a small entry would still fit.
+
+        // A batch that was cut short has reached the limit, even if a smaller entry would still
+        // fit.
         self.applying_paused = self.applying_bytes >= self.applying_bytes_max
             || last < self.max_appliable(applies_unstable);
     }
@@ -364,6 +389,7 @@ impl Log {
         );
         let handed_out = self.applying_bytes;
         assert!(bytes <= handed_out, "{bytes} bytes are applied, and {handed_out} were handed out");
+
         self.applied = index;
         self.applying = self.applying.max(index);
         self.applying_bytes -= bytes;
@@ -378,7 +404,7 @@ impl Log {
         self.unstable.stable_snapshot_to(index);
     }
 
-    /// Snapshot to send to a follower. One that is being received here is newer than the storage's.
+    /// The snapshot to send to a follower. An unstable snapshot is newer than the storage's.
     pub(crate) fn snapshot(&self) -> Result<&Snapshot, StorageError> {
         match self.unstable.snapshot() {
             Some(snapshot) => Ok(snapshot),
@@ -403,9 +429,11 @@ impl Log {
             snapshot.index,
             snapshot.term
         );
+
         let index = snapshot.index;
         let committed = self.committed;
         assert!(index > committed, "a snapshot of {index} replaces a log committed to {committed}");
+
         self.committed = index;
         self.unstable.restore(snapshot);
     }

@@ -93,11 +93,11 @@ impl MessageKind {
 
     /// Whether [`MessageKind::ALL`] is indexed by wire number.
     const fn are_in_order() -> bool {
-        let mut at = 0;
-        while at < MessageKind::ALL.len() && MessageKind::ALL[at] as usize == at {
-            at += 1;
+        let mut i = 0;
+        while i < MessageKind::ALL.len() && MessageKind::ALL[i] as usize == i {
+            i += 1;
         }
-        at == MessageKind::ALL.len()
+        i == MessageKind::ALL.len()
     }
 
     /// The kind with this wire number, if there is one.
@@ -133,6 +133,7 @@ impl MessageKind {
             "MsgStorageApplyResp",
             "MsgForgetLeader",
         ];
+
         NAMES[self as usize]
     }
 
@@ -181,7 +182,8 @@ pub struct Message {
     pub to: NodeId,
     /// The sender.
     pub from: NodeId,
-    /// The sender's term; for (pre-)votes the term asked for or granted. 0: none attached.
+    /// The sender's term, or 0 if the message has none. In a (pre-)vote, it is the term that is
+    /// requested or granted.
     pub term: Term,
     /// Term of the entry at `index`.
     pub log_term: Term,
@@ -201,7 +203,8 @@ pub struct Message {
     pub reject: bool,
     /// With `reject` in `AppResp`: where the leader should probe next.
     pub reject_hint: Index,
-    /// Read counter in heartbeats, kind of campaign in votes. Empty: none.
+    /// The number of the newest read in a heartbeat, or the kind of campaign in a vote request. It
+    /// may be empty.
     pub context: Bytes,
     /// Messages to deliver once the work is done. Only in `StorageAppend` and `StorageApply`.
     pub responses: Vec<Message>,

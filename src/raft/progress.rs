@@ -33,8 +33,8 @@ impl ProgressState {
 /// A leader's view of one member. `matched < next` always.
 #[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
 pub struct Progress {
-    /// Highest index known to be durable on the member and equal to ours. Never falls within a
-    /// term.
+    /// Highest index up to which the member's log is known to be durable and equal to ours. It
+    /// never decreases within a term.
     pub matched: Index,
     /// First index of the next append.
     pub next: Index,
@@ -83,12 +83,13 @@ impl Progress {
 
     pub(crate) fn become_probe(&mut self) {
         // The snapshot may have arrived: probe after it, not below it.
-        let behind_snapshot = self.pending_snapshot.next();
+        let after_snapshot = self.pending_snapshot.next();
         let was_snapshot = self.state == ProgressState::Snapshot;
+
         self.reset_state(ProgressState::Probe);
         self.next = self.matched.next();
         if was_snapshot {
-            self.next = self.next.max(behind_snapshot);
+            self.next = self.next.max(after_snapshot);
         }
         self.sent_commit = self.sent_commit.min(self.next.prev());
         self.assert_order();
@@ -103,6 +104,7 @@ impl Progress {
     pub(crate) fn become_snapshot(&mut self, index: Index) {
         let matched = self.matched;
         assert!(index > matched, "a snapshot of {index} for a log that matches to {matched}");
+
         self.reset_state(ProgressState::Snapshot);
         self.pending_snapshot = index;
         self.next = index.next();
@@ -115,6 +117,7 @@ impl Progress {
             !self.flow_paused,
             "an append is sent, while the previous one is unacknowledged: {self}"
         );
+
         match self.state {
             ProgressState::Replicate => {
                 if count > 0 {
@@ -123,7 +126,7 @@ impl Progress {
                 }
                 self.flow_paused = self.inflights.is_full();
             }
-            ProgressState::Probe => self.flow_paused |= count > 0,
+            ProgressState::Probe => self.flow_paused = count > 0,
             ProgressState::Snapshot => panic!("an append is sent while a snapshot is in flight"),
         }
     }
@@ -138,6 +141,7 @@ impl Progress {
         if index <= self.matched {
             return false;
         }
+
         self.matched = index;
         self.next = self.next.max(index.next());
         self.flow_paused = false;
@@ -149,17 +153,21 @@ impl Progress {
     /// next. Returns false for a stale rejection: they can be late, duplicated or reordered.
     pub(crate) fn on_rejected(&mut self, rejected: Index, probe: Index) -> bool {
         if self.state == ProgressState::Replicate {
+            // The member has acknowledged this index since it sent the rejection.
             if rejected <= self.matched {
                 return false;
             }
+
             self.next = self.matched.next();
             self.sent_commit = self.sent_commit.min(self.next.prev());
             return true;
         }
+
         // Only one probe is in flight; any other rejection is stale.
         if self.next.prev() != rejected {
             return false;
         }
+
         self.next = rejected.min(probe.next()).max(self.matched.next());
         self.sent_commit = self.sent_commit.min(self.next.prev());
         self.flow_paused = false;
@@ -170,6 +178,7 @@ impl Progress {
     /// Checks that `matched < next`, and that only state Snapshot has a pending snapshot.
     fn assert_order(&self) {
         assert!(self.matched < self.next, "{} is sent, and {} matches", self.next, self.matched);
+
         let is_snapshot = self.state == ProgressState::Snapshot;
         let pending = self.pending_snapshot;
         assert!(is_snapshot || pending == Index::ZERO, "a snapshot of {pending}: {self}");
@@ -179,6 +188,7 @@ impl Progress {
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} match={} next={}", self.state.name(), self.matched, self.next)?;
+
         if self.is_learner {
             f.write_str(" learner")?;
         }
@@ -197,6 +207,7 @@ impl fmt::Display for Progress {
                 f.write_str("[full]")?;
             }
         }
+
         Ok(())
     }
 }
@@ -244,12 +255,14 @@ impl fmt::Display for Membership {
             }
             f.write_str(")")
         }
+
         f.write_str("voters=")?;
         ids(f, &self.voters.incoming)?;
         if self.voters.is_joint() {
             f.write_str("&&")?;
             ids(f, &self.voters.outgoing)?;
         }
+
         if !self.learners.is_empty() {
             f.write_str(" learners=")?;
             ids(f, &self.learners)?;
@@ -261,6 +274,7 @@ impl fmt::Display for Membership {
         if self.auto_leave {
             f.write_str(" autoleave")?;
         }
+
         Ok(())
     }
 }
@@ -303,6 +317,7 @@ impl Tracker {
         assert!(is_sorted, "a search would miss members of {membership}");
         let count = membership.voters.ids().len() + membership.learners.len();
         assert_eq!(progress.len(), count, "members with a progress in {membership}");
+
         self.membership = membership;
         self.progress = progress;
     }
@@ -315,7 +330,7 @@ impl Tracker {
         self.progress.len()
     }
 
-    /// Id of the member at `position`, for loops that change the node meanwhile.
+    /// The ID of the member at `position`. It lets a loop over the members borrow the node mutably.
     pub(crate) fn id_at(&self, position: usize) -> NodeId {
         self.progress[position].0
     }
@@ -331,13 +346,13 @@ impl Tracker {
 
     /// The progress of `id`, if it is a member.
     pub fn progress(&self, id: NodeId) -> Option<&Progress> {
-        let at = self.progress.binary_search_by_key(&id, |(id, _)| *id).ok()?;
-        Some(&self.progress[at].1)
+        let position = self.progress.binary_search_by_key(&id, |(id, _)| *id).ok()?;
+        Some(&self.progress[position].1)
     }
 
     pub(crate) fn progress_mut(&mut self, id: NodeId) -> Option<&mut Progress> {
-        let at = self.progress.binary_search_by_key(&id, |(id, _)| *id).ok()?;
-        Some(&mut self.progress[at].1)
+        let position = self.progress.binary_search_by_key(&id, |(id, _)| *id).ok()?;
+        Some(&mut self.progress[position].1)
     }
 
     /// The highest index that is durable on a quorum.
@@ -361,7 +376,7 @@ impl Tracker {
         self.votes.clear();
     }
 
-    /// Notes a vote. Only the first one of each member counts.
+    /// Records a vote. Only the first vote of each member counts.
     pub(crate) fn record_vote(&mut self, id: NodeId, granted: bool) {
         if !self.votes.iter().any(|(voter, _)| *voter == id) {
             self.votes.push((id, granted));
@@ -370,12 +385,21 @@ impl Tracker {
 
     /// Numbers of granted and rejected votes so far, and the outcome.
     pub(crate) fn tally(&self) -> (usize, usize, VoteResult) {
-        let vote = |id| self.votes.iter().find(|(voter, _)| *voter == id).map(|(_, yes)| *yes);
-        let of_voters = |(id, progress): &(NodeId, Progress)| {
-            if progress.is_learner { None } else { vote(*id) }
+        let vote = |id| {
+            let (_, granted) = self.votes.iter().find(|(voter, _)| *voter == id)?;
+            Some(*granted)
         };
-        let granted = self.progress.iter().filter(|p| of_voters(p) == Some(true)).count();
-        let rejected = self.progress.iter().filter(|p| of_voters(p) == Some(false)).count();
+
+        let mut granted = 0;
+        let mut rejected = 0;
+        for (id, _) in self.iter().filter(|(_, progress)| !progress.is_learner) {
+            match vote(id) {
+                Some(true) => granted += 1,
+                Some(false) => rejected += 1,
+                None => {}
+            }
+        }
+
         (granted, rejected, self.membership.voters.vote(vote))
     }
 }

@@ -36,7 +36,7 @@ impl VoteResult {
     }
 }
 
-/// Committed index of a half without voters: it sets no limit.
+/// The committed index of a half without voters, which does not limit the other half.
 pub const UNBOUNDED: Index = Index(u64::MAX);
 
 impl Voters {
@@ -66,7 +66,10 @@ impl Voters {
     /// The outcome of a vote. `None` from `votes` means "not voted yet".
     pub fn vote(&self, votes: impl Fn(NodeId) -> Option<bool>) -> VoteResult {
         use VoteResult::*;
-        match (majority_vote(&self.incoming, &votes), majority_vote(&self.outgoing, &votes)) {
+
+        let incoming = majority_vote(&self.incoming, &votes);
+        let outgoing = majority_vote(&self.outgoing, &votes);
+        match (incoming, outgoing) {
             (Lost, _) | (_, Lost) => Lost,
             (Won, Won) => Won,
             _ => Pending,
@@ -82,6 +85,7 @@ fn majority_committed(voters: &[NodeId], acked: impl Fn(NodeId) -> Option<Index>
     if count == 0 {
         return UNBOUNDED;
     }
+
     let mut stack = [Index::ZERO; STACK_VOTERS];
     let mut heap = Vec::new();
     let indexes = if count <= STACK_VOTERS {
@@ -90,10 +94,12 @@ fn majority_committed(voters: &[NodeId], acked: impl Fn(NodeId) -> Option<Index>
         heap.resize(count, Index::ZERO);
         &mut heap[..]
     };
+
     for (slot, &voter) in indexes.iter_mut().zip(voters) {
         *slot = acked(voter).unwrap_or(Index::ZERO);
     }
     indexes.sort_unstable();
+
     // The committed index is the smallest of the `count / 2 + 1` highest.
     let at = count - (count / 2 + 1);
     indexes[at]
@@ -103,19 +109,21 @@ fn majority_vote(voters: &[NodeId], votes: impl Fn(NodeId) -> Option<bool>) -> V
     if voters.is_empty() {
         return VoteResult::Won;
     }
+
     let needed = voters.len() / 2 + 1;
-    let mut yes = 0;
-    let mut open = 0;
+    let mut granted = 0;
+    let mut undecided = 0;
     for &voter in voters {
         match votes(voter) {
-            Some(true) => yes += 1,
+            Some(true) => granted += 1,
             Some(false) => {}
-            None => open += 1,
+            None => undecided += 1,
         }
     }
-    if yes >= needed {
+
+    if granted >= needed {
         VoteResult::Won
-    } else if yes + open >= needed {
+    } else if granted + undecided >= needed {
         VoteResult::Pending
     } else {
         VoteResult::Lost

@@ -1,7 +1,7 @@
 //! Linearizable reads without log entries (thesis section 6.4).
 //!
-//! A read is safe at the commit index that the leader has when the request arrives, if it still
-//! leads then. With `Safe` the leader asks a quorum.
+//! A read is safe at the commit index that the leader has when the request arrives, provided that
+//! it is still the leader then. With [`ReadOnly::Safe`], a quorum must confirm that.
 
 use bytes::Bytes;
 
@@ -19,13 +19,15 @@ impl Raft {
         // voter respond immediately. We do not, because the commit index on disk may trail what was
         // acknowledged before a crash.
         if !self.has_committed_in_term() {
-            if self.reads.waiting().1 < self.config.reads_max {
+            if self.reads.postponed_count() < self.config.reads_max {
                 self.reads.postpone(message);
             }
             return;
         }
-        let postponed = self.reads.waiting().1;
+
+        let postponed = self.reads.postponed_count();
         assert!(postponed == 0, "{postponed} older reads wait for a commit that already happened");
+
         let committed = self.log.committed();
         let Message { from, entries, .. } = message;
         let is_alone = self.tracker.membership.is_sole_voter(self.id);
@@ -37,7 +39,9 @@ impl Raft {
             self.respond_to_read(from, entries, committed);
             return;
         }
-        if self.reads.waiting().0 >= self.config.reads_max {
+
+        // The responses to the next heartbeats confirm the leadership.
+        if self.reads.unconfirmed_count() >= self.config.reads_max {
             return;
         }
         self.reads.push(self.id, PendingRead { from, entries, index: committed });
@@ -46,10 +50,11 @@ impl Raft {
 
     /// Leader: handles the heartbeat context echoed by `from`.
     pub(crate) fn on_read_ack(&mut self, from: NodeId, context: &Bytes) {
-        // Contexts of any other length are not ours.
+        // The context of a read is its number, in eight bytes. Ignore any other context.
         let Ok(number) = <[u8; 8]>::try_from(context.as_ref()) else {
             return;
         };
+
         self.reads.ack(from, u64::from_le_bytes(number));
         self.release_reads();
     }
@@ -67,6 +72,7 @@ impl Raft {
         if !self.has_committed_in_term() {
             return;
         }
+
         for message in self.reads.take_postponed() {
             self.on_read_index(message);
         }
@@ -94,6 +100,7 @@ impl Raft {
             );
             return;
         }
+
         self.send(Message { to: self.leader, ..message });
     }
 
@@ -109,6 +116,7 @@ impl Raft {
             );
             return;
         };
+
         self.read_states.push(ReadState { index: message.index, context: entry.data });
     }
 }

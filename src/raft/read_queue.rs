@@ -33,36 +33,49 @@ pub(crate) struct PendingRead {
 }
 
 impl ReadQueue {
-    /// Number of the newest read. That of the last one released if none waits.
+    /// The number of the newest read, whether it still waits or was released.
     fn newest(&self) -> u64 {
         self.confirmed + self.queue.len() as u64
     }
 
-    /// Context of the next heartbeats: the number of the newest read. Empty if none waits.
+    /// Context of the next heartbeats: the number of the newest read. Empty if no read waits.
     pub(crate) fn heartbeat_context(&self) -> Bytes {
         if self.queue.is_empty() {
             return Bytes::new();
         }
+
         Bytes::copy_from_slice(&self.newest().to_le_bytes())
     }
 
     /// Numbers of reads that wait: for a quorum, and for the first commit of the term.
     pub(crate) fn waiting(&self) -> (usize, usize) {
-        (self.queue.len(), self.postponed.len())
+        (self.unconfirmed_count(), self.postponed_count())
+    }
+
+    /// Number of reads that wait for a quorum.
+    pub(crate) fn unconfirmed_count(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// Number of reads that wait for the first commit of the term.
+    pub(crate) fn postponed_count(&self) -> usize {
+        self.postponed.len()
     }
 
     /// Adds a read, which the leader `id` itself confirms at once.
     pub(crate) fn push(&mut self, id: NodeId, read: PendingRead) {
         let last = self.queue.back().map_or(Index::ZERO, |last| last.index);
         assert!(last <= read.index, "a read at {} after one at {last}", read.index);
+
         self.queue.push_back(read);
         self.ack(id, self.newest());
     }
 
     /// Notes that `id` has echoed `number`.
     pub(crate) fn ack(&mut self, id: NodeId, number: u64) {
-        // An echo cannot be ahead of us, unless it is corrupt.
+        // Only a corrupt echo can have a number that we have not used yet.
         let number = number.min(self.newest());
+
         match self.acks.iter_mut().find(|(member, _)| *member == id) {
             Some((_, highest)) => *highest = number.max(*highest),
             None => self.acks.push((id, number)),
@@ -71,8 +84,13 @@ impl ReadQueue {
 
     /// Takes out the reads that a quorum has confirmed.
     pub(crate) fn release(&mut self, voters: &Voters) -> Vec<PendingRead> {
-        let acked = |id| self.acks.iter().find(|(member, _)| *member == id).map(|(_, n)| Index(*n));
+        // Read numbers are counted like log indexes: find the highest that a quorum has reached.
+        let acked = |id| {
+            let (_, number) = self.acks.iter().find(|(member, _)| *member == id)?;
+            Some(Index(*number))
+        };
         let quorum = voters.committed(acked).0;
+
         let ready = quorum.saturating_sub(self.confirmed).min(self.queue.len() as u64);
         self.confirmed += ready;
         self.queue.drain(..ready as usize).collect()

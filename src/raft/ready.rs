@@ -39,22 +39,22 @@ impl Ready {
     }
 }
 
-/// Sync mode: work that `advance` has to do for the Ready that is out.
+/// Sync mode: the work that `advance` has to do for the outstanding Ready.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OutstandingReady {
-    /// The node's own votes and append acknowledgements. They hold only once the Ready is durable.
+    /// The node's own votes and append acknowledgements. They count only once the Ready is durable.
     pub(crate) self_messages: Vec<Message>,
     pub(crate) append_response: Option<Message>,
     pub(crate) applied: Option<AppliedBatch>,
 }
 
-/// A batch of committed entries, without the entries.
+/// The last index and the sizes of a batch of committed entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AppliedBatch {
     pub(crate) last: Index,
-    /// Part of the bytes that `committed_bytes_max` limits.
+    /// The encoded size, which counts against `committed_bytes_max`.
     pub(crate) encoded_bytes: u64,
-    /// Part of the bytes that `uncommitted_bytes_max` limits.
+    /// The payload size, which counts against `uncommitted_bytes_max`.
     pub(crate) payload_bytes: u64,
 }
 
@@ -62,7 +62,7 @@ impl AppliedBatch {
     /// The batch of these entries. `None` if there are none.
     pub(crate) fn from_entries(entries: &[Entry]) -> Option<AppliedBatch> {
         let last = entries.last()?.index;
-        let encoded_bytes = entries.iter().map(|e| crate::codec::entry_len(e) as u64).sum();
+        let encoded_bytes = entries.iter().map(|entry| crate::codec::entry_len(entry) as u64).sum();
         let payload_bytes = payload_bytes(entries);
         Some(AppliedBatch { last, encoded_bytes, payload_bytes })
     }
@@ -74,19 +74,20 @@ pub(crate) fn payload_bytes(entries: &[Entry]) -> u64 {
 
 /// The message for the apply thread.
 pub(crate) fn storage_apply(id: NodeId, entries: &[Entry]) -> Message {
-    let done = Message {
+    let response = Message {
         kind: MessageKind::StorageApplyResp,
         to: id,
         from: NodeId::LOCAL_APPLY_THREAD,
         entries: entries.to_vec(),
         ..Message::default()
     };
+
     Message {
         kind: MessageKind::StorageApply,
         to: NodeId::LOCAL_APPLY_THREAD,
         from: id,
         entries: entries.to_vec(),
-        responses: vec![done],
+        responses: vec![response],
         ..Message::default()
     }
 }

@@ -16,9 +16,10 @@ impl Rng {
         norn_words::splitmix64(&mut self.0)
     }
 
-    /// Uniform in `0..bound`, by multiplication instead of a biased remainder.
+    /// A number in `0..bound`. It scales by multiplication, which uses the generator's high bits.
     pub(crate) fn below(&mut self, bound: u32) -> u32 {
         assert!(bound > 0, "no number is below {bound}");
+
         let high = self.next() >> 32;
         ((high * u64::from(bound)) >> 32) as u32
     }
@@ -30,14 +31,16 @@ mod tests {
 
     #[test]
     fn rng_is_deterministic_and_covers_range() {
-        let mut a = Rng::new(7);
-        let mut b = Rng::new(7);
+        let mut rng = Rng::new(7);
+        let mut twin = Rng::new(7);
         let mut seen = [0u32; 10];
+
         for _ in 0..1000 {
-            let n = a.below(10);
-            assert_eq!(n, b.below(10));
-            seen[n as usize] += 1;
+            let number = rng.below(10);
+            assert_eq!(number, twin.below(10));
+            seen[number as usize] += 1;
         }
+
         assert!(seen.iter().all(|&count| count > 50), "{seen:?}");
     }
 }

@@ -1,7 +1,7 @@
 //! Log lines for operators and scripts, collected and never written anywhere.
 //!
-//! The core has no logger. It keeps lines until the caller drains them, and formats nothing at all
-//! below the threshold, which is `Off` at first.
+//! The crate has no logger. It keeps lines until the caller drains them, and formats no line below
+//! the threshold, which is initially `Off`.
 
 /// Severity of a [`LogLine`], and threshold below which lines are not collected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
@@ -50,7 +50,8 @@ const LINES_MAX: usize = 65_536;
 pub(crate) struct LogSink {
     threshold: LogLevel,
     lines: Vec<LogLine>,
-    /// Not part of an image: the application sets it again after decoding one.
+    /// See `RawNode::mute_stale_acks`. It is not encoded, so the application must set it again
+    /// after decoding a node.
     #[codec(skip)]
     pub(crate) mutes_stale_acks: bool,
 }

@@ -1,8 +1,8 @@
 //! The stable part of the log, kept in memory.
 //!
-//! `MemStorage` holds what the application has made durable: it is filled by the application, after
-//! the disk, and read by the node. It is *not* durable itself; after a restart it is rebuilt from
-//! disk.
+//! `MemStorage` holds what the application has made durable. The application fills it after each
+//! write to the disk, and the node reads it. It is *not* durable itself: after a restart it is
+//! rebuilt from the disk.
 //!
 //! ```text
 //!   base (snapshot or compaction point)    entries
@@ -27,15 +27,15 @@ pub struct MemStorage {
     /// Index and term just before the first entry; the term outlives the entry, for log matching.
     base_index: Index,
     base_term: Term,
-    /// Terms up to the base, as far as the entries were compacted here.
+    /// The terms up to the base, for the entries that [`MemStorage::compact`] has dropped.
     compacted_terms: CompactedTerms,
     /// Value of `ends` just before the first entry.
     base_end: u64,
     entries: BlockDeque<Entry>,
     /// For each entry, the payload bytes of the log up to its end, compacted entries included.
     ends: BlockDeque<u64>,
-    /// Snapshot made for sending. A follower that is too far behind gets it instead of `snapshot`,
-    /// if it is newer.
+    /// A snapshot made only for sending. If it is newer than `snapshot`, it is the one that
+    /// followers get.
     offered: Option<Snapshot>,
     snapshot_unavailable: bool,
 }
@@ -69,13 +69,14 @@ impl MemStorage {
         self.hard_state
     }
 
-    /// Notes the durable state.
+    /// Records the hard state that has become durable.
     ///
     /// # Panics
     /// If the term decreases, which means that the application reordered its writes.
     pub fn set_hard_state(&mut self, hard_state: HardState) {
         let before = self.hard_state;
         assert!(before.term <= hard_state.term, "{hard_state:?} is written after {before:?}");
+
         self.hard_state = hard_state;
     }
 
@@ -90,7 +91,7 @@ impl MemStorage {
         &self.snapshot
     }
 
-    /// Index of the oldest entry. If there is none, of the next one to come.
+    /// The index of the oldest entry, or of the next entry if the log is empty.
     pub fn first_index(&self) -> Index {
         self.base_index.next()
     }
@@ -108,6 +109,7 @@ impl MemStorage {
         if index == self.base_index {
             return Ok(self.base_term);
         }
+
         match self.entries.get(index.distance_from(self.first_index())) {
             Some(entry) => Ok(entry.term),
             None => Err(StorageError::Unavailable),
@@ -141,19 +143,21 @@ impl MemStorage {
         if high > self.last_index().next() || low > high {
             return Err(StorageError::Unavailable);
         }
+
         let from = low.distance_from(self.first_index());
         let to = high.distance_from(self.first_index());
         Ok(take_limited(self.entries.range(from..to), bytes_max, out))
     }
 
-    /// Adds durable entries. They replace everything from the index of the first one on. Compacted
-    /// ones are skipped.
+    /// Adds durable entries. They replace everything from their first index on. Entries that are
+    /// already compacted are skipped.
     ///
     /// # Panics
-    /// If they would leave a gap: the application lost a write.
+    /// If the entries would leave a gap, which means that the application lost a write.
     pub fn append(&mut self, mut entries: Vec<Entry>) {
         let Some(first) = entries.first() else { return };
         let mut first = first.index;
+
         if first <= self.base_index {
             let compacted = self.base_index.next().distance_from(first).min(entries.len());
             entries.drain(..compacted);
@@ -167,9 +171,12 @@ impl MemStorage {
             "append at {first} leaves a gap after {}",
             self.last_index()
         );
+
+        // Cut off the entries that are replaced.
         let kept = first.distance_from(self.first_index());
         self.entries.truncate(kept);
         self.ends.truncate(kept);
+
         let mut end = self.ends.last().copied().unwrap_or(self.base_end);
         self.ends.extend(entries.iter().map(|entry| {
             end += entry.data.len() as u64;
@@ -184,6 +191,7 @@ impl MemStorage {
         if self.snapshot.index != Index::ZERO && self.snapshot.index >= snapshot.index {
             return Err(StorageError::SnapshotOutOfDate);
         }
+
         self.base_index = snapshot.index;
         self.base_term = snapshot.term;
         self.compacted_terms = CompactedTerms::default();
@@ -205,6 +213,7 @@ impl MemStorage {
         if index <= self.snapshot.index {
             return Err(StorageError::SnapshotOutOfDate);
         }
+
         let term = self.term(index)?;
         self.snapshot = Snapshot { data, index, term, conf_state };
         Ok(&self.snapshot)
@@ -217,6 +226,8 @@ impl MemStorage {
         }
         let term = self.term(index)?;
         let dropped = index.distance_from(self.base_index);
+
+        // Remember the terms of the dropped entries.
         self.compacted_terms.push(self.base_index, self.base_term);
         if term != self.base_term {
             for entry in self.entries.range(0..dropped) {
@@ -242,12 +253,12 @@ impl MemStorage {
     }
 
     pub(crate) fn entry(&self, index: Index) -> Option<&Entry> {
-        let behind = index.0.checked_sub(self.base_index.0 + 1)?;
-        self.entries.get(usize::try_from(behind).ok()?)
+        let position = index.0.checked_sub(self.base_index.0 + 1)?;
+        self.entries.get(usize::try_from(position).ok()?)
     }
 
-    /// Payload bytes of the entries after `after` up to and including `to`, as far as they are
-    /// here.
+    /// Payload bytes of the entries after `after` up to and including `to`. Entries that are not in
+    /// the log count as zero.
     pub fn payload_bytes(&self, after: Index, to: Index) -> u64 {
         self.end_of(to).saturating_sub(self.end_of(after))
     }
@@ -265,8 +276,10 @@ impl MemStorage {
         if self.base_end + bytes >= end {
             return self.base_index;
         }
+
         let last_dropped = self.ends.partition_point(|kept| *kept + bytes < end);
         let index = Index(self.base_index.0 + last_dropped as u64 + 1).min(to);
+
         let kept = self.payload_bytes(index, to);
         assert!(kept <= bytes, "{kept} bytes lie between {index} and {to}, not {bytes}");
         index
@@ -277,6 +290,7 @@ impl MemStorage {
         if self.snapshot_unavailable {
             return Err(StorageError::SnapshotTemporarilyUnavailable);
         }
+
         match &self.offered {
             Some(offered) if offered.index > self.snapshot.index => Ok(offered),
             _ => Ok(&self.snapshot),
@@ -295,26 +309,27 @@ impl MemStorage {
     }
 }
 
-/// Clones entries until the next one would exceed `bytes_max` encoded bytes; the first always fits.
+/// Clones entries into `out` until the next one would exceed `bytes_max` encoded bytes. The first
+/// entry is always taken. Returns the encoded size of the entries taken.
 pub(crate) fn take_limited<'a>(
     entries: impl ExactSizeIterator<Item = &'a Entry>,
     bytes_max: u64,
     out: &mut Vec<Entry>,
 ) -> u64 {
-    let mut bytes = 0u64;
-    let mut is_first = true;
     if bytes_max == u64::MAX {
         out.reserve(entries.len());
     }
-    for entry in entries {
-        let next = bytes.saturating_add(codec::entry_len(entry) as u64);
-        if !is_first && next > bytes_max {
+
+    let mut bytes = 0u64;
+    for (i, entry) in entries.enumerate() {
+        let total = bytes.saturating_add(codec::entry_len(entry) as u64);
+        if i > 0 && total > bytes_max {
             break;
         }
-        is_first = false;
-        bytes = next;
+        bytes = total;
         out.push(entry.clone());
     }
+
     bytes
 }
 
@@ -367,17 +382,20 @@ mod tests {
         storage.append(all(1));
         storage.append((8..=9).map(|i| entry(i, 50)).collect());
         storage.append(all(8));
+
         for compacted in [0, 1, 4, 7, 10] {
             if compacted > 0 {
                 storage.compact(Index(compacted)).unwrap();
             }
+
             let naive = |after: u64, to: u64| -> u64 {
                 let here = storage
                     .entries
                     .range(0..storage.entries.len())
-                    .filter(|e| e.index.0 > after && e.index.0 <= to);
-                here.map(|e| e.data.len() as u64).sum()
+                    .filter(|entry| entry.index.0 > after && entry.index.0 <= to);
+                here.map(|entry| entry.data.len() as u64).sum()
             };
+
             for to in compacted..=10 {
                 for after in 0..=12 {
                     let bytes = storage.payload_bytes(Index(after), Index(to));
@@ -390,6 +408,7 @@ mod tests {
                 }
             }
         }
+
         let snapshot = Snapshot { index: Index(20), term: Term(2), ..Snapshot::default() };
         storage.apply_snapshot(snapshot).unwrap();
         storage.append(vec![entry(21, 5)]);

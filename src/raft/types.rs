@@ -38,7 +38,7 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// Election term. 0 means "before any election" and, in a message, for "no term attached".
+/// Election term. 0 means "before any election" and, in a message, "no term attached".
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, norn_words::Codec)]
 pub struct Term(pub u64);
 
@@ -74,7 +74,7 @@ impl Index {
         (self.0 - earlier.0) as usize
     }
 
-    /// Entries after `earlier` up to this one; none if `earlier` is later.
+    /// The number of entries after `earlier` up to this index, or 0 if `earlier` is greater.
     pub fn since(self, earlier: Index) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
@@ -137,7 +137,8 @@ pub struct HardState {
     pub term: Term,
     /// The member voted for in this term, or [`NodeId::NONE`].
     pub vote: NodeId,
-    /// Commit index. After a crash it may trail the true one: changes of it alone are not synced.
+    /// The commit index. After a crash it may be too low, because a change of the commit index
+    /// alone is not synced.
     pub commit: Index,
 }
 
@@ -207,6 +208,7 @@ impl ConfState {
             ids.sort_unstable();
             ids
         }
+
         self.auto_leave == other.auto_leave
             && sorted(&self.voters) == sorted(&other.voters)
             && sorted(&self.learners) == sorted(&other.learners)

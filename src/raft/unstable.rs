@@ -68,7 +68,8 @@ impl Unstable {
     /// Term at `index`, if it belongs to an unstable entry or snapshot.
     pub(crate) fn term(&self, index: Index) -> Option<Term> {
         if index < self.offset {
-            return self.snapshot.as_ref().filter(|s| s.index == index).map(|s| s.term);
+            let snapshot = self.snapshot.as_ref()?;
+            return (snapshot.index == index).then_some(snapshot.term);
         }
         self.entries.get(index.distance_from(self.offset)).map(|entry| entry.term)
     }
@@ -94,7 +95,7 @@ impl Unstable {
     }
 
     pub(crate) fn next_snapshot(&self) -> Option<&Snapshot> {
-        self.snapshot.as_ref().filter(|_| !self.snapshot_in_progress)
+        if self.snapshot_in_progress { None } else { self.snapshot.as_ref() }
     }
 
     /// Notes that everything unstable has been handed to storage.
@@ -129,6 +130,7 @@ impl Unstable {
             );
             return;
         }
+
         self.entries.drop_first(index.next().distance_from(self.offset));
         self.offset = index.next();
         self.offset_in_progress = self.offset_in_progress.max(self.offset);
@@ -156,6 +158,7 @@ impl Unstable {
     pub(crate) fn truncate_and_append(&mut self, sink: &mut LogSink, entries: Vec<Entry>) {
         let Some(first) = entries.first() else { return };
         let from = first.index;
+
         if from < self.end() || from < self.offset {
             if from <= self.offset {
                 note!(sink, Info, "replace the unstable entries from index {from}");
@@ -170,20 +173,23 @@ impl Unstable {
                 self.offset_in_progress = self.offset_in_progress.min(from);
             }
         }
+
         assert!(from == self.end(), "append at {from} to a log that ends before {}", self.end());
         self.entries.extend(entries);
         self.assert_order();
     }
 
-    /// Checks that the parts follow each other as in the drawing above.
+    /// Checks that the parts follow each other as in the module's diagram.
     fn assert_order(&self) {
         let offset = self.offset;
         let given = self.offset_in_progress;
         let end = self.end();
         assert!(offset <= given, "storage was given entries to {given}, and has them to {offset}");
         assert!(given <= end, "storage was given entries to {given}, and the log ends at {end}");
+
         let snapshot = self.snapshot.as_ref().map(|snapshot| snapshot.index);
         assert!(snapshot < Some(offset), "a snapshot of {snapshot:?} covers entry {offset}");
+
         let last = self.entries.last().map(|entry| entry.index.next());
         assert!(last.is_none_or(|last| last == end), "{last:?} follows the last entry, not {end}");
     }

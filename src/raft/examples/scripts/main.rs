@@ -17,6 +17,7 @@ fn main() -> ExitCode {
         eprintln!("usage: scripts [--rewrite] DIR...");
         return ExitCode::FAILURE;
     }
+
     let mut passed = 0;
     let mut total = 0;
     for path in paths {
@@ -27,6 +28,7 @@ fn main() -> ExitCode {
                 return ExitCode::FAILURE;
             }
         };
+
         for file in files {
             let report = match runner::run_file(&file, rewrite) {
                 Ok(report) => report,
@@ -35,6 +37,7 @@ fn main() -> ExitCode {
                     return ExitCode::FAILURE;
                 }
             };
+
             for failure in &report.failures {
                 println!("{}:{failure}\n", file.display());
             }
@@ -42,6 +45,7 @@ fn main() -> ExitCode {
             total += report.total;
         }
     }
+
     println!("passed {passed} of {total}");
     if passed == total && total > 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

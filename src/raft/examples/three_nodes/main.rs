@@ -16,9 +16,15 @@ use std::error::Error;
 use simulation::Simulation;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let seed = std::env::args().nth(1).map_or(Ok(0), |seed| seed.parse());
-    let seed = seed.map_err(|error| format!("the seed must be a number: {error}"))?;
+    let seed = match std::env::args().nth(1) {
+        Some(text) => {
+            text.parse().map_err(|error| format!("the seed must be a number: {error}"))?
+        }
+        None => 0,
+    };
+
     let report = Simulation::new(seed)?.run()?;
+
     println!(
         "seed {seed}: {} acknowledged writes, {} crashes",
         report.acknowledged, report.crashes

@@ -23,7 +23,7 @@ pub struct Replica {
     wal: Wal,
 }
 
-/// What a replica may reveal, now that the state behind it is durable.
+/// The results of [`Replica::handle_ready`]. The state that they depend on is durable.
 #[derive(Default)]
 pub struct Output {
     pub messages: Vec<Message>,
@@ -39,14 +39,21 @@ impl Replica {
         if !Wal::exists(disk, &dir)? {
             Wal::create(disk, dir.clone(), Bytes::new(), options)?;
         }
-        // This also truncates a write that a crash has torn.
+
+        // Opening the WAL also truncates a write that a crash has torn.
         let (wal, replay) = Wal::open(disk, dir, WalPosition::default(), options)?;
         let WalHardState { term, vote, commit } = replay.state.unwrap_or_default();
         let hard_state = HardState { term: Term(term), vote: NodeId(vote), commit: Index(commit) };
-        let entries = replay.entries.into_iter().map(|entry| codec::decode_entry(entry.data));
+        let mut entries = Vec::new();
+        for entry in replay.entries {
+            entries.push(codec::decode_entry(entry.data)?);
+        }
+
+        // An empty snapshot carries the initial membership.
         let conf_state = ConfState { voters: VOTERS.to_vec(), ..ConfState::default() };
         let base = Snapshot { conf_state, ..Snapshot::default() };
-        let storage = MemStorage::recovered(base, hard_state, entries.collect::<Result<_, _>>()?);
+        let storage = MemStorage::recovered(base, hard_state, entries);
+
         let raft = RawNode::new(Config::new(id, seed), storage)?;
         Ok(Replica { raft, values: BTreeMap::new(), wal })
     }
@@ -57,17 +64,20 @@ impl Replica {
         let mut output = Output::default();
         while self.raft.has_ready() {
             let ready = self.raft.ready();
-            // Votes and acknowledgements promise that this is on disk, so it goes first.
+
+            // Votes and acknowledgements promise that the Ready is on disk, so persist it first.
             self.persist(&ready, disk)?;
             if let Some(hard_state) = ready.hard_state {
                 self.raft.storage_mut().set_hard_state(hard_state);
             }
             self.raft.storage_mut().append(ready.entries);
+
             output.messages.extend(ready.messages);
             for entry in ready.committed_entries {
                 self.apply(&entry);
                 output.applied.push(entry);
             }
+
             self.raft.advance();
         }
         Ok(output)
@@ -85,6 +95,7 @@ impl Replica {
             vote: state.vote.0,
             commit: state.commit.0,
         });
+
         // The WAL only lists disk operations. A server would run them on another thread.
         let mut ops = Vec::new();
         let save = Save { entries: &entries, state, snapshot: None, sync: ready.must_sync };

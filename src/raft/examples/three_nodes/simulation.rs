@@ -24,11 +24,16 @@ pub struct Report {
 
 pub struct Simulation {
     rng: u64,
-    nodes: Vec<(Replica, MemDisk)>,
+    nodes: Vec<Node>,
     in_flight: Vec<Message>,
     /// Every entry that any node has applied. A client would get its response at that moment.
     applied: BTreeMap<Index, Entry>,
     crashes: u64,
+}
+
+struct Node {
+    replica: Replica,
+    disk: MemDisk,
 }
 
 impl Simulation {
@@ -37,8 +42,10 @@ impl Simulation {
         let mut rng = seed;
         for id in VOTERS {
             let mut disk = MemDisk::new();
-            nodes.push((Replica::open(id, norn_words::splitmix64(&mut rng), &mut disk)?, disk));
+            let replica = Replica::open(id, norn_words::splitmix64(&mut rng), &mut disk)?;
+            nodes.push(Node { replica, disk });
         }
+
         Ok(Simulation { rng, nodes, in_flight: Vec::new(), applied: BTreeMap::new(), crashes: 0 })
     }
 
@@ -46,23 +53,39 @@ impl Simulation {
     pub fn run(mut self) -> Result<Report, Box<dyn Error>> {
         for step in 0..FAULT_STEPS {
             self.inject_faults()?;
+
             let node = self.below(3) as usize;
             let key = self.below(4);
             // Without a leader the proposal is dropped. A real client would retry.
-            let _ = self.nodes[node].0.raft.propose(format!("key{key}={step}").into());
+            let _ = self.nodes[node].replica.raft.propose(format!("key{key}={step}").into());
+
             self.step()?;
         }
+
         // Whatever was acknowledged must survive a power loss on all nodes at once.
-        (0..3).try_for_each(|node| self.crash_and_restart(node))?;
-        (0..RECOVERY_STEPS).try_for_each(|_| self.step())?;
+        for node in 0..3 {
+            self.crash_and_restart(node)?;
+        }
+        self.recover()?;
 
         let last = self.applied.keys().next_back().copied().unwrap_or_default();
-        let values = self.nodes[0].0.values.clone();
-        if self.nodes.iter().any(|(node, _)| node.raft.applied() != last || node.values != values) {
+        let values = self.nodes[0].replica.values.clone();
+        let differs =
+            |node: &Node| node.replica.raft.applied() != last || node.replica.values != values;
+        if self.nodes.iter().any(differs) {
             return Err(format!("the nodes have not converged at index {last}").into());
         }
+
         let acknowledged = self.applied.values().filter(|entry| !entry.data.is_empty()).count();
         Ok(Report { acknowledged, crashes: self.crashes, values })
+    }
+
+    /// Runs without new faults or proposals, so that the nodes can converge.
+    fn recover(&mut self) -> Result<(), Box<dyn Error>> {
+        for _ in 0..RECOVERY_STEPS {
+            self.step()?;
+        }
+        Ok(())
     }
 
     fn below(&mut self, bound: u64) -> u64 {
@@ -74,10 +97,11 @@ impl Simulation {
             match self.below(STEPS_PER_FAULT) {
                 0 => self.crash_and_restart(node)?,
                 // The node crashes later, in the middle of a write.
-                1 => self.nodes[node].1.fail_sync(1),
+                1 => self.nodes[node].disk.fail_sync(1),
                 _ => {}
             }
         }
+
         if !self.in_flight.is_empty() && self.below(4) == 0 {
             let lost = self.below(self.in_flight.len() as u64);
             // This also reorders the remaining messages.
@@ -89,9 +113,10 @@ impl Simulation {
     /// A power loss: the disk keeps what was synced, and arbitrary parts of the rest.
     fn crash_and_restart(&mut self, node: usize) -> Result<(), Box<dyn Error>> {
         let seed = self.below(u64::MAX);
-        let (replica, disk) = &mut self.nodes[node];
+        let Node { replica, disk } = &mut self.nodes[node];
         disk.crash(seed);
         *replica = Replica::open(VOTERS[node], seed, disk)?;
+
         self.crashes += 1;
         Ok(())
     }
@@ -99,22 +124,25 @@ impl Simulation {
     fn step(&mut self) -> Result<(), Box<dyn Error>> {
         for message in std::mem::take(&mut self.in_flight) {
             let node = VOTERS.iter().position(|id| *id == message.to).expect("a known node");
-            match self.nodes[node].0.raft.step(message) {
+            match self.nodes[node].replica.raft.step(message) {
                 // A forwarded proposal may reach a node that no longer leads.
                 Ok(()) | Err(norn_raft::StepError::Dropped(_)) => {}
                 Err(error) => return Err(error.into()),
             }
         }
+
         for node in 0..3 {
-            let (replica, disk) = &mut self.nodes[node];
+            let Node { replica, disk } = &mut self.nodes[node];
             replica.raft.tick();
             let Ok(output) = replica.handle_ready(disk) else {
                 self.crash_and_restart(node)?;
                 continue;
             };
+
             self.in_flight.extend(output.messages);
             for entry in output.applied {
-                if *self.applied.entry(entry.index).or_insert_with(|| entry.clone()) != entry {
+                let first = self.applied.entry(entry.index).or_insert_with(|| entry.clone());
+                if *first != entry {
                     return Err(format!("two entries were applied at index {}", entry.index).into());
                 }
             }
@@ -146,9 +174,13 @@ mod tests {
     #[test]
     fn the_checks_detect_lost_disks() {
         let mut simulation = Simulation::new(0).unwrap();
-        (0..RECOVERY_STEPS).try_for_each(|_| simulation.step()).unwrap();
-        simulation.nodes.iter_mut().for_each(|(node, _)| _ = node.raft.propose("a=b".into()));
-        (0..RECOVERY_STEPS).try_for_each(|_| simulation.step()).unwrap();
+        simulation.recover().unwrap();
+        for node in &mut simulation.nodes {
+            let _ = node.replica.raft.propose("a=b".into());
+        }
+        simulation.recover().unwrap();
+
+        // All nodes start again with empty disks.
         simulation.in_flight.clear();
         simulation.nodes = Simulation::new(1).unwrap().nodes;
         assert!(simulation.run().is_err());

@@ -41,6 +41,7 @@ fn entries_that_replace_an_in_flight_write_are_written() {
     append(&mut sim, 2, 3, (2, 2), &[3]);
     assert_eq!(queued_entries(&mut sim, 0), [(2, 2), (3, 2)]);
     assert_eq!(queued_entries(&mut sim, 1), [(3, 3)]);
+
     sim.step_append_thread(3);
     sim.step_append_thread(3);
     let stored = sim.raw(3).storage().term(Index(3));
@@ -50,17 +51,21 @@ fn entries_that_replace_an_in_flight_write_are_written() {
 #[test]
 fn stale_write_completion_does_not_stabilize_an_identical_entry() {
     let mut sim = follower();
-    // 1. Leader 1 sends an entry of term 2.     2. Leader 2 replaces it by one of term 3.
+
+    // 1. Leader 1 sends an entry of term 2.
+    // 2. Leader 2 replaces it with an entry of term 3.
     // 3. Leader 1, back in term 4, puts its old entry there again. All three writes are in flight.
     append(&mut sim, 1, 2, (1, 1), &[2]);
     append(&mut sim, 2, 3, (1, 1), &[3]);
     append(&mut sim, 1, 4, (1, 1), &[2, 4]);
+
     // 4. The first write completes. Its entry has the index and term of the one now in the log, but
     //    the second write, with another entry, is still pending.
     sim.step_append_thread(3);
     sim.step_append_thread(3);
     assert_eq!(sim.raw(3).storage().term(Index(2)), Ok(Term(3)), "the second write is on disk");
     assert_eq!(sim.raw(3).term_at(Index(2)), Some(Term(2)), "and the log must not show it");
+
     sim.step_append_thread(3);
     assert_eq!(sim.terms(3), [2, 4]);
     assert_eq!(sim.raw(3).storage().term(Index(2)), Ok(Term(2)));
@@ -70,6 +75,7 @@ fn stale_write_completion_does_not_stabilize_an_identical_entry() {
 fn entries_are_not_applied_before_they_are_stored_locally() {
     let mut sim = follower();
     append(&mut sim, 1, 2, (1, 1), &[2]);
+
     let commit = Message {
         kind: MessageKind::App,
         to: id(3),
@@ -84,6 +90,7 @@ fn entries_are_not_applied_before_they_are_stored_locally() {
     sim.process_ready(3);
     assert_eq!(sim.raw(3).committed(), Index(2));
     assert!(sim.host(3).apply_work.is_empty());
+
     sim.step_append_thread(3);
     sim.process_ready(3);
     assert_eq!(sim.host(3).apply_work.len(), 1);

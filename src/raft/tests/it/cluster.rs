@@ -33,26 +33,26 @@ enum Op {
 
 fn arb_ops() -> impl Strategy<Value = Vec<Op>> {
     let host = 1..=HOSTS;
-    let place = 0usize..1000;
+    let position = 0usize..1000;
     let op = prop_oneof![
         8 => host.clone().prop_map(Op::Tick),
         12 => host.clone().prop_map(Op::Work),
         10 => host.clone().prop_map(Op::AppendThread),
         8 => host.clone().prop_map(Op::ApplyThread),
-        30 => place.clone().prop_map(Op::Deliver),
-        4 => place.clone().prop_map(Op::Lose),
-        3 => place.prop_map(Op::Duplicate),
+        30 => position.clone().prop_map(Op::Deliver),
+        4 => position.clone().prop_map(Op::Lose),
+        3 => position.prop_map(Op::Duplicate),
         2 => host.clone().prop_map(Op::Campaign),
         6 => host.clone().prop_map(Op::Propose),
         3 => host.clone().prop_map(Op::Read),
-        1 => (host.clone(), host.clone()).prop_map(|(a, b)| Op::Transfer(a, b)),
+        1 => (host.clone(), host.clone()).prop_map(|(host, peer)| Op::Transfer(host, peer)),
         2 => host.clone().prop_map(Op::Compact),
         1 => host.clone().prop_map(Op::Crash),
-        1 => (host.clone(), host.clone()).prop_map(|(a, b)| Op::Unreachable(a, b)),
+        1 => (host.clone(), host.clone()).prop_map(|(host, peer)| Op::Unreachable(host, peer)),
         1 => (host.clone(), host.clone(), any::<bool>())
-            .prop_map(|(a, b, ok)| Op::SnapshotReport(a, b, ok)),
+            .prop_map(|(host, peer, ok)| Op::SnapshotReport(host, peer, ok)),
         1 => host.clone().prop_map(Op::Forget),
-        2 => (host.clone(), host, 0..3u8).prop_map(|(a, b, kind)| Op::Change(a, b, kind)),
+        2 => (host.clone(), host, 0..3u8).prop_map(|(host, peer, kind)| Op::Change(host, peer, kind)),
         1 => Just(Op::Settle),
     ];
     prop::collection::vec(op, 50..600)
@@ -85,7 +85,9 @@ fn run(settings: Config, ops: Vec<Op>) {
             Op::AppendThread(n) => sim.step_append_thread(n),
             Op::ApplyThread(n) => sim.step_apply_thread(n),
             Op::Deliver(i) if count > 0 => sim.deliver(i % count),
-            Op::Lose(i) if count > 0 => drop(sim.network.remove(i % count)),
+            Op::Lose(i) if count > 0 => {
+                sim.network.remove(i % count);
+            }
             Op::Duplicate(i) if count > 0 => {
                 let again = sim.network[i % count].clone();
                 sim.network.push(again);
@@ -123,6 +125,7 @@ fn run(settings: Config, ops: Vec<Op>) {
         }
         sim.check_invariants();
     }
+
     sim.check_log_matching();
     sim.assert_makes_progress();
     sim.check_log_matching();

@@ -17,6 +17,7 @@ fn golden_bytes() {
         codec::encode_entry(&entry)[..],
         [0x08, 1, 0x10, 2, 0x18, 0xac, 2, 0x22, 2, b'a', b'b']
     );
+
     let keep_alive = Message { kind: MessageKind::Heartbeat, ..Message::default() };
     assert_eq!(
         codec::encode_message(&keep_alive)[..],
@@ -24,8 +25,10 @@ fn golden_bytes() {
     );
     // etcd 3.7 omits fields that were never set.
     assert_eq!(codec::decode_message(Bytes::from_static(&[8, 8])).unwrap(), keep_alive);
+
     let hard = HardState { term: Term(1), vote: NodeId(2), commit: Index(0) };
     assert_eq!(codec::encode_hard_state(&hard)[..], [0x08, 1, 0x10, 2, 0x18, 0]);
+
     let state = ConfState {
         voters: vec![NodeId(1), NodeId(2)],
         learners: vec![NodeId(3)],
@@ -34,8 +37,10 @@ fn golden_bytes() {
     assert_eq!(codec::encode_conf_state(&state)[..], [0x08, 1, 0x08, 2, 0x10, 3, 0x28, 0]);
     let packed = Bytes::from_static(&[0x0a, 2, 1, 2, 0x12, 1, 3]);
     assert_eq!(codec::decode_conf_state(packed).unwrap(), state);
+
     let change = ConfChange { id: 7, node_id: NodeId(9), ..ConfChange::default() };
     assert_eq!(codec::encode_conf_change(&change)[..], [0x08, 7, 0x10, 0, 0x18, 9]);
+
     let snapshot = Snapshot { index: Index(4), term: Term(3), ..Snapshot::default() };
     assert_eq!(
         codec::encode_snapshot(&snapshot)[..],
@@ -48,17 +53,22 @@ fn malformed_input_is_rejected() {
     let decode = |bytes: &'static [u8]| codec::decode_message(Bytes::from_static(bytes));
     assert_eq!(decode(&[0x08]), Err(CodecError::Truncated));
     assert_eq!(decode(&[0x08, 99]), Err(CodecError::Enum { field: "message type", value: 99 }));
+
     // A length far beyond the input is rejected before anything is allocated.
     assert_eq!(decode(&[0x62, 0xff, 0xff, 0xff, 0xff, 0x0f]), Err(CodecError::Truncated));
     assert_eq!(decode(&[0x3a, 5, 8]), Err(CodecError::Truncated));
+
+    // A varint has at most ten bytes.
     let eleven = [0x10, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1];
     assert_eq!(codec::decode_message(Bytes::copy_from_slice(&eleven)), Err(CodecError::Varint));
     assert!(matches!(decode(&[0x0b]), Err(CodecError::Tag(_))));
+
     // An unknown field of every wire type is skipped.
     assert!(
         decode(&[0xa0, 1, 5, 0xa2, 1, 1, 0, 0xa5, 1, 0, 0, 0, 0, 0xa1, 1, 0, 0, 0, 0, 0, 0, 0, 0])
             .is_ok()
     );
+
     let mut nested = Message::default();
     for _ in 0..10 {
         nested = Message { responses: vec![nested], ..Message::default() };
@@ -71,8 +81,10 @@ fn malformed_input_is_rejected() {
 fn too_many_responses_are_rejected_at_any_depth() {
     let many = |count| Message { responses: vec![Message::default(); count], ..Message::default() };
     let decoded = |message: &Message| codec::decode_message(codec::encode_message(message));
+
     assert_eq!(decoded(&many(codec::RESPONSES_MAX)), Ok(many(codec::RESPONSES_MAX)));
     assert_eq!(decoded(&many(codec::RESPONSES_MAX + 1)), Err(CodecError::Responses));
+
     let nested = Message { responses: vec![many(32), many(32)], ..Message::default() };
     assert_eq!(decoded(&nested), Err(CodecError::Responses));
 }
@@ -177,8 +189,10 @@ proptest! {
         transition in 0..3usize,
     ) {
         prop_assert_eq!(codec::decode_conf_state(codec::encode_conf_state(&state)).unwrap(), state);
+
         let hard = HardState { term: Term(hard.0), vote: NodeId(hard.1), commit: Index(hard.2) };
         prop_assert_eq!(codec::decode_hard_state(codec::encode_hard_state(&hard)).unwrap(), hard);
+
         let kinds = [
             ConfChangeKind::AddNode,
             ConfChangeKind::RemoveNode,
@@ -188,6 +202,7 @@ proptest! {
         let (id, node, context) = change;
         let v1 = ConfChange { id, kind: kinds[transition], node_id: NodeId(node), context: context.clone() };
         prop_assert_eq!(codec::decode_conf_change(codec::encode_conf_change(&v1)).unwrap(), v1);
+
         let v2 = ConfChangeV2 {
             transition: [
                 ConfChangeTransition::Auto,

@@ -46,6 +46,7 @@ fn arb_config() -> impl Strategy<Value = Config> {
 fn run(settings: Config, steps: Vec<(Step, Vec<u64>)>) {
     let mut sim = Sim::new(HOSTS, &[1, 2, 3], settings);
     assert!(sim.elect(1, &[1, 2, 3]));
+
     for (step, connected) in steps {
         match step {
             Step::Campaign(n) => sim.raw(n).campaign(),
@@ -58,6 +59,7 @@ fn run(settings: Config, steps: Vec<(Step, Vec<u64>)>) {
         }
         sim.settle(&connected);
     }
+
     sim.assert_makes_progress();
     sim.check_log_matching();
 }
@@ -67,6 +69,7 @@ fn candidate_that_learns_of_its_demotion_ends_its_campaign() {
     for pre_vote in [false, true] {
         let mut sim = Sim::with_voters(4, Config { pre_vote, ..base_config() });
         assert!(sim.elect(1, &[1, 2, 3, 4]));
+
         let demote =
             |n| ConfChangeSingle { kind: ConfChangeKind::AddLearnerNode, node_id: NodeId(n) };
         let enter = ConfChangeV2 {
@@ -76,6 +79,7 @@ fn candidate_that_learns_of_its_demotion_ends_its_campaign() {
         };
         sim.raw(1).propose_conf_change(enter).unwrap();
         sim.settle(&[1, 2, 3, 4]);
+
         // Host 2 gets the entry that leaves the joint configuration, but not its commit index.
         sim.raw(1).propose_conf_change(ConfChangeV2::default()).unwrap();
         sim.process_ready(1);

@@ -21,12 +21,14 @@ fn naive_committed(voters: &[NodeId], acked: &BTreeMap<NodeId, Index>) -> Index 
 /// Enumerates all possible votes of the missing voters.
 fn naive_vote(voters: &[NodeId], votes: &BTreeMap<NodeId, bool>) -> VoteResult {
     let missing: Vec<_> = voters.iter().filter(|id| !votes.contains_key(id)).collect();
+
     let mut outcomes = Vec::new();
     for ballot in 0..1u32 << missing.len() {
         let yes = voters.iter().filter(|id| votes.get(id) == Some(&true)).count()
             + ballot.count_ones() as usize;
         outcomes.push(voters.is_empty() || yes * 2 > voters.len());
     }
+
     match (outcomes.contains(&true), outcomes.contains(&false)) {
         (true, false) => VoteResult::Won,
         (false, true) => VoteResult::Lost,

@@ -38,19 +38,22 @@ fn section_3_4_a_vote_is_cast_once_per_term_and_survives_a_crash() {
     let mut sim = Sim::with_voters(3, base_config());
     sim.raw(1).campaign();
     sim.process_ready(1);
-    let to_2 = sim.network.iter().position(|m| m.to == id(2)).unwrap();
+    let to_2 = sim.network.iter().position(|message| message.to == id(2)).unwrap();
     sim.deliver(to_2);
     sim.process_ready(2);
     sim.network.clear();
+
     sim.crash(2);
     assert_eq!(sim.raw(2).status().hard_state.vote, id(1));
+
     // 3 asks for the same term.
     sim.raw(3).campaign();
     sim.process_ready(3);
-    let to_2 = sim.network.iter().position(|m| m.to == id(2)).unwrap();
+    let to_2 = sim.network.iter().position(|message| message.to == id(2)).unwrap();
     sim.deliver(to_2);
     sim.process_ready(2);
-    let response = sim.network.iter().find(|m| m.kind == MessageKind::VoteResp).unwrap();
+    let response =
+        sim.network.iter().find(|message| message.kind == MessageKind::VoteResp).unwrap();
     assert!(response.reject);
 }
 
@@ -58,6 +61,7 @@ fn section_3_4_a_vote_is_cast_once_per_term_and_survives_a_crash() {
 fn section_3_5_a_diverged_log_is_repaired_to_the_leaders() {
     let mut sim = Sim::with_voters(3, base_config());
     assert!(sim.elect(1, &[1, 2, 3]));
+
     // 1 continues alone, then 2 and 3 continue without it.
     for text in ["lost-a", "lost-b", "lost-c"] {
         assert!(sim.propose(1, text));
@@ -67,6 +71,7 @@ fn section_3_5_a_diverged_log_is_repaired_to_the_leaders() {
     assert!(sim.propose(2, "kept"));
     sim.settle(&[2, 3]);
     assert_eq!(sim.terms(1).len(), 4);
+
     // A heartbeat is enough to find out.
     sim.tick(2, 1);
     sim.settle(&[1, 2, 3]);
@@ -81,6 +86,7 @@ fn section_3_6_1_only_a_complete_log_wins() {
     assert!(sim.elect(1, &[1, 2, 3]));
     assert!(sim.propose(1, "committed"));
     sim.settle(&[1, 2]);
+
     assert!(!sim.elect(3, &[1, 2, 3]), "3 lacks a committed entry");
     assert!(sim.elect(2, &[2, 3]), "2 has it");
     assert_eq!(sim.payloads(3), ["committed"]);
@@ -91,6 +97,7 @@ fn section_3_6_2_entries_of_older_terms_are_not_committed_by_counting() {
     // The five servers of figure 3.7, one entry per message.
     let mut sim = Sim::with_voters(5, Config { message_bytes_max: 0, ..base_config() });
     let old = Index(2);
+
     // (a) S1 leads term 2 and gets its entry to S2 only.
     sim.raw(1).campaign();
     sim.process_ready(1);
@@ -100,6 +107,7 @@ fn section_3_6_2_entries_of_older_terms_are_not_committed_by_counting() {
     sim.deliver_only(2);
     sim.process_ready(2);
     sim.network.clear();
+
     // (b) S5 leads term 3 by the votes of S3 and S4, and gets its entry to no other server.
     for _ in 0..2 {
         sim.raw(5).campaign();
@@ -110,6 +118,7 @@ fn section_3_6_2_entries_of_older_terms_are_not_committed_by_counting() {
     sim.process_ready(5);
     sim.network.clear();
     assert_eq!(sim.raw(5).term_at(old), Some(Term(3)));
+
     // (c) S1 restarts, leads term 4, and brings its old entry onto a majority: S1, S2, S3.
     sim.crash(1);
     sim.crash(5);
@@ -128,6 +137,8 @@ fn section_3_6_2_entries_of_older_terms_are_not_committed_by_counting() {
         sim.process_ready(1);
     }
     assert_eq!(sim.raw(3).term_at(old), Some(Term(2)));
+
+    // S2 has had the old entry since (a). Its acknowledgement completes the majority.
     let term = sim.raw(1).term();
     sim.raw(1)
         .step(Message {
@@ -142,6 +153,7 @@ fn section_3_6_2_entries_of_older_terms_are_not_committed_by_counting() {
     let matched = sim.raw(1).progress().filter(|(_, progress)| progress.matched >= old).count();
     assert_eq!(matched, 3, "the old entry is on a majority");
     assert!(sim.raw(1).committed() < old, "and must not be committed by counting that");
+
     // (d) S5 can still be elected, and overwrite the entry.
     sim.network.clear();
     for _ in 0..2 {
@@ -163,6 +175,7 @@ fn section_3_10_leadership_moves_to_a_follower_that_lags_after_it_caught_up() {
     assert!(sim.elect(1, &[1, 2, 3]));
     assert!(sim.propose(1, "missed by 3"));
     sim.settle(&[1, 2]);
+
     sim.raw(1).transfer_leader(id(3));
     assert!(!sim.propose(1, "refused"), "no proposals during a leadership transfer");
     sim.tick(1, 1);
@@ -185,9 +198,11 @@ fn section_3_8_a_crash_loses_no_acknowledged_entry() {
         assert!(sim.elect(1, &[1, 2, 3]));
         assert!(sim.propose(1, "kept"));
         sim.settle(&[1, 2, 3]);
+
         for n in 1..=3 {
             sim.crash(n);
         }
+
         assert!(sim.elect(3, &[2, 3]));
         assert_eq!(sim.payloads(2), ["kept"]);
         assert_eq!(sim.payloads(3), ["kept"]);
@@ -199,9 +214,11 @@ fn a_leader_does_not_count_itself_before_its_own_write_is_durable() {
     let mut sim = Sim::with_voters(1, Config { async_storage_writes: true, ..base_config() });
     assert!(sim.elect(1, &[1]));
     let committed = sim.raw(1).committed();
+
     assert!(sim.propose(1, "x"));
     sim.process_ready(1);
     assert_eq!(sim.raw(1).committed(), committed, "committed before it is durable");
+
     sim.step_append_thread(1);
     assert_eq!(sim.raw(1).committed(), committed.next());
 }
@@ -211,12 +228,14 @@ fn section_4_1_members_are_added_and_removed_one_at_a_time() {
     let mut sim = Sim::new(4, &[1, 2, 3], base_config());
     assert!(sim.elect(1, &[1, 2, 3]));
     let all = sim.all_ids();
+
     sim.raw(1).propose_conf_change(conf_change(ConfChangeKind::AddNode, 4)).unwrap();
     // A second one before the first is applied becomes an empty entry.
     sim.raw(1).propose_conf_change(conf_change(ConfChangeKind::RemoveNode, 2)).unwrap();
     sim.settle(&all);
     let voters = sim.raw(4).conf_state().voters;
     assert_eq!(voters, [1, 2, 3, 4].map(NodeId));
+
     // A commit takes three members now: 1 and 4 alone commit nothing.
     assert!(sim.propose(1, "x"));
     let before = sim.raw(1).committed();
@@ -225,6 +244,7 @@ fn section_4_1_members_are_added_and_removed_one_at_a_time() {
     sim.tick(1, 1);
     sim.settle(&all);
     assert!(sim.raw(1).committed() > before);
+
     sim.raw(1).propose_conf_change(conf_change(ConfChangeKind::RemoveNode, 2)).unwrap();
     sim.settle(&all);
     assert_eq!(sim.raw(4).conf_state().voters, [1, 3, 4].map(NodeId));
@@ -237,14 +257,17 @@ fn section_4_2_1_a_learner_catches_up_without_counting() {
     assert!(sim.elect(1, &[1]));
     sim.raw(1).propose_conf_change(conf_change(ConfChangeKind::AddLearnerNode, 2)).unwrap();
     sim.settle(&[1]);
+
     assert!(sim.propose(1, "alone"));
     sim.settle(&[1]);
     assert_eq!(sim.payloads(1), ["alone"], "a learner does not hold up the commit");
+
     sim.tick(1, 1);
     sim.settle(&[1, 2]);
     assert!(sim.raw(2).is_learner());
     let committed = sim.raw(1).committed();
     assert_eq!(sim.host(2).applied, committed);
+
     assert!(!sim.elect(2, &[1, 2]), "a learner does not campaign");
     assert!(sim.raw(1).is_leader());
 }
@@ -256,6 +279,7 @@ fn section_4_2_2_a_removed_leader_steps_down_only_if_configured() {
         assert!(sim.elect(1, &[1, 2, 3]));
         sim.raw(1).propose_conf_change(conf_change(ConfChangeKind::RemoveNode, 1)).unwrap();
         sim.settle(&[1, 2, 3]);
+
         assert_eq!(sim.raw(1).is_leader(), !step_down_on_removal);
         assert!(!sim.propose(1, "x"), "a removed leader accepts nothing");
         assert!(sim.elect(2, &[2, 3]));
@@ -271,6 +295,7 @@ fn section_4_2_2_last_voter_learns_of_the_committed_removal_from_a_vote_rejectio
         sim.process_ready(1);
         assert!(sim.propose(1, "never committed"));
         sim.process_ready(1);
+
         // Member 2 receives the change and nothing after it. Member 1 learns that 2 has the change,
         // but member 2 does not learn that it is committed.
         sim.network.truncate(1);
@@ -280,6 +305,7 @@ fn section_4_2_2_last_voter_learns_of_the_committed_removal_from_a_vote_rejectio
         sim.settle(&[1]);
         assert_eq!(sim.raw(1).conf_state().voters, [id(2)]);
         assert!(sim.raw(1).last_index() > sim.raw(2).last_index());
+
         // Member 2 does not know that the change is committed, and asks 1 for its vote.
         sim.network.clear();
         assert!(!sim.elect(2, &[1, 2]), "a vote requires an up-to-date log");
@@ -309,10 +335,12 @@ fn section_4_2_3_voter_with_outdated_membership_does_not_block_elections() {
             sim.settle(&[2, 3, 4]);
         }
         assert_eq!(sim.raw(4).conf_state().voters, [id(1), id(4)]);
+
         // 1 has tried alone for a while, and those that were removed are gone.
         for _ in 0..9 {
             assert!(!sim.elect(1, &[1]));
         }
+
         let mut ticks = 0;
         while !sim.raw(4).is_leader() {
             ticks += 1;
@@ -329,6 +357,7 @@ fn section_4_3_a_joint_configuration_needs_both_majorities() {
     let mut sim = Sim::new(5, &[1, 2, 3], base_config());
     assert!(sim.elect(1, &[1, 2, 3]));
     let all = sim.all_ids();
+
     let single = |kind, n| ConfChangeSingle { kind, node_id: id(n) };
     let swap = ConfChangeV2 {
         transition: ConfChangeTransition::JointExplicit,
@@ -343,6 +372,7 @@ fn section_4_3_a_joint_configuration_needs_both_majorities() {
     sim.raw(1).propose_conf_change(swap).unwrap();
     sim.settle(&all);
     assert!(sim.raw(1).membership().voters.is_joint());
+
     for (side, others) in [([1, 2, 3], "new"), ([1, 4, 5], "old")] {
         let before = sim.raw(1).committed();
         assert!(sim.propose(1, "x"));
@@ -352,6 +382,7 @@ fn section_4_3_a_joint_configuration_needs_both_majorities() {
         sim.settle(&all);
         assert!(sim.raw(1).committed() > before);
     }
+
     sim.raw(1).propose_conf_change(ConfChangeV2::default()).unwrap();
     sim.settle(&all);
     assert_eq!(sim.raw(5).conf_state().voters, [1, 4, 5].map(NodeId));
@@ -368,11 +399,13 @@ fn section_5_a_follower_behind_the_log_gets_a_snapshot() {
             sim.settle(&[1, 2]);
         }
         sim.host(1).compact();
+
         sim.tick(1, 1);
         sim.settle(&[1, 2, 3]);
         let [first, _, third] = &sim.hosts[..] else { panic!("three hosts") };
         assert_eq!((first.applied, first.digest), (third.applied, third.digest));
         assert!(sim.payloads(3).len() < 20, "it came as a snapshot, not as entries");
+
         // Replication resumes from there.
         assert!(sim.propose(1, "after"));
         sim.settle(&[1, 3]);
@@ -385,8 +418,10 @@ fn section_6_2_followers_of_a_live_leader_do_not_vote_and_a_cut_off_leader_steps
     let mut sim = Sim::with_voters(3, Config { check_quorum: true, ..base_config() });
     assert!(sim.elect(1, &[1, 2, 3]));
     let term = sim.raw(1).term();
+
     assert!(!sim.elect(2, &[2, 3]), "3 has heard from its leader");
     assert_eq!(sim.raw(3).term(), term);
+
     sim.tick(1, 20);
     assert_eq!(sim.raw(1).role(), Role::Follower, "no response for two election timeouts");
 }
@@ -399,12 +434,14 @@ fn section_6_4_a_deposed_leader_answers_no_reads() {
     assert!(sim.propose(2, "newer"));
     sim.settle(&[2, 3]);
     assert!(sim.raw(1).is_leader(), "it does not know yet");
+
     sim.read(1, "stale");
     sim.settle(&[1]);
     assert!(sim.host(1).reads.is_empty());
     sim.tick(1, 1);
     sim.settle(&[1, 2, 3]);
     assert!(sim.host(1).reads.is_empty(), "lost with the leadership");
+
     // A new read is forwarded to the new leader, and is current.
     sim.tick(2, 1);
     sim.settle(&[1, 2, 3]);
@@ -423,10 +460,12 @@ fn section_6_4_a_new_leader_answers_reads_only_after_its_first_commit() {
     assert!(sim.propose(1, "acknowledged"));
     sim.settle(&[1]);
     let acknowledged = sim.raw(1).committed();
+
     let mut hard = sim.raw(1).storage().hard_state();
     hard.commit = Index(1);
     sim.raw(1).storage_mut().set_hard_state(hard);
     sim.crash(1);
+
     sim.raw(1).campaign();
     sim.process_ready(1);
     assert!(sim.raw(1).is_leader());
@@ -442,6 +481,7 @@ fn late_heartbeat_response_does_not_confirm_a_newer_read_with_the_same_context()
     assert!(sim.elect(1, &[1, 2, 3]));
     sim.raw(1).read_index("same".into());
     sim.process_ready(1);
+
     // Both followers respond, but only 2's response is delivered. The other one is held back.
     let echoes: Vec<_> = std::mem::take(&mut sim.network);
     for message in echoes {
@@ -454,6 +494,7 @@ fn late_heartbeat_response_does_not_confirm_a_newer_read_with_the_same_context()
     sim.deliver(0);
     sim.process_ready(1);
     assert_eq!(sim.host(1).reads.len(), 1);
+
     sim.raw(1).read_index("same".into());
     for echo in [late, again.clone(), again] {
         sim.raw(1).step(echo).unwrap();
@@ -469,15 +510,18 @@ fn section_9_6_pre_votes_keep_a_returning_server_from_disturbing() {
     let term = sim.raw(1).term();
     assert!(sim.propose(1, "news"));
     sim.settle(&[1, 2]);
+
     for _ in 0..5 {
         sim.tick(3, 20);
         sim.settle(&[3]);
     }
     assert_eq!(sim.raw(3).term(), term, "its term does not grow while it is alone");
+
     sim.raw(3).campaign();
     sim.settle(&[1, 2, 3]);
     assert!(sim.raw(1).is_leader());
     assert_eq!(sim.raw(1).term(), term);
+
     // Without a leader, a pre-vote still leads to an election.
     assert!(sim.elect(2, &[2, 3]));
     assert_eq!(sim.raw(2).term(), Term(term.0 + 1));
@@ -494,12 +538,15 @@ fn initial_commit_and_applied_indexes_come_from_storage() {
             .map(|raw| (raw.committed(), raw.applied()))
             .ok()
     };
+
     assert_eq!(start(5, 0), Some((Index(5), Index(5))));
     assert_eq!(start(6, 0), Some((Index(6), Index(5))));
     assert_eq!(start(6, 6), Some((Index(6), Index(6))));
+
     // A commit index that is not synced may trail; what was saved or applied was committed.
     assert_eq!(start(4, 0), Some((Index(5), Index(5))));
     assert_eq!(start(5, 6), Some((Index(6), Index(6))));
+
     // But nothing may be beyond the log.
     assert_eq!(start(7, 0), None);
     assert_eq!(start(6, 7), None);
@@ -527,7 +574,7 @@ fn same_seed_same_elections() {
 impl Sim {
     /// Delivers the messages for `n` and drops the rest.
     fn deliver_only(&mut self, n: u64) {
-        self.network.retain(|m| m.to == id(n));
+        self.network.retain(|message| message.to == id(n));
         while !self.network.is_empty() {
             self.deliver(0);
         }
@@ -535,14 +582,17 @@ impl Sim {
 
     /// Delivers only vote requests to, and votes from, `voters`.
     fn settle_votes(&mut self, candidate: u64, voters: &[u64]) {
-        self.network.retain(|m| m.from == id(candidate) && voters.contains(&m.to.0));
+        self.network
+            .retain(|message| message.from == id(candidate) && voters.contains(&message.to.0));
         while !self.network.is_empty() {
             self.deliver(0);
         }
+
         for &n in voters {
             self.process_ready(n);
         }
-        self.network.retain(|m| m.to == id(candidate) && m.kind == MessageKind::VoteResp);
+        self.network
+            .retain(|message| message.to == id(candidate) && message.kind == MessageKind::VoteResp);
         while !self.network.is_empty() {
             self.deliver(0);
         }

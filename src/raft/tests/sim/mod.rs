@@ -36,11 +36,19 @@ pub struct Sim {
     settings: Config,
     /// Entry that was applied at each index on any host, with the digest after it. Checks state
     /// machine safety.
-    applied: BTreeMap<Index, (Term, Bytes, u64)>,
+    applied: BTreeMap<Index, AppliedEntry>,
     /// Leader of each term. Checks election safety.
     leaders: BTreeMap<Term, NodeId>,
     /// The highest index committed anywhere when each read was requested.
     read_floors: BTreeMap<Bytes, Index>,
+}
+
+/// An applied entry, with the digest of the state machine after it.
+#[derive(Clone, Debug, PartialEq)]
+struct AppliedEntry {
+    term: Term,
+    data: Bytes,
+    digest: u64,
 }
 
 pub fn id(n: u64) -> NodeId {
@@ -74,6 +82,7 @@ impl Sim {
             leaders: BTreeMap::new(),
             read_floors: BTreeMap::new(),
         };
+
         for n in 1..=count {
             let storage = if voters.contains(&n) {
                 // All voters start as if they had been there since term 1.
@@ -100,6 +109,7 @@ impl Sim {
         let seed = self.settings.seed + n * 1000 + restarts;
         let config = Config { id: NodeId(n), seed, ..self.settings.clone() };
         let raw = RawNode::new(config, storage).expect("a valid disk");
+
         let mut host = Host {
             raw,
             append_work: Vec::new(),
@@ -134,8 +144,9 @@ impl Sim {
             .expect("all of the log");
         let snapshot = storage.own_snapshot().clone();
         let storage = MemStorage::recovered(snapshot, storage.hard_state(), entries);
-        let reborn = self.start(n, storage, restarts);
-        *self.host(n) = reborn;
+
+        let restarted = self.start(n, storage, restarts);
+        *self.host(n) = restarted;
         self.check_invariants();
     }
 
@@ -144,21 +155,27 @@ impl Sim {
         if !self.raw(n).has_ready() {
             return;
         }
+
         let is_async = self.raw(n).config().async_storage_writes;
         let ready: Ready = self.raw(n).ready();
+
         for read in ready.read_states {
             let floor = self.read_floors.get(&read.context).copied().unwrap_or_default();
             assert!(read.index >= floor, "stale read at {n}: {} below {floor}", read.index);
             self.host(n).reads.push((read.context, read.index));
         }
+
         if !is_async {
             self.host(n).persist(ready.hard_state, ready.snapshot, ready.entries);
             self.apply(n, ready.committed_entries);
         }
+
         // As the crate's documentation requires, a candidate's term is durable before other members
         // learn of it.
-        let (mut votes, messages): (Vec<_>, Vec<_>) =
-            ready.messages.into_iter().partition(|m| is_async && m.kind == MessageKind::Vote);
+        let (mut votes, messages): (Vec<_>, Vec<_>) = ready
+            .messages
+            .into_iter()
+            .partition(|message| is_async && message.kind == MessageKind::Vote);
         for mut message in messages {
             match message.to {
                 NodeId::LOCAL_APPEND_THREAD => {
@@ -170,6 +187,7 @@ impl Sim {
             }
         }
         assert!(votes.is_empty(), "a candidate's new term must be persisted");
+
         if !is_async {
             self.raw(n).advance();
         }
@@ -182,10 +200,11 @@ impl Sim {
         if host.append_work.is_empty() {
             return;
         }
+
         let message = host.append_work.remove(0);
         let hard = HardState { term: message.term, vote: message.vote, commit: message.commit };
         let hard = (!hard.is_empty()).then_some(hard);
-        host.persist(hard, message.snapshot.map(|s| *s), message.entries);
+        host.persist(hard, message.snapshot.map(|snapshot| *snapshot), message.entries);
         self.respond(n, message.responses);
     }
 
@@ -213,17 +232,20 @@ impl Sim {
     fn apply(&mut self, n: u64, entries: Vec<Entry>) {
         for entry in entries {
             let host = self.host(n);
+
             // The entry was queued for the apply thread when the append thread installed a snapshot
             // that contains it.
             if entry.index <= host.installed {
                 continue;
             }
+
             assert_eq!(entry.index, host.applied.next(), "host {n} applies out of order");
             host.apply(&entry);
             host.offer_snapshot();
-            let now = (entry.term, entry.data.clone(), host.digest);
-            let was = self.applied.entry(entry.index).or_insert_with(|| now.clone());
-            assert_eq!(*was, now, "host {n} applies something else at {}", entry.index);
+
+            let applied = AppliedEntry { term: entry.term, data: entry.data, digest: host.digest };
+            let first = self.applied.entry(entry.index).or_insert_with(|| applied.clone());
+            assert_eq!(*first, applied, "host {n} applies something else at {}", entry.index);
         }
     }
 
@@ -253,7 +275,10 @@ impl Sim {
                     self.step_apply_thread(n);
                 }
             }
-            let inside = |m: &Message| members.contains(&m.from.0) && members.contains(&m.to.0);
+
+            let inside = |message: &Message| {
+                members.contains(&message.from.0) && members.contains(&message.to.0)
+            };
             self.network.retain(inside);
             if self.network.is_empty() {
                 return;
@@ -317,14 +342,16 @@ impl Sim {
             if raw.role() != Role::Leader {
                 continue;
             }
+
             // Election safety: at most one leader per term.
             let leader = *self.leaders.entry(raw.term()).or_insert(raw.id());
             assert_eq!(leader, raw.id(), "two leaders in term {}", raw.term());
             if raw.term() < newest_term {
                 continue;
             }
+
             // Leader completeness: what was applied anywhere is in the log of the newest leader.
-            for (index, (term, _, _)) in self.applied.iter().rev().take(20) {
+            for (index, AppliedEntry { term, .. }) in self.applied.iter().rev().take(20) {
                 if *index >= raw.storage().first_index() {
                     assert_eq!(
                         raw.term_at(*index),
@@ -350,20 +377,23 @@ impl Sim {
                 }
                 self.tick(n, 1);
             }
+
             // Snapshots that were lost are reported, as the transport's contract says.
-            for a in &all {
-                for b in &all {
-                    if self.network.is_empty() {
-                        self.raw(*a).report_snapshot(NodeId(*b), false);
+            if self.network.is_empty() {
+                for &sender in &all {
+                    for &receiver in &all {
+                        self.raw(sender).report_snapshot(NodeId(receiver), false);
                     }
                 }
             }
             self.settle(&all);
+
             // Take the newest leader. One that was removed without learning of it may keep leading
             // in an older term if nothing checks its quorum.
             let leaders = self.hosts.iter().filter(|host| host.raw.is_leader());
             let newest = leaders.max_by_key(|host| host.raw.term());
             let Some(leader) = newest.map(|host| host.raw.id().0) else { continue };
+
             // A joint configuration without automatic leave is left only if the application
             // proposes it.
             if !self.raw(leader).conf_state().voters_outgoing.is_empty() {
@@ -371,6 +401,7 @@ impl Sim {
                 self.settle(&all);
                 continue;
             }
+
             let text = format!("progress {round}");
             if self.propose(leader, &text) {
                 self.settle(&all);
@@ -379,6 +410,7 @@ impl Sim {
                 }
             }
         }
+
         let hosts = self.hosts.iter().map(|host| {
             let raw = &host.raw;
             let voters = host.raw.conf_state();
@@ -397,11 +429,12 @@ impl Sim {
             entries.into_iter().map(|entry| (entry.index, entry)).collect()
         };
         let logs: Vec<_> = self.hosts.iter().map(log).collect();
-        for a in &logs {
-            for b in &logs {
+
+        for left in &logs {
+            for right in &logs {
                 let mut must_match = false;
-                for (index, entry) in a.iter().rev() {
-                    let Some(other) = b.get(index) else { continue };
+                for (index, entry) in left.iter().rev() {
+                    let Some(other) = right.get(index) else { continue };
                     must_match |= entry.term == other.term;
                     assert!(!must_match || entry == other, "logs differ at {index}");
                 }
@@ -434,6 +467,7 @@ impl Host {
         if snapshot.is_empty() {
             return;
         }
+
         self.applied = snapshot.index;
         self.installed = snapshot.index;
         self.conf_state = snapshot.conf_state.clone();
@@ -446,6 +480,7 @@ impl Host {
         for byte in entry.data.iter().chain(&entry.term.0.to_le_bytes()) {
             self.digest = (self.digest ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
         }
+
         let change = match entry.kind {
             EntryKind::Normal => {
                 self.payloads.push(entry.data.clone());
@@ -458,13 +493,14 @@ impl Host {
                 codec::decode_conf_change_v2(entry.data.clone()).expect("our own encoding")
             }
         };
+
         // The application never removes the last voter.
-        let empties = change.changes.iter().any(|single| {
+        let removes_last_voter = change.changes.iter().any(|single| {
             single.kind != ConfChangeKind::AddNode
                 && self.conf_state.voters.len() <= 1
                 && self.conf_state.voters.contains(&single.node_id)
         });
-        if !empties {
+        if !removes_last_voter {
             self.conf_state =
                 self.raw.apply_conf_change(&change).expect("a change that raft has proposed");
         }
@@ -476,6 +512,7 @@ impl Host {
         let Some(term) = self.raw.term_at(self.applied) else {
             return;
         };
+
         let data = Bytes::from(self.digest.to_le_bytes().to_vec());
         let conf_state = self.conf_state.clone();
         let snapshot = Snapshot { data, index: self.applied, term, conf_state };
@@ -488,6 +525,7 @@ impl Host {
         let digest = self.digest;
         let data = Bytes::from(digest.to_le_bytes().to_vec());
         let conf_state = self.conf_state.clone();
+
         // This fails if the entry is applied but not stored yet, or compacted already.
         if self.raw.storage_mut().create_snapshot(index, conf_state, data).is_ok() {
             let _ = self.raw.storage_mut().compact(index);

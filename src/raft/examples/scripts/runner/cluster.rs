@@ -51,7 +51,7 @@ impl Level {
 
 pub struct Member {
     pub raw: RawNode,
-    /// The state machine after each applied entry, the first one being that at the start.
+    /// The state machine at the start, and after each applied entry.
     pub history: Vec<Snapshot>,
     pub append_work: VecDeque<Message>,
     pub apply_work: VecDeque<Message>,
@@ -111,15 +111,16 @@ impl Cluster {
         let outer = std::mem::take(&mut self.out);
         let result = action(self);
         let inner = std::mem::replace(&mut self.out, outer);
+
         for line in inner.lines() {
             self.out += &format!("  {line}\n");
         }
         result
     }
 
-    /// Calls into node `at` and prints what it logs.
-    pub fn call<T>(&mut self, at: usize, action: impl FnOnce(&mut RawNode) -> T) -> T {
-        let raw = &mut self.members[at].raw;
+    /// Calls into the node at position `node`, and prints what it logs.
+    pub fn call<T>(&mut self, node: usize, action: impl FnOnce(&mut RawNode) -> T) -> T {
+        let raw = &mut self.members[node].raw;
         let result = action(raw);
         for line in raw.drain_log() {
             if Level::from_log_level(line.level) >= self.level {
@@ -129,61 +130,68 @@ impl Cluster {
         result
     }
 
-    fn apply_change(&mut self, at: usize, change: &ConfChangeV2) -> Result<ConfState, String> {
-        self.call(at, |raw| raw.apply_conf_change(change)).map_err(|error| error.to_string())
+    fn apply_change(&mut self, node: usize, change: &ConfChangeV2) -> Result<ConfState, String> {
+        self.call(node, |raw| raw.apply_conf_change(change)).map_err(|error| error.to_string())
     }
 
-    pub fn add_node(&mut self, start: &NodeTemplate) -> Result<(), String> {
+    pub fn add_node(&mut self, template: &NodeTemplate) -> Result<(), String> {
         let id = NodeId(self.members.len() as u64 + 1);
-        let snapshot = start.snapshot.clone();
-        let config = Config { id, seed: id.0, applied: snapshot.index, ..start.config.clone() };
+        let snapshot = template.snapshot.clone();
+        let config = Config { id, seed: id.0, applied: snapshot.index, ..template.config.clone() };
         let storage = MemStorage::from_snapshot(snapshot.clone());
         let raw = RawNode::with_log_level(config, storage, LogLevel::Debug)
             .map_err(|error| error.to_string())?;
+
         self.members.push(Member {
             raw,
             history: vec![snapshot],
             append_work: VecDeque::new(),
             apply_work: VecDeque::new(),
         });
+
+        // Print the lines that the node has logged while it started.
         self.call(self.members.len() - 1, |_| ());
         Ok(())
     }
 
-    /// Does what the next Ready of node `at` says.
-    pub fn process_ready(&mut self, at: usize) -> Result<(), String> {
-        let ready = self.call(at, RawNode::ready);
+    /// Does what the next Ready of `node` says.
+    pub fn process_ready(&mut self, node: usize) -> Result<(), String> {
+        let ready = self.call(node, RawNode::ready);
         self.write(&print::ready(&ready));
-        let is_async = self.members[at].raw.config().async_storage_writes;
+
+        let is_async = self.members[node].raw.config().async_storage_writes;
         if !is_async {
             let hard_state = ready.hard_state.unwrap_or_default();
-            self.persist(at, hard_state, ready.entries, ready.snapshot)?;
-            self.apply(at, ready.committed_entries)?;
+            self.persist(node, hard_state, ready.entries, ready.snapshot)?;
+            self.apply(node, ready.committed_entries)?;
         }
+
         for message in ready.messages {
             match message.to {
-                NodeId::LOCAL_APPEND_THREAD => self.members[at].append_work.push_back(message),
-                NodeId::LOCAL_APPLY_THREAD => self.members[at].apply_work.push_back(message),
+                NodeId::LOCAL_APPEND_THREAD => self.members[node].append_work.push_back(message),
+                NodeId::LOCAL_APPLY_THREAD => self.members[node].apply_work.push_back(message),
                 _ => self.messages.push(message),
             }
         }
+
         if !is_async {
-            self.call(at, RawNode::advance);
+            self.call(node, RawNode::advance);
         }
         Ok(())
     }
 
     fn persist(
         &mut self,
-        at: usize,
+        node: usize,
         hard_state: HardState,
         entries: Vec<Entry>,
         snapshot: Option<Snapshot>,
     ) -> Result<(), String> {
-        let storage = self.members[at].raw.storage_mut();
+        let storage = self.members[node].raw.storage_mut();
         if !hard_state.is_empty() {
             storage.set_hard_state(hard_state);
         }
+
         if let Some(snapshot) = snapshot {
             if !entries.is_empty() {
                 return Err("can't apply snapshot and entries at same time".to_owned());
@@ -194,25 +202,27 @@ impl Cluster {
         Ok(())
     }
 
-    fn apply(&mut self, at: usize, entries: Vec<Entry>) -> Result<(), String> {
+    fn apply(&mut self, node: usize, entries: Vec<Entry>) -> Result<(), String> {
         for entry in entries {
             let mut conf_state: Option<ConfState> = None;
             let payload = match entry.kind {
                 EntryKind::Normal => entry.data,
                 EntryKind::ConfChange => {
                     let change =
-                        codec::decode_conf_change(entry.data).map_err(|e| e.to_string())?;
-                    conf_state = Some(self.apply_change(at, &change.to_v2())?);
+                        codec::decode_conf_change(entry.data).map_err(|error| error.to_string())?;
+                    conf_state = Some(self.apply_change(node, &change.to_v2())?);
                     change.context
                 }
                 EntryKind::ConfChangeV2 => {
-                    let change =
-                        codec::decode_conf_change_v2(entry.data).map_err(|e| e.to_string())?;
-                    conf_state = Some(self.apply_change(at, &change)?);
+                    let change = codec::decode_conf_change_v2(entry.data)
+                        .map_err(|error| error.to_string())?;
+                    conf_state = Some(self.apply_change(node, &change)?);
                     change.context
                 }
             };
-            let member = &mut self.members[at];
+
+            // The state machine is the concatenation of all payloads.
+            let member = &mut self.members[node];
             let before = member.history.last().expect("the history begins with the start");
             let snapshot = Snapshot {
                 data: Bytes::from([before.data.as_ref(), &payload].concat()),
@@ -226,9 +236,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// Lets a storage thread of node `at` process one message.
-    pub fn process_thread(&mut self, at: usize, thread: NodeId) -> Result<(), String> {
-        let member = &mut self.members[at];
+    /// Lets a storage thread of `node` process one message.
+    pub fn process_thread(&mut self, node: usize, thread: NodeId) -> Result<(), String> {
+        let member = &mut self.members[node];
         let (work, name) = if thread == NodeId::LOCAL_APPEND_THREAD {
             (member.append_work.pop_front(), "append")
         } else {
@@ -238,15 +248,17 @@ impl Cluster {
             self.write(&format!("no {name} work to perform"));
             return Ok(());
         };
+
         let responses = std::mem::take(&mut message.responses);
         self.write(&format!("Processing:\n{}\n", print::message(&message)));
         if thread == NodeId::LOCAL_APPEND_THREAD {
             let Message { term, vote, commit, entries, snapshot, .. } = message;
             let hard_state = HardState { term, vote, commit };
-            self.persist(at, hard_state, entries, snapshot.map(|snapshot| *snapshot))?;
+            self.persist(node, hard_state, entries, snapshot.map(|snapshot| *snapshot))?;
         } else {
-            self.apply(at, message.entries)?;
+            self.apply(node, message.entries)?;
         }
+
         self.write("Responses:\n");
         for response in &responses {
             self.write(&format!("{}\n", print::message(response)));
@@ -266,8 +278,8 @@ impl Cluster {
             && !(is_dropped && message.is_local_delivery())
     }
 
-    pub fn has_messages(&self, at: usize) -> bool {
-        let to = self.members[at].raw.id();
+    pub fn has_messages(&self, node: usize) -> bool {
+        let to = self.members[node].raw.id();
         self.messages.iter().any(|message| message.to == to)
     }
 
@@ -277,6 +289,7 @@ impl Cluster {
             .into_iter()
             .partition(|message| Self::is_deliverable(message, to, kind, is_dropped));
         self.messages = left;
+
         let count = taken.len();
         for message in taken {
             let prefix = if is_dropped { "dropped: " } else { "" };
@@ -284,10 +297,11 @@ impl Cluster {
             if is_dropped {
                 continue;
             }
-            let Some(at) = self.position(to) else {
+
+            let Some(node) = self.position(to) else {
                 continue;
             };
-            if let Err(error) = self.call(at, |raw| raw.step(message)) {
+            if let Err(error) = self.call(node, |raw| raw.step(message)) {
                 self.write(&format!("{error}\n"));
             }
         }
@@ -304,44 +318,47 @@ impl Cluster {
             [(NodeId::LOCAL_APPEND_THREAD, "append"), (NodeId::LOCAL_APPLY_THREAD, "apply")];
         loop {
             let mut is_done = true;
-            for &at in positions {
-                if self.members[at].raw.has_ready() {
+            for &node in positions {
+                if self.members[node].raw.has_ready() {
                     is_done = false;
-                    self.write(&format!("> {} handling Ready\n", at + 1));
-                    self.indented(|cluster| cluster.process_ready(at))?;
+                    self.write(&format!("> {} handling Ready\n", node + 1));
+                    self.indented(|cluster| cluster.process_ready(node))?;
                 }
             }
-            for &at in positions {
-                if self.has_messages(at) {
+
+            for &node in positions {
+                if self.has_messages(node) {
                     is_done = false;
-                    self.write(&format!("> {} receiving messages\n", at + 1));
-                    let to = self.members[at].raw.id();
+                    self.write(&format!("> {} receiving messages\n", node + 1));
+                    let to = self.members[node].raw.id();
                     self.indented(|cluster| {
                         cluster.deliver(to, None, false);
                         Ok(())
                     })?;
                 }
             }
+
             for (thread, name) in threads {
-                for &at in positions {
-                    if self.work_count(at, thread) == 0 {
+                for &node in positions {
+                    if self.work_count(node, thread) == 0 {
                         continue;
                     }
                     is_done = false;
-                    self.write(&format!("> {} processing {name} thread\n", at + 1));
-                    while self.work_count(at, thread) > 0 {
-                        self.indented(|cluster| cluster.process_thread(at, thread))?;
+                    self.write(&format!("> {} processing {name} thread\n", node + 1));
+                    while self.work_count(node, thread) > 0 {
+                        self.indented(|cluster| cluster.process_thread(node, thread))?;
                     }
                 }
             }
+
             if is_done {
                 return Ok(());
             }
         }
     }
 
-    fn work_count(&self, at: usize, thread: NodeId) -> usize {
-        let member = &self.members[at];
+    fn work_count(&self, node: usize, thread: NodeId) -> usize {
+        let member = &self.members[node];
         if thread == NodeId::LOCAL_APPEND_THREAD {
             member.append_work.len()
         } else {

@@ -6,10 +6,11 @@ use norn_raft::{ConfChangeKind, ConfChangeSingle, Index, NodeId, Tracker};
 use super::ScriptTarget;
 use super::script::Block;
 
-/// A membership that grows from block to block.
+/// A membership that each block changes.
 pub struct ChangeMachine {
     tracker: Tracker,
-    /// Number of blocks so far. It serves as the last index, and so tells when a progress was made.
+    /// The number of blocks so far. It serves as the last index, so a member's `next` shows which
+    /// block created its progress.
     last_index: Index,
 }
 
@@ -30,6 +31,7 @@ impl ChangeMachine {
         };
         let (membership, progress) = changed.map_err(|error| error.to_string())?;
         self.tracker.replace(membership, progress);
+
         let mut out = format!("{}\n", self.tracker.membership);
         for (id, progress) in self.tracker.iter() {
             out += &format!("{}: {progress}\n", id.0);

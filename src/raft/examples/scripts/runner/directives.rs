@@ -23,6 +23,7 @@ impl ScriptTarget for Cluster {
             }
             self.out += &error;
         }
+
         if self.out.is_empty() { "ok".to_owned() } else { std::mem::take(&mut self.out) }
     }
 }
@@ -36,16 +37,16 @@ impl Cluster {
             "compact" => self.compact(block),
             "deliver-msgs" => self.deliver_messages(block),
             "process-ready" => {
-                self.on_each(block, "handling Ready", |cluster, at| cluster.process_ready(at))
+                self.on_each(block, "handling Ready", |cluster, node| cluster.process_ready(node))
             }
             "process-append-thread" => {
-                self.on_each(block, "processing append thread", |cluster, at| {
-                    cluster.process_thread(at, NodeId::LOCAL_APPEND_THREAD)
+                self.on_each(block, "processing append thread", |cluster, node| {
+                    cluster.process_thread(node, NodeId::LOCAL_APPEND_THREAD)
                 })
             }
             "process-apply-thread" => {
-                self.on_each(block, "processing apply thread", |cluster, at| {
-                    cluster.process_thread(at, NodeId::LOCAL_APPLY_THREAD)
+                self.on_each(block, "processing apply thread", |cluster, node| {
+                    cluster.process_thread(node, NodeId::LOCAL_APPLY_THREAD)
                 })
             }
             "log-level" => {
@@ -53,8 +54,8 @@ impl Cluster {
                 Ok(())
             }
             "raft-log" => {
-                let at = self.node(block, 0)?;
-                self.print_log(at);
+                let node = self.node(block, 0)?;
+                self.print_log(node);
                 Ok(())
             }
             "raft-state" => self.raft_state(),
@@ -70,29 +71,29 @@ impl Cluster {
             "forget-leader" => self.on_node(block, RawNode::forget_leader),
             "send-snapshot" => self.send_snapshot(block),
             "propose" => {
-                let at = self.node(block, 0)?;
+                let node = self.node(block, 0)?;
                 let data = Bytes::copy_from_slice(nth_argument(block, 1)?.as_bytes());
-                self.call(at, |raw| raw.propose(data)).map_err(|error| error.to_string())
+                self.call(node, |raw| raw.propose(data)).map_err(|error| error.to_string())
             }
             "propose-conf-change" => self.propose_conf_change(block),
             "report-unreachable" => {
-                let at = self.node(block, 0)?;
+                let node = self.node(block, 0)?;
                 let peer = parse_node_id(nth_argument(block, 1)?)?;
-                self.call(at, |raw| raw.report_unreachable(peer));
+                self.call(node, |raw| raw.report_unreachable(peer));
                 Ok(())
             }
-            // The next directives are not in etcd's scripts. They reach what the others cannot.
+            // The following directives are not in etcd's scripts.
             "report-snapshot" => {
-                let at = self.node(block, 0)?;
+                let node = self.node(block, 0)?;
                 let peer = parse_node_id(nth_argument(block, 1)?)?;
                 let ok = block.value("ok")?.unwrap_or(true);
-                self.call(at, |raw| raw.report_snapshot(peer, ok));
+                self.call(node, |raw| raw.report_snapshot(peer, ok));
                 Ok(())
             }
             "read-index" => {
-                let at = self.node(block, 0)?;
+                let node = self.node(block, 0)?;
                 let context = Bytes::copy_from_slice(nth_argument(block, 1)?.as_bytes());
-                self.call(at, |raw| raw.read_index(context));
+                self.call(node, |raw| raw.read_index(context));
                 Ok(())
             }
             _ => Err("unknown command".to_owned()),
@@ -105,8 +106,8 @@ impl Cluster {
 
     fn node_named(&self, name: &str) -> Result<usize, String> {
         let id = parse_node_id(name)?;
-        let at = (id.0 as usize).wrapping_sub(1);
-        if at < self.members.len() { Ok(at) } else { Err(format!("there is no node {name}")) }
+        let node = (id.0 as usize).wrapping_sub(1);
+        if node < self.members.len() { Ok(node) } else { Err(format!("there is no node {name}")) }
     }
 
     fn nodes(&self, block: &Block) -> Result<Vec<usize>, String> {
@@ -114,13 +115,13 @@ impl Cluster {
     }
 
     fn on_node(&mut self, block: &Block, action: impl FnOnce(&mut RawNode)) -> Outcome {
-        let at = self.node(block, 0)?;
-        self.call(at, action);
+        let node = self.node(block, 0)?;
+        self.call(node, action);
         Ok(())
     }
 
-    /// Runs `action` on each node. The output of a single node stands alone; that of several is
-    /// under headings.
+    /// Runs `action` on each node that the block names. If there are several, each node's output
+    /// gets a heading.
     fn on_each(
         &mut self,
         block: &Block,
@@ -128,42 +129,46 @@ impl Cluster {
         action: impl Fn(&mut Cluster, usize) -> Outcome,
     ) -> Outcome {
         let nodes = self.nodes(block)?;
-        if let [at] = nodes[..] {
-            return action(self, at);
+        if let [node] = nodes[..] {
+            return action(self, node);
         }
-        for at in nodes {
-            self.write(&format!("> {} {heading}\n", at + 1));
-            self.indented(|cluster| action(cluster, at))?;
+
+        for node in nodes {
+            self.write(&format!("> {} {heading}\n", node + 1));
+            self.indented(|cluster| action(cluster, node))?;
         }
         Ok(())
     }
 
     fn add_nodes(&mut self, block: &Block) -> Outcome {
         let count: usize = nth_argument(block, 0)?.parse().map_err(|_| "a count is missing")?;
-        let start = parse_node_template(block)?;
+        let template = parse_node_template(block)?;
         for _ in 0..count {
-            self.add_node(&start)?;
+            self.add_node(&template)?;
         }
         Ok(())
     }
 
     fn compact(&mut self, block: &Block) -> Outcome {
-        let at = self.node(block, 0)?;
+        let node = self.node(block, 0)?;
         let index: u64 = nth_argument(block, 1)?.parse().map_err(|_| "bad index")?;
-        let storage = self.members[at].raw.storage_mut();
+
+        let storage = self.members[node].raw.storage_mut();
         storage.compact(Index(index)).map_err(|error| error.to_string())?;
-        self.print_log(at);
+
+        self.print_log(node);
         Ok(())
     }
 
-    fn print_log(&mut self, at: usize) {
-        let storage = self.members[at].raw.storage();
+    fn print_log(&mut self, node: usize) {
+        let storage = self.members[node].raw.storage();
         let first = storage.first_index();
         let last = storage.last_index();
         if last < first {
             self.write(&format!("log is empty: first index={first}, last index={last}"));
             return;
         }
+
         let entries = storage.entries(first, last.next(), u64::MAX).expect("all of the log");
         self.write(&print::entries(&entries));
     }
@@ -190,6 +195,7 @@ impl Cluster {
                 (key, _) => return Err(format!("unknown argument {key}")),
             }
         }
+
         let mut count = 0;
         for (to, is_dropped) in recipients {
             count += self.deliver(to, kind, is_dropped);
@@ -201,8 +207,8 @@ impl Cluster {
     }
 
     fn raft_state(&mut self) -> Outcome {
-        for at in 0..self.members.len() {
-            let raw = &self.members[at].raw;
+        for node in 0..self.members.len() {
+            let raw = &self.members[node].raw;
             let is_voter = raw.membership().voters.contains(raw.id());
             let line = format!(
                 "{}: {} ({}) Term:{} Lead:{}\n",
@@ -222,18 +228,21 @@ impl Cluster {
         if let Some(name) = block.value::<String>("log-level")? {
             self.level = Level::parse(&name)?;
         }
+
         let mut nodes = self.nodes(block)?;
         if nodes.is_empty() {
             nodes = (0..self.members.len()).collect();
         }
+
         let result = self.stabilize(&nodes);
         self.level = level;
         result
     }
 
     fn status(&mut self, block: &Block) -> Outcome {
-        let at = self.node(block, 0)?;
-        let raw = &self.members[at].raw;
+        let node = self.node(block, 0)?;
+        let raw = &self.members[node].raw;
+
         let mut lines = String::new();
         if raw.is_leader() {
             for (id, progress) in raw.progress() {
@@ -245,9 +254,9 @@ impl Cluster {
     }
 
     fn ticks(&mut self, block: &Block, count: impl FnOnce(&RawNode) -> u32) -> Outcome {
-        let at = self.node(block, 0)?;
-        for _ in 0..count(&self.members[at].raw) {
-            self.call(at, RawNode::tick);
+        let node = self.node(block, 0)?;
+        for _ in 0..count(&self.members[node].raw) {
+            self.call(node, RawNode::tick);
         }
         Ok(())
     }
@@ -255,17 +264,18 @@ impl Cluster {
     fn transfer(&mut self, block: &Block) -> Outcome {
         let from: String = block.value("from")?.ok_or("from is missing")?;
         let to: String = block.value("to")?.ok_or("to is missing")?;
-        let at = self.node_named(&from)?;
+        let node = self.node_named(&from)?;
         let to = parse_node_id(&to)?;
-        self.call(at, |raw| raw.transfer_leader(to));
+        self.call(node, |raw| raw.transfer_leader(to));
         Ok(())
     }
 
     fn send_snapshot(&mut self, block: &Block) -> Outcome {
-        let at = self.node(block, 0)?;
+        let node = self.node(block, 0)?;
         let to = parse_node_id(nth_argument(block, 1)?)?;
-        let member = &self.members[at];
+        let member = &self.members[node];
         let snapshot = member.history.last().expect("the history begins with the start").clone();
+
         let message = Message {
             kind: MessageKind::Snap,
             to,
@@ -274,13 +284,14 @@ impl Cluster {
             snapshot: Some(Box::new(snapshot)),
             ..Message::default()
         };
+
         self.write(&print::message(&message));
         self.messages.push(message);
         Ok(())
     }
 
     fn propose_conf_change(&mut self, block: &Block) -> Outcome {
-        let at = self.node(block, 0)?;
+        let node = self.node(block, 0)?;
         let changes = parse_changes(&block.input)?;
         let transition = match block.value::<String>("transition")?.as_deref() {
             None | Some("auto") => ConfChangeTransition::Auto,
@@ -288,17 +299,17 @@ impl Cluster {
             Some("explicit") => ConfChangeTransition::JointExplicit,
             Some(other) => return Err(format!("unknown transition {other}")),
         };
+
         let result = if block.flag("v1")? {
             let (ConfChangeTransition::Auto, [change]) = (transition, &changes[..]) else {
                 return Err("v1 conf change can only have one operation and no transition".into());
             };
-            let kind = change.kind;
-            let node_id = change.node_id;
-            let change = ConfChange { kind, node_id, ..ConfChange::default() };
-            self.call(at, |raw| raw.propose_conf_change(change))
+            let change =
+                ConfChange { kind: change.kind, node_id: change.node_id, ..ConfChange::default() };
+            self.call(node, |raw| raw.propose_conf_change(change))
         } else {
             let change = ConfChangeV2 { transition, changes, context: Bytes::new() };
-            self.call(at, |raw| raw.propose_conf_change(change))
+            self.call(node, |raw| raw.propose_conf_change(change))
         };
         result.map_err(|error| error.to_string())
     }
@@ -306,17 +317,17 @@ impl Cluster {
 
 /// Reads the arguments of `add-nodes` after the count.
 fn parse_node_template(block: &Block) -> Result<NodeTemplate, String> {
-    let mut start = NodeTemplate::new();
+    let mut template = NodeTemplate::new();
     let mut has_snapshot = false;
     for argument in &block.arguments[1..] {
         let key = argument.key.as_str();
-        let config = &mut start.config;
+        let config = &mut template.config;
         match key {
             "voters" | "learners" => {
                 has_snapshot = true;
-                let ids = argument.values.iter().map(|v| parse_node_id(v));
+                let ids = argument.values.iter().map(|value| parse_node_id(value));
                 let ids = ids.collect::<Result<_, _>>()?;
-                let state = &mut start.snapshot.conf_state;
+                let state = &mut template.snapshot.conf_state;
                 if key == "voters" {
                     state.voters = ids;
                 } else {
@@ -325,12 +336,12 @@ fn parse_node_template(block: &Block) -> Result<NodeTemplate, String> {
             }
             "index" => {
                 has_snapshot = true;
-                start.snapshot.index = Index(block.value(key)?.unwrap_or_default());
+                template.snapshot.index = Index(block.value(key)?.unwrap_or_default());
             }
             "content" => {
                 has_snapshot = true;
                 let text: String = block.value(key)?.unwrap_or_default();
-                start.snapshot.data = Bytes::from(text);
+                template.snapshot.data = Bytes::from(text);
             }
             "inflight" => {
                 config.inflight_messages_max = block.value(key)?.unwrap_or_default();
@@ -365,13 +376,14 @@ fn parse_node_template(block: &Block) -> Result<NodeTemplate, String> {
             _ => return Err(format!("unknown argument {key}")),
         }
     }
+
     if has_snapshot {
-        if start.snapshot.index <= Index(1) {
+        if template.snapshot.index <= Index(1) {
             return Err("index must be specified as > 1 due to bootstrap".to_owned());
         }
-        start.snapshot.term = Term(1);
+        template.snapshot.term = Term(1);
     }
-    Ok(start)
+    Ok(template)
 }
 
 fn nth_argument(block: &Block, position: usize) -> Result<&str, String> {

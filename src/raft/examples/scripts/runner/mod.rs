@@ -1,6 +1,6 @@
 //! The script language, shared by the example and the integration test.
 
-// Two crates include this module; what is public in it is public to them.
+// Two crates include this module, and neither exports it.
 #![allow(unreachable_pub)]
 
 mod cluster;
@@ -10,6 +10,7 @@ mod print;
 mod quorum;
 mod script;
 
+use std::any::Any;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -54,6 +55,7 @@ pub fn find_scripts(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     let mut entries: Vec<PathBuf> =
         std::fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect::<std::io::Result<_>>()?;
     entries.sort();
+
     let mut found = Vec::new();
     for path in entries {
         if path.is_dir() {
@@ -65,35 +67,36 @@ pub fn find_scripts(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Runs one file; the name of its directory chooses the machine.
+/// Runs one file. The name of its directory decides what the script drives.
 pub fn run_file(path: &Path, rewrite: bool) -> std::io::Result<Report> {
-    let kind = path
-        .parent()
-        .and_then(Path::file_name)
-        .and_then(|name| name.to_str())
-        .unwrap_or_default()
-        .to_owned();
-    let mut machine: Box<dyn ScriptTarget> = match kind.as_str() {
+    let directory = path.parent().and_then(Path::file_name).and_then(|name| name.to_str());
+    let mut target: Box<dyn ScriptTarget> = match directory.unwrap_or_default() {
         "quorum" => Box::new(quorum::QuorumMachine),
         "confchange" => Box::new(confchange::ChangeMachine::new()),
         _ => Box::new(cluster::Cluster::new()),
     };
     let mut script = Script::parse(&std::fs::read_to_string(path)?);
+
     let mut failures = Vec::new();
-    let mut broken = false;
+    let mut has_panicked = false;
     for block in script.blocks_mut() {
-        let actual = if broken {
+        let mut actual = if has_panicked {
             "an earlier block panicked\n".to_owned()
         } else {
-            catch_unwind(AssertUnwindSafe(|| machine.run(block))).unwrap_or_else(|panic| {
-                broken = true;
-                let text = panic.downcast_ref::<String>().cloned();
-                let text = text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));
-                format!("panic: {}", text.unwrap_or_default())
-            })
+            match catch_unwind(AssertUnwindSafe(|| target.run(block))) {
+                Ok(output) => output,
+                Err(panic) => {
+                    has_panicked = true;
+                    format!("panic: {}", panic_message(&*panic))
+                }
+            }
         };
-        let actual = if actual.ends_with('\n') { actual } else { actual + "\n" };
+        if !actual.ends_with('\n') {
+            actual.push('\n');
+        }
+
         if actual != block.expected {
+            // The block takes the actual output, in case the script is rewritten.
             failures.push(Failure {
                 line: block.line,
                 directive: block.directive.clone(),
@@ -102,9 +105,17 @@ pub fn run_file(path: &Path, rewrite: bool) -> std::io::Result<Report> {
             });
         }
     }
-    if rewrite && !failures.is_empty() && !broken {
+
+    if rewrite && !failures.is_empty() && !has_panicked {
         std::fs::write(path, script.to_text())?;
         failures.clear();
     }
     Ok(Report { total: script.blocks_mut().count(), failures })
+}
+
+fn panic_message(panic: &(dyn Any + Send)) -> &str {
+    match panic.downcast_ref::<String>() {
+        Some(text) => text,
+        None => panic.downcast_ref::<&str>().copied().unwrap_or_default(),
+    }
 }

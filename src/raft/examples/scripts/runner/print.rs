@@ -11,8 +11,8 @@ use norn_raft::{
 fn quote(bytes: &[u8]) -> String {
     let mut out = String::from("\"");
     for chunk in bytes.utf8_chunks() {
-        for c in chunk.valid().chars() {
-            match c {
+        for character in chunk.valid().chars() {
+            match character {
                 '"' => out.push_str("\\\""),
                 '\\' => out.push_str("\\\\"),
                 '\u{7}' => out.push_str("\\a"),
@@ -22,9 +22,13 @@ fn quote(bytes: &[u8]) -> String {
                 '\r' => out.push_str("\\r"),
                 '\t' => out.push_str("\\t"),
                 '\u{b}' => out.push_str("\\v"),
-                c if c < ' ' || c == '\u{7f}' => write!(out, "\\x{:02x}", c as u32).unwrap(),
-                c if c.is_control() => write!(out, "\\u{:04x}", c as u32).unwrap(),
-                c => out.push(c),
+                character if character < ' ' || character == '\u{7f}' => {
+                    write!(out, "\\x{:02x}", character as u32).unwrap();
+                }
+                character if character.is_control() => {
+                    write!(out, "\\u{:04x}", character as u32).unwrap();
+                }
+                character => out.push(character),
             }
         }
         for byte in chunk.invalid() {
@@ -75,7 +79,7 @@ pub fn entry(entry: &Entry) -> String {
 
 /// Entries, one per line.
 pub fn entries(list: &[Entry]) -> String {
-    list.iter().map(|e| entry(e) + "\n").collect()
+    list.iter().map(|item| entry(item) + "\n").collect()
 }
 
 fn conf_state(state: &ConfState) -> String {
@@ -117,42 +121,46 @@ pub fn message(message: &Message) -> String {
     indented_message(message, "")
 }
 
-fn indented_message(m: &Message, indent: &str) -> String {
+fn indented_message(message: &Message, indent: &str) -> String {
     let mut out = format!(
         "{indent}{}->{} {} Term:{} Log:{}/{}",
-        target(m.from),
-        target(m.to),
-        m.kind.name(),
-        m.term,
-        m.log_term,
-        m.index
+        target(message.from),
+        target(message.to),
+        message.kind.name(),
+        message.term,
+        message.log_term,
+        message.index
     );
-    if m.reject {
-        write!(out, " Rejected (Hint: {})", m.reject_hint).unwrap();
+
+    if message.reject {
+        write!(out, " Rejected (Hint: {})", message.reject_hint).unwrap();
     }
-    if m.commit.0 != 0 {
-        write!(out, " Commit:{}", m.commit).unwrap();
+    if message.commit.0 != 0 {
+        write!(out, " Commit:{}", message.commit).unwrap();
     }
-    if !m.vote.is_none() {
-        write!(out, " Vote:{}", m.vote.0).unwrap();
+    if !message.vote.is_none() {
+        write!(out, " Vote:{}", message.vote.0).unwrap();
     }
-    match m.entries.as_slice() {
+
+    match message.entries.as_slice() {
         [] => {}
         [one] => write!(out, " Entries:[{}]", entry(one)).unwrap(),
         many => {
             out += " Entries:[";
-            for e in many {
-                write!(out, "\n{indent}  {}", entry(e)).unwrap();
+            for item in many {
+                write!(out, "\n{indent}  {}", entry(item)).unwrap();
             }
             write!(out, "\n{indent}]").unwrap();
         }
     }
-    if let Some(s) = m.snapshot.as_ref().filter(|s| !s.is_empty()) {
-        write!(out, "\n{indent}  Snapshot: {}", snapshot(s)).unwrap();
+
+    if let Some(attached) = message.snapshot.as_ref().filter(|attached| !attached.is_empty()) {
+        write!(out, "\n{indent}  Snapshot: {}", snapshot(attached)).unwrap();
     }
-    if !m.responses.is_empty() {
+
+    if !message.responses.is_empty() {
         out += " Responses:[";
-        for response in &m.responses {
+        for response in &message.responses {
             write!(out, "\n{}", indented_message(response, &format!("{indent}  "))).unwrap();
         }
         write!(out, "\n{indent}]").unwrap();
@@ -168,6 +176,7 @@ pub fn ready(ready: &Ready) -> String {
     if let Some(hard) = &ready.hard_state {
         writeln!(out, "HardState {}", hard_state(hard)).unwrap();
     }
+
     if !ready.read_states.is_empty() {
         let states: Vec<String> = ready
             .read_states
@@ -179,12 +188,13 @@ pub fn ready(ready: &Ready) -> String {
             .collect();
         writeln!(out, "ReadStates [{}]", states.join(" ")).unwrap();
     }
+
     if !ready.entries.is_empty() {
         out += "Entries:\n";
         out += &entries(&ready.entries);
     }
-    if let Some(s) = &ready.snapshot {
-        writeln!(out, "Snapshot {}", snapshot(s)).unwrap();
+    if let Some(attached) = &ready.snapshot {
+        writeln!(out, "Snapshot {}", snapshot(attached)).unwrap();
     }
     if !ready.committed_entries.is_empty() {
         out += "CommittedEntries:\n";
@@ -192,11 +202,12 @@ pub fn ready(ready: &Ready) -> String {
     }
     if !ready.messages.is_empty() {
         out += "Messages:\n";
-        for m in &ready.messages {
-            out += &message(m);
+        for outgoing in &ready.messages {
+            out += &message(outgoing);
             out.push('\n');
         }
     }
+
     if out.is_empty() {
         return "<empty Ready>".to_owned();
     }

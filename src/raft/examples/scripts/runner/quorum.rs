@@ -8,7 +8,7 @@ use norn_raft::{Index, NodeId};
 use super::ScriptTarget;
 use super::script::Block;
 
-/// Keeps nothing between blocks.
+/// The target of quorum scripts. It has no state.
 pub struct QuorumMachine;
 
 impl ScriptTarget for QuorumMachine {
@@ -29,17 +29,20 @@ fn voters(block: &Block) -> Result<(Voters, Vec<NodeId>), String> {
         if values == ["zero"] {
             return Ok(Vec::new());
         }
-        let id = |value: &String| value.parse().map(NodeId).map_err(|e| format!("{key}: {e}"));
+        let id =
+            |value: &String| value.parse().map(NodeId).map_err(|error| format!("{key}: {error}"));
         values.iter().map(id).collect()
     };
     let mut incoming = list("cfg")?;
     let mut outgoing = list("cfgj")?;
+
     let mut order = Vec::new();
     for &id in incoming.iter().chain(&outgoing) {
         if !order.contains(&id) {
             order.push(id);
         }
     }
+
     for half in [&mut incoming, &mut outgoing] {
         half.sort_unstable();
         half.dedup();
@@ -51,6 +54,7 @@ fn voters(block: &Block) -> Result<(Voters, Vec<NodeId>), String> {
 fn values<T>(
     block: &Block,
     key: &str,
+
     order: &[NodeId],
     parse: impl Fn(&str) -> Option<T>,
 ) -> Result<Vec<(NodeId, Option<T>)>, String> {
@@ -77,6 +81,7 @@ fn committed(block: &Block) -> Result<String, String> {
     };
     let result = voters.committed(|id| find(&acked, id));
     let mut out = table(&acked);
+
     // The result must be the same with the two halves swapped, and with a single half used twice.
     let swapped = Voters { incoming: voters.outgoing.clone(), outgoing: voters.incoming.clone() };
     let again = swapped.committed(|id| find(&acked, id));
@@ -90,6 +95,7 @@ fn committed(block: &Block) -> Result<String, String> {
             writeln!(out, "{} <-- self-joint", text(again)).unwrap();
         }
     }
+
     // Lowering an acknowledged index to the result must not change the result.
     for lowered in 0..acked.len() {
         let mut acked = acked.clone();
@@ -102,6 +108,7 @@ fn committed(block: &Block) -> Result<String, String> {
             writeln!(out, "{} <-- lowering {index}", text(again)).unwrap();
         }
     }
+
     writeln!(out, "{}", text(result)).unwrap();
     Ok(out)
 }
@@ -115,6 +122,7 @@ fn table(acked: &[(NodeId, Option<Index>)]) -> String {
     if count == 0 {
         return "<empty majority quorum>".to_owned();
     }
+
     let mut out = format!("{}    idx\n", " ".repeat(count));
     for (id, index) in acked {
         let bar = match index {
@@ -138,14 +146,18 @@ fn vote(block: &Block) -> Result<String, String> {
         "n" => Some(false),
         _ => None,
     })?;
+
     let find = |id| votes.iter().find(|(voter, _)| *voter == id).and_then(|(_, yes)| *yes);
     let result = voters.vote(find);
+
+    // The result must be the same with the two halves swapped.
     let mut out = String::new();
     let swapped = Voters { incoming: voters.outgoing, outgoing: voters.incoming };
     let again = swapped.vote(find);
     if again != result {
         writeln!(out, "{} <-- swapped", again.name()).unwrap();
     }
+
     writeln!(out, "{}", result.name()).unwrap();
     Ok(out)
 }

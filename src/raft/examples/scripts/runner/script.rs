@@ -43,6 +43,8 @@ impl Script {
                 parts.push(Part::Line(line.to_owned()));
                 continue;
             }
+
+            // The directive may continue on further lines.
             let mut head = vec![line.to_owned()];
             let mut directive = line.trim().to_owned();
             while directive.ends_with('\\') {
@@ -51,27 +53,30 @@ impl Script {
                 head.push(next.to_owned());
                 directive = format!("{} {}", directive.trim_end(), next.trim());
             }
+
             let mut input = Vec::new();
             while let Some((_, line)) = lines.next_if(|(_, line)| *line != FENCE) {
                 head.push(line.to_owned());
                 input.push(line);
             }
             lines.next();
+
+            // The output ends at a blank line. Output that has blank lines stands between two
+            // double fences instead.
             let mut expected = String::new();
             if lines.next_if(|(_, line)| *line == FENCE).is_some() {
-                let rest: Vec<&str> = std::iter::from_fn(|| {
-                    let (_, line) = lines.next()?;
-                    let ends = line == FENCE && lines.peek().is_some_and(|(_, l)| *l == FENCE);
-                    (!ends).then_some(line)
-                })
-                .collect();
-                lines.next();
-                expected = rest.iter().map(|line| format!("{line}\n")).collect();
+                while let Some((_, line)) = lines.next() {
+                    if line == FENCE && lines.next_if(|(_, next)| *next == FENCE).is_some() {
+                        break;
+                    }
+                    expected += &format!("{line}\n");
+                }
             } else {
                 while let Some((_, line)) = lines.next_if(|(_, line)| !line.is_empty()) {
                     expected += &format!("{line}\n");
                 }
             }
+
             let mut words = split_words(&directive).into_iter();
             parts.push(Part::Block(Block {
                 line: number + 1,
@@ -83,6 +88,7 @@ impl Script {
                 head,
             }));
         }
+
         Script { parts }
     }
 
@@ -102,14 +108,12 @@ impl Script {
                     for line in &block.head {
                         out += &format!("{line}\n");
                     }
-                    let fence = if block.expected.lines().any(str::is_empty) {
-                        "----\n----\n"
-                    } else {
-                        "----\n"
-                    };
+
+                    let has_blank_line = block.expected.lines().any(str::is_empty);
+                    let fence = if has_blank_line { "----\n----\n" } else { "----\n" };
                     out += fence;
                     out += &block.expected;
-                    if fence.len() > 5 {
+                    if has_blank_line {
                         out += fence;
                     }
                 }
@@ -124,20 +128,21 @@ fn split_words(line: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word = String::new();
     let mut depth = 0;
-    for c in line.chars() {
-        match c {
+    for character in line.chars() {
+        match character {
             '(' => depth += 1,
             ')' => depth -= 1,
             _ => {}
         }
-        if c.is_whitespace() && depth <= 0 {
+        if character.is_whitespace() && depth <= 0 {
             if !word.is_empty() {
                 words.push(std::mem::take(&mut word));
             }
         } else {
-            word.push(c);
+            word.push(character);
         }
     }
+
     if !word.is_empty() {
         words.push(word);
     }
@@ -149,6 +154,7 @@ impl Argument {
         let Some((key, value)) = word.split_once('=') else {
             return Argument { key: word.to_owned(), values: Vec::new() };
         };
+
         let list = value.strip_prefix('(').and_then(|value| value.strip_suffix(')'));
         let values = match list {
             Some(list) if list.trim().is_empty() => Vec::new(),
@@ -162,12 +168,19 @@ impl Argument {
 impl Block {
     /// Arguments without a value, which stand first and mean ids or data.
     pub fn plain(&self) -> Vec<&str> {
-        self.arguments.iter().filter(|a| a.values.is_empty()).map(|a| a.key.as_str()).collect()
+        self.arguments
+            .iter()
+            .filter(|argument| argument.values.is_empty())
+            .map(|argument| argument.key.as_str())
+            .collect()
     }
 
     /// The values of `key`, if it is given.
     pub fn values(&self, key: &str) -> Option<&[String]> {
-        self.arguments.iter().find(|a| a.key == key).map(|a| a.values.as_slice())
+        self.arguments
+            .iter()
+            .find(|argument| argument.key == key)
+            .map(|argument| argument.values.as_slice())
     }
 
     /// The single value of `key`, if it is given and can be read as a `T`.
