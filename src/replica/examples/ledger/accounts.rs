@@ -1,63 +1,114 @@
 //! The application, which knows nothing about replication. Add a command here.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+/// A change to the accounts.
+///
+/// Commands are stored in the log, and a restart applies them again. A new version of the program
+/// must therefore decode the commands of older versions, and give them the same effect.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Command {
+    Deposit { account: String, amount: u64 },
+    Transfer { from: String, to: String, amount: u64 },
+}
+
+/// A request that changes nothing, and so needs no entry in the log.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Query {
+    Balance { account: String },
+}
+
+/// Why a command was refused. A refused command has changed nothing.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum LedgerError {
+    InsufficientFunds {
+        balance: u64,
+    },
+    /// The sum of all balances would overflow.
+    AmountTooLarge,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Accounts {
+    /// A `HashMap` would be iterated in a different order on each member. A command that depended
+    /// on that order would make the members diverge.
     balances: BTreeMap<String, u64>,
-    /// All money that has come in. No balance exceeds it, so no balance overflows.
+    /// The sum of all deposits. No balance exceeds it, so no balance can overflow.
     total: u64,
 }
 
 impl Accounts {
-    /// Responds to a request that changes nothing. `None`: it is not such a request.
-    pub fn query(&self, request: &str) -> Option<String> {
-        match request.split(' ').collect::<Vec<_>>()[..] {
-            ["balance", name] => Some(self.balances.get(name).unwrap_or(&0).to_string()),
-            _ => None,
+    pub fn query(&self, query: &Query) -> u64 {
+        match query {
+            Query::Balance { account } => self.balance(account),
         }
     }
 
-    /// Executes any other request. It must be deterministic, and must not panic.
-    pub fn execute(&mut self, request: &str) -> Result<(), &'static str> {
-        let parse = |amount: &str| amount.parse::<u64>().or(Err("the amount is not a number"));
-        match request.split(' ').collect::<Vec<_>>()[..] {
-            ["deposit", name, amount] => {
-                let amount = parse(amount)?;
-                self.total = self.total.checked_add(amount).ok_or("the amount is too large")?;
-                *self.balances.entry(name.to_owned()).or_default() += amount;
-            }
-            ["transfer", from, to, amount] => {
-                let amount = parse(amount)?;
-                let source = self.balances.get_mut(from);
-                *source.filter(|balance| **balance >= amount).ok_or("insufficient funds")? -=
-                    amount;
-                *self.balances.entry(to.to_owned()).or_default() += amount;
-            }
-            _ => return Err("unknown request"),
+    /// Executes a command. Every member does this on its own, which leads to three rules:
+    ///
+    /// - The result may depend only on the state and the command. If a command needs the time or a
+    ///   random number, put that value into the command before you propose it.
+    /// - Validate here, and not before you propose: other commands may be committed in between.
+    /// - Never panic. The command is in the log, so every member would panic at every start.
+    pub fn execute(&mut self, command: Command) -> Result<(), LedgerError> {
+        match command {
+            Command::Deposit { account, amount } => self.deposit(account, amount),
+            Command::Transfer { from, to, amount } => self.transfer(from, to, amount),
         }
+    }
+
+    fn deposit(&mut self, account: String, amount: u64) -> Result<(), LedgerError> {
+        let Some(total) = self.total.checked_add(amount) else {
+            return Err(LedgerError::AmountTooLarge);
+        };
+
+        self.total = total;
+        self.credit(account, amount);
         Ok(())
     }
 
-    /// For the simulation: what must hold after every request.
-    pub fn check(&self) -> Result<(), String> {
-        let sum: u64 = self.balances.values().sum();
-        if sum == self.total {
-            Ok(())
-        } else {
-            Err(format!("the balances add up to {sum}: {self:?}"))
+    fn transfer(&mut self, from: String, to: String, amount: u64) -> Result<(), LedgerError> {
+        let balance = self.balance(&from);
+        if balance < amount {
+            return Err(LedgerError::InsufficientFunds { balance });
         }
+
+        self.balances.insert(from, balance - amount);
+        self.credit(to, amount);
+        Ok(())
     }
 
-    /// For the simulation: a random request. `below(n)` draws a number under `n`.
-    pub fn draw_request(mut below: impl FnMut(u64) -> u64) -> String {
-        let [one, other] = [(); 2].map(|()| ["ann", "bob", "cy"][below(3) as usize]);
-        match below(3) {
-            0 => format!("deposit {one} {}", below(100)),
-            1 => format!("transfer {one} {other} {}", below(200)),
-            _ => format!("balance {one}"),
+    fn credit(&mut self, account: String, amount: u64) {
+        let balance = self.balance(&account);
+        self.balances.insert(account, balance + amount);
+    }
+
+    fn balance(&self, account: &str) -> u64 {
+        self.balances.get(account).copied().unwrap_or(0)
+    }
+
+    /// Checks that no money was created or lost. The simulation calls this after every command.
+    pub fn check_invariant(&self) -> Result<(), String> {
+        let sum: u64 = self.balances.values().sum();
+        if sum != self.total {
+            return Err(format!("the balances add up to {sum}: {self:?}"));
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for LedgerError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            LedgerError::InsufficientFunds { balance } => {
+                write!(f, "insufficient funds: the balance is {balance}")
+            }
+            LedgerError::AmountTooLarge => f.write_str("the amount is too large"),
         }
     }
 }
+
+impl std::error::Error for LedgerError {}

@@ -1,140 +1,143 @@
-//! One member, without I/O: it turns requests into commands, and events into responses.
+//! One member, without I/O. It turns requests into proposals and reads, and events into responses.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU8;
 
-use norn_replica::{Bytes, Error, Event, Index, Message, NodeId, Options, Replica};
-use norn_replica::{RestoreError, StateMachine};
+use norn_replica::{Error, Event, Index, Message, NodeId, Options, Replica};
 use norn_storage::Disk;
-use serde::{Deserialize, Serialize};
 
-use crate::accounts::Accounts;
+use crate::ledger::{Ledger, Outcome, Proposal};
+use crate::protocol::{Operation, Request, RequestId, Response};
 
+/// The voters with which the group began. Every member gets this list at every start, even after
+/// the membership has changed: the changes are in the log.
 pub const INITIAL_VOTERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
-/// Begins the response to a command that has changed nothing.
-pub const REFUSED: &str = "refused: ";
-/// Requests that wait for a response. The oldest is dropped, and its client retries.
+
+/// The number of requests that may wait for a response. Raft does not report a lost proposal or
+/// read, so without a limit their requests would pile up.
 const PENDING_MAX: usize = 1_000;
-/// Responses that are kept for retries. A retry must arrive before this many other commands do.
-const REMEMBERED_MAX: usize = 10_000;
 
-/// A client draws `id` at random, and keeps it when it retries.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Request {
-    pub id: u64,
-    pub text: String,
-}
-
-/// The replicated state.
-#[derive(Default, Serialize, Deserialize)]
-pub struct Ledger {
-    pub accounts: Accounts,
-    /// The latest commands' IDs and responses, oldest first.
-    responses: std::collections::VecDeque<(u64, String)>,
-}
-
-impl StateMachine for Ledger {
-    type Output = Option<(Request, String)>;
-
-    fn apply(&mut self, command: &[u8]) -> Self::Output {
-        let request: Request = serde_json::from_slice(command).ok()?;
-        if let Some((_, response)) = self.responses.iter().find(|(id, _)| *id == request.id) {
-            return Some((request, response.clone()));
-        }
-        let response = describe(self.accounts.execute(&request.text));
-        self.responses.drain(..self.responses.len().saturating_sub(REMEMBERED_MAX - 1));
-        self.responses.push_back((request.id, response.clone()));
-        Some((request, response))
-    }
-
-    fn save(&self) -> Bytes {
-        serde_json::to_vec(self).expect("all keys are strings").into()
-    }
-
-    fn restore(snapshot: &[u8]) -> Result<Ledger, RestoreError> {
-        Ok(serde_json::from_slice(snapshot)?)
-    }
-}
-
-/// `C` is the means to respond to a client.
+/// A member of the ledger. `C` is whatever the caller needs to send a response to a client.
 pub struct Service<C> {
     pub replica: Replica<Ledger>,
-    /// By order of arrival.
-    pending: BTreeMap<u64, (Request, C)>,
-    arrivals: u64,
+    /// The requests that wait for a response, by their sequence number.
+    pending: BTreeMap<u64, Pending<C>>,
+    next_sequence: u64,
 }
 
+struct Pending<C> {
+    request: Request,
+    client: C,
+}
+
+/// The work that [`Service::poll`] leaves to its caller.
 pub struct Output<C> {
     pub messages: Vec<Message>,
-    pub responses: Vec<(C, String)>,
-    /// For the simulation: the commands that were applied.
-    pub applied: Vec<(Index, Request)>,
+    pub responses: Vec<(C, Response)>,
+    /// The proposals that were applied. Only the simulation needs them, for its model.
+    pub applied: Vec<(Index, Proposal)>,
 }
 
 impl<C> Service<C> {
     pub fn open(disk: &mut impl Disk, options: &Options) -> Result<Service<C>, Error> {
-        Ok(Service {
-            replica: Replica::open(disk, options)?,
-            pending: BTreeMap::new(),
-            arrivals: 0,
-        })
+        let replica = Replica::open(disk, options)?;
+        Ok(Service { replica, pending: BTreeMap::new(), next_sequence: 0 })
     }
 
-    /// Begins a request. If it is dropped or lost, the client times out and retries.
+    /// Begins a request. Any member can do this, because a follower forwards to the leader.
     pub fn request(&mut self, request: Request, client: C) {
-        self.arrivals += 1;
-        if let Some((id, is_voter)) = membership_change(&request.text) {
-            let _ = self.replica.set_voter(id, is_voter);
-            self.replica.read(self.arrivals);
-        } else if self.replica.state().accounts.query(&request.text).is_some() {
-            self.replica.read(self.arrivals);
-        } else {
-            let _ = self.replica.propose(serde_json::to_vec(&request).expect("plain data").into());
+        // A read needs an ID that is used only once, and a retry repeats the request's ID.
+        let sequence = self.next_sequence;
+        self.next_sequence += 1;
+
+        match &request.operation {
+            Operation::Command(command) => {
+                // Do not respond yet: `Ok` does not mean that the command will be committed. An
+                // error, such as a missing leader, needs no handling, because the client retries.
+                let proposal = Proposal { id: request.id, command: command.clone() };
+                let _ = self.replica.propose(proposal.encode());
+            }
+            Operation::Query(_) => {
+                // Do not read the state yet, not even on the leader. A new leader may have
+                // committed commands that this member does not know of.
+                self.replica.read(sequence);
+            }
+            Operation::SetVoter { member, is_voter } => {
+                // Raft drops a membership change while another is pending, and no event reports
+                // the outcome. So the client retries until a read shows the change.
+                let _ = self.replica.set_voter(node_id(*member), *is_voter);
+                self.replica.read(sequence);
+            }
         }
-        self.pending.insert(self.arrivals, (request, client));
+
+        self.pending.insert(sequence, Pending { request, client });
         if self.pending.len() > PENDING_MAX {
             self.pending.pop_first();
         }
     }
 
-    pub fn poll(&mut self, disk: &mut impl Disk) -> Result<Output<C>, Error> {
-        let mut output = Output { messages: vec![], responses: vec![], applied: vec![] };
+    /// Does the work that requests, messages and ticks have caused. After an error, the state on
+    /// the disk is unknown: drop the service and open it again, and do not retry the call.
+    pub fn poll(&mut self, disk: &mut impl Disk) -> crate::Result<Output<C>> {
+        let mut output =
+            Output { messages: Vec::new(), responses: Vec::new(), applied: Vec::new() };
+
         for event in self.replica.poll(disk)? {
-            let (arrival, response) = match event {
-                Event::Send(message) => {
-                    output.messages.push(message);
-                    continue;
+            match event {
+                Event::Send(message) => output.messages.push(message),
+                Event::Applied { index, output: Ok(outcome), .. } => {
+                    self.on_applied(index, outcome, &mut output);
                 }
-                Event::Applied { index, output: Some((request, response)), .. } => {
-                    let waiting = self.pending.iter().rfind(|(_, (it, _))| it.id == request.id);
-                    output.applied.push((index, request));
-                    (waiting.map(|(arrival, _)| *arrival), Some(response))
+                // A newer version may have proposed this entry. A member that skipped it would
+                // diverge from the members that understand it, so it stops until it is upgraded.
+                Event::Applied { index, output: Err(error), .. } => {
+                    return Err(format!("cannot decode entry {index}: {error}").into());
                 }
-                Event::Readable(arrival) => (Some(arrival), None),
-                _ => continue,
-            };
-            if let Some((request, client)) = arrival.and_then(|it| self.pending.remove(&it)) {
-                let response = response.or_else(|| self.read(&request.text));
-                output.responses.extend(response.map(|response| (client, response)));
+                Event::Readable(sequence) => self.on_readable(sequence, &mut output),
+                _ => {}
             }
         }
+
         Ok(output)
     }
 
-    /// A membership change has no entry to wait for, so its client retries until a read shows it.
-    fn read(&self, text: &str) -> Option<String> {
-        let Some((id, is_voter)) = membership_change(text) else {
-            return self.replica.state().accounts.query(text);
+    /// Responds to a command, if its client waits here. Every member applies every command, and
+    /// applies it again after a restart, so this is no place for a side effect such as an email.
+    fn on_applied(&mut self, index: Index, outcome: Outcome, output: &mut Output<C>) {
+        if let Some(pending) = self.take_pending(outcome.proposal.id) {
+            output.responses.push((pending.client, outcome.response));
+        }
+        output.applied.push((index, outcome.proposal));
+    }
+
+    /// Takes the newest attempt of a request. The client has given up on any older attempt.
+    fn take_pending(&mut self, id: RequestId) -> Option<Pending<C>> {
+        let (&sequence, _) = self.pending.iter().rfind(|(_, pending)| pending.request.id == id)?;
+        self.pending.remove(&sequence)
+    }
+
+    /// Responds to a read. The state has every command that was committed before the read began.
+    fn on_readable(&mut self, sequence: u64, output: &mut Output<C>) {
+        let Some(Pending { request, client }) = self.pending.remove(&sequence) else {
+            return;
         };
-        let voters = self.replica.raft().conf_state().voters;
-        (voters.contains(&id) == is_voter).then(|| "ok".to_owned())
+
+        match request.operation {
+            Operation::Query(query) => {
+                let amount = self.replica.state().accounts.query(&query);
+                output.responses.push((client, Response::Amount(amount)));
+            }
+            Operation::SetVoter { member, is_voter } => {
+                let voters = self.replica.raft().conf_state().voters;
+                if voters.contains(&node_id(member)) == is_voter {
+                    output.responses.push((client, Response::Done));
+                }
+            }
+            Operation::Command(_) => unreachable!("a command begins no read"),
+        }
     }
 }
 
-pub fn describe(result: Result<(), &str>) -> String {
-    result.map_or_else(|reason| format!("{REFUSED}{reason}"), |()| "ok".to_owned())
-}
-
-fn membership_change(text: &str) -> Option<(NodeId, bool)> {
-    let (verb @ ("add" | "remove"), id) = text.split_once(' ')? else { return None };
-    Some((NodeId(id.parse::<u8>().ok().filter(|id| *id > 0)?.into()), verb == "add"))
+fn node_id(member: NonZeroU8) -> NodeId {
+    NodeId(u64::from(member.get()))
 }
