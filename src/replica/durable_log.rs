@@ -1,7 +1,7 @@
 //! Raft's state on a disk: the WAL in `wal/`, and the newest snapshot in `snap/`.
 //!
-//! A snapshot counts once the WAL has its record. So its file is durable before that record is
-//! written, and older files and segments are removed only afterwards.
+//! A snapshot is valid once the WAL has its record. So its file must be durable before that record
+//! is written, and older files and segments are removed only afterwards.
 
 use bytes::Bytes;
 use norn_raft::{
@@ -35,33 +35,25 @@ impl DurableLog {
             disk.execute(&DiskOp::SyncDir { dir: FileName::new("") })?;
             Wal::create(disk, dir.clone(), owner.clone(), options)?;
         }
-        let snapshot = match Wal::newest_snapshot(disk, &dir)?.filter(|it| it.index > 0) {
-            Some(WalSnapshot { index, term, .. }) => {
-                let file = SnapName { term, index }.file(&FileName::new(SNAPSHOT_DIR));
-                let body = disk.read_at(&file, 0, usize::MAX)?;
-                codec::decode_snapshot(snap_file::decode(&file, &body)?)?
-            }
+
+        let snapshot = match read_newest_snapshot(disk, &dir)? {
+            Some(snapshot) => snapshot,
             None => Snapshot { conf_state: initial, ..Snapshot::default() },
         };
         let start = WalPosition { index: snapshot.index.0, term: snapshot.term.0 };
-        // Opening writes, so the owner is checked first.
+
+        // `Wal::open` may write, so check the owner first. Another member's log must stay intact.
         if Wal::read_only(disk, &dir, start)?.metadata != owner {
             return Err(Error::ForeignLog(id));
         }
+
         let (wal, replay) = Wal::open(disk, dir, start, options)?;
-        let entries = replay.entries.into_iter().map(|entry| codec::decode_entry(entry.data));
-        let entries: Vec<Entry> = entries.collect::<Result<_, _>>()?;
-        // A crash may keep entries and lose their commit index. But a membership change proves that
-        // the one before it is committed, and a member two behind could form its own quorum.
-        let proven = entries.iter().filter(|it| it.kind != EntryKind::Normal).nth_back(1);
-        let WalHardState { term, vote, commit } = replay.state.unwrap_or_default();
-        let commit = proven.map_or(Index::ZERO, |it| it.index).max(Index(commit));
-        let state = HardState { term: Term(term), vote: NodeId(vote), commit };
-        // The same crash may have lost the term of those entries, in which no vote was sent.
-        let state = match entries.last().filter(|it| it.term > state.term) {
-            Some(last) => HardState { term: last.term, vote: NodeId::NONE, commit },
-            None => state,
-        };
+        let mut entries = Vec::with_capacity(replay.entries.len());
+        for entry in replay.entries {
+            entries.push(codec::decode_entry(entry.data)?);
+        }
+
+        let state = recover_hard_state(replay.state.unwrap_or_default(), &entries);
         Ok((DurableLog { wal }, MemStorage::recovered(snapshot, state, entries)))
     }
 
@@ -81,6 +73,7 @@ impl DurableLog {
             })
             .collect();
         let state = state.map(wal_state);
+
         let mut ops = Vec::new();
         self.wal.append(&Save { entries: &entries, state, snapshot: None, sync }, &mut ops);
         execute(disk, &ops)
@@ -107,11 +100,14 @@ impl DurableLog {
         snapshot: &Snapshot,
         state: HardState,
     ) -> Result<(), DiskError> {
-        // A higher commit index must wait for its entries.
+        // The entries after the snapshot are not durable yet, so the stored commit index must not
+        // point beyond the snapshot.
         let state = wal_state(HardState { commit: snapshot.index, ..state });
         self.add_snapshot(disk, snapshot, |wal, record, ops| wal.skip_to(&record, state, ops))
     }
 
+    /// Makes a snapshot's file durable, lets `write_record` add its record to the WAL, and removes
+    /// the files that it makes obsolete.
     fn add_snapshot(
         &mut self,
         disk: &mut impl Disk,
@@ -121,7 +117,9 @@ impl DurableLog {
         let dir = FileName::new(SNAPSHOT_DIR);
         let index = snapshot.index.0;
         let term = snapshot.term.0;
-        // An interrupted attempt may have left a record for this name, so it is never truncated.
+
+        // Write under a temporary name. After an interrupted attempt, the WAL may already refer to
+        // the final name, so that file must never be truncated.
         let file = dir.join("next");
         let to = SnapName { term, index }.file(&dir);
         let data = snap_file::encode(&codec::encode_snapshot(snapshot));
@@ -133,16 +131,62 @@ impl DurableLog {
             DiskOp::Rename { from: file, to },
             DiskOp::SyncDir { dir: dir.clone() },
         ];
+
         let conf_state = codec::encode_conf_state(&snapshot.conf_state);
         write_record(&mut self.wal, WalSnapshot { index, term, conf_state }, &mut ops);
-        execute(disk, &std::mem::take(&mut ops))?;
+        execute(disk, &ops)?;
+
+        // The snapshot is durable, so older segments and snapshots can go.
+        let mut ops = Vec::new();
         self.wal.release_to(index);
         self.wal.purge(1, &mut ops);
-        // Nothing here prepares a spare segment, so none is kept for that.
-        ops.extend(self.wal.discard_spare().into_iter().map(|file| DiskOp::Remove { file }));
+        // This crate never prepares a spare segment, so it keeps no file to reuse as one.
+        for file in self.wal.discard_spare() {
+            ops.push(DiskOp::Remove { file });
+        }
         snap_file::purge_up_to(disk, &dir, index, 1, &|_| false, &mut ops)?;
         execute(disk, &ops)
     }
+}
+
+/// Reads the newest snapshot that the WAL in `wal_dir` has a record of.
+fn read_newest_snapshot(disk: &impl Disk, wal_dir: &FileName) -> Result<Option<Snapshot>, Error> {
+    // The record with index 0 marks the start of a WAL, and has no file.
+    let record = Wal::newest_snapshot(disk, wal_dir)?.filter(|record| record.index > 0);
+    let Some(WalSnapshot { index, term, .. }) = record else { return Ok(None) };
+
+    let file = SnapName { term, index }.file(&FileName::new(SNAPSHOT_DIR));
+    let content = disk.read_at(&file, 0, usize::MAX)?;
+    let encoded = snap_file::decode(&file, &content)?;
+    Ok(Some(codec::decode_snapshot(encoded)?))
+}
+
+/// Completes the stored hard state with what the entries prove. A crash can keep entries, and lose
+/// the hard state that was written with them.
+fn recover_hard_state(stored: WalHardState, entries: &[Entry]) -> HardState {
+    let mut state = HardState {
+        term: Term(stored.term),
+        vote: NodeId(stored.vote),
+        commit: Index(stored.commit),
+    };
+
+    // A leader appends a membership change only after it has applied the previous one. So all
+    // changes but the last are committed. They must be applied: a member that is two changes
+    // behind could form a quorum that does not overlap the current one.
+    let mut changes = entries.iter().filter(|entry| entry.kind != EntryKind::Normal);
+    if let Some(second_last) = changes.nth_back(1) {
+        state.commit = state.commit.max(second_last.index);
+    }
+
+    // If the term of the entries was lost, no vote was sent in it: votes wait for the disk.
+    if let Some(last) = entries.last()
+        && last.term > state.term
+    {
+        state.term = last.term;
+        state.vote = NodeId::NONE;
+    }
+
+    state
 }
 
 fn wal_state(state: HardState) -> WalHardState {
@@ -169,9 +213,13 @@ mod tests {
         let mut disk = MemDisk::new();
         let kind = EntryKind::ConfChange;
         let term = Term(3);
-        let entries = [1, 2].map(|at| Entry { kind, term, index: Index(at), ..Entry::default() });
-        open(&mut disk, 1).unwrap().0.append(&mut disk, &entries, None, true).unwrap();
-        let state = open(&mut disk, 1).unwrap().1.hard_state();
+        let entries =
+            [1, 2].map(|index| Entry { kind, term, index: Index(index), ..Entry::default() });
+        let (mut log, _) = open(&mut disk, 1).unwrap();
+        log.append(&mut disk, &entries, None, true).unwrap();
+
+        let (_, storage) = open(&mut disk, 1).unwrap();
+        let state = storage.hard_state();
         assert_eq!((state.term, state.commit), (term, Index(1)));
     }
 
@@ -180,6 +228,7 @@ mod tests {
         let mut disk = MemDisk::new();
         open(&mut disk, 1).unwrap();
         let writes = disk.ops();
+
         assert!(matches!(open(&mut disk, 2), Err(Error::ForeignLog(_))));
         assert_eq!(disk.ops(), writes);
     }

@@ -1,4 +1,4 @@
-//! Why a replica cannot go on.
+//! The errors that stop a replica.
 
 use std::fmt;
 
@@ -11,8 +11,8 @@ use norn_storage::wal::WalError;
 /// Why a state machine cannot read a snapshot.
 pub type RestoreError = Box<dyn std::error::Error + Send + Sync>;
 
-/// After any of these, drop the replica. [`Replica::open`](crate::Replica::open) recovers what is
-/// durable, or fails too.
+/// An error after which the replica must be dropped. [`Replica::open`](crate::Replica::open) then
+/// recovers what is durable, or fails too.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Error {
@@ -30,7 +30,7 @@ pub enum Error {
     Safety(StepError),
     /// The state machine has rejected a snapshot.
     Restore(RestoreError),
-    /// The disk has the log of another member than this one.
+    /// The log on the disk does not belong to the member with this ID.
     ForeignLog(NodeId),
 }
 

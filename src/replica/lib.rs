@@ -41,6 +41,7 @@
 //!         replica.tick();
 //!         replica.poll(&mut disk)?;
 //!     }
+//!
 //!     replica.propose("hello".into())?;
 //!     assert!(matches!(replica.poll(&mut disk)?[..], [Event::Applied { output: 5, .. }]));
 //!
@@ -59,7 +60,8 @@
 //! `examples/ledger` is a complete service, which runs over TCP and in a simulation.
 //!
 //! Writes block the caller, and a snapshot is one buffer and one message. That suits a state of up
-//! to some tens of megabytes. For more, drive [`norn_raft::RawNode`] yourself, as `norn-node` does.
+//! to some tens of megabytes. For a larger state, drive [`norn_raft::RawNode`] yourself, as
+//! `norn-node` does.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]

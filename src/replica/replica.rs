@@ -11,9 +11,11 @@ use norn_storage::wal::WalOptions;
 use crate::durable_log::DurableLog;
 use crate::error::{Error, RestoreError};
 
-/// A leader drops proposals beyond this, so that it does not fill its memory without a quorum.
+/// A leader drops proposals beyond this many uncommitted bytes, so that it does not fill its memory
+/// while it has no quorum.
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
-/// Bytes of commands after which a snapshot is due, so that large ones do not fill memory and disk.
+/// A snapshot is due after this many bytes of commands, however few they are. Otherwise large
+/// commands would fill the memory and the disk.
 const SNAPSHOT_BYTES: u64 = 64 << 20;
 
 /// The state that is replicated. It begins as [`Default::default`].
@@ -22,7 +24,8 @@ pub trait StateMachine: Default {
     type Output;
 
     /// Applies a committed command. Every member must get the same state from the same commands, so
-    /// use no clock, randomness or hash order. Nor may it panic: every member would, at each start.
+    /// use no clock, randomness or hash order. It must not panic either: the command is in the log,
+    /// so every member would panic again at each start.
     fn apply(&mut self, command: &[u8]) -> Self::Output;
 
     /// Encodes everything that later commands depend on.
@@ -36,15 +39,17 @@ pub trait StateMachine: Default {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Options {
-    /// This member. Never start it again on an empty disk: it would forget its votes and entries.
+    /// This member's ID. Never start an ID again on an empty disk: the member would have forgotten
+    /// its votes and the entries that it has acknowledged.
     pub id: NodeId,
-    /// The voters with which the group began. Every member gets the same list at every start, also
-    /// one that joins later and is not in it.
+    /// The voters with which the group began. Every member gets the same list at every start,
+    /// including members that join later and are not in the list.
     pub initial_voters: Vec<NodeId>,
-    /// A random number, new at every start. It varies the election timeout, and tells this start's
-    /// reads from earlier ones.
+    /// A random number that is new at every start. It varies the election timeout, and
+    /// distinguishes this start's reads from those of earlier starts.
     pub seed: u64,
-    /// Entries from one snapshot to the next. Half as many stay in memory for slow followers.
+    /// The number of entries between two snapshots. Half as many stay in memory after a snapshot,
+    /// for slow followers.
     pub snapshot_entries: u64,
     /// The size of the WAL's segments.
     pub wal: WalOptions,
@@ -58,11 +63,13 @@ impl Options {
     }
 }
 
-/// What a replica may reveal, now that the state behind it is durable.
+/// An output of [`Replica::poll`]. The state that it depends on is durable, so it is safe to act
+/// on.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Event<T> {
-    /// Send this to `to`, whose [`Replica::step`] gets it. It may be lost, delayed or duplicated.
+    /// A message for the [`Replica::step`] of the member `to`. The network may lose, delay or
+    /// duplicate it.
     Send(Message),
     /// A command was applied. That happens on every member, and again after a restart, but not for
     /// the commands that a snapshot covers.
@@ -89,18 +96,23 @@ pub struct Replica<M> {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// Starts from what `disk` has, or as a new member if it is empty.
+    /// Recovers the member from `disk`, or creates a new member if the disk is empty.
     pub fn open(disk: &mut impl Disk, options: &Options) -> Result<Replica<M>, Error> {
         let mut config = Config::new(options.id, options.seed);
         config.step_down_on_removal = true;
         config.uncommitted_bytes_max = UNCOMMITTED_BYTES_MAX;
         config.validate()?;
+
         let initial = ConfState { voters: options.initial_voters.clone(), ..ConfState::default() };
         let (log, storage) = DurableLog::open(disk, options.id, initial, options.wal)?;
-        let state = match storage.own_snapshot() {
-            snapshot if snapshot.is_empty() => M::default(),
-            snapshot => M::restore(&snapshot.data).map_err(Error::Restore)?,
+
+        let snapshot = storage.own_snapshot();
+        let state = if snapshot.is_empty() {
+            M::default()
+        } else {
+            M::restore(&snapshot.data).map_err(Error::Restore)?
         };
+
         let raft = RawNode::new(config, storage)?;
         let snapshot_entries = options.snapshot_entries;
         Ok(Replica { raft, log, state, reads: Vec::new(), snapshot_entries })
@@ -116,7 +128,7 @@ impl<M: StateMachine> Replica<M> {
         &self.raft
     }
 
-    /// Advances time by a heartbeat interval. An election timeout is 10 to 20 of them.
+    /// Advances time by one heartbeat interval. An election timeout is 10 to 20 intervals.
     pub fn tick(&mut self) {
         self.raft.tick();
     }
@@ -125,7 +137,7 @@ impl<M: StateMachine> Replica<M> {
     pub fn step(&mut self, message: Message) -> Result<(), Error> {
         match self.raft.step(message) {
             Err(error @ StepError::Broken(_)) => Err(Error::Safety(error)),
-            // The others concern a late message, which may as well have been lost.
+            // Any other error only means that the message was dropped, as the network may do too.
             _ => Ok(()),
         }
     }
@@ -139,9 +151,9 @@ impl<M: StateMachine> Replica<M> {
         self.raft.propose(command)
     }
 
-    /// Proposes to add or remove a voter. The change is lost while another is pending, so retry
-    /// until [`RawNode::conf_state`] shows it. The last voter is never removed. A delayed retry
-    /// can undo the opposite change, so never add an ID again that was removed.
+    /// Proposes to add or remove a voter. The change is dropped while another is pending, so retry
+    /// until [`RawNode::conf_state`] shows it. The last voter is never removed. A delayed retry can
+    /// undo the opposite change, so never add an ID again after it was removed.
     pub fn set_voter(&mut self, node_id: NodeId, is_voter: bool) -> Result<(), ProposeError> {
         let kind = if is_voter { ConfChangeKind::AddNode } else { ConfChangeKind::RemoveNode };
         self.raft.propose_conf_change(ConfChange { kind, node_id, ..ConfChange::default() })
@@ -150,7 +162,9 @@ impl<M: StateMachine> Replica<M> {
     /// Begins a linearizable read, which ends with [`Event::Readable`] unless it is lost. Use each
     /// `id` only once after [`Replica::open`].
     pub fn read(&mut self, id: u64) {
-        self.raft.read_index([self.raft.config().seed, id].map(u64::to_le_bytes).concat().into());
+        let seed = self.raft.config().seed;
+        let context = [seed.to_le_bytes(), id.to_le_bytes()].concat();
+        self.raft.read_index(context.into());
     }
 
     /// Does the work that the other methods have caused. It blocks until that is durable.
@@ -158,66 +172,88 @@ impl<M: StateMachine> Replica<M> {
         if self.is_snapshot_due() {
             self.take_snapshot(disk)?;
         }
+
         let mut events = Vec::new();
         while self.raft.has_ready() {
             let mut ready = self.raft.ready();
-            // Votes and acknowledgements promise that this is on disk, so it goes first.
+
+            // Votes and acknowledgements promise that the Ready is on disk, so persist it first.
             self.persist(disk, &mut ready)?;
+
             for entry in ready.committed_entries {
-                events.extend(self.apply(entry)?);
+                self.apply(entry, &mut events)?;
             }
             self.reads.extend(ready.read_states);
             self.raft.advance();
+
             for message in ready.messages {
-                // The leader waits for this report. If the snapshot is lost, the follower rejects
-                // the next append, and gets another.
+                // The leader pauses replication to the follower until it gets this report. If the
+                // snapshot is lost, the follower rejects the next append, and gets a new snapshot.
                 if message.kind == MessageKind::Snap {
                     self.raft.report_snapshot(message.to, true);
                 }
                 events.push(Event::Send(message));
             }
         }
+
+        self.release_reads(&mut events);
+        Ok(events)
+    }
+
+    /// Adds an event for each confirmed read whose index has been applied.
+    fn release_reads(&mut self, events: &mut Vec<Event<M::Output>>) {
         let applied = self.raft.applied();
         let seed = self.raft.config().seed.to_le_bytes();
+
         for read in self.reads.extract_if(.., |read| read.index <= applied) {
-            // The response to a read of an earlier start may have an index that is too low by now.
-            let id = read.context.strip_prefix(&seed).and_then(|id| id.try_into().ok());
-            events.extend(id.map(|id| Event::Readable(u64::from_le_bytes(id))));
+            // A read with another seed is from before a restart. Its ID may be in use again, for a
+            // read that needs a higher index.
+            let Some(id) = read.context.strip_prefix(&seed) else { continue };
+            if let Ok(id) = id.try_into() {
+                events.push(Event::Readable(u64::from_le_bytes(id)));
+            }
         }
-        Ok(events)
     }
 
     fn persist(&mut self, disk: &mut impl Disk, ready: &mut Ready) -> Result<(), Error> {
         let storage = self.raft.storage_mut();
         let state = ready.hard_state.unwrap_or(storage.hard_state());
+
         if let Some(snapshot) = ready.snapshot.take() {
             self.state = M::restore(&snapshot.data).map_err(Error::Restore)?;
             self.log.install_snapshot(disk, &snapshot, state)?;
             storage.apply_snapshot(snapshot).expect("raft accepts only a newer snapshot");
         }
+
         self.log.append(disk, &ready.entries, ready.hard_state, ready.must_sync)?;
         storage.set_hard_state(state);
         storage.append(std::mem::take(&mut ready.entries));
         Ok(())
     }
 
-    fn apply(&mut self, entry: Entry) -> Result<Option<Event<M::Output>>, Error> {
+    fn apply(&mut self, entry: Entry, events: &mut Vec<Event<M::Output>>) -> Result<(), Error> {
         let Entry { kind, index, data: command, .. } = entry;
+
         if kind != EntryKind::Normal {
             let change = codec::decode_conf_change(command)?.to_v2();
             // This fails only for the removal of the last voter, and then on every member.
             let _ = self.raft.apply_conf_change(&change);
-            return Ok(None);
+            return Ok(());
         }
+
         // A new leader's first entry is empty, and so is a membership change that it has dropped.
-        let output = (!command.is_empty()).then(|| self.state.apply(&command));
-        Ok(output.map(|output| Event::Applied { index, command, output }))
+        if !command.is_empty() {
+            let output = self.state.apply(&command);
+            events.push(Event::Applied { index, command, output });
+        }
+        Ok(())
     }
 
     fn is_snapshot_due(&self) -> bool {
         let storage = self.raft.storage();
         let applied = self.raft.applied();
         let last = storage.own_snapshot();
+
         applied.since(last.index) >= self.snapshot_entries.max(1)
             || storage.payload_bytes(last.index, applied) >= SNAPSHOT_BYTES
             // A new member rejects a snapshot that does not list it.
@@ -229,15 +265,17 @@ impl<M: StateMachine> Replica<M> {
         let members = self.raft.conf_state();
         let storage = self.raft.storage_mut();
         let state = storage.hard_state();
-        let snapshot = storage.create_snapshot(index, members, self.state.save());
-        self.log.save_snapshot(
-            disk,
-            snapshot.expect("an entry was applied since the last"),
-            state,
-        )?;
+
+        let snapshot = storage
+            .create_snapshot(index, members, self.state.save())
+            .expect("an entry was applied since the last snapshot");
+        self.log.save_snapshot(disk, snapshot, state)?;
+
+        // Keep the newest entries in memory, so that a slow follower needs no snapshot.
+        let by_count = index.minus(self.snapshot_entries / 2);
         let by_bytes = storage.compaction_index_for_bytes(index, SNAPSHOT_BYTES / 2);
         // An error means that the log is already shorter.
-        let _ = storage.compact(index.minus(self.snapshot_entries / 2).max(by_bytes));
+        let _ = storage.compact(by_count.max(by_bytes));
         Ok(())
     }
 }
