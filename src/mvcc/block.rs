@@ -52,7 +52,7 @@ impl Block {
         &self.slots[i]
     }
 
-    /// Changes slot `i`, keeping the counts.
+    /// Changes the history in slot `i`, and updates the counts.
     pub(crate) fn update<T>(&mut self, i: usize, change: impl FnOnce(&mut KeyHistory) -> T) -> T {
         let slot = &mut self.slots[i];
         self.live_count -= u32::from(slot.is_live());
@@ -74,6 +74,7 @@ impl Block {
 
     /// Binary search for `key`: `Ok` with its index, or `Err` with its insertion point.
     pub(crate) fn find(&self, key: &[u8]) -> Result<usize, usize> {
+        // A key without the block's prefix lies before or after all keys of the block.
         let shared = key.len().min(self.prefix.len());
         match key[..shared].cmp(&self.prefix[..shared]) {
             Ordering::Less => return Err(0),
@@ -81,6 +82,7 @@ impl Block {
             Ordering::Equal if key.len() < self.prefix.len() => return Err(0),
             Ordering::Equal => {}
         }
+
         let rest = &key[shared..];
         let mut low = 0;
         let mut high = self.len();
@@ -99,10 +101,12 @@ impl Block {
     pub(crate) fn insert(&mut self, i: usize, key: &[u8], history: KeyHistory) {
         assert!(self.len() < KEYS_MAX.get(), "a key is added to a block of {}", self.len());
         debug_assert_eq!(self.find(key), Err(i), "position of the new key {}", key.escape_ascii());
+
         let common = common_prefix(&self.prefix, key);
         if common < self.prefix.len() {
             self.shorten_prefix(common);
         }
+
         let suffix = &key[common..];
         let start = self.start(i);
         self.suffixes.splice(start..start, suffix.iter().copied());
@@ -110,6 +114,7 @@ impl Block {
         for end in &mut self.ends[i..] {
             *end += suffix.len() as u32;
         }
+
         self.live_count += u32::from(history.is_live());
         self.history_count += u32::from(history.has_older_revisions());
         self.slots.insert(i, history);
@@ -124,6 +129,7 @@ impl Block {
         for other in &mut self.ends[i..] {
             *other -= (end - start) as u32;
         }
+
         let history = self.slots.remove(i);
         self.live_count -= u32::from(history.is_live());
         self.history_count -= u32::from(history.has_older_revisions());
@@ -133,6 +139,8 @@ impl Block {
     /// Splits the upper half off into a block of its own.
     pub(crate) fn split(&mut self) -> Block {
         let middle = self.len() / 2;
+
+        // Insert the keys one by one, so that the new block finds its own prefix.
         let mut upper: Option<Block> = None;
         let mut key = Vec::new();
         let slots = self.slots.split_off(middle);
@@ -144,11 +152,13 @@ impl Block {
             }
         }
         let upper = upper.expect("a block that is split has two keys");
+
         self.suffixes.truncate(self.start(middle));
         self.ends.truncate(middle);
         self.live_count -= upper.live_count;
         self.history_count -= upper.history_count;
         self.shrink_to_fit();
+
         upper
     }
 
@@ -163,14 +173,17 @@ impl Block {
 
     /// Extends the common prefix and frees unused capacity. For blocks that will not grow soon.
     pub(crate) fn shrink_to_fit(&mut self) {
+        // The keys are sorted, so all of them share what the first and the last share.
         let common = match self.len() {
             0 => return,
             1 => self.suffix(0).len(),
-            n => common_prefix(self.suffix(0), self.suffix(n - 1)),
+            len => common_prefix(self.suffix(0), self.suffix(len - 1)),
         };
+
         if common > 0 {
             let mut prefix = self.prefix.to_vec();
             prefix.extend_from_slice(&self.suffix(0)[..common]);
+
             let mut suffixes = Vec::new();
             let mut ends = Vec::with_capacity(self.len());
             for i in 0..self.len() {
@@ -182,13 +195,16 @@ impl Block {
                 suffixes.extend_from_slice(&self.suffix(i)[common..]);
                 ends.push(suffixes.len() as u32);
             }
+
             self.prefix = prefix.into();
             self.suffixes = suffixes;
             self.ends = ends;
         }
+
         self.suffixes.shrink_to_fit();
         self.ends.shrink_to_fit();
         self.slots.shrink_to_fit();
+
         self.assert_lengths();
         debug_assert_eq!(
             self.slots.iter().filter(|slot| slot.is_live()).count(),
@@ -203,6 +219,7 @@ impl Block {
         assert_eq!(self.start(self.len()), self.suffixes.len(), "end of the last suffix");
     }
 
+    /// The offset of suffix `i` in `suffixes`.
     fn start(&self, i: usize) -> usize {
         if i == 0 { 0 } else { self.ends[i - 1] as usize }
     }
@@ -211,6 +228,7 @@ impl Block {
         &self.suffixes[self.start(i)..self.ends[i] as usize]
     }
 
+    /// Cuts the prefix to `to` bytes, and prepends the rest of it to every suffix.
     fn shorten_prefix(&mut self, to: usize) {
         let tail = self.prefix[to..].to_vec();
         let mut suffixes = Vec::with_capacity(self.suffixes.len() + tail.len() * self.len());
@@ -220,6 +238,7 @@ impl Block {
             suffixes.extend_from_slice(self.suffix(i));
             ends.push(suffixes.len() as u32);
         }
+
         self.prefix = self.prefix[..to].into();
         self.suffixes = suffixes;
         self.ends = ends;
@@ -236,6 +255,7 @@ impl Summary for Block {
     }
 }
 
-pub(crate) fn common_prefix(a: &[u8], b: &[u8]) -> usize {
-    a.iter().zip(b).take_while(|(x, y)| x == y).count()
+/// The length of the common prefix of two keys.
+pub(crate) fn common_prefix(left: &[u8], right: &[u8]) -> usize {
+    left.iter().zip(right).take_while(|(left, right)| left == right).count()
 }

@@ -84,6 +84,7 @@ impl<T: Clone + Summary> Branch<T> {
         Arc::make_mut(&mut self.children[i])
     }
 
+    /// Updates the cached summary of child `i`.
     pub(crate) fn recount(&mut self, i: usize) {
         self.live_counts[i] = self.children[i].live_count() as u32;
         self.has_history[i] = self.children[i].has_history();
@@ -97,6 +98,7 @@ impl<T: Clone + Summary> Branch<T> {
     /// Inserts a child at `i`, which must not be 0. All of its keys are at least `fence`.
     pub(crate) fn insert(&mut self, i: usize, fence: &[u8], child: T) {
         debug_assert_eq!(self.find(fence), i - 1, "position of the fence {}", fence.escape_ascii());
+
         self.fences.insert(i - 1, fence);
         self.live_counts.insert(i, child.live_count() as u32);
         self.has_history.insert(i, child.has_history());
@@ -105,12 +107,15 @@ impl<T: Clone + Summary> Branch<T> {
     }
 
     pub(crate) fn remove(&mut self, i: usize) -> T {
+        // Remove the fence before the child. The first child has only a fence after it.
         if self.len() > 1 {
             self.fences.remove(i.saturating_sub(1));
         }
+
         self.has_history.remove(i);
         let counted = self.live_counts.remove(i);
         let child = self.children.remove(i);
+
         assert_eq!(counted as usize, child.live_count(), "child {i} was not recounted");
         self.assert_lengths();
         Arc::unwrap_or_clone(child)
@@ -120,13 +125,16 @@ impl<T: Clone + Summary> Branch<T> {
     /// be children on both sides.
     pub(crate) fn split_off(&mut self, i: usize) -> (Vec<u8>, Branch<T>) {
         assert!((1..self.len()).contains(&i), "{} children are split at {i}", self.len());
+
         let mut fences = self.fences.split_off(i - 1);
         let fence = fences.get(0).to_vec();
         fences.remove(0);
+
         let children = self.children.split_off(i);
         let live_counts = self.live_counts.split_off(i);
         let has_history = self.has_history.split_off(i);
         let upper = Branch { children, live_counts, has_history, fences };
+
         self.assert_lengths();
         upper.assert_lengths();
         (fence, upper)
@@ -158,7 +166,7 @@ impl<T> Branch<T> {
     /// The children from `i` on, with their indexes.
     pub(crate) fn iter_from(&self, i: usize) -> impl Iterator<Item = (usize, &T)> {
         let children = self.children.get(i..).unwrap_or_default();
-        children.iter().enumerate().map(move |(n, child)| (i + n, &**child))
+        children.iter().enumerate().map(move |(offset, child)| (i + offset, &**child))
     }
 
     /// The first child from `i` on that has a key with older revisions.
@@ -232,6 +240,7 @@ impl<T: Summary> Branch<T> {
             assert_eq!(child.live_count(), *count as usize);
         }
         assert!(self.iter().map(T::has_history).eq(self.has_history.iter().copied()));
+
         let ends: Vec<_> = self.iter().map(ends).collect();
         for (i, pair) in ends.windows(2).enumerate() {
             let fence = self.fences.get(i);

@@ -33,19 +33,22 @@ pub(crate) struct Compaction {
 #[derive(Clone, Debug, norn_words::Codec)]
 enum Stage {
     Accepted,
-    /// Found at a start. Its hash is lost, because some of its records may be gone.
+    /// The compaction was found at startup. Its hash is lost, because some of its records may be
+    /// gone.
     Restored {
         was_finished: bool,
     },
-    /// etcd has another rule for a compaction that keeps nothing. All records are read then, and
-    /// all of them are removed.
+    /// A compaction that keeps nothing hashes all records, as in etcd, and then removes them all.
     HashingAll(HashScan),
+    /// Step 1 of the module's diagram.
     HashingNew,
+    /// Step 2.
     Removing {
         next_key: Option<Vec<u8>>,
         /// The result of step 1, if step 3 is to follow.
         new_records: Option<Digest>,
     },
+    /// Step 3.
     HashingKept {
         new_records: Digest,
     },
@@ -75,7 +78,7 @@ impl Compaction {
         Compaction { main, previous: NEVER_COMPACTED, stage: Stage::Restored { was_finished } }
     }
 
-    /// Whether it had finished before the start, and has not taken a step since.
+    /// Whether the compaction had finished before the restart, and has not taken a step since.
     pub(crate) fn had_finished(&self) -> bool {
         matches!(self.stage, Stage::Restored { was_finished: true })
     }
@@ -115,7 +118,9 @@ impl Compaction {
                 }
             }
             Stage::HashingKept { .. } => {}
-            Stage::Accepted | Stage::Restored { .. } => unreachable!("it has begun"),
+            Stage::Accepted | Stage::Restored { .. } => {
+                unreachable!("`begin` has left these stages")
+            }
         }
 
         // This follows the last removal at once, so that a small compaction takes only two steps.

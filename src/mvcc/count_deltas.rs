@@ -1,6 +1,6 @@
-//! Recent key creations and deletions, which derive the key count at a recent revision from the
-//! current count. Otherwise every page of a list at that revision would walk the whole index as
-//! soon as another client writes.
+//! Recent key creations and deletions, from which the key count at a recent revision follows, given
+//! the current count. Without them, every page of a list at that revision would walk the whole
+//! range as soon as another client writes.
 
 use std::collections::VecDeque;
 
@@ -40,8 +40,11 @@ impl KeyCountDeltas {
     pub(crate) fn record(&mut self, main: i64, key: &[u8], is_create: bool) {
         let newest = self.changes.back().map_or(self.since, |change| change.main);
         assert!(main >= newest, "a change at {main} is noted after {newest}");
+
         self.key_bytes += key.len();
         self.changes.push_back(Change { main, key: key.to_vec(), is_create });
+
+        // Drop the oldest changes that exceed a limit.
         while self.changes.len() > CHANGES_MAX.get() || self.key_bytes > KEY_BYTES_MAX.get() {
             let Some(oldest) = self.changes.pop_front() else { break };
             self.key_bytes -= oldest.key.len();
@@ -60,6 +63,7 @@ impl KeyCountDeltas {
         if main < self.since {
             return None;
         }
+
         let later = self.changes.partition_point(|change| change.main <= main);
         let changes = self.changes.range(later..).filter(|change| range.contains(&change.key));
         Some(changes.map(|change| if change.is_create { 1 } else { -1 }).sum())
@@ -75,13 +79,18 @@ mod tests {
         let mut deltas = KeyCountDeltas::starting_after(7);
         assert_eq!(deltas.delta_since(&KeyRange::all(), 6), None);
         assert_eq!(deltas.delta_since(&KeyRange::all(), 7), Some(0));
+
         for main in 8..8 + CHANGES_MAX.get() as i64 {
             deltas.record(main, b"k", true);
         }
         assert_eq!(deltas.delta_since(&KeyRange::all(), 7), Some(CHANGES_MAX.get() as i64));
+
+        // One more change evicts the oldest.
         deltas.record(1 << 40, b"k", false);
         assert_eq!(deltas.delta_since(&KeyRange::all(), 7), None);
         assert_eq!(deltas.delta_since(&KeyRange::all(), 8), Some(CHANGES_MAX.get() as i64 - 2));
+
+        // A key above the byte limit evicts all changes.
         deltas.record((1 << 40) + 1, &vec![0; KEY_BYTES_MAX.get() + 1], true);
         assert_eq!(deltas.delta_since(&KeyRange::all(), 1 << 40), None);
         assert_eq!(deltas.delta_since(&KeyRange::all(), (1 << 40) + 1), Some(0));

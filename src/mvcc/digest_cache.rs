@@ -33,7 +33,7 @@ const PREFETCH_COST: usize = 16;
 
 #[derive(Clone, Debug, Default, norn_words::Codec)]
 pub(crate) struct DigestCache {
-    /// In the order of their revisions. None is empty.
+    /// The groups, in the order of their revisions. No group is empty.
     groups: Vec<Group>,
 }
 
@@ -54,7 +54,7 @@ struct Chunk {
     digest: Option<Digest>,
 }
 
-/// Where stale chunks are read from.
+/// The source from which stale chunks are read again.
 pub(crate) struct Records<'a, V> {
     pub(crate) values: &'a V,
     pub(crate) index: &'a KeyIndex,
@@ -87,7 +87,8 @@ impl DigestCache {
         group.digest = None;
     }
 
-    /// Reads stale chunks after `main`, for about `budget`. Returns whether none is left.
+    /// Reads stale chunks after `main`, until their cost reaches `budget`. Returns whether no stale
+    /// chunk is left.
     pub(crate) fn refresh_after<V: Values>(
         &mut self,
         main: i64,
@@ -121,17 +122,20 @@ impl DigestCache {
         Ok(is_complete)
     }
 
-    /// The digest of the records up to `main`, at which a group must end. None may be stale.
+    /// The digest of the records up to `main`. A group must end at `main`, and no group up to there
+    /// may be stale.
     pub(crate) fn digest_up_to(&self, main: i64) -> Digest {
         concat_groups(&self.groups[..self.groups_up_to(main)])
     }
 
-    /// The digest of the records after `main`, at which a group must end. None may be stale.
+    /// The digest of the records after `main`. A group must end at `main`, and no later group may
+    /// be stale.
     pub(crate) fn digest_after(&self, main: i64) -> Digest {
         concat_groups(&self.groups[self.groups_up_to(main)..])
     }
 
-    /// Merges small neighbours. Otherwise each compaction would add a group for good.
+    /// Merges small neighbouring groups. Otherwise the cache would grow by a group with each
+    /// compaction.
     pub(crate) fn merge_groups(&mut self) {
         self.groups.dedup_by(|group, previous| {
             let fits = previous.chunks.len() + group.chunks.len() <= GROUP_CHUNKS_MAX.get();
@@ -174,7 +178,8 @@ impl Group {
         records: &Records<'_, V>,
         budget: &mut usize,
     ) -> Result<Vec<Chunk>, Error<V::Error>> {
-        let are_both_stale = |a: &Chunk, b: &Chunk| a.digest.is_none() && b.digest.is_none();
+        let are_both_stale =
+            |left: &Chunk, right: &Chunk| left.digest.is_none() && right.digest.is_none();
         let mut chunks = Vec::new();
 
         for run in self.chunks.chunk_by(are_both_stale) {
@@ -209,7 +214,7 @@ impl<V: Values> Records<'_, V> {
         budget: &mut usize,
         chunks: &mut Vec<Chunk>,
     ) -> Result<(), Error<V::Error>> {
-        let last_main = end.main - i64::from(end.sub == 0);
+        let last_main = if end.sub == 0 { end.main - 1 } else { end.main };
         let mut current = ChunkBuilder::default();
         let mut current_start = start;
         let mut paused_at = None;

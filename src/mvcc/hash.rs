@@ -11,18 +11,20 @@
 
 use std::ops::ControlFlow;
 
+use bytes::Bytes;
+use crc32c::crc32c_append;
 use norn_knobs::Knob;
 
 use crate::history::TombstonePolicy;
-use crate::{Error, KeyIndex, KeyRange, KeyValue, Revision, Values};
+use crate::{CodecError, Error, KeyIndex, KeyRange, KeyValue, Revision, Values};
 
 /// Every this many bytes of a record count as one more record against a step's budget.
 const BYTES_PER_RECORD_COST: Knob<usize> = Knob::new(1 << 10, 16..=128);
 
-/// What every hash begins with: the name of etcd's bucket.
+/// The bytes that every hash begins with: the name of etcd's bucket.
 pub(crate) const HASH_PREFIX: &[u8] = b"key";
 
-/// What hashing a record counts against a step's budget. A long record counts as several.
+/// The cost of hashing a record, against a step's budget. A long record counts as several.
 pub(crate) fn record_cost(record: &[u8]) -> usize {
     1 + record.len() / BYTES_PER_RECORD_COST.get()
 }
@@ -58,7 +60,7 @@ impl HashScan {
             tombstones,
             keeps_any: None,
             next: Revision::default(),
-            crc: crc32c(0, HASH_PREFIX),
+            crc: crc32c_append(0, HASH_PREFIX),
         }
     }
 
@@ -78,53 +80,73 @@ impl HashScan {
     ) -> Result<Option<KvHash>, Error<V::Error>> {
         let keeps_any =
             *self.keeps_any.get_or_insert_with(|| keeps_any(index, self.main, self.tombstones));
-        let mut seen = 0usize;
+
+        // If nothing would be kept, etcd hashes all records. Records that a compaction has yet to
+        // remove must not count, because they differ between members.
+        let kept_at = if keeps_any { self.main } else { self.compacted };
+
+        let from = self.next;
+        let to_main = self.main;
+        let mut cost = 0usize;
         let mut damaged = None;
-        let mut stopped = false;
-        let blocked_at = values
-            .try_scan(self.next, self.main, &mut |revision, tombstone, record| {
-                if seen >= records_max {
-                    self.next = revision;
-                    stopped = true;
+        let mut paused_at = None;
+        let mut visit = |revision: Revision, tombstone: bool, record: &Bytes| {
+            if cost >= records_max {
+                paused_at = Some(revision);
+                return ControlFlow::Break(());
+            }
+            cost = cost.saturating_add(record_cost(record));
+
+            match self.is_hashed(index, kept_at, revision, tombstone, record) {
+                Ok(true) => {
+                    let (key, len) = revision.to_bytes(tombstone);
+                    self.crc = crc32c_append(self.crc, &key[..len]);
+                    self.crc = crc32c_append(self.crc, record);
+                }
+                Ok(false) => {}
+                Err(error) => {
+                    damaged = Some(error);
                     return ControlFlow::Break(());
                 }
-                seen = seen.saturating_add(record_cost(record));
-                if revision.main <= self.compacted {
-                    if revision.main == self.compacted && tombstone {
-                        return ControlFlow::Continue(());
-                    }
-                    let key = match KeyValue::decode_key(record) {
-                        Ok(key) => key,
-                        Err(error) => {
-                            damaged = Some(error);
-                            return ControlFlow::Break(());
-                        }
-                    };
-                    // If nothing would be kept, etcd hashes all records. Records that a compaction
-                    // has yet to remove must not count, because they differ between members.
-                    let at = if keeps_any { self.main } else { self.compacted };
-                    let kept = index.history(&key).and_then(|h| h.kept(at, self.tombstones));
-                    if kept != Some(revision) {
-                        return ControlFlow::Continue(());
-                    }
-                }
-                let (key, len) = revision.to_bytes(tombstone);
-                self.crc = crc32c(crc32c(self.crc, &key[..len]), record);
-                ControlFlow::Continue(())
-            })
-            .map_err(Error::Values)?;
+            }
+            ControlFlow::Continue(())
+        };
+        let blocked_at = values.try_scan(from, to_main, &mut visit).map_err(Error::Values)?;
         if let Some(error) = damaged {
             return Err(Error::Damaged(error));
         }
-        if let Some(revision) = blocked_at {
+
+        if let Some(revision) = blocked_at.or(paused_at) {
             self.next = revision;
             return Ok(None);
         }
-        Ok((!stopped).then_some(KvHash {
+        Ok(Some(KvHash {
             hash: self.crc,
             compact_revision: self.compacted,
             hash_revision: self.main,
         }))
+    }
+
+    /// Whether a record is part of the hash. A record up to the compacted revision is part of it
+    /// only if a compaction at `kept_at` would keep it.
+    fn is_hashed(
+        &self,
+        index: &KeyIndex,
+        kept_at: i64,
+        revision: Revision,
+        tombstone: bool,
+        record: &Bytes,
+    ) -> Result<bool, CodecError> {
+        if revision.main > self.compacted {
+            return Ok(true);
+        }
+        if revision.main == self.compacted && tombstone {
+            return Ok(false);
+        }
+
+        let key = KeyValue::decode_key(record)?;
+        let kept = index.history(&key).and_then(|history| history.kept(kept_at, self.tombstones));
+        Ok(kept == Some(revision))
     }
 
     /// Hashes everything at once.
@@ -149,8 +171,4 @@ pub(crate) fn keeps_any(index: &KeyIndex, main: i64, tombstones: TombstonePolicy
         if any { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     });
     any
-}
-
-fn crc32c(crc: u32, bytes: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc, bytes)
 }

@@ -47,7 +47,7 @@ pub struct KeyHistory {
     /// The live version. If the key is deleted, the tombstone, with version 0.
     newest: KeyMeta,
     /// Older revisions, which most keys do not have. They are reference-counted, so copying a block
-    /// during a long read does not copy them.
+    /// during a large read does not copy them.
     older: Option<Arc<OlderRevisions>>,
 }
 
@@ -80,9 +80,11 @@ pub(crate) struct Generations<'a> {
 }
 
 impl Generation {
+    /// The newest version of this generation up to the change `last`. It may be the tombstone.
     fn as_of(&self, last: Revision) -> Option<KeyMeta> {
-        let after = self.revisions.partition_point(|r| *r <= last);
+        let after = self.revisions.partition_point(|revision| *revision <= last);
         let modified = *self.revisions[..after].last()?;
+
         let newer = (self.revisions.len() - after) as i64;
         Some(KeyMeta { modified, created: self.created, version: self.version - newer })
     }
@@ -95,7 +97,9 @@ impl Generation {
 /// Removes the first `count` revisions and passes each to `dead`.
 fn drop_first(revisions: &mut Vec<Revision>, count: usize, dead: &mut dyn FnMut(Revision)) {
     if count > 0 {
-        revisions.drain(..count).for_each(&mut *dead);
+        for revision in revisions.drain(..count) {
+            dead(revision);
+        }
         revisions.shrink_to_fit();
     }
 }
@@ -122,8 +126,8 @@ impl KeyHistory {
         }
     }
 
-    /// Assembles a history from finished generations and the current one, which is empty if the key
-    /// is deleted. `None`: they are inconsistent.
+    /// Assembles a history from the finished generations and the current one, which is empty if the
+    /// key is deleted. Returns `None` if the generations are inconsistent.
     pub(crate) fn from_generations(
         finished: Vec<Generation>,
         mut current: Generation,
@@ -138,17 +142,19 @@ impl KeyHistory {
         if current.version < current.revisions.len() as i64 {
             return None;
         }
+
         let newest = match current.revisions.pop() {
             Some(modified) => {
                 KeyMeta { modified, created: current.created, version: current.version }
             }
             None => tombstone(*finished.last()?.revisions.last()?),
         };
+
         let current = current.revisions;
-        let has_past = !finished.is_empty() || !current.is_empty();
+        let has_older = !finished.is_empty() || !current.is_empty();
         Some(KeyHistory {
             newest,
-            older: has_past.then(|| Arc::new(OlderRevisions { finished, current })),
+            older: has_older.then(|| Arc::new(OlderRevisions { finished, current })),
         })
     }
 
@@ -194,12 +200,14 @@ impl KeyHistory {
         if self.newest.modified <= last {
             return self.live();
         }
+
         let older = self.older.as_ref()?;
         if older.current.first().is_some_and(|first| *first <= last) {
             return self.current_as_of(last);
         }
-        // The first generation that ends after `last`.
-        let next = older.finished.partition_point(|g| g.tombstone() <= last);
+
+        // Only the first generation that ends after `last` can have a version that is live then.
+        let next = older.finished.partition_point(|generation| generation.tombstone() <= last);
         older.finished.get(next)?.as_of(last)
     }
 
@@ -208,9 +216,12 @@ impl KeyHistory {
         if self.newest.modified <= last {
             return self.live();
         }
+
         let current = &self.older.as_ref()?.current;
-        let after = current.partition_point(|r| *r <= last);
+        let after = current.partition_point(|revision| *revision <= last);
         let modified = *current[..after].last()?;
+
+        // The newest revision is not in `current`, but counts as newer too.
         let newer = (current.len() - after) as i64 + 1;
         let KeyMeta { created, version, .. } = self.newest;
         Some(KeyMeta { modified, created, version: version - newer })
@@ -224,6 +235,8 @@ impl KeyHistory {
         if self.newest.modified.main <= main {
             return Some(Generations { finished, older: current, now: self.live() });
         }
+
+        // Find the generation that was current at `main`, and the key's version then.
         let next = finished.partition_point(|generation| generation.tombstone().main <= main);
         let (revisions, now) = match finished.get(next) {
             Some(generation) => {
@@ -231,13 +244,15 @@ impl KeyHistory {
             }
             None => (current, self.current_as_of(Revision::last_of(main))),
         };
+
         let count = revisions.partition_point(|revision| revision.main <= main);
         let older = &revisions[..count.saturating_sub(1)];
         debug_assert_eq!(
-            now.map(|at| at.modified),
+            now.map(|meta| meta.modified),
             revisions[..count].last().copied(),
             "the version at {main} does not follow its older revisions"
         );
+
         let finished = &finished[..next];
         (now.is_some() || !finished.is_empty()).then_some(Generations { finished, older, now })
     }
@@ -245,6 +260,7 @@ impl KeyHistory {
     /// Records a put. Panics unless `revision` is newer than all others.
     pub fn put(&mut self, revision: Revision) -> KeyMeta {
         assert!(revision > self.last(), "put {revision} after {}", self.last());
+
         if self.is_live() {
             let older = Arc::make_mut(self.older.get_or_insert_default());
             older.current.push(self.newest.modified);
@@ -256,6 +272,7 @@ impl KeyHistory {
             );
             self.newest.created = revision.main;
         }
+
         self.newest.modified = revision;
         self.newest.version += 1;
         self.newest
@@ -263,18 +280,22 @@ impl KeyHistory {
 
     /// Adds a put from its log record. The create revision and version come from the record,
     /// because compaction may have dropped earlier puts of this generation.
-    pub fn restore(&mut self, at: KeyMeta) {
-        self.put(at.modified);
-        self.newest = KeyMeta { version: at.version.max(1), ..at };
+    pub fn restore(&mut self, meta: KeyMeta) {
+        self.put(meta.modified);
+        self.newest = KeyMeta { version: meta.version.max(1), ..meta };
     }
 
-    /// Adds a tombstone from its record in the log. A transaction may have deleted the key, put it
-    /// and deleted it again. Compaction at its revision keeps both tombstones, but not the put
-    /// between them.
+    /// Adds a tombstone from its log record. The key may be deleted already:
+    ///
+    /// 1. One transaction deletes the key, puts it, and deletes it again.
+    /// 2. A compaction at that revision keeps both tombstones, but not the put between them.
+    /// 3. After a restart, the log has two tombstones in a row.
     pub fn restore_tombstone(&mut self, revision: Revision) {
         if self.is_live() {
-            return self.delete(revision);
+            self.delete(revision);
+            return;
         }
+
         let generation =
             Generation { created: revision.main, version: 1, revisions: vec![revision] };
         Arc::make_mut(self.older.get_or_insert_default()).finished.push(generation);
@@ -284,8 +305,10 @@ impl KeyHistory {
     /// Ends the current generation with a tombstone. The key must be live.
     pub fn delete(&mut self, revision: Revision) {
         assert!(self.is_live() && revision > self.last(), "delete {revision} of {self:?}");
+
         let KeyMeta { modified, created, version } = self.newest;
         let older = Arc::make_mut(self.older.get_or_insert_default());
+
         let mut revisions = std::mem::take(&mut older.current);
         // A finished generation never grows, and most keys have only one.
         revisions.reserve_exact(2);
@@ -294,6 +317,7 @@ impl KeyHistory {
             older.finished.reserve_exact(1);
         }
         older.finished.push(Generation { created, version: version + 1, revisions });
+
         self.newest = tombstone(revision);
     }
 
@@ -304,14 +328,20 @@ impl KeyHistory {
             return false;
         };
         let older = Arc::make_mut(older);
-        let gone = older.finished.partition_point(|g| g.tombstone().main < main);
+
+        // Remove the generations that ended before `main`.
+        let gone = older.finished.partition_point(|generation| generation.tombstone().main < main);
         for generation in older.finished.drain(..gone) {
-            generation.revisions.into_iter().for_each(&mut *dead);
+            for revision in generation.revisions {
+                dead(revision);
+            }
         }
-        // Usually only the first generation has revisions up to `main`. Later ones do only if a
-        // single transaction deleted the key and put it again.
+
+        // In the other generations, keep only the newest revision up to `main`. Usually only the
+        // first generation has such revisions. Later ones do only if a single transaction deleted
+        // the key and put it again.
         for generation in &mut older.finished {
-            let after = generation.revisions.partition_point(|r| r.main <= main);
+            let after = generation.revisions.partition_point(|revision| revision.main <= main);
             if after == 0 {
                 break;
             }
@@ -321,9 +351,13 @@ impl KeyHistory {
                 "compaction {main} leaves an empty generation"
             );
         }
-        let after = older.current.partition_point(|r| r.main <= main);
+
+        // Do the same in the current generation, whose newest revision is not in `older`.
+        let after = older.current.partition_point(|revision| revision.main <= main);
         let is_newest_seen = self.newest.modified.main <= main;
-        drop_first(&mut older.current, after.saturating_sub(usize::from(!is_newest_seen)), dead);
+        let dead_count = if is_newest_seen { after } else { after.saturating_sub(1) };
+        drop_first(&mut older.current, dead_count, dead);
+
         if !older.finished.is_empty() || !older.current.is_empty() {
             return false;
         }
@@ -334,7 +368,7 @@ impl KeyHistory {
     /// The revision at or below `main` that a compaction at `main` would keep. HashKV passes
     /// `Left`, which omits a tombstone that ends a generation.
     pub fn kept(&self, main: i64, tombstones: TombstonePolicy) -> Option<Revision> {
-        match self.finished().iter().find(|g| g.tombstone().main >= main) {
+        match self.finished().iter().find(|generation| generation.tombstone().main >= main) {
             Some(generation) => {
                 let kept = generation.as_of(Revision::last_of(main))?.modified;
                 let is_end = kept == generation.tombstone();
@@ -372,9 +406,11 @@ impl KeyHistory {
 
             let put = self.as_of(revision).filter(|_| !is_tombstone);
             match (&mut kept, put) {
-                (Some(history), Some(at)) => history.restore(at),
+                (Some(history), Some(meta)) => history.restore(meta),
                 (Some(history), None) => history.restore_tombstone(revision),
-                (None, Some(at)) => kept = Some(KeyHistory::new(revision, at.created, at.version)),
+                (None, Some(meta)) => {
+                    kept = Some(KeyHistory::new(revision, meta.created, meta.version));
+                }
                 (None, None) => kept = Some(KeyHistory::from_tombstone(revision)),
             }
         }
@@ -383,14 +419,16 @@ impl KeyHistory {
 
     /// Every kept revision with whether it is a tombstone, ascending.
     pub fn revisions(&self) -> impl Iterator<Item = (Revision, bool)> + '_ {
-        let finished = self.finished().iter().flat_map(|g| {
-            let last = g.tombstone();
-            g.revisions.iter().map(move |r| (*r, *r == last))
+        let finished = self.finished().iter().flat_map(|generation| {
+            let tombstone = generation.tombstone();
+            generation.revisions.iter().map(move |&revision| (revision, revision == tombstone))
         });
-        finished.chain(self.current().map(|r| (r, false)))
+        let current = self.current().map(|revision| (revision, false));
+        finished.chain(current)
     }
 }
 
+/// The value of `KeyHistory::newest` for a key that was deleted at `revision`.
 fn tombstone(revision: Revision) -> KeyMeta {
     KeyMeta { modified: revision, created: 0, version: 0 }
 }
@@ -416,7 +454,7 @@ mod tests {
     #[test]
     fn reads_at_every_revision() {
         let key = example();
-        let at = |main| key.at(main).map(|k| (k.modified.main, k.created, k.version));
+        let at = |main| key.at(main).map(|meta| (meta.modified.main, meta.created, meta.version));
         let want = [
             (1, None),
             (2, Some((2, 2, 1))),
@@ -430,6 +468,7 @@ mod tests {
             (10, Some((9, 8, 2))),
             (11, None),
         ];
+
         for (main, want) in want {
             assert_eq!(at(main), want, "at {main}");
         }
@@ -446,14 +485,16 @@ mod tests {
             (11, &[11], &[2, 4, 6, 8, 9]),
             (12, &[], &[2, 4, 6, 8, 9, 11]),
         ];
+
         for (main, kept, died) in cases {
             let mut key = example();
             let mut dead = Vec::new();
-            let empty = key.compact(main, &mut |r| dead.push(r.main));
+            let empty = key.compact(main, &mut |revision| dead.push(revision.main));
+
             assert_eq!(dead, died, "compact {main}");
             assert_eq!(empty, kept.is_empty());
             if !empty {
-                let left: Vec<i64> = key.revisions().map(|(r, _)| r.main).collect();
+                let left: Vec<i64> = key.revisions().map(|(revision, _)| revision.main).collect();
                 assert_eq!(left, kept, "compact {main}");
             }
         }
@@ -466,8 +507,9 @@ mod tests {
         key.put(rev(3, 1));
         key.put(rev(3, 2));
         key.put(rev(4, 0));
+
         let mut dead = Vec::new();
-        assert!(!key.compact(3, &mut |r| dead.push(r)));
+        assert!(!key.compact(3, &mut |revision| dead.push(revision)));
         assert_eq!(dead, [rev(2, 0), rev(3, 1)]);
     }
 

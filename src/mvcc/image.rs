@@ -14,9 +14,10 @@
 
 use std::ops::ControlFlow;
 
+use norn_words::put_varint;
+
 use crate::block::common_prefix;
 use crate::history::{Generation, Generations, KeyHistory};
-use crate::key_value::put_varint;
 use crate::{KeyIndex, KeyRange, Revision};
 
 /// Encodes an index incrementally, as of one main revision. Later changes are not in the image.
@@ -38,8 +39,10 @@ impl IndexEncoder {
 
     /// Appends entries until `out` has `len_min` bytes. Returns false when there are no more.
     pub fn step(&mut self, index: &KeyIndex, len_min: usize, out: &mut Vec<u8>) -> bool {
+        // The smallest key after the last one is that key with a zero byte appended.
         let mut last = self.last.take();
         let from = last.as_ref().map_or(Vec::new(), |last| [last, &b"\0"[..]].concat());
+
         let mut has_more = false;
         index.visit_histories(&KeyRange::From(from.into()), |key, history| {
             if out.len() >= len_min {
@@ -50,16 +53,19 @@ impl IndexEncoder {
                 return ControlFlow::Continue(());
             };
             debug_assert!(last.as_deref() < Some(key), "key {key:?} is encoded after {last:?}");
+
             let last = last.get_or_insert_default();
             let shared = common_prefix(key, last);
             put_varint(out, shared as u64);
             put_varint(out, (key.len() - shared) as u64);
             out.extend_from_slice(&key[shared..]);
             encode_history(&generations, out);
+
             last.truncate(shared);
             last.extend_from_slice(&key[shared..]);
             ControlFlow::Continue(())
         });
+
         self.last = last;
         has_more
     }
@@ -71,8 +77,8 @@ impl KeyIndex {
         KeyIndex::decode_with(bytes, Some)
     }
 
-    /// Like [`KeyIndex::decode`], for an image that compactions have followed. It keeps only the
-    /// revisions for which `is_kept` holds, and asks once about each.
+    /// Like [`KeyIndex::decode`], for an image that is older than the last compaction. It keeps
+    /// only the revisions for which `is_kept` holds, and calls `is_kept` once for each revision.
     pub fn decode_retaining(
         bytes: &[u8],
         is_kept: &mut dyn FnMut(Revision) -> bool,
@@ -87,6 +93,7 @@ impl KeyIndex {
         let mut index = KeyIndex::new();
         let mut key: Vec<u8> = Vec::new();
         let mut is_first = true;
+
         while !bytes.is_empty() {
             let shared = take_len(&mut bytes)?;
             let rest = take_len(&mut bytes)?;
@@ -95,44 +102,55 @@ impl KeyIndex {
             }
             let (suffix, after) = bytes.split_at(rest);
             bytes = after;
-            let is_ascending = std::mem::take(&mut is_first) || suffix > &key[shared..];
-            key.truncate(shared);
-            key.extend_from_slice(suffix);
+
+            let is_ascending = is_first || suffix > &key[shared..];
             if !is_ascending {
                 return None;
             }
-            if let Some(history) = filter(decode_history(&mut bytes)?) {
+            is_first = false;
+            key.truncate(shared);
+            key.extend_from_slice(suffix);
+
+            let history = decode_history(&mut bytes)?;
+            if let Some(history) = filter(history) {
                 index.push(&key, history);
             }
         }
+
         Some(index)
     }
 }
 
 fn encode_history(generations: &Generations<'_>, out: &mut Vec<u8>) {
-    if let Some(at) = generations.now
+    // Most keys have a single revision, for which there is a short form.
+    if let Some(meta) = generations.now
         && generations.finished.is_empty()
         && generations.older.is_empty()
     {
         put_varint(out, 0);
-        put_varint(out, at.modified.main.cast_unsigned());
-        put_varint(out, at.modified.sub.cast_unsigned());
-        put_varint(out, (at.modified.main - at.created).cast_unsigned());
-        put_varint(out, at.version.cast_unsigned());
+        put_varint(out, meta.modified.main.cast_unsigned());
+        put_varint(out, meta.modified.sub.cast_unsigned());
+        put_varint(out, (meta.modified.main - meta.created).cast_unsigned());
+        put_varint(out, meta.version.cast_unsigned());
         return;
     }
+
     put_varint(out, generations.finished.len() as u64 + 1);
     for generation in generations.finished {
         encode_generation(generation.created, generation.version, &generation.revisions, None, out);
     }
-    let (created, version) = generations.now.map_or((0, 0), |at| (at.created, at.version));
-    encode_generation(
-        created,
-        version,
-        generations.older,
-        generations.now.map(|at| at.modified),
-        out,
-    );
+
+    // The current generation of a deleted key is empty.
+    match generations.now {
+        Some(meta) => encode_generation(
+            meta.created,
+            meta.version,
+            generations.older,
+            Some(meta.modified),
+            out,
+        ),
+        None => encode_generation(0, 0, generations.older, None, out),
+    }
 }
 
 fn encode_generation(
@@ -145,6 +163,7 @@ fn encode_generation(
     put_varint(out, created.cast_unsigned());
     put_varint(out, version.cast_unsigned());
     put_varint(out, (revisions.len() + usize::from(newest.is_some())) as u64);
+
     let mut before = created;
     for revision in revisions.iter().copied().chain(newest) {
         put_varint(out, (revision.main - before).cast_unsigned());
@@ -156,10 +175,13 @@ fn encode_generation(
 fn decode_history(from: &mut &[u8]) -> Option<KeyHistory> {
     let generations = take_varint(from)?;
     if generations == 0 {
-        let modified = Revision::new(take_i64(from)?, take_i64(from)?);
-        let created = modified.main.checked_sub(take_i64(from)?)?;
-        return Some(KeyHistory::new(modified, created, take_i64(from)?));
+        let main = take_i64(from)?;
+        let sub = take_i64(from)?;
+        let created = main.checked_sub(take_i64(from)?)?;
+        let version = take_i64(from)?;
+        return Some(KeyHistory::new(Revision::new(main, sub), created, version));
     }
+
     let mut finished = Vec::new();
     for _ in 1..generations {
         let generation = decode_generation(from)?;
@@ -168,29 +190,33 @@ fn decode_history(from: &mut &[u8]) -> Option<KeyHistory> {
         }
         finished.push(generation);
     }
-    KeyHistory::from_generations(finished, decode_generation(from)?)
+
+    let current = decode_generation(from)?;
+    KeyHistory::from_generations(finished, current)
 }
 
 fn decode_generation(from: &mut &[u8]) -> Option<Generation> {
     let created = take_i64(from)?;
     let version = take_i64(from)?;
-    let mut generation = Generation { created, version, revisions: Vec::new() };
     let count = take_varint(from)?;
-    let mut main = created;
+
     // Each revision takes at least two bytes. A larger count is corrupt and must not be allocated.
     if count > from.len() as u64 / 2 {
         return None;
     }
-    generation.revisions.reserve_exact(count as usize);
+    let mut revisions: Vec<Revision> = Vec::with_capacity(count as usize);
+
+    let mut main = created;
     for _ in 0..count {
         main = main.checked_add(take_i64(from)?)?;
         let revision = Revision::new(main, take_i64(from)?);
-        if generation.revisions.last().is_some_and(|last| *last >= revision) {
+        if revisions.last().is_some_and(|last| *last >= revision) {
             return None;
         }
-        generation.revisions.push(revision);
+        revisions.push(revision);
     }
-    Some(generation)
+
+    Some(Generation { created, version, revisions })
 }
 
 fn take_varint(from: &mut &[u8]) -> Option<u64> {
@@ -246,15 +272,17 @@ mod tests {
     /// Builds an index with history from random operations.
     fn build_index(ops: &[(u8, u16)]) -> KeyIndex {
         let mut index = KeyIndex::new();
-        for (main, (kind, n)) in (2i64..).zip(ops) {
-            apply_op(&mut index, main, *kind, *n);
+        for (main, (kind, number)) in (2i64..).zip(ops) {
+            apply_op(&mut index, main, *kind, *number);
         }
         index
     }
 
-    fn apply_op(index: &mut KeyIndex, main: i64, kind: u8, n: u16) {
-        let key = if n == 0 { Vec::new() } else { format!("/k/{:03}", n % 400).into_bytes() };
-        let revision = Revision::new(main, i64::from(n % 3));
+    fn apply_op(index: &mut KeyIndex, main: i64, kind: u8, number: u16) {
+        let key =
+            if number == 0 { Vec::new() } else { format!("/k/{:03}", number % 400).into_bytes() };
+        let revision = Revision::new(main, i64::from(number % 3));
+
         if kind < 7 {
             index.put(&key, revision);
         } else if kind < 9 {
@@ -276,6 +304,7 @@ mod tests {
             let index = build_index(&ops);
             let bytes = encoded(&index, chunk_len);
             let again = KeyIndex::decode(&bytes).unwrap();
+
             prop_assert_eq!(content(&again), content(&index));
             prop_assert_eq!(again.live_count(), index.live_count());
             prop_assert_eq!(again.key_count(), index.key_count());
@@ -323,6 +352,7 @@ mod tests {
                 }
             }
             bytes.truncate(cut as usize);
+
             let _ = KeyIndex::decode(&bytes);
         }
     }
@@ -339,6 +369,7 @@ mod tests {
             let mut index = build_index(&before);
             let want = content(&index);
             let main = before.len() as i64 + 1;
+
             let mut encoder = IndexEncoder::new(main);
             let mut bytes = Vec::new();
             let mut changes = (main + 1..).zip(&during);
@@ -349,10 +380,11 @@ mod tests {
                 if !more {
                     break;
                 }
-                for (main, (kind, n)) in changes.by_ref().take(7) {
-                    apply_op(&mut index, main, *kind, *n);
+                for (main, (kind, number)) in changes.by_ref().take(7) {
+                    apply_op(&mut index, main, *kind, *number);
                 }
             }
+
             prop_assert_eq!(content(&KeyIndex::decode(&bytes).unwrap()), want);
         }
     }

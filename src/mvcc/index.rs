@@ -4,7 +4,7 @@
 //! The index has three levels: groups, blocks and keys. Groups and blocks track their number of
 //! live keys, so counting a range touches only its two ends. They also track whether a key has
 //! older revisions, so a compaction skips the others. Both are reference-counted and
-//! copy-on-write, so a clone of the index is a cheap, consistent snapshot for a long read.
+//! copy-on-write, so a clone of the index is a cheap, consistent snapshot for a large read.
 
 use std::ops::ControlFlow;
 
@@ -15,7 +15,7 @@ use crate::branch::{Branch, Summary as _};
 use crate::history::{KeyHistory, KeyMeta};
 use crate::{KeyRange, Revision};
 
-/// Blocks per group: the square root of 16 thousand, the blocks that a million keys need.
+/// Blocks per group. A million keys need about 16,000 blocks, and this is the square root of that.
 const BLOCKS_MAX: Knob<usize> = Knob::new(128, 2..=6);
 
 /// A block with fewer keys than this is merged with its neighbour if both fit into one.
@@ -73,13 +73,14 @@ impl KeyIndex {
 
     /// Records a put at `revision`, which must be newer than the key's other revisions.
     pub fn put(&mut self, key: &[u8], revision: Revision) -> KeyMeta {
-        let mut after = None;
+        // This is the result for a new key.
+        let mut meta = KeyMeta { modified: revision, created: revision.main, version: 1 };
         self.upsert(
             key,
-            |history| after = Some(history.put(revision)),
+            |history| meta = history.put(revision),
             || KeyHistory::new(revision, revision.main, 1),
         );
-        after.unwrap_or(KeyMeta { modified: revision, created: revision.main, version: 1 })
+        meta
     }
 
     /// Deletes a key, which must be live.
@@ -122,11 +123,14 @@ impl KeyIndex {
     /// Adds a key that is greater than all others.
     pub(crate) fn push(&mut self, key: &[u8], history: KeyHistory) {
         let Some(blocks) = self.groups.iter().next_back() else {
-            return self.upsert(key, |_| unreachable!("the index is empty"), || history);
+            self.upsert(key, |_| unreachable!("the index is empty"), || history);
+            return;
         };
+
         let group = self.groups.len() - 1;
         let block = blocks.len() - 1;
         let slot = blocks.iter().next_back().map_or(0, Block::len);
+
         self.key_count += 1;
         self.insert(Position { group, block, slot }, key, history);
     }
@@ -140,9 +144,9 @@ impl KeyIndex {
     ) {
         let mut key = Vec::new();
         self.walk(range, |block, slot| match block.slot(slot).at(main) {
-            Some(at) => {
+            Some(meta) => {
                 block.key_into(slot, &mut key);
-                each(&key, at)
+                each(&key, meta)
             }
             None => ControlFlow::Continue(()),
         });
@@ -162,18 +166,23 @@ impl KeyIndex {
         let mut key = Vec::new();
         let mut seen = 0;
         let mut next = None;
+
         self.walk(range, |block, slot| {
             if seen == keys_max {
-                block.key_into(slot, next.insert(Vec::new()));
+                let mut next_key = Vec::new();
+                block.key_into(slot, &mut next_key);
+                next = Some(next_key);
                 return ControlFlow::Break(());
             }
             seen += 1;
-            let Some(at) = block.slot(slot).as_of(last) else { return ControlFlow::Continue(()) };
+
+            let Some(meta) = block.slot(slot).as_of(last) else { return ControlFlow::Continue(()) };
             if needs_key {
                 block.key_into(slot, &mut key);
             }
-            each(&key, at)
+            each(&key, meta)
         });
+
         next
     }
 
@@ -185,7 +194,7 @@ impl KeyIndex {
         mut each: impl FnMut(KeyMeta) -> ControlFlow<()>,
     ) {
         self.walk(range, |block, slot| match block.slot(slot).at(main) {
-            Some(at) => each(at),
+            Some(meta) => each(meta),
             None => ControlFlow::Continue(()),
         });
     }
@@ -231,12 +240,12 @@ impl KeyIndex {
         records_max: usize,
         dead: &mut dyn FnMut(Revision),
     ) -> Option<Vec<u8>> {
-        let first = Position { group: 0, block: 0, slot: 0 };
         let mut position = match from {
             Some(key) => self.locate(key)?.0,
             None if self.groups.is_empty() => return None,
-            None => first,
+            None => Position { group: 0, block: 0, slot: 0 },
         };
+
         let mut seen = 0;
         while seen < records_max {
             let found = self.next_with_history(position)?;
@@ -276,7 +285,8 @@ impl KeyIndex {
         let live_count = block.live_count();
         let mut slot = position.slot;
         while slot < block.len() {
-            if block.update(slot, |history| history.compact(main, &mut count_dead)) {
+            let is_empty = block.update(slot, |history| history.compact(main, &mut count_dead));
+            if is_empty {
                 block.remove(slot);
                 self.key_count -= 1;
             } else {
@@ -317,6 +327,7 @@ impl KeyIndex {
         let group = self.groups.find(key);
         let blocks = self.groups.get(group)?;
         let block = blocks.find(key);
+
         let (slot, found) = match blocks.get(block)?.find(key) {
             Ok(slot) => (slot, true),
             Err(slot) => (slot, false),
@@ -337,6 +348,7 @@ impl KeyIndex {
         }
     }
 
+    /// Calls `update` on the key's history, or inserts the result of `create` if the key is new.
     fn upsert(
         &mut self,
         key: &[u8],
@@ -344,17 +356,20 @@ impl KeyIndex {
         create: impl FnOnce() -> KeyHistory,
     ) {
         let Some((position, found)) = self.locate(key) else {
+            // The index is empty.
             let block = Block::new(key, create());
             self.live_count += block.live_count();
             self.key_count += 1;
             self.groups = Branch::new(Branch::new(block));
             return;
         };
+
         if !found {
             self.key_count += 1;
             self.insert(position, key, create());
             return;
         }
+
         let group = self.groups.get_mut(position.group);
         let block = group.get_mut(position.block);
         let before = block.live_count();
@@ -371,7 +386,11 @@ impl KeyIndex {
     }
 
     fn insert(&mut self, position: Position, key: &[u8], history: KeyHistory) {
-        self.live_count += usize::from(history.is_live());
+        if history.is_live() {
+            self.live_count += 1;
+        }
+
+        // Insert the key into its block. A full block gets a new successor.
         let group = self.groups.get_mut(position.group);
         let block = group.get_mut(position.block);
         let next = position.block + 1;
@@ -389,18 +408,22 @@ impl KeyIndex {
                 let slot = position.slot - block.len();
                 upper.insert(slot, key, history);
             }
+
             let mut first = Vec::new();
             upper.key_into(0, &mut first);
             group.insert(next, &first, upper);
         }
         group.recount(position.block);
+
+        // Split a full group. As with blocks, ascending inserts leave the lower group full.
         if group.len() > BLOCKS_MAX.get() {
-            let appended = next + 1 == group.len();
-            let at = if appended { group.len() - 1 } else { group.len() / 2 };
-            let (fence, upper) = group.split_off(at);
+            let is_appended = next + 1 == group.len();
+            let split_at = if is_appended { group.len() - 1 } else { group.len() / 2 };
+            let (fence, upper) = group.split_off(split_at);
             self.groups.insert(position.group + 1, &fence, upper);
         }
         self.groups.recount(position.group);
+
         self.assert_counts();
         debug_assert!(
             self.history(key).is_some(),
@@ -414,6 +437,7 @@ impl KeyIndex {
         let live = self.live_count;
         let keys = self.key_count;
         let groups = self.groups.len();
+
         assert!(live <= keys, "{live} of {keys} keys are live");
         assert_eq!(keys == 0, groups == 0, "{keys} keys are in {groups} groups");
         debug_assert_eq!(
@@ -428,6 +452,7 @@ impl KeyIndex {
     fn rebalance(&mut self, position: Position) -> Position {
         let group = self.groups.get_mut(position.group);
         let len = group.get_mut(position.block).len();
+
         if len == 0 {
             group.remove(position.block);
             if group.is_empty() {
@@ -436,6 +461,7 @@ impl KeyIndex {
             }
             return Position { slot: 0, ..position };
         }
+
         let next = position.block + 1;
         let fits = |next: &Block| len < merge_threshold() && next.len() + len <= KEYS_MAX.get();
         if group.get(next).is_some_and(fits) {
@@ -443,6 +469,7 @@ impl KeyIndex {
             group.get_mut(position.block).append(absorbed);
             group.recount(position.block);
         }
+
         Position { slot: len, ..position }
     }
 
@@ -450,42 +477,51 @@ impl KeyIndex {
     fn bounds(&self, range: &KeyRange) -> Option<(Position, Position)> {
         let (start, found) = self.locate(range.start())?;
         let end = match range {
-            KeyRange::Key(_) => Position { slot: start.slot + usize::from(found), ..start },
+            KeyRange::Key(_) if found => Position { slot: start.slot + 1, ..start },
+            KeyRange::Key(_) => start,
             KeyRange::Between(key, end) if end <= key => start,
             KeyRange::Between(_, end) => self.locate(end)?.0,
             KeyRange::From(_) => Position { group: self.groups.len(), block: 0, slot: 0 },
         };
+
         debug_assert!(start <= end, "{range:?} goes from {start:?} back to {end:?}");
         Some((start, end))
     }
 
+    /// Number of live keys before a position, which may be the end of the index.
     fn live_before(&self, position: Position) -> usize {
-        let groups = self.groups.live_before(position.group);
+        let in_groups = self.groups.live_before(position.group);
         let Some(group) = self.groups.get(position.group) else {
-            return groups;
+            return in_groups;
         };
-        let blocks = group.live_before(position.block);
+
+        let in_blocks = group.live_before(position.block);
         let Some(block) = group.get(position.block) else {
-            return groups + blocks;
+            return in_groups + in_blocks;
         };
-        groups + blocks + (0..position.slot).filter(|i| block.slot(*i).is_live()).count()
+
+        let in_slots = (0..position.slot).filter(|slot| block.slot(*slot).is_live()).count();
+        in_groups + in_blocks + in_slots
     }
 
+    /// Calls `each` with the block and the slot of every key in `range`, live or not, in order.
     fn walk(&self, range: &KeyRange, mut each: impl FnMut(&Block, usize) -> ControlFlow<()>) {
         let Some((start, end)) = self.bounds(range) else {
             return;
         };
-        for (g, group) in self.groups.iter_from(start.group) {
-            let first_block = if g == start.group { start.block } else { 0 };
-            for (b, block) in group.iter_from(first_block) {
-                let is_first = g == start.group && b == start.block;
-                let first_slot = if is_first { start.slot } else { 0 };
-                let is_last = g == end.group && b == end.block;
-                let last_slot = if is_last { end.slot } else { block.len() };
-                if (g, b) > (end.group, end.block) {
+
+        for (group_index, group) in self.groups.iter_from(start.group) {
+            let first_block = if group_index == start.group { start.block } else { 0 };
+            for (block_index, block) in group.iter_from(first_block) {
+                let current = (group_index, block_index);
+                if current > (end.group, end.block) {
                     return;
                 }
-                for slot in first_slot..last_slot {
+
+                let first_slot = if current == (start.group, start.block) { start.slot } else { 0 };
+                let end_slot =
+                    if current == (end.group, end.block) { end.slot } else { block.len() };
+                for slot in first_slot..end_slot {
                     if each(block, slot).is_break() {
                         return;
                     }
@@ -505,23 +541,27 @@ mod tests {
 
     fn check(index: &KeyIndex, model: &BTreeMap<Vec<u8>, KeyHistory>) {
         assert_eq!(index.key_count(), model.len());
-        let live = model.values().filter(|h| h.is_live()).count();
+        let live = model.values().filter(|history| history.is_live()).count();
         assert_eq!(index.live_count(), live);
+
         let mut seen = Vec::new();
         index.visit_histories(&KeyRange::all(), |key, history| {
             seen.push((key.to_vec(), history.clone()));
             ControlFlow::Continue(())
         });
-        let want: Vec<_> = model.iter().map(|(k, h)| (k.clone(), h.clone())).collect();
+        let want: Vec<_> =
+            model.iter().map(|(key, history)| (key.clone(), history.clone())).collect();
         assert_eq!(seen, want);
+
         let mut ends = Vec::new();
         for (i, group) in index.groups.iter().enumerate() {
             assert!(!group.is_empty() && group.len() <= BLOCKS_MAX.get(), "group {i}");
-            assert!(group.iter().all(|b| b.len() > 0 && b.len() <= KEYS_MAX.get()));
+            assert!(group.iter().all(|block| block.len() > 0 && block.len() <= KEYS_MAX.get()));
             group.check(block_ends);
             let all: Vec<_> = group.iter().map(block_ends).collect();
             ends.push((all[0].0.clone(), all[all.len() - 1].1.clone()));
         }
+
         if !index.groups.is_empty() {
             let mut ends = ends.into_iter();
             let ends = std::cell::RefCell::new(&mut ends);
@@ -544,43 +584,47 @@ mod tests {
             let mut index = KeyIndex::new();
             let mut model: BTreeMap<Vec<u8>, KeyHistory> = BTreeMap::new();
             let mut main = 1;
-            for (kind, n) in ops {
-                let key = format!("/{}/{n:03}", n % 3).into_bytes();
+
+            for (kind, number) in ops {
+                let key = format!("/{}/{number:03}", number % 3).into_bytes();
                 match kind {
                     0..=7 => {
                         main += 1;
                         let revision = Revision::new(main, 0);
                         index.put(&key, revision);
                         model.entry(key)
-                            .and_modify(|h| { h.put(revision); })
+                            .and_modify(|history| { history.put(revision); })
                             .or_insert_with(|| KeyHistory::new(revision, main, 1));
                     }
                     8..=10 => {
-                        if model.get(&key).is_some_and(|h| h.is_live()) {
+                        if model.get(&key).is_some_and(|history| history.is_live()) {
                             main += 1;
                             index.delete(&key, Revision::new(main, 0));
                             model.get_mut(&key).unwrap().delete(Revision::new(main, 0));
                         }
                     }
                     _ => {
-                        let at = main - i64::from(n % 5);
+                        let at = main - i64::from(number % 5);
+
                         let mut died = Vec::new();
                         let mut want = Vec::new();
                         let mut from = None;
                         loop {
-                            from = index.compact(at, from.as_deref(), 37, &mut |r| died.push(r));
+                            from = index.compact(at, from.as_deref(), 37, &mut |revision| died.push(revision));
                             if from.is_none() { break; }
                         }
-                        model.retain(|_, h| !h.compact(at, &mut |r| want.push(r)));
+                        model.retain(|_, history| !history.compact(at, &mut |revision| want.push(revision)));
                         prop_assert_eq!(died, want);
                     }
                 }
-                let end = format!("/{}/{:03}", (n + 1) % 3, n / 2).into_bytes();
+
+                let end = format!("/{}/{:03}", (number + 1) % 3, number / 2).into_bytes();
                 let range = KeyRange::Between(b"/0/1".to_vec().into(), end.clone().into());
                 let want = model.iter()
-                    .filter(|(k, h)| k.as_slice() >= b"/0/1".as_slice() && **k < end && h.is_live()).count();
+                    .filter(|(key, history)| key.as_slice() >= b"/0/1".as_slice() && **key < end && history.is_live()).count();
                 prop_assert_eq!(index.count_live(&range), want);
             }
+
             check(&index, &model);
         }
     }
@@ -591,6 +635,7 @@ mod tests {
         for main in 2..40_002i64 {
             index.put(&(main % 400).to_be_bytes(), Revision::new(main, 0));
         }
+
         let mut next = None;
         let mut steps = 0;
         let mut died = 0;
@@ -604,6 +649,7 @@ mod tests {
                 break;
             }
         }
+
         assert_eq!(died, 40_000 - 400);
         assert!(steps >= 3);
     }
@@ -617,11 +663,14 @@ mod tests {
                 let key = format!("/registry/pods/{:08}", (i * stride) % count);
                 index.put(key.as_bytes(), Revision::new(i.cast_signed() + 2, 0));
             }
+
             assert_eq!(index.live_count() as u64, count);
             let all = KeyRange::all();
             assert_eq!(index.count_live(&all) as u64, count);
             let tail = KeyRange::From(b"/registry/pods/00039990".to_vec().into());
             assert_eq!(index.count_live(&tail), 10);
+
+            // A clone does not see later changes.
             let view = index.clone();
             index.delete(b"/registry/pods/00000000", Revision::new(100_000, 0));
             assert_eq!(view.live_count() as u64, count);

@@ -14,7 +14,8 @@ pub enum KeyRange {
 }
 
 impl KeyRange {
-    /// `range_end`: empty for one key, a single zero byte for no upper end, else the exclusive end.
+    /// Creates a range from the fields of a request. `range_end` is empty for a single key, one
+    /// zero byte for no upper bound, and otherwise the exclusive end.
     pub fn new(key: Bytes, range_end: Bytes) -> KeyRange {
         if range_end.is_empty() {
             KeyRange::Key(key)

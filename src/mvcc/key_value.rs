@@ -1,10 +1,24 @@
 //! A hand-written codec for `mvccpb.KeyValue`. The stored form must be byte-identical on all
 //! members, because HashKV covers it, and a range read must be able to pass it on without decoding.
 
-pub(crate) use norn_words::put_varint;
 use std::fmt;
 
 use bytes::Bytes;
+use norn_words::put_varint;
+
+// Protobuf's wire types, which are the lowest three bits of a tag.
+const VARINT: u8 = 0;
+const FIXED_64: u8 = 1;
+const LENGTH_DELIMITED: u8 = 2;
+const FIXED_32: u8 = 5;
+
+// The field numbers of `mvccpb.KeyValue`.
+const KEY: u64 = 1;
+const CREATE_REVISION: u64 = 2;
+const MOD_REVISION: u64 = 3;
+const VERSION: u64 = 4;
+const VALUE: u64 = 5;
+const LEASE: u64 = 6;
 
 /// One version of a key. A tombstone has only the key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,12 +56,12 @@ impl KeyValue {
     /// Canonical encoding: ascending field numbers, defaults left out.
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(self.key.len() + self.value.len() + 48);
-        put_bytes(&mut out, 0x0a, &self.key);
-        put_int(&mut out, 0x10, self.create_revision);
-        put_int(&mut out, 0x18, self.mod_revision);
-        put_int(&mut out, 0x20, self.version);
-        put_bytes(&mut out, 0x2a, &self.value);
-        put_int(&mut out, 0x30, self.lease);
+        put_bytes(&mut out, KEY, &self.key);
+        put_int(&mut out, CREATE_REVISION, self.create_revision);
+        put_int(&mut out, MOD_REVISION, self.mod_revision);
+        put_int(&mut out, VERSION, self.version);
+        put_bytes(&mut out, VALUE, &self.value);
+        put_int(&mut out, LEASE, self.lease);
         Bytes::from(out)
     }
 
@@ -55,12 +69,12 @@ impl KeyValue {
     pub fn decode(bytes: &Bytes) -> Result<KeyValue, CodecError> {
         let mut kv = KeyValue::default();
         visit_fields(bytes, |field, value| match (field, value) {
-            (1, Field::Range(start, end)) => kv.key = bytes.slice(start..end),
-            (2, Field::Int(n)) => kv.create_revision = n,
-            (3, Field::Int(n)) => kv.mod_revision = n,
-            (4, Field::Int(n)) => kv.version = n,
-            (5, Field::Range(start, end)) => kv.value = bytes.slice(start..end),
-            (6, Field::Int(n)) => kv.lease = n,
+            (KEY, Field::Range(start, end)) => kv.key = bytes.slice(start..end),
+            (CREATE_REVISION, Field::Int(number)) => kv.create_revision = number,
+            (MOD_REVISION, Field::Int(number)) => kv.mod_revision = number,
+            (VERSION, Field::Int(number)) => kv.version = number,
+            (VALUE, Field::Range(start, end)) => kv.value = bytes.slice(start..end),
+            (LEASE, Field::Int(number)) => kv.lease = number,
             _ => {}
         })?;
         Ok(kv)
@@ -70,7 +84,7 @@ impl KeyValue {
     pub fn decode_key(bytes: &Bytes) -> Result<Bytes, CodecError> {
         let mut key = Bytes::new();
         visit_fields(bytes, |field, value| {
-            if let (1, Field::Range(start, end)) = (field, value) {
+            if let (KEY, Field::Range(start, end)) = (field, value) {
                 key = bytes.slice(start..end);
             }
         })?;
@@ -80,46 +94,51 @@ impl KeyValue {
 
 /// Appends the encoding of a `KeyValue` that has only this key.
 pub(crate) fn encode_tombstone(key: &[u8], out: &mut Vec<u8>) {
-    put_bytes(out, 0x0a, key);
+    put_bytes(out, KEY, key);
 }
 
 enum Field {
     Int(i64),
+    /// The start and the end of a length-delimited value in the input.
     Range(usize, usize),
 }
 
 fn visit_fields(bytes: &[u8], mut each: impl FnMut(u64, Field)) -> Result<(), CodecError> {
-    let mut at = 0;
-    while at < bytes.len() {
-        let (tag, next) = read_varint(bytes, at)?;
+    let mut position = 0;
+    while position < bytes.len() {
+        let (tag, next) = read_varint(bytes, position)?;
         let field = tag >> 3;
-        match tag & 7 {
-            0 => {
+
+        match (tag & 7) as u8 {
+            VARINT => {
                 let (value, next) = read_varint(bytes, next)?;
                 each(field, Field::Int(value.cast_signed()));
-                at = next;
+                position = next;
             }
-            2 => {
+            LENGTH_DELIMITED => {
                 let (len, next) = read_varint(bytes, next)?;
                 let left = (bytes.len() - next) as u64;
                 if len > left {
-                    return Err(CodecError { offset: at });
+                    return Err(CodecError { offset: position });
                 }
+
                 let end = next + len as usize;
                 each(field, Field::Range(next, end));
-                at = end;
+                position = end;
             }
-            1 if bytes.len() - next >= 8 => at = next + 8,
-            5 if bytes.len() - next >= 4 => at = next + 4,
-            _ => return Err(CodecError { offset: at }),
+            FIXED_64 if bytes.len() - next >= 8 => position = next + 8,
+            FIXED_32 if bytes.len() - next >= 4 => position = next + 4,
+            _ => return Err(CodecError { offset: position }),
         }
+
         if field == 0 {
-            return Err(CodecError { offset: at });
+            return Err(CodecError { offset: position });
         }
     }
     Ok(())
 }
 
+/// Reads the varint at `start`. Returns its value and the position after it.
 fn read_varint(bytes: &[u8], start: usize) -> Result<(u64, usize), CodecError> {
     let mut value = 0u64;
     for (i, byte) in bytes[start..].iter().take(10).enumerate() {
@@ -131,17 +150,22 @@ fn read_varint(bytes: &[u8], start: usize) -> Result<(u64, usize), CodecError> {
     Err(CodecError { offset: start })
 }
 
-fn put_bytes(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
+/// The tag of a field. All field numbers are below 16, so a tag is one byte.
+fn tag(field: u64, wire_type: u8) -> u8 {
+    (field as u8) << 3 | wire_type
+}
+
+fn put_bytes(out: &mut Vec<u8>, field: u64, bytes: &[u8]) {
     if !bytes.is_empty() {
-        out.push(tag);
+        out.push(tag(field, LENGTH_DELIMITED));
         put_varint(out, bytes.len() as u64);
         out.extend_from_slice(bytes);
     }
 }
 
-fn put_int(out: &mut Vec<u8>, tag: u8, value: i64) {
+fn put_int(out: &mut Vec<u8>, field: u64, value: i64) {
     if value != 0 {
-        out.push(tag);
+        out.push(tag(field, VARINT));
         put_varint(out, value.cast_unsigned());
     }
 }
@@ -170,11 +194,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn round_trip(key: Vec<u8>, value: Vec<u8>, n: [i64; 4]) {
+        fn round_trip(key: Vec<u8>, value: Vec<u8>, numbers: [i64; 4]) {
+            let [create_revision, mod_revision, version, lease] = numbers;
             let kv = KeyValue {
-                key: key.into(), create_revision: n[0], mod_revision: n[1], version: n[2],
-                value: value.into(), lease: n[3],
+                key: key.into(), create_revision, mod_revision, version, value: value.into(), lease,
             };
+
             let bytes = kv.encode();
             prop_assert_eq!(KeyValue::decode_key(&bytes).unwrap(), kv.key.clone());
             prop_assert_eq!(KeyValue::decode(&bytes), Ok(kv));

@@ -14,7 +14,8 @@
 //! ```
 //! use norn_mvcc::{Error, KeyRange, KeyValue, MemoryValues, RangeRequest, Store};
 //!
-//! let (mut store, mut values) = (Store::new(), MemoryValues::default());
+//! let mut store = Store::new();
+//! let mut values = MemoryValues::default();
 //! for colour in ["red", "blue"] {
 //!     let mut txn = store.write();
 //!     txn.put("colour".into(), colour.into(), 0);
@@ -23,6 +24,7 @@
 //!         values.insert(change.revision, change.tombstone, change.record);
 //!     }
 //! }
+//!
 //! let at = |revision| RangeRequest { revision, ..RangeRequest::for_range(KeyRange::all()) };
 //! let old = store.range(&values, &at(2)).unwrap();
 //! assert_eq!(KeyValue::decode(&old.kvs[0]).unwrap().value, "red");
@@ -38,16 +40,16 @@
 //! assert_eq!(store.range(&values, &at(3)).unwrap().count, 1);
 //! ```
 //!
-//! Invariants
-//! - A pure function of its inputs: no clock, no thread, no file; the same operations give the same
-//!   revisions, sub-revisions and hash on every member.
+//! # Invariants
+//!
+//! - The store uses no clock, thread or file. The same operations give the same revisions, sub
+//!   revisions and hash on every member.
 //! - The main revision grows by one for each transaction that changes something, the sub revision
 //!   by one for each change within it.
 //! - A key appears in the index exactly while some revision of it is kept.
 //! - Reading below the compacted revision is an error, reading at it is not.
 //!
-//! Source followed: etcd's observable behaviour (reference: revision model, compaction, HashKV,
-//! transactions).
+//! Revisions, compaction, HashKV and transactions behave as they do in etcd.
 
 #![warn(missing_docs)]
 

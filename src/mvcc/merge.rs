@@ -11,17 +11,17 @@ use bytes::Bytes;
 use crate::range::MatchedKey;
 use crate::{RangeRequest, SortOrder, SortTarget};
 
-/// Keys per piece of a merged run.
-const PIECE_KEYS: usize = 64;
+/// Keys per chunk of a merged run.
+const CHUNK_KEYS: usize = 64;
 
-/// Drops the last `by` runs. Returns true when none is left.
-pub(crate) fn drop_runs<T>(runs: &mut Vec<T>, by: usize) -> bool {
-    runs.truncate(runs.len().saturating_sub(by));
+/// Drops the last `count` runs. Returns true when none is left.
+pub(crate) fn drop_runs<T>(runs: &mut Vec<T>, count: usize) -> bool {
+    runs.truncate(runs.len().saturating_sub(count));
     runs.is_empty()
 }
 
-/// A sorted run, in pieces that are freed as they are consumed.
-pub(crate) type Pieces = Vec<Vec<MatchedKey>>;
+/// A sorted run, in chunks that are freed as they are consumed.
+pub(crate) type ChunkedRun = Vec<Vec<MatchedKey>>;
 
 /// The sort order of a response. Ties keep index order, even when descending.
 #[derive(Clone, Copy)]
@@ -30,7 +30,7 @@ pub(crate) struct SortSpec {
     is_descending: bool,
 }
 
-/// A key's sort key.
+/// What keys are compared by in a merge. Smaller sort keys come first in the response.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum SortKey {
     Number(i64),
@@ -46,12 +46,12 @@ impl SortSpec {
 
     fn numeric_key(self, item: &MatchedKey) -> i64 {
         let number = match self.target {
-            SortTarget::Version => item.at.version,
-            SortTarget::Create => item.at.created,
-            SortTarget::Mod => item.at.modified.main,
+            SortTarget::Version => item.meta.version,
+            SortTarget::Create => item.meta.created,
+            SortTarget::Mod => item.meta.modified.main,
             SortTarget::Key | SortTarget::Value => 0,
         };
-        // `!` reverses the order, also for the smallest number.
+        // Bitwise negation reverses the order. Unlike `-`, it cannot overflow.
         if self.is_descending { !number } else { number }
     }
 
@@ -80,7 +80,7 @@ impl SortSpec {
 pub(crate) struct Merge {
     runs: Vec<Peekable<Flatten<std::vec::IntoIter<Vec<MatchedKey>>>>>,
     /// Runs whose first key is not in `heads` yet.
-    unlisted: Vec<usize>,
+    needs_head: Vec<usize>,
     /// First key of each run.
     heads: BinaryHeap<Reverse<Head>>,
     merged: Vec<Vec<MatchedKey>>,
@@ -88,9 +88,10 @@ pub(crate) struct Merge {
     remaining: usize,
 }
 
+/// The first key of a run. Of equal keys, that of the earlier run comes first.
 #[derive(Clone, Debug)]
 struct Head {
-    rank: SortKey,
+    sort_key: SortKey,
     run: usize,
     item: MatchedKey,
 }
@@ -111,15 +112,15 @@ impl PartialOrd for Head {
 
 impl Ord for Head {
     fn cmp(&self, other: &Head) -> Ordering {
-        self.rank.cmp(&other.rank).then(self.run.cmp(&other.run))
+        self.sort_key.cmp(&other.sort_key).then(self.run.cmp(&other.run))
     }
 }
 
 impl Merge {
-    pub(crate) fn new(order: SortSpec, runs: Vec<Pieces>, limit: usize) -> Merge {
+    pub(crate) fn new(order: SortSpec, runs: Vec<ChunkedRun>, limit: usize) -> Merge {
         assert_ne!(order.target, SortTarget::Key, "keys have no rank to be merged by");
         Merge {
-            unlisted: (0..runs.len()).collect(),
+            needs_head: (0..runs.len()).collect(),
             runs: runs.into_iter().map(|run| run.into_iter().flatten().peekable()).collect(),
             heads: BinaryHeap::new(),
             merged: Vec::new(),
@@ -127,41 +128,54 @@ impl Merge {
         }
     }
 
-    /// Merges until about `work_max` is done. Returns all merged keys once there are enough. `load`
-    /// completes a key before it is compared, and returns the work that this took. If it fails, the
-    /// step can be repeated.
+    /// Does about `work_max` units of work. Returns the merged run once it is complete. `load`
+    /// fills in a key's value before the key is compared, and returns the work that this took. If
+    /// `load` fails, the step can be repeated.
     pub(crate) fn step<E>(
         &mut self,
         order: SortSpec,
         work_max: usize,
         mut load: impl FnMut(&mut MatchedKey) -> Result<usize, E>,
-    ) -> Result<Option<Pieces>, E> {
+    ) -> Result<Option<ChunkedRun>, E> {
         let mut work = 0;
         while work < work_max && self.remaining > 0 {
-            if let Some(&run) = self.unlisted.last() {
-                work += 1 + self.runs[run].peek_mut().map_or(Ok(0), &mut load)?;
-                self.unlisted.pop();
+            if let Some(&run) = self.needs_head.last() {
+                // Load before anything changes, so that a failure loses no key.
+                if let Some(item) = self.runs[run].peek_mut() {
+                    work += load(item)?;
+                }
+                work += 1;
+                self.needs_head.pop();
+
                 match self.runs[run].next() {
                     Some(mut item) => {
-                        let rank = order.take_sort_key(&mut item);
-                        self.heads.push(Reverse(Head { rank, run, item }));
+                        let sort_key = order.take_sort_key(&mut item);
+                        self.heads.push(Reverse(Head { sort_key, run, item }));
                     }
                     // The run is empty: free its memory.
                     None => self.runs[run] = Vec::new().into_iter().flatten().peekable(),
                 }
             } else if let Some(Reverse(first)) = self.heads.pop() {
-                self.unlisted.push(first.run);
+                // Every run has its head in the heap, so this key is the smallest of all.
+                self.needs_head.push(first.run);
                 self.remaining -= 1;
                 match self.merged.last_mut() {
-                    Some(piece) if piece.len() < PIECE_KEYS => piece.push(first.item),
+                    Some(chunk) if chunk.len() < CHUNK_KEYS => chunk.push(first.item),
                     _ => self.merged.push(vec![first.item]),
                 }
             } else {
+                // All runs are empty.
                 self.remaining = 0;
             }
         }
-        let is_done = self.remaining == 0 && drop_runs(&mut self.runs, work_max);
-        Ok(is_done.then(|| take(&mut self.merged)))
+
+        if self.remaining > 0 {
+            return Ok(None);
+        }
+
+        // A limit may leave many keys in the runs. Free those in steps too.
+        let are_runs_freed = drop_runs(&mut self.runs, work_max);
+        if are_runs_freed { Ok(Some(take(&mut self.merged))) } else { Ok(None) }
     }
 
     /// Frees up to `runs_max` runs of a merge that is no longer needed. Returns `true` when nothing
@@ -178,7 +192,7 @@ mod tests {
 
     fn found(main: i64) -> MatchedKey {
         let modified = Revision { main, sub: 0 };
-        MatchedKey { at: KeyMeta { created: main, modified, version: 1 }, bytes: Bytes::new() }
+        MatchedKey { meta: KeyMeta { created: main, modified, version: 1 }, bytes: Bytes::new() }
     }
 
     #[test]
@@ -190,6 +204,7 @@ mod tests {
         });
         let runs = (0..100).map(|run| vec![(0..5).rev().map(|i| found(100 * i + run)).collect()]);
         let mut merge = Merge::new(order, runs.collect(), 3);
+
         let mut steps = 1;
         let merged = loop {
             let left = merge.runs.len();
@@ -200,8 +215,9 @@ mod tests {
             }
             steps += 1;
         };
+
         assert_eq!(steps, 20, "ten to list the runs, and ten to free them");
-        let mains: Vec<i64> = merged.iter().flatten().map(|item| item.at.modified.main).collect();
+        let mains: Vec<i64> = merged.iter().flatten().map(|item| item.meta.modified.main).collect();
         assert_eq!(mains, [499, 498, 497]);
     }
 }

@@ -15,12 +15,13 @@ use norn_knobs::Knob;
 
 use crate::{KeyIndex, KeyRange, Revision};
 
-/// Lists that are remembered. Few last long enough to need it, and the oldest is counted again.
+/// The number of lists that are remembered. Few lists last long enough to need an entry, and a list
+/// whose entry was evicted is counted again.
 const LISTS_MAX: Knob<usize> = Knob::new(256, 1..=4);
 /// Longest key that is remembered, which bounds the memory. Kubernetes' are under 600 bytes.
 const KEY_BYTES_MAX: usize = 4 << 10;
-/// Keys that may lie between the starts of two pages, deleted and newer ones included. Walking them
-/// takes a third of a millisecond, and kube-apiserver's largest page has 10,000.
+/// The most keys that may lie between the starts of two pages, deleted and newer ones included.
+/// Walking them takes a third of a millisecond, and kube-apiserver's largest page has 10,000.
 const PAGE_KEYS_MAX: Knob<usize> = Knob::new(32_768, 2..=40);
 
 /// A cache that readers share. It changes no result, so a clone starts empty.
@@ -66,6 +67,7 @@ impl PageCounts {
         };
         let earlier = self.pages().iter().filter(precedes).max_by_key(|page| &page.start)?.clone();
 
+        // Count the keys between the starts of the two pages, unless there are too many.
         let between = KeyRange::Between(earlier.start.clone(), start.clone());
         let mut skipped = 0;
         let last = Revision::last_of(main);

@@ -95,8 +95,8 @@ impl RangeRequest {
     }
 
     /// Whether the bounds allow this version of a key.
-    pub(crate) fn allows(&self, at: KeyMeta) -> bool {
-        self.mod_revision.allows(at.modified.main) && self.create_revision.allows(at.created)
+    pub(crate) fn allows(&self, meta: KeyMeta) -> bool {
+        self.mod_revision.allows(meta.modified.main) && self.create_revision.allows(meta.created)
     }
 
     /// Whether bounds may leave out some keys of the range.
@@ -131,7 +131,7 @@ pub(crate) struct View<'a, F> {
 /// A key that is part of the response.
 #[derive(Clone, Debug)]
 pub(crate) struct MatchedKey {
-    pub(crate) at: KeyMeta,
+    pub(crate) meta: KeyMeta,
     /// The key bytes for `keys_only`, which reads no values; or the value, if the range is sorted
     /// by value.
     pub(crate) bytes: Bytes,
@@ -146,6 +146,7 @@ where
         if revision > self.current {
             return Err(Error::Future);
         }
+
         let main = if revision <= 0 { self.current } else { revision };
         if main < self.compacted {
             return Err(Error::Compacted);
@@ -157,24 +158,31 @@ where
     pub(crate) fn count(&self, range: &KeyRange, main: i64) -> Option<usize> {
         let growth = self.count_deltas.delta_since(range, main)?;
         let now = self.index.count_live(range) as i64;
+
         usize::try_from(now - growth).ok()
     }
 
+    /// Appends the stored records of the keys to `out`.
     pub(crate) fn fetch(&self, found: &[MatchedKey], out: &mut Vec<Bytes>) -> Result<(), Error<E>> {
         out.reserve(found.len());
         let before = out.len();
+
         let result = match found {
-            [one] => (self.fetch)(&[one.at.modified], out),
+            // A single key needs no allocation.
+            [one] => (self.fetch)(&[one.meta.modified], out),
             _ => {
-                let revisions: Vec<Revision> = found.iter().map(|item| item.at.modified).collect();
+                let revisions: Vec<Revision> =
+                    found.iter().map(|item| item.meta.modified).collect();
                 (self.fetch)(&revisions, out)
             }
         };
         result.map_err(Error::Values)?;
+
         assert_eq!(out.len() - before, found.len(), "records read and revisions requested");
         Ok(())
     }
 
+    /// Appends the encoded `KeyValue`s that the response has for the keys to `out`.
     pub(crate) fn encode(
         &self,
         request: &RangeRequest,
@@ -184,6 +192,7 @@ where
         if !request.keys_only {
             return self.fetch(found, out);
         }
+
         if request.sort_target == SortTarget::Value {
             // This is the only keys-only read for which etcd reads the records, so its response
             // includes the leases.
@@ -195,12 +204,14 @@ where
             }
             return Ok(());
         }
+
+        // The index has all other fields, so no record is read.
         out.extend(found.iter().map(|item| {
             let kv = KeyValue {
                 key: item.bytes.clone(),
-                create_revision: item.at.created,
-                mod_revision: item.at.modified.main,
-                version: item.at.version,
+                create_revision: item.meta.created,
+                mod_revision: item.meta.modified.main,
+                version: item.meta.version,
                 ..KeyValue::default()
             };
             kv.encode()

@@ -6,8 +6,9 @@
 //!   in another order        walk the index, sort each run   ──> merge them ──> read values
 //! ```
 //!
-//! A sort by value holds only some of the values. When it has too many, it merges their runs into a
-//! *long run* and drops them. The last merge reads them again, one per long run at a time.
+//! A sort by value holds only some of the values in memory. When it holds too many, it merges their
+//! runs into a *long run* and drops the values. The last merge reads them again, and holds one
+//! value per long run.
 
 use std::convert::Infallible;
 use std::ops::ControlFlow;
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use norn_knobs::Knob;
 
-use crate::merge::{Merge, Pieces, SortSpec, drop_runs};
+use crate::merge::{ChunkedRun, Merge, SortSpec, drop_runs};
 use crate::range::{MatchedKey, View};
 use crate::{
     Error, KeyIndex, KeyRange, KeyValue, RangeRequest, RangeResult, Revision, SortOrder,
@@ -33,7 +34,7 @@ const BATCH_MAX: Knob<usize> = Knob::new(64, 1..=6);
 /// fit into the memory in which it holds their results.
 const PREFETCH_KEYS: Knob<usize> = Knob::new(256, 1..=8);
 const PREFETCH_BYTES: Knob<usize> = Knob::new(4 << 20, 50..=2_000);
-/// Bytes of values from which a sort makes a long run.
+/// A sort makes a long run once it holds this many bytes of values.
 const SORTED_VALUE_BYTES: Knob<usize> = Knob::new(4 << 20, 20..=2_000);
 
 /// A range read in progress. Until it is done, no record visible at [`RangeScan::oldest_main`] may
@@ -56,14 +57,14 @@ pub struct RangeScan {
     /// Whether the walk goes beyond the limit only to count the keys.
     walks_to_count: bool,
     batch: usize,
-    /// Number of keys whose values were prefetched or passed, from the first of the response on.
+    /// The position in the response up to which values were prefetched.
     prefetched: usize,
     long_runs: LongRuns,
 }
 
 #[derive(Clone, Debug, Default)]
 struct LongRuns {
-    runs: Vec<Pieces>,
+    runs: Vec<ChunkedRun>,
     /// Bytes of the values in the runs that are not merged yet, and of the largest one.
     held_bytes: usize,
     largest_bytes: usize,
@@ -72,14 +73,27 @@ struct LongRuns {
 }
 
 impl LongRuns {
-    /// Runs get longer with their number, so memory grows with the square root of the values' size.
+    /// Whether the values that are held should be merged into a long run. The threshold grows with
+    /// the number of long runs, so memory grows with the square root of the values' total size.
     fn is_due(&self) -> bool {
         self.held_bytes >= SORTED_VALUE_BYTES.get().max(self.merge_bytes)
     }
 
-    fn push(&mut self, run: Pieces) {
+    /// Copies the values of a run out of their read buffers, and counts their bytes.
+    fn hold_values(&mut self, run: &mut [MatchedKey]) {
+        for item in run {
+            // A slice would keep the buffer of all values that were read with it.
+            item.bytes = Bytes::copy_from_slice(&item.bytes);
+            self.held_bytes += item.bytes.len();
+            self.largest_bytes = self.largest_bytes.max(item.bytes.len());
+        }
+    }
+
+    /// Adds the long run into which the held values were merged.
+    fn push(&mut self, run: ChunkedRun) {
         self.runs.push(run);
         self.merge_bytes += self.largest_bytes;
+
         self.held_bytes = 0;
         self.largest_bytes = 0;
     }
@@ -99,9 +113,9 @@ impl Budget {
         }
     }
 
-    /// Number of keys to take at once: no more than `most`, unless the budget is unlimited.
-    fn keys(&self, most: usize) -> usize {
-        if self.0 == usize::MAX { usize::MAX } else { self.0.min(most) }
+    /// Number of keys to take at once: at most `batch`, unless the budget is unlimited.
+    fn keys(&self, batch: usize) -> usize {
+        if self.0 == usize::MAX { usize::MAX } else { self.0.min(batch) }
     }
 }
 
@@ -113,14 +127,17 @@ enum ScanPhase {
     Sorting(IndexWalk, Vec<Vec<MatchedKey>>),
     /// The merge of the runs that the walk has produced since the last long run.
     Merging(IndexWalk, Merge),
+    /// The last merge of a sort by value, which reads the values again.
     MergingLongRuns(IndexWalk, Merge),
     /// The sorted response. It is shared, because measuring the response size runs on a clone of
     /// the scan.
     Sorted {
         runs: Arc<Vec<Vec<MatchedKey>>>,
-        /// Position of the next key.
+        /// The run that has the next key.
         run: usize,
+        /// The position of the next key in that run.
         at: usize,
+        /// Number of keys that the walk has visited.
         visited: usize,
     },
 }
@@ -139,7 +156,8 @@ struct IndexWalk {
 }
 
 impl IndexWalk {
-    /// Ends the walk once it has found its keys, because their count is known.
+    /// Makes the walk stop once it has found enough keys. Call it when the count is known
+    /// otherwise.
     fn end_after_found(&mut self) {
         self.visited_max = self.found_max;
         if self.found_max == 0 {
@@ -156,20 +174,24 @@ impl IndexWalk {
         keys_max: usize,
     ) -> Vec<MatchedKey> {
         assert!(keys_max > 0, "a walk makes no progress after {} keys", self.visited);
+
         let mut found = Vec::new();
         let Some(range) = self.remaining.take() else { return found };
-        let next = index.visit_bounded(&range, last, keys_max, request.keys_only, |key, at| {
+
+        let next = index.visit_bounded(&range, last, keys_max, request.keys_only, |key, meta| {
             self.visited += 1;
-            if self.found < self.found_max && request.allows(at) {
+            if self.found < self.found_max && request.allows(meta) {
                 self.found += 1;
-                found.push(MatchedKey { at, bytes: Bytes::copy_from_slice(key) });
+                found.push(MatchedKey { meta, bytes: Bytes::copy_from_slice(key) });
             }
+
             if self.visited >= self.visited_max {
                 ControlFlow::Break(())
             } else {
                 ControlFlow::Continue(())
             }
         });
+
         self.remaining = next.map(|key| range.rest_from(key.into()));
         found
     }
@@ -180,18 +202,19 @@ where
     F: Fn(&[Revision], &mut Vec<Bytes>) -> Result<(), E>,
 {
     pub(crate) fn range(&self, request: &RangeRequest) -> Result<RangeResult, Error<E>> {
-        if let (KeyRange::Key(key), false) = (&request.range, request.count_only) {
+        if let KeyRange::Key(key) = &request.range
+            && !request.count_only
+        {
             return self.read_single_key(key, request);
         }
+
         let mut scan = RangeScan::new(self, request)?;
         let mut kvs = Vec::new();
         let is_done = scan.read_view(self, usize::MAX, &mut kvs)?;
         assert!(is_done, "a read without a budget stops after {} keys", kvs.len());
         assert_eq!(kvs.len(), scan.returned, "records and keys of a response");
-        let more = scan.more();
-        let count = scan.count();
-        let revision = scan.revision();
-        Ok(RangeResult { kvs, more, count, revision })
+
+        Ok(RangeResult { kvs, more: scan.more(), count: scan.count(), revision: scan.revision() })
     }
 
     fn read_single_key(
@@ -201,12 +224,14 @@ where
     ) -> Result<RangeResult, Error<E>> {
         let main = self.read_revision(request.revision)?;
         let mut result = RangeResult { revision: self.current, ..RangeResult::default() };
-        let Some(at) = self.index.at(key, main) else {
+        let Some(meta) = self.index.at(key, main) else {
             return Ok(result);
         };
+
+        // The count ignores filters.
         result.count = 1;
-        if request.allows(at) {
-            let found = MatchedKey { at, bytes: key.clone() };
+        if request.allows(meta) {
+            let found = MatchedKey { meta, bytes: key.clone() };
             self.encode(request, &[found], &mut result.kvs)?;
         }
         Ok(result)
@@ -223,36 +248,38 @@ impl RangeScan {
     {
         let main = view.read_revision(request.revision)?;
         let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
-        let one_more = limit.map_or(usize::MAX, |limit| limit.saturating_add(1));
+        let has_bounds = request.has_bounds();
         let is_in_order =
             request.sort_target == SortTarget::Key && request.sort_order != SortOrder::Descend;
+        let is_sorted = !is_in_order && request.sort_order != SortOrder::None;
+
         // All keys must be collected if an explicit order differs from the index's, or if filters
         // apply to a response that is not in index order. As in etcd, a sort target without an
         // order sorts only the keys within the limit.
-        let has_bounds = request.has_bounds();
-        let is_sorted = !is_in_order && request.sort_order != SortOrder::None;
+        let found_max = if request.count_only {
+            0
+        } else if is_sorted || (has_bounds && !is_in_order) {
+            usize::MAX
+        } else {
+            // One key beyond the limit shows whether there are more.
+            limit.map_or(usize::MAX, |limit| limit.saturating_add(1))
+        };
         let mut walk = IndexWalk {
             remaining: Some(request.range.clone()),
             visited: 0,
             visited_max: usize::MAX,
             found: 0,
-            found_max: if is_sorted || (has_bounds && !is_in_order) {
-                usize::MAX
-            } else {
-                one_more
-            },
+            found_max,
         };
-        if request.count_only {
-            walk.found_max = 0;
-        }
 
+        // A walk that needs only its first keys can stop early, if the count is known without it.
         let ends_early = request.count_only || (limit.is_some() && !is_sorted && !has_bounds);
-        let counted = ends_early.then(|| view.count(&request.range, main)).flatten();
+        let counted = if ends_early { view.count(&request.range, main) } else { None };
         if counted.is_some() {
             walk.end_after_found();
         }
 
-        let keys = if is_in_order || request.count_only {
+        let phase = if is_in_order || request.count_only {
             ScanPhase::InOrder(walk)
         } else {
             ScanPhase::Sorting(walk, Vec::new())
@@ -263,7 +290,7 @@ impl RangeScan {
             last_sub: None,
             revision: view.current,
             limit: limit.unwrap_or(usize::MAX),
-            phase: keys,
+            phase,
             returned: 0,
             more: false,
             counted,
@@ -274,7 +301,7 @@ impl RangeScan {
         })
     }
 
-    /// An estimate of the memory that values take while this many of this size are sorted.
+    /// Estimates the memory that values take in a sort of `keys` values of `value_bytes` each.
     pub fn sorted_value_bytes(keys: usize, value_bytes: usize) -> usize {
         SORTED_VALUE_BYTES.get().max((2 * keys).isqrt() * value_bytes)
     }
@@ -287,7 +314,7 @@ impl RangeScan {
     /// The oldest revision whose records the scan reads. In the middle of a transaction, that is
     /// the previous one: later operations may replace what the scan must return.
     pub fn oldest_main(&self) -> i64 {
-        self.main - i64::from(self.last_sub.is_some())
+        if self.last_sub.is_some() { self.main - 1 } else { self.main }
     }
 
     /// Hides the changes that follow `last` in its transaction.
@@ -296,7 +323,10 @@ impl RangeScan {
     }
 
     fn last_visible(&self) -> Revision {
-        self.last_sub.map_or(Revision::last_of(self.main), |sub| Revision::new(self.main, sub))
+        match self.last_sub {
+            Some(sub) => Revision::new(self.main, sub),
+            None => Revision::last_of(self.main),
+        }
     }
 
     /// An estimate, from the live keys, of how many keys the scan has yet to visit.
@@ -304,6 +334,7 @@ impl RangeScan {
         let (ScanPhase::InOrder(walk) | ScanPhase::Sorting(walk, _)) = &self.phase else {
             return 0;
         };
+
         match &walk.remaining {
             None => 0,
             Some(KeyRange::Key(_)) => 1,
@@ -326,8 +357,8 @@ impl RangeScan {
         self.revision
     }
 
-    /// Whether more keys matched than the limit allowed. Like the count, valid once the scan is
-    /// read or measured.
+    /// Whether more keys matched than the limit allowed. This and [`RangeScan::count`] are valid
+    /// once the scan has been read or measured to its end.
     pub fn more(&self) -> bool {
         self.more
     }
@@ -376,7 +407,8 @@ impl RangeScan {
 
     /// Keeps the result of a walk that has counted the whole range, for the next page.
     fn remember_count(&mut self, store: &Store) {
-        if std::mem::take(&mut self.walks_to_count) && self.last_sub.is_none() {
+        let has_counted = std::mem::take(&mut self.walks_to_count);
+        if has_counted && self.last_sub.is_none() {
             store.page_counts().insert(&self.request.range, self.main, self.count() as usize);
         }
     }
@@ -388,7 +420,7 @@ impl RangeScan {
         let mut window_bytes = 0;
 
         for (number, revision) in (position..).zip(upcoming) {
-            // The step that needs a value reports its error.
+            // Errors are ignored here. The step that needs the value reports them.
             window_bytes += values.record_bytes(revision).unwrap_or(0);
             if window_bytes > PREFETCH_BYTES.get() {
                 return;
@@ -401,14 +433,14 @@ impl RangeScan {
         }
     }
 
-    /// The revisions whose values are read next, and the number of those before them.
+    /// Returns the number of values that have been read, and the revisions whose values are next.
     fn upcoming_values(&self, index: &KeyIndex) -> (usize, Vec<Revision>) {
         let keys_max = PREFETCH_KEYS.get();
         let room = keys_max.min(self.limit - self.returned);
         let walk_ahead = |walk: &IndexWalk| {
             walk.clone().next(index, &self.request, self.last_visible(), keys_max)
         };
-        let revision = |key: &MatchedKey| key.at.modified;
+        let revision = |key: &MatchedKey| key.meta.modified;
 
         match &self.phase {
             ScanPhase::InOrder(walk) => {
@@ -436,20 +468,26 @@ impl RangeScan {
         report_len: &mut dyn FnMut(usize),
     ) -> Result<bool, Error<V::Error>> {
         store.check_not_purged(self.oldest_main())?;
+
         let fetch = |revisions: &[Revision], out: &mut Vec<Bytes>| values.read_all(revisions, out);
         let view = store.view(fetch);
+
         let mut budget = Budget(records_max);
         while !self.is_done() && !budget.is_spent() {
             let keys_max = budget.keys(BATCH_MAX.get());
             self.next(store.index(), keys_max, |request, found| {
                 if request.keys_only {
+                    // These records are not stored, so they must be encoded to learn their length.
                     let mut records = Vec::new();
                     view.encode(request, found, &mut records)?;
-                    records.iter().for_each(|record| report_len(record.len()));
+                    for record in &records {
+                        report_len(record.len());
+                    }
                     return Ok(());
                 }
+
                 for item in found {
-                    report_len(values.record_bytes(item.at.modified).map_err(Error::Values)?);
+                    report_len(values.record_bytes(item.meta.modified).map_err(Error::Values)?);
                 }
                 Ok(())
             })?;
@@ -486,31 +524,46 @@ impl RangeScan {
     {
         let mut budget = Budget(records_max);
         self.prepare_view(view, &mut budget)?;
+
         while self.is_prepared() && !self.is_done() && !budget.is_spent() {
             let keys_max = budget.keys(self.batch);
             let before = out.len();
-            self.next(view.index, keys_max, |request, found| view.encode(request, found, out))
-                .inspect_err(|_| out.truncate(before))?;
-            let long: usize =
+            let result =
+                self.next(view.index, keys_max, |request, found| view.encode(request, found, out));
+            if let Err(error) = result {
+                // The step can be repeated, so it must not leave a part of its batch behind.
+                out.truncate(before);
+                return Err(error);
+            }
+
+            let size_cost: usize =
                 out[before..].iter().map(|record| record.len() / BYTES_PER_RECORD_COST.get()).sum();
-            self.adapt_batch_size(keys_max, long);
-            budget.spend(keys_max.saturating_add(long));
+            self.adapt_batch_size(keys_max, size_cost);
+            budget.spend(keys_max.saturating_add(size_cost));
         }
+
         Ok(self.is_done())
     }
 
-    /// Adapts the batch size: smaller while values are large.
-    fn adapt_batch_size(&mut self, keys: usize, long: usize) {
-        let is_long = long > keys;
-        self.batch =
-            if is_long { self.batch.div_ceil(2) } else { BATCH_MAX.get().min(self.batch * 2) };
+    /// Halves the batch size if the last batch of `keys` had large values, and doubles it
+    /// otherwise. `size_cost` is what those values have cost because of their size.
+    fn adapt_batch_size(&mut self, keys: usize, size_cost: usize) {
+        let has_large_values = size_cost > keys;
+        self.batch = if has_large_values {
+            self.batch.div_ceil(2)
+        } else {
+            BATCH_MAX.get().min(self.batch * 2)
+        };
     }
 
     /// Frees about `runs_max` sorted runs. Returns `true` when the rest is cheap to drop. Dropping
     /// millions of keys at once would take as long as a hundred puts.
     pub fn free_incrementally(&mut self, runs_max: usize) -> bool {
+        if self.long_runs.runs.pop().is_some() {
+            return false;
+        }
+
         match &mut self.phase {
-            _ if self.long_runs.runs.pop().is_some() => false,
             ScanPhase::InOrder(_) => true,
             ScanPhase::Sorting(_, runs) => drop_runs(runs, runs_max),
             ScanPhase::Merging(_, merge) | ScanPhase::MergingLongRuns(_, merge) => {
@@ -547,12 +600,15 @@ impl RangeScan {
     ) -> Result<(), E> {
         let room = self.limit - self.returned;
         let last = self.last_visible();
+
         match &mut self.phase {
             ScanPhase::InOrder(walk) => {
+                // Advance a copy, so that the step can be repeated if `take` fails.
                 let mut advanced = walk.clone();
                 let walked = advanced.next(index, &self.request, last, keys_max);
                 let found = &walked[..room.min(walked.len())];
                 take(&self.request, found)?;
+
                 *walk = advanced;
                 self.more |= walked.len() > room;
                 self.returned += found.len();
@@ -560,11 +616,12 @@ impl RangeScan {
             ScanPhase::Sorted { runs, run, at, .. } => {
                 // Free each run once it is consumed: freeing all at once would stall.
                 if *at == 0
-                    && let Some(read) = run.checked_sub(1)
+                    && let Some(consumed) = run.checked_sub(1)
                     && let Some(runs) = Arc::get_mut(runs)
                 {
-                    runs[read] = Vec::new();
+                    runs[consumed] = Vec::new();
                 }
+
                 let found = &runs[*run][*at..];
                 let found = &found[..found.len().min(keys_max).min(room)];
                 assert!(
@@ -572,6 +629,7 @@ impl RangeScan {
                     "a sorted response makes no progress at key {at} of run {run}"
                 );
                 take(&self.request, found)?;
+
                 self.returned += found.len();
                 *at += found.len();
                 if *at >= runs[*run].len() {
@@ -579,8 +637,9 @@ impl RangeScan {
                     *at = 0;
                 }
             }
-            _ => unreachable!("they are prepared"),
+            _ => unreachable!("the scan is prepared"),
         }
+
         assert!(
             self.returned <= self.limit,
             "{} keys for a limit of {}",
@@ -590,6 +649,7 @@ impl RangeScan {
         Ok(())
     }
 
+    /// Walks, sorts and merges until the response is in its order, or the budget is spent.
     fn prepare_view<F, E>(
         &mut self,
         view: &View<'_, F>,
@@ -600,57 +660,65 @@ impl RangeScan {
     {
         let order = SortSpec::from_request(&self.request);
         let last = self.last_visible();
+
         while !self.is_prepared() && !budget.is_spent() {
             match &mut self.phase {
                 ScanPhase::Sorting(walk, runs) => {
                     // If values are read, they take most of the time, so `batch` limits the number
                     // of keys.
-                    let is_read = order.target == SortTarget::Value;
-                    let keys_max = budget.keys(if is_read { self.batch } else { usize::MAX });
+                    let is_by_value = order.target == SortTarget::Value;
+                    let keys_max = budget.keys(if is_by_value { self.batch } else { usize::MAX });
+
+                    // Collect the next run. Advance a copy of the walk, so that the step can be
+                    // repeated if a read fails.
                     let mut advanced = walk.clone();
                     let mut run = advanced.next(view.index, &self.request, last, keys_max);
-                    let mut long = 0;
-                    if is_read {
-                        long = read_values(view, &mut run)? / BYTES_PER_RECORD_COST.get();
-                    }
+                    let size_cost = if is_by_value {
+                        read_values(view, &mut run)? / BYTES_PER_RECORD_COST.get()
+                    } else {
+                        0
+                    };
                     *walk = advanced;
+
                     // The walk's last run may be short. The rest of the budget then goes to the
                     // next phase.
                     budget.spend(if walk.remaining.is_some() { keys_max } else { run.len() });
-                    budget.spend(long);
-                    order.sort(&mut run);
+                    budget.spend(size_cost);
+
                     // No run can contribute more keys than the limit.
+                    order.sort(&mut run);
                     run.truncate(self.limit);
                     run.shrink_to_fit();
-                    let long_runs = &mut self.long_runs;
-                    for item in run.iter_mut().filter(|_| is_read) {
-                        // A slice would keep the buffer of all values that were read with it.
-                        item.bytes = Bytes::copy_from_slice(&item.bytes);
-                        long_runs.held_bytes += item.bytes.len();
-                        long_runs.largest_bytes = long_runs.largest_bytes.max(item.bytes.len());
+                    if is_by_value {
+                        self.long_runs.hold_values(&mut run);
                     }
                     runs.push(run);
                     self.more = walk.found > self.limit;
-                    if walk.remaining.is_none() || long_runs.is_due() {
+
+                    if walk.remaining.is_none() || self.long_runs.is_due() {
                         let walk = walk.clone();
                         let mut runs = std::mem::take(runs);
                         self.phase = if order.target == SortTarget::Key {
+                            // The order is descending. Each run is reversed already.
                             runs.reverse();
                             sorted_phase(runs, walk.visited)
-                        } else if runs.len() == 1 && !is_read {
+                        } else if runs.len() == 1 && !is_by_value {
                             sorted_phase(runs, walk.visited)
                         } else {
                             let runs = runs.into_iter().map(|run| vec![run]).collect();
                             ScanPhase::Merging(walk, Merge::new(order, runs, self.limit))
                         };
                     }
-                    self.adapt_batch_size(keys_max, long);
+
+                    self.adapt_batch_size(keys_max, size_cost);
                 }
                 ScanPhase::Merging(walk, merge) => {
                     let keys_max = budget.keys(BATCH_MAX.get());
                     budget.spend(keys_max);
                     let Ok(merged) = merge.step(order, keys_max, |_| Ok::<_, Infallible>(0));
                     let Some(merged) = merged else { continue };
+
+                    // Continue the walk, or finish with a merge of the long runs if there are any.
                     let walk = walk.clone();
                     let long_runs = &mut self.long_runs;
                     self.phase = if walk.remaining.is_some() {
@@ -667,6 +735,7 @@ impl RangeScan {
                 ScanPhase::MergingLongRuns(walk, merge) => {
                     let keys_max = budget.keys(BATCH_MAX.get());
                     budget.spend(keys_max);
+
                     let load = |item: &mut MatchedKey| {
                         let bytes = read_values(view, std::slice::from_mut(item))?;
                         Ok::<_, Error<E>>(bytes / BYTES_PER_RECORD_COST.get())
@@ -694,8 +763,10 @@ where
 {
     let mut records = Vec::new();
     view.fetch(run, &mut records)?;
+
     for (item, record) in run.iter_mut().zip(&records) {
         item.bytes = KeyValue::decode(record).map_err(Error::Damaged)?.value;
     }
+
     Ok(records.iter().map(Bytes::len).sum())
 }

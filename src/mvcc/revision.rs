@@ -3,8 +3,8 @@
 
 use std::fmt;
 
-/// `main` counts transactions that changed something, from 2 (1 is the empty store); `sub` counts
-/// the changes within one transaction, from 0. Ordered by time.
+/// The position of a change in the history. `main` counts the transactions that changed something,
+/// from 2, because 1 is the empty store. `sub` counts the changes within a transaction, from 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, norn_words::Codec)]
 pub struct Revision {
     /// The transaction's revision, which is what clients see.
@@ -28,8 +28,9 @@ impl Revision {
         Revision { main, sub }
     }
 
-    /// The key under which etcd stores this change: `main` and `sub` big-endian with `_` between,
-    /// and a trailing `t` for a tombstone. HashKV covers these bytes.
+    /// The key under which etcd stores this change, as a buffer and the key's length. It has `main`
+    /// and `sub` in big-endian order with `_` between them, and a trailing `t` for a tombstone.
+    /// HashKV covers these bytes.
     pub fn to_bytes(self, tombstone: bool) -> ([u8; 18], usize) {
         let mut bytes = [0; 18];
         bytes[..8].copy_from_slice(&self.main.to_be_bytes());
@@ -49,6 +50,7 @@ impl Revision {
         if bytes[8] != b'_' {
             return None;
         }
+
         let main = i64::from_be_bytes(bytes[..8].try_into().ok()?);
         let sub = i64::from_be_bytes(bytes[9..17].try_into().ok()?);
         Some((Revision { main, sub }, tombstone))
@@ -71,13 +73,15 @@ mod tests {
         let mut last = Vec::new();
         for (main, sub) in revisions {
             for tombstone in [false, true] {
-                let (bytes, n) = Revision::new(main, sub).to_bytes(tombstone);
-                assert!(last.as_slice() < &bytes[..n]);
-                last = bytes[..n].to_vec();
-                let back = Revision::from_bytes(&bytes[..n]);
+                let (bytes, len) = Revision::new(main, sub).to_bytes(tombstone);
+                assert!(last.as_slice() < &bytes[..len]);
+                last = bytes[..len].to_vec();
+
+                let back = Revision::from_bytes(&bytes[..len]);
                 assert_eq!(back, Some((Revision::new(main, sub), tombstone)));
             }
         }
+
         assert_eq!(Revision::from_bytes(b"short"), None);
     }
 }

@@ -10,7 +10,7 @@ use crate::compaction::{Compaction, NEVER_COMPACTED, Target};
 use crate::count_deltas::KeyCountDeltas;
 use crate::digest_cache::{DigestCache, Records};
 use crate::hash::{HashScan, KvHash, keeps_any};
-use crate::history::{KeyMeta, TombstonePolicy};
+use crate::history::{KeyHistory, KeyMeta, TombstonePolicy};
 use crate::key_value::encode_tombstone;
 use crate::page_counts::PageCounts;
 use crate::range::View;
@@ -95,31 +95,33 @@ impl Store {
     /// resumes.
     pub fn restore(index: KeyIndex, last: i64, finished: i64, scheduled: i64) -> Store {
         let current = last.max(finished).max(scheduled).max(1);
-        let births = KeyCountDeltas::starting_after(current);
-        let mut store =
-            Store { index, count_deltas: births, current, compacted: finished, ..Store::new() };
+        let count_deltas = KeyCountDeltas::starting_after(current);
+        let mut store = Store { index, count_deltas, current, compacted: finished, ..Store::new() };
+
         // Rerun even a finished compaction: the log may still hold compacted revisions that garbage
         // collection had not removed yet.
-        let again = scheduled.max(finished);
-        if again >= 0 {
-            store.compacted = again;
-            store.purged = again;
-            store.compactions.push_back(Compaction::restored(again, again == finished));
-            store.digests.extend_to(again);
+        let resumed = scheduled.max(finished);
+        if resumed >= 0 {
+            store.compacted = resumed;
+            store.purged = resumed;
+            store.compactions.push_back(Compaction::restored(resumed, resumed == finished));
+            store.digests.extend_to(resumed);
         }
+
         store
     }
 
-    /// Completes at once the compaction that [`Store::restore`] has queued, if it had finished
-    /// before. It reads no value, and passes the revisions that were still in the log to `dead`.
+    /// Completes the compaction that [`Store::restore`] has queued, in one step, if it had finished
+    /// before the restart. This reads no value. The compacted revisions that were still in the log
+    /// are passed to `dead`.
     pub fn skip_finished_compaction(&mut self, dead: &mut dyn FnMut(Revision)) {
         let Store { index, digests, purged, compactions, .. } = self;
         let Some(compaction) = compactions.front().filter(|first| first.had_finished()) else {
             return;
         };
 
-        let rest =
-            Target { index, digests, purged }.remove(compaction.main, None, usize::MAX, dead);
+        let mut target = Target { index, digests, purged };
+        let rest = target.remove(compaction.main, None, usize::MAX, dead);
         assert_eq!(rest, None, "a compaction without a budget has stopped");
         compactions.pop_front();
     }
@@ -183,8 +185,8 @@ impl Store {
         values: &V,
         request: &RangeRequest,
     ) -> Result<RangeResult, Error<V::Error>> {
-        self.view(|revisions: &[Revision], out: &mut Vec<Bytes>| values.read_all(revisions, out))
-            .range(request)
+        let fetch = |revisions: &[Revision], out: &mut Vec<Bytes>| values.read_all(revisions, out);
+        self.view(fetch).range(request)
     }
 
     /// The encoded `KeyValue` of `key` at main revision `main`, if it existed then and that
@@ -198,17 +200,21 @@ impl Store {
         if main < self.compacted {
             return Ok(None);
         }
-        self.index.at(key, main).map(|at| values.read(at.modified)).transpose()
+
+        match self.index.at(key, main) {
+            Some(meta) => values.read(meta.modified).map(Some),
+            None => Ok(None),
+        }
     }
 
-    /// Begins a transaction; its changes are in the index at once and in the result of
-    /// [`WriteTxn::finish`].
+    /// Begins a transaction. Its changes enter the index at once, and [`WriteTxn::finish`] returns
+    /// them.
     pub fn write(&mut self) -> WriteTxn<'_> {
         WriteTxn { store: self, changes: Vec::new() }
     }
 
-    /// Accepts a compaction: reads below `main` fail from now on; removal happens in
-    /// [`Store::compact_step`].
+    /// Accepts a compaction. Reads below `main` fail from now on, and [`Store::compact_step`]
+    /// removes the revisions.
     pub fn compact(&mut self, main: i64) -> Result<(), Error<std::convert::Infallible>> {
         if main <= self.compacted {
             return Err(Error::Compacted);
@@ -216,6 +222,7 @@ impl Store {
         if main > self.current {
             return Err(Error::Future);
         }
+
         let before = self.compactions.back().map(|compaction| compaction.main);
         assert!(before < Some(main), "compaction {main} is queued after {before:?}");
         self.compactions.push_back(Compaction::new(main, self.compacted));
@@ -251,7 +258,9 @@ impl Store {
         let mut target = Target { index, digests, purged };
         let outcome = compaction.step(&mut target, values, records_max, dead)?;
 
-        self.hashes.extend(outcome.hash);
+        if let Some(hash) = outcome.hash {
+            self.hashes.push_back(hash);
+        }
         if self.hashes.len() > COMPACTION_HASHES_MAX {
             self.hashes.pop_front();
         }
@@ -279,23 +288,19 @@ impl Store {
             digests: _,
             page_counts: _,
         } = self;
+
         add("revision".into(), format!("{current}, compacted {compacted}"));
+
         let all = KeyRange::all();
         index.visit_histories(&all, |key, history| {
-            let mut mains: Vec<i64> = history.revisions().map(|(at, _)| at.main).collect();
-            mains.retain(|main| main > compacted);
-            mains.dedup();
-            let describe = |main: i64| {
-                let KeyMeta { modified, created, version } = history.at(main)?;
-                Some((modified.main, created, version))
-            };
-            let changes = mains.into_iter().map(|main| describe(main).unwrap_or((main, 0, 0)));
-            let changes: Vec<_> = describe(*compacted).into_iter().chain(changes).collect();
+            let changes = describe_changes(history, *compacted);
             if !changes.is_empty() {
                 add(format!("key {}", key.escape_ascii()), format!("{changes:?}"));
             }
             ControlFlow::Continue(())
         });
+
+        // The count at the previous revision also covers the recorded creations and deletions.
         let live = index.count_live(&all);
         let before = (current - 1).max(*compacted);
         let derived = count_deltas.delta_since(&all, before).map(|delta| live as i64 - delta);
@@ -319,8 +324,9 @@ impl Store {
     }
 
     /// Whether identical data can have two different hashes at `main` with the same compacted
-    /// revision. As in etcd, this happens if `main` deleted the last key: a compaction there keeps
-    /// the tombstone while a scan keeps nothing, so they omit different compacted records.
+    /// revision. As in etcd, this happens if `main` deleted the last key. A compaction at `main`
+    /// then keeps the tombstone, whereas a scan keeps nothing, so the two omit different compacted
+    /// records.
     pub fn is_hash_ambiguous(&self, main: i64, compacted: i64) -> bool {
         (1..main).contains(&compacted)
             && !keeps_any(&self.index, main, TombstonePolicy::Left)
@@ -335,20 +341,41 @@ impl Store {
         if let Some(hash) = self.compaction_hash(revision) {
             return Ok(Ok(hash));
         }
+
         if revision > 0 && revision < self.compacted {
             return Err(Error::Compacted);
         }
         if revision > self.current {
             return Err(Error::Future);
         }
+
         let main = if revision == 0 { self.current } else { revision };
         Ok(Err(HashScan::new(main, self.compacted, TombstonePolicy::Left)))
     }
 
     pub(crate) fn view<F>(&self, fetch: F) -> View<'_, F> {
-        let Store { index, count_deltas: births, current, compacted, .. } = self;
-        View { index, count_deltas: births, current: *current, compacted: *compacted, fetch }
+        let Store { index, count_deltas, current, compacted, .. } = self;
+        View { index, count_deltas, current: *current, compacted: *compacted, fetch }
     }
+}
+
+/// Lists a key's mod revision, create revision and version: first as of the compacted revision,
+/// then after each later change. A delete has zeros for the last two.
+fn describe_changes(history: &KeyHistory, compacted: i64) -> Vec<(i64, i64, i64)> {
+    let describe = |meta: KeyMeta| (meta.modified.main, meta.created, meta.version);
+
+    let mut mains: Vec<i64> = history.revisions().map(|(revision, _)| revision.main).collect();
+    mains.retain(|main| *main > compacted);
+    mains.dedup();
+
+    let mut changes = Vec::new();
+    if let Some(meta) = history.at(compacted) {
+        changes.push(describe(meta));
+    }
+    for main in mains {
+        changes.push(history.at(main).map_or((main, 0, 0), describe));
+    }
+    changes
 }
 
 /// A write transaction in progress: one main revision, with a sub revision per change.
@@ -364,9 +391,10 @@ impl WriteTxn<'_> {
         self.store.current + 1
     }
 
-    /// Revision for headers: the transaction's own one as soon as it has changed something.
+    /// The revision for response headers. It is the transaction's own once the transaction has
+    /// changed something, and the store's until then.
     pub fn revision(&self) -> i64 {
-        self.store.current + i64::from(!self.changes.is_empty())
+        if self.changes.is_empty() { self.store.current } else { self.next_main() }
     }
 
     /// The store, whose index already includes this transaction's changes.
@@ -377,15 +405,17 @@ impl WriteTxn<'_> {
     /// Puts a key and returns its new metadata.
     pub fn put(&mut self, key: Bytes, value: Bytes, lease: i64) -> KeyMeta {
         let revision = self.next_revision();
-        let at = self.store.index.put(&key, revision);
-        if at.version == 1 {
+        let meta = self.store.index.put(&key, revision);
+        let is_create = meta.version == 1;
+        if is_create {
             self.store.count_deltas.record(revision.main, &key, true);
         }
+
         let record = KeyValue {
             key: key.clone(),
-            create_revision: at.created,
+            create_revision: meta.created,
             mod_revision: revision.main,
-            version: at.version,
+            version: meta.version,
             value,
             lease,
         };
@@ -395,12 +425,13 @@ impl WriteTxn<'_> {
             key,
             record: record.encode(),
             lease,
-            is_create: at.version == 1,
+            is_create,
         });
-        at
+
+        meta
     }
 
-    /// Deletes the live keys of a range, in key order; returns how many.
+    /// Deletes the live keys of a range, in key order. Returns their number.
     pub fn delete_range(&mut self, range: &KeyRange) -> usize {
         // The records of all tombstones share one buffer, and each key is the end of its record.
         let mut records = Vec::new();
@@ -421,12 +452,14 @@ impl WriteTxn<'_> {
                 ControlFlow::Continue(())
             }),
         }
+
         let mut records = Bytes::from(records);
         self.changes.reserve(lengths.len());
         for (record_len, key_len) in &lengths {
             let record = records.split_to(*record_len);
             self.delete_live(record.slice(record_len - key_len..), record);
         }
+
         lengths.len()
     }
 
@@ -437,6 +470,7 @@ impl WriteTxn<'_> {
         request: &RangeRequest,
     ) -> Result<RangeResult, Error<V::Error>> {
         self.check_revision(request)?;
+
         let fetch = |revisions: &[Revision], out: &mut Vec<Bytes>| {
             if self.changes.is_empty() {
                 return values.read_all(revisions, out);
@@ -453,14 +487,17 @@ impl WriteTxn<'_> {
     /// changes stay invisible to the scan.
     pub fn range_scan<E>(&self, request: &RangeRequest) -> Result<RangeScan, Error<E>> {
         self.check_revision(request)?;
+
         let view = self.view(|_: &[Revision], _: &mut Vec<Bytes>| Ok(()));
         let mut scan = RangeScan::new(&view, request)?;
+
         if let Some(last) = self.changes.last() {
             scan.hide_changes_after(last.revision);
         }
         Ok(scan)
     }
 
+    /// Rejects a request that names this transaction's revision, which does not exist yet.
     fn check_revision<E>(&self, request: &RangeRequest) -> Result<(), Error<E>> {
         if request.revision == self.next_main() { Err(Error::Future) } else { Ok(()) }
     }
@@ -471,10 +508,10 @@ impl WriteTxn<'_> {
 
     /// The live `KeyValue` of `key` in the state so far.
     pub fn live<V: Values>(&self, values: &V, key: &[u8]) -> Result<Option<Bytes>, V::Error> {
-        let Some(at) = self.store.index.live(key) else {
+        let Some(meta) = self.store.index.live(key) else {
             return Ok(None);
         };
-        self.fetch(values, at.modified).map(Some)
+        self.fetch(values, meta.modified).map(Some)
     }
 
     /// Ends the transaction, and returns its changes in order. Without changes, the revision stays
@@ -488,6 +525,7 @@ impl WriteTxn<'_> {
         self.changes
     }
 
+    /// Reads a record. This transaction's own records are not in `values` yet.
     fn fetch<V: Values>(&self, values: &V, revision: Revision) -> Result<Bytes, V::Error> {
         if revision.main == self.next_main() {
             return Ok(self.changes[revision.sub as usize].record.clone());
@@ -503,6 +541,7 @@ impl WriteTxn<'_> {
         let revision = self.next_revision();
         self.store.index.delete(&key, revision);
         self.store.count_deltas.record(revision.main, &key, false);
+
         self.changes.push(Change {
             revision,
             tombstone: true,

@@ -26,7 +26,7 @@ pub enum CompareOp {
     Less,
     /// `!=`
     NotEqual,
-    /// A number outside the enum: the comparison holds, as in etcd.
+    /// An operator that the API does not define. The comparison holds, as in etcd.
     Unknown,
 }
 
@@ -43,7 +43,7 @@ pub enum CompareTarget {
     Value(Bytes),
     /// The lease ID.
     Lease(i64),
-    /// A number outside the enum compares as equal.
+    /// A target that the API does not define. It compares as equal.
     Unknown,
 }
 
@@ -155,8 +155,8 @@ pub struct TxnResult {
     pub responses: Vec<OpResult>,
 }
 
-/// What a write does about the key-value pairs of its response: those of its ranges, and previous
-/// values.
+/// When a write reads the key-value pairs of its response, which are the results of its ranges and
+/// the previous values of its puts and deletes.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum ResponseReads {
@@ -188,18 +188,20 @@ impl ResponseReads {
         }
     }
 
-    /// Records an operation, which returns the pairs of `request` if there is one.
+    /// Counts an operation if reads are deferred, and starts a scan for `request` if the operation
+    /// returns key-value pairs.
     fn defer<E>(
         &mut self,
         txn: &WriteTxn<'_>,
         request: Option<&RangeRequest>,
     ) -> Result<(), Error<E>> {
-        if let ResponseReads::Deferred(reads) = self {
-            if let Some(request) = request {
-                reads.scans.push((reads.ops, txn.range_scan(request)?));
-            }
-            reads.ops += 1;
+        let ResponseReads::Deferred(reads) = self else { return Ok(()) };
+
+        if let Some(request) = request {
+            let scan = txn.range_scan(request)?;
+            reads.scans.push((reads.ops, scan));
         }
+        reads.ops += 1;
         Ok(())
     }
 
@@ -212,6 +214,7 @@ impl ResponseReads {
     ) -> Result<bool, Error<E>> {
         let request = previous.map(RangeRequest::for_range);
         self.defer(txn, request.as_ref())?;
+
         let is_immediate = matches!(self, ResponseReads::Immediate | ResponseReads::PreviousOnly);
         Ok(is_immediate && request.is_some())
     }
@@ -268,7 +271,7 @@ impl PutRequest {
         Ok(())
     }
 
-    /// Whether the state allows this put.
+    /// Checks that the lease exists, and that the key exists if the put keeps its value or lease.
     pub fn check_state<V>(
         &self,
         store: &Store,
@@ -283,7 +286,7 @@ impl PutRequest {
         Ok(())
     }
 
-    /// Runs the put, which the state must allow.
+    /// Runs the put, which must have passed [`PutRequest::check_state`].
     pub fn apply<V: Values>(
         &self,
         txn: &mut WriteTxn<'_>,
@@ -292,7 +295,7 @@ impl PutRequest {
         self.apply_with(txn, values, &mut ResponseReads::Immediate)
     }
 
-    /// Like [`PutRequest::apply`]. `reads` decides about the previous value.
+    /// Like [`PutRequest::apply`], but `reads` decides when the previous value is read.
     pub fn apply_with<V: Values>(
         &self,
         txn: &mut WriteTxn<'_>,
@@ -301,13 +304,17 @@ impl PutRequest {
     ) -> Result<PutResult, Error<V::Error>> {
         let previous = self.prev_kv.then(|| KeyRange::Key(self.key.clone()));
         let returns_previous = reads.before_write(txn, previous)?;
+        let keeps_previous = self.ignore_value || self.ignore_lease;
+
+        let prev_kv = if returns_previous || keeps_previous {
+            txn.live(values, &self.key).map_err(Error::Values)?
+        } else {
+            None
+        };
+
         let mut value = self.value.clone();
         let mut lease = self.lease;
-        let mut prev_kv = None;
-        if returns_previous || self.ignore_value || self.ignore_lease {
-            prev_kv = txn.live(values, &self.key).map_err(Error::Values)?;
-        }
-        if let (Some(prev), true) = (&prev_kv, self.ignore_value || self.ignore_lease) {
+        if keeps_previous && let Some(prev) = &prev_kv {
             let prev = KeyValue::decode(prev).map_err(Error::Damaged)?;
             if self.ignore_value {
                 value = prev.value;
@@ -317,7 +324,9 @@ impl PutRequest {
             }
         }
         txn.put(self.key.clone(), value, lease);
-        Ok(PutResult { revision: txn.revision(), prev_kv: prev_kv.filter(|_| returns_previous) })
+
+        let prev_kv = if returns_previous { prev_kv } else { None };
+        Ok(PutResult { revision: txn.revision(), prev_kv })
     }
 }
 
@@ -331,17 +340,21 @@ impl DeleteRequest {
         self.apply_with(txn, values, &mut ResponseReads::Immediate)
     }
 
-    /// Like [`DeleteRequest::apply`]. `reads` decides about the previous values.
+    /// Like [`DeleteRequest::apply`], but `reads` decides when the previous values are read.
     pub fn apply_with<V: Values>(
         &self,
         txn: &mut WriteTxn<'_>,
         values: &V,
         reads: &mut ResponseReads,
     ) -> Result<DeleteResult, Error<V::Error>> {
+        let previous = self.prev_kv.then(|| self.range.clone());
+        let returns_previous = reads.before_write(txn, previous)?;
+
         let mut prev_kvs = Vec::new();
-        if reads.before_write(txn, self.prev_kv.then(|| self.range.clone()))? {
+        if returns_previous {
             prev_kvs = txn.range(values, &RangeRequest::for_range(self.range.clone()))?.kvs;
         }
+
         let deleted = txn.delete_range(&self.range) as i64;
         Ok(DeleteResult { revision: txn.revision(), deleted, prev_kvs })
     }
@@ -370,24 +383,28 @@ impl TxnRequest {
         values: &V,
     ) -> Result<TxnResult, ApplyError<V::Error>> {
         let (succeeded, ranges) = self.choose_ranges(store, values)?;
+
         let mut responses = Vec::new();
         for range in ranges {
             responses.push(OpResult::Range(store.range(values, range)?));
         }
+
         Ok(TxnResult { succeeded, revision: store.current(), responses })
     }
 
-    /// For a transaction that changes nothing: whether its comparisons hold, and the ranges that it
-    /// reads in that case. Their revisions have been checked.
+    /// Evaluates the comparisons of a read-only transaction. Returns whether they hold, and the
+    /// ranges of the chosen branch, whose revisions have been checked.
     pub fn choose_ranges<V: Values>(
         &self,
         store: &Store,
         values: &V,
     ) -> Result<(bool, Vec<&RangeRequest>), ApplyError<V::Error>> {
         assert!(self.is_read_only(), "a transaction with writes goes through the log");
+
         let succeeded = all_compares_hold(store, values, &self.compare)?;
         let path = BranchPath { succeeded, nested: Vec::new() };
         self.check_state(&path, store, &|_| true)?;
+
         let ranges = self.ops(&path).iter().filter_map(|op| match op {
             Op::Range(range) => Some(range),
             _ => None,
@@ -429,7 +446,7 @@ impl TxnRequest {
         self.apply_with(store, values, lease_exists, &mut reads)
     }
 
-    /// Applies the transaction. `reads` decides about the key-value pairs of its response.
+    /// Applies the transaction. `reads` decides when the key-value pairs of its response are read.
     pub fn apply_with<V: Values>(
         &self,
         store: &mut Store,
@@ -437,10 +454,13 @@ impl TxnRequest {
         lease_exists: &dyn Fn(i64) -> bool,
         reads: &mut ResponseReads,
     ) -> Result<(TxnResult, Vec<Change>), ApplyError<V::Error>> {
+        // Choose the branches and check all their operations first: changes cannot be rolled back.
         let path = BranchPath::choose(self, store, values)?;
         self.check_state(&path, store, lease_exists)?;
+
         let mut txn = store.write();
         let responses = self.run(&path, &mut txn, values, reads)?;
+
         let revision = txn.revision();
         let result = TxnResult { succeeded: path.succeeded, revision, responses };
         Ok((result, txn.finish()))
@@ -450,6 +470,7 @@ impl TxnRequest {
         if path.succeeded { &self.success } else { &self.failure }
     }
 
+    /// Checks the revisions and the puts of the branches on `path`.
     fn check_state<E>(
         &self,
         path: &BranchPath,
@@ -485,8 +506,9 @@ impl TxnRequest {
     ) -> Result<Vec<OpResult>, Error<V::Error>> {
         let mut nested = path.nested.iter();
         let mut results = Vec::with_capacity(self.ops(path).len());
+
         for op in self.ops(path) {
-            results.push(match op {
+            let result = match op {
                 Op::Range(range) if !matches!(reads, ResponseReads::Immediate) => {
                     reads.defer(txn, Some(range))?;
                     let revision = txn.revision();
@@ -502,15 +524,17 @@ impl TxnRequest {
                     OpResult::Txn(TxnResult { succeeded: path.succeeded, revision: 0, responses })
                 }
                 Op::Bad(_) => continue,
-            });
+            };
+            results.push(result);
         }
+
         assert_eq!(nested.len(), 0, "nested transactions were decided, and did not run");
         Ok(results)
     }
 }
 
-/// Branch that each transaction of the tree takes. Nested ones are in the order of the chosen
-/// branch.
+/// The branch that a transaction takes, and those of the transactions that are nested in that
+/// branch, in order.
 struct BranchPath {
     succeeded: bool,
     nested: Vec<BranchPath>,
@@ -523,12 +547,14 @@ impl BranchPath {
         values: &V,
     ) -> Result<BranchPath, ApplyError<V::Error>> {
         let succeeded = all_compares_hold(store, values, &txn.compare)?;
+
         let mut nested = Vec::new();
         for op in if succeeded { &txn.success } else { &txn.failure } {
             if let Op::Txn(inner) = op {
                 nested.push(BranchPath::choose(inner, store, values)?);
             }
         }
+
         Ok(BranchPath { succeeded, nested })
     }
 }
@@ -553,42 +579,52 @@ fn compare_holds<V: Values>(
 ) -> Result<bool, ApplyError<V::Error>> {
     let mut versions = Vec::new();
     match &compare.range {
-        KeyRange::Key(key) => versions.extend(store.index().live(key)),
-        range => store.index().visit_versions(range, i64::MAX, |at| {
-            versions.push(at);
+        KeyRange::Key(key) => {
+            if let Some(meta) = store.index().live(key) {
+                versions.push(meta);
+            }
+        }
+        range => store.index().visit_versions(range, i64::MAX, |meta| {
+            versions.push(meta);
             ControlFlow::Continue(())
         }),
     }
+
+    // An empty range compares like a key whose fields are all zero, but it has no value.
     if versions.is_empty() {
         if matches!(compare.target, CompareTarget::Value(_)) {
             return Ok(false);
         }
         return Ok(compare_with(compare, None, &KeyValue::default()));
     }
-    for at in versions {
+
+    for meta in versions {
+        // Only the value and the lease are not in the index.
         let mut stored = KeyValue::default();
         if matches!(compare.target, CompareTarget::Value(_) | CompareTarget::Lease(_)) {
-            let bytes = values.read(at.modified).map_err(Error::Values)?;
+            let bytes = values.read(meta.modified).map_err(Error::Values)?;
             stored = KeyValue::decode(&bytes).map_err(Error::Damaged)?;
         }
-        if !compare_with(compare, Some(at), &stored) {
+        if !compare_with(compare, Some(meta), &stored) {
             return Ok(false);
         }
     }
+
     Ok(true)
 }
 
 /// Compares one key. `stored` holds value and lease; a key that does not exist counts as all zeros.
-fn compare_with(compare: &Compare, at: Option<KeyMeta>, stored: &KeyValue) -> bool {
-    let number = |of: fn(KeyMeta) -> i64| at.map_or(0, of);
+fn compare_with(compare: &Compare, meta: Option<KeyMeta>, stored: &KeyValue) -> bool {
+    let number = |field: fn(KeyMeta) -> i64| meta.map_or(0, field);
     let order = match &compare.target {
-        CompareTarget::Version(want) => number(|at| at.version).cmp(want),
-        CompareTarget::Create(want) => number(|at| at.created).cmp(want),
-        CompareTarget::Mod(want) => number(|at| at.modified.main).cmp(want),
-        CompareTarget::Value(want) => stored.value.cmp(want),
-        CompareTarget::Lease(want) => stored.lease.cmp(want),
+        CompareTarget::Version(operand) => number(|meta| meta.version).cmp(operand),
+        CompareTarget::Create(operand) => number(|meta| meta.created).cmp(operand),
+        CompareTarget::Mod(operand) => number(|meta| meta.modified.main).cmp(operand),
+        CompareTarget::Value(operand) => stored.value.cmp(operand),
+        CompareTarget::Lease(operand) => stored.lease.cmp(operand),
         CompareTarget::Unknown => std::cmp::Ordering::Equal,
     };
+
     match compare.op {
         CompareOp::Equal => order.is_eq(),
         CompareOp::Greater => order.is_gt(),
@@ -616,6 +652,7 @@ fn check_ops(txn: &TxnRequest, ops_max: usize) -> Result<(), CheckError> {
     if txn.compare.iter().any(|compare| compare.range.start().is_empty()) {
         return Err(CheckError::EmptyKey);
     }
+
     for op in txn.success.iter().chain(&txn.failure) {
         match op {
             Op::Range(range) if range.range.start().is_empty() => return Err(CheckError::EmptyKey),
@@ -628,6 +665,7 @@ fn check_ops(txn: &TxnRequest, ops_max: usize) -> Result<(), CheckError> {
             Op::Bad(reason) => return Err(*reason),
         }
     }
+
     Ok(())
 }
 
@@ -648,6 +686,10 @@ impl WriteSet {
     }
 }
 
+/// Checks that no key is put twice, or both put and deleted. Returns what the operations write.
+///
+/// The order of the three passes decides which overlaps are found. For example, a nested put is
+/// not compared with the deletes of a later nested transaction.
 fn check_overlap(ops: &[Op]) -> Result<WriteSet, CheckError> {
     let mut all = WriteSet::default();
     for op in ops {
@@ -655,10 +697,12 @@ fn check_overlap(ops: &[Op]) -> Result<WriteSet, CheckError> {
             all.deletes.push(delete.range.clone());
         }
     }
+
     for op in ops {
         let Op::Txn(inner) = op else { continue };
         let success = check_overlap(&inner.success)?;
         let failure = check_overlap(&inner.failure)?;
+
         // Both branches may put the same key, because only one of them runs.
         let either: BTreeSet<Bytes> = success.puts.union(&failure.puts).cloned().collect();
         for key in either {
@@ -669,12 +713,14 @@ fn check_overlap(ops: &[Op]) -> Result<WriteSet, CheckError> {
         all.deletes.extend(success.deletes);
         all.deletes.extend(failure.deletes);
     }
+
     for op in ops {
         let Op::Put(put) = op else { continue };
         if all.deletes(&put.key) || !all.puts.insert(put.key.clone()) {
             return Err(CheckError::DuplicateKey);
         }
     }
+
     Ok(all)
 }
 
@@ -719,9 +765,10 @@ mod tests {
                 true,
             ),
         ];
-        for (what, success, ok) in cases {
+
+        for (what, success, is_valid) in cases {
             let request = TxnRequest { success, ..TxnRequest::default() };
-            let want = if ok { Ok(()) } else { Err(CheckError::DuplicateKey) };
+            let want = if is_valid { Ok(()) } else { Err(CheckError::DuplicateKey) };
             assert_eq!(check_txn(&request, 128), want, "{what}");
         }
     }
@@ -730,6 +777,7 @@ mod tests {
     fn nesting_uses_up_the_budget() {
         let inner = txn(vec![put("a"), put("b")], vec![]);
         let request = TxnRequest { success: vec![inner, put("c")], ..TxnRequest::default() };
+
         assert_eq!(check_txn(&request, 4), Ok(()));
         assert_eq!(check_txn(&request, 3), Err(CheckError::TooManyOps));
     }
@@ -738,6 +786,7 @@ mod tests {
     fn missing_key_and_empty_operation() {
         let request = TxnRequest { success: vec![put("")], ..TxnRequest::default() };
         assert_eq!(check_txn(&request, 128), Err(CheckError::EmptyKey));
+
         let request =
             TxnRequest { failure: vec![Op::Bad(CheckError::KeyNotFound)], ..TxnRequest::default() };
         assert_eq!(check_txn(&request, 128), Err(CheckError::KeyNotFound));

@@ -43,8 +43,8 @@ pub trait Values {
         visit: &mut dyn FnMut(Revision, bool, &Bytes) -> ControlFlow<()>,
     ) -> Result<(), Self::Error>;
 
-    /// Like [`Values::scan`], but stops at the first revision whose read would block. That one is
-    /// returned, and prefetched.
+    /// Like [`Values::scan`], but stops at the first revision whose read would block. That
+    /// revision is returned, and its record is prefetched.
     fn try_scan(
         &self,
         from: Revision,
@@ -88,8 +88,11 @@ impl Values for MemoryValues {
         to_main: i64,
         visit: &mut dyn FnMut(Revision, bool, &Bytes) -> ControlFlow<()>,
     ) -> Result<(), Revision> {
-        let mut records = self.records.range(from..).take_while(|(at, _)| at.main <= to_main);
-        let _ = records.try_for_each(|(at, (is_tombstone, it))| visit(*at, *is_tombstone, it));
+        for (revision, (is_tombstone, record)) in self.records.range(from..) {
+            if revision.main > to_main || visit(*revision, *is_tombstone, record).is_break() {
+                break;
+            }
+        }
         Ok(())
     }
 }

@@ -68,24 +68,26 @@ pub fn events_between<V: Values>(
     let mut events: Vec<Event> = Vec::new();
     let mut next = to_main + 1;
     let mut damaged = None;
-    values
-        .scan(Revision::new(from_main, 0), to_main, &mut |revision, tombstone, record| {
-            let full = events.len() >= events_max;
-            if full && events.last().is_some_and(|e| e.revision.main < revision.main) {
-                next = revision.main;
+
+    let mut visit = |revision: Revision, tombstone: bool, record: &Bytes| {
+        let is_full = events.len() >= events_max;
+        if is_full && events.last().is_some_and(|last| last.revision.main < revision.main) {
+            next = revision.main;
+            return ControlFlow::Break(());
+        }
+
+        match Event::from_record(revision, tombstone, record) {
+            Ok(event) if range.contains(&event.key) => events.push(event),
+            Ok(_) => {}
+            Err(error) => {
+                damaged = Some(error);
                 return ControlFlow::Break(());
             }
-            match Event::from_record(revision, tombstone, record) {
-                Ok(event) if range.contains(&event.key) => events.push(event),
-                Ok(_) => {}
-                Err(error) => {
-                    damaged = Some(error);
-                    return ControlFlow::Break(());
-                }
-            }
-            ControlFlow::Continue(())
-        })
-        .map_err(Error::Values)?;
+        }
+        ControlFlow::Continue(())
+    };
+    values.scan(Revision::new(from_main, 0), to_main, &mut visit).map_err(Error::Values)?;
+
     match damaged {
         Some(error) => Err(Error::Damaged(error)),
         None => Ok((events, next)),

@@ -83,8 +83,10 @@ impl Fixture {
             let scanned = self.values.scanned.get() - scanned_before;
             assert!(scanned / 4 <= records_max, "one step has read {scanned} records");
 
-            for revision in dead.into_iter().filter(|_| !self.keeps_dead_records) {
-                assert!(self.values.values.remove(revision));
+            if !self.keeps_dead_records {
+                for revision in dead {
+                    assert!(self.values.values.remove(revision));
+                }
             }
             if progress.unwrap() == CompactProgress::Finished(main) {
                 return steps;

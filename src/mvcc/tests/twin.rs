@@ -65,8 +65,10 @@ fn hash_step_budget_counts_large_records_by_size() {
         txn.put(Bytes::from(vec![i]), Bytes::from(vec![i; 20 << 10]), 0);
         log.add(&txn.finish());
     }
+
     let scan = || store.hash::<String>(0).unwrap().expect_err("nothing was compacted");
     let whole = scan().run(store.index(), &log).unwrap();
+
     let mut scan = scan();
     let mut steps = 0;
     let hash = loop {
@@ -78,7 +80,8 @@ fn hash_step_budget_counts_large_records_by_size() {
     assert_eq!((hash, steps), (whole, 5));
 }
 
-/// Tries all histories of five steps with two keys. Members compare the hashes that are not marked.
+/// Tries all histories of five steps with two keys. A compaction may change a hash only if that
+/// hash is marked as ambiguous, because members compare all others.
 #[test]
 fn a_compaction_changes_the_hash_only_of_an_emptied_store() {
     let mut changed = 0;
@@ -89,6 +92,8 @@ fn a_compaction_changes_the_hash_only_of_an_emptied_store() {
             let key = if step % 2 == 0 { "a" } else { "b" };
             let main = store.current();
             let compacted = store.compacted();
+
+            // Steps 0 and 1 are puts, 2 and 3 are deletes, and 4 is a compaction.
             if step < 2 {
                 put(&mut store, &mut log, key, "");
                 assert!(!store.is_hash_ambiguous(main + 1, compacted), "{history}");
@@ -101,10 +106,13 @@ fn a_compaction_changes_the_hash_only_of_an_emptied_store() {
                 let is_marked = store.is_hash_ambiguous(main, compacted);
                 store.compact(main).unwrap();
                 while store.compact_step(&log, 2, &mut drop).unwrap() != CompactProgress::Idle {}
+
                 let is_changed = hash(&store, &log, main) != before;
                 assert!(is_marked || !is_changed, "{history}");
                 assert_eq!(store.is_hash_ambiguous(main, compacted), is_marked, "{history}");
-                changed += u32::from(is_changed);
+                if is_changed {
+                    changed += 1;
+                }
             }
         }
     }
@@ -117,22 +125,29 @@ fn hashes_equal_etcds() {
     let mut store = Store::new();
     let mut log = MemoryLog::default();
     assert_eq!(hash(&store, &log, 0), (1_084_519_789, -1));
+
     put(&mut store, &mut log, "foo", "bar");
     assert_eq!(hash(&store, &log, 0), (3_305_255_506, -1));
     put(&mut store, &mut log, "foo", "baz");
     assert_eq!(hash(&store, &log, 0), (2_020_292_994, -1));
+
     let mut txn = store.write();
     assert_eq!(txn.delete_range(&KeyRange::Key(Bytes::from_static(b"foo"))), 1);
     log.add(&txn.finish());
     assert_eq!(hash(&store, &log, 0), (3_153_096_970, -1));
+
     put(&mut store, &mut log, "a", "1");
     assert_eq!(hash(&store, &log, 0), (1_967_179_850, -1));
+
     store.compact(4).unwrap();
     let mut dead = Vec::new();
-    while store.compact_step(&log, 2, &mut |r| dead.push(r)).unwrap() != CompactProgress::Idle {}
+    while store.compact_step(&log, 2, &mut |revision| dead.push(revision)).unwrap()
+        != CompactProgress::Idle
+    {}
     for revision in dead {
         log.0.remove(&revision);
     }
+
     assert_eq!(hash(&store, &log, 4), (3_153_096_970, -1));
     assert_eq!(hash(&store, &log, 5), (2_007_788_419, 4));
     assert_eq!(hash(&store, &log, 0), (2_007_788_419, 4));

@@ -96,6 +96,7 @@ impl Model {
         if main > self.current || main < self.compacted {
             return Err(());
         }
+
         let state = self.state(main);
         let mut kvs: Vec<KeyValue> =
             state.into_values().filter(|kv| request.range.contains(&kv.key)).collect();
@@ -103,14 +104,20 @@ impl Model {
         if request.count_only {
             return Ok((Vec::new(), false, count));
         }
+
         let limit = if request.limit > 0 { request.limit as usize } else { usize::MAX };
-        let within = |b: Bounds, n| (b.min == 0 || n >= b.min) && (b.max == 0 || n <= b.max);
+        let within = |bounds: Bounds, revision| {
+            (bounds.min == 0 || revision >= bounds.min)
+                && (bounds.max == 0 || revision <= bounds.max)
+        };
         let filtered = request.mod_revision != Bounds::default()
             || request.create_revision != Bounds::default();
         kvs.retain(|kv| {
             within(request.mod_revision, kv.mod_revision)
                 && within(request.create_revision, kv.create_revision)
         });
+
+        // Without an order or a filter, etcd sorts only the keys up to the limit, and one more.
         if request.sort_order == SortOrder::None && !filtered {
             kvs.truncate(limit.saturating_add(1));
         }
@@ -132,6 +139,7 @@ impl Model {
             };
             kvs.sort_by_key(|kv| std::cmp::Reverse(target(kv)));
         }
+
         let more = kvs.len() > limit;
         kvs.truncate(limit);
         if request.keys_only {
@@ -149,6 +157,7 @@ impl Model {
     fn kept(&self, main: i64) -> BTreeSet<Revision> {
         let mut newest: BTreeMap<&Bytes, (Revision, bool)> = BTreeMap::new();
         let mut kept = BTreeSet::new();
+
         for (revision, key, change) in &self.changes {
             // A tombstone at `main` stays even when the same transaction put the key again.
             if revision.main > main || (revision.main == main && change.is_none()) {
@@ -158,37 +167,64 @@ impl Model {
                 newest.insert(key, (*revision, change.is_none()));
             }
         }
-        kept.extend(newest.into_values().filter(|(_, deleted)| !deleted).map(|(r, _)| r));
+
+        kept.extend(
+            newest.into_values().filter(|(_, deleted)| !deleted).map(|(revision, _)| revision),
+        );
         kept
     }
 
     fn events(&self, range: &KeyRange, from: i64, to: i64) -> Vec<(Revision, Bytes, bool)> {
         self.changes
             .iter()
-            .filter(|(r, key, _)| r.main >= from && r.main <= to && range.contains(key))
-            .map(|(r, key, change)| (*r, key.clone(), change.is_none()))
+            .filter(|(revision, key, _)| {
+                revision.main >= from && revision.main <= to && range.contains(key)
+            })
+            .map(|(revision, key, change)| (*revision, key.clone(), change.is_none()))
             .collect()
     }
 }
 
+/// A step of a test. `a` and `b` select a key range: see [`range`]. `back` is a distance from the
+/// current revision.
 #[derive(Clone, Debug)]
 pub enum Action {
+    /// Each operation is a kind, below 3 for a put, and two numbers that select its keys and value.
     Txn(Vec<(u8, u8, u8)>),
-    Range { a: u8, b: u8, back: u8, limit: u8, order: u8, target: u8, flags: u8, bounds: u8 },
-    Compact { back: u8, steps: u8 },
-    Events { a: u8, b: u8, back: u8 },
-    Hash { back: u8 },
+    Range {
+        a: u8,
+        b: u8,
+        back: u8,
+        limit: u8,
+        order: u8,
+        target: u8,
+        flags: u8,
+        bounds: u8,
+    },
+    Compact {
+        back: u8,
+        steps: u8,
+    },
+    Events {
+        a: u8,
+        b: u8,
+        back: u8,
+    },
+    Hash {
+        back: u8,
+    },
 }
 
 fn key(n: u8) -> Bytes {
     Bytes::from(format!("k{n:02}"))
 }
 
-fn range(a: u8, b: u8) -> KeyRange {
-    match b {
-        14 => KeyRange::new(key(a), Bytes::new()),
-        15 => KeyRange::new(key(a), Bytes::from_static(&[0])),
-        _ => KeyRange::new(key(a), key(b)),
+/// The keys from `start` up to `end`. An `end` of 14 means a single key, and 15 means no end.
+fn range(start: u8, end: u8) -> KeyRange {
+    match end {
+        14 => KeyRange::new(key(start), Bytes::new()),
+        15 => KeyRange::new(key(start), Bytes::from_static(&[0])),
+        _ => KeyRange::new(key(start), key(end)),
     }
 }
 
@@ -214,6 +250,7 @@ impl PendingScan {
         if !self.scan.prepare(store, log, 3)? {
             return Ok(false);
         }
+
         if self.measured.is_none() {
             let mut copy = self.scan.clone();
             let mut bytes = 0;
@@ -221,6 +258,7 @@ impl PendingScan {
             assert_eq!((copy.more(), copy.count()), (self.expected.more, self.expected.count));
             self.measured = Some(bytes);
         }
+
         self.scan.read(store, log, 3, &mut self.kvs)
     }
 
@@ -247,6 +285,7 @@ impl StoreAndModel {
 
     pub fn run(&mut self, action: &Action) {
         self.advance_scans();
+
         match action {
             Action::Txn(ops) => self.txn(ops),
             Action::Range { a, b, back, limit, order, target, flags, bounds } => {
@@ -276,79 +315,87 @@ impl StoreAndModel {
                     mod_revision: bound(*bounds == 4),
                     create_revision: bound(*bounds == 5),
                 };
-                let got = self.store.range(&self.log, &request);
-                let want = self.model.range(&request);
-                match (got, want) {
-                    (Ok(got), Ok((kvs, more, count))) => {
-                        let decoded: Vec<KeyValue> =
-                            got.kvs.iter().map(|kv| KeyValue::decode(kv).unwrap()).collect();
-                        assert_eq!(
-                            (decoded, got.more, got.count),
-                            (kvs, more, count),
-                            "{request:?}"
-                        );
-                        assert_eq!(got.revision, self.model.current);
-                        let scan = self.store.range_scan::<String>(&request).unwrap();
-                        let reading =
-                            PendingScan { scan, expected: got, kvs: Vec::new(), measured: None };
-                        self.pending_scans.push(reading);
-                    }
-                    (Err(Error::Compacted | Error::Future), Err(())) => {}
-                    (got, want) => panic!("{request:?}: got {got:?}, want {want:?}"),
-                }
+                self.check_range(&request);
             }
             Action::Compact { back, steps } => {
-                let main = self.model.current + 1 - i64::from(*back);
-                let want = main > self.model.compacted && main <= self.model.current;
-                assert_eq!(self.store.compact(main).is_ok(), want);
-                if want {
-                    self.model.compacted = main;
-                }
-                for _ in 0..*steps {
-                    self.compact_step();
-                }
+                self.compact(self.model.current + 1 - i64::from(*back), *steps);
             }
             Action::Events { a, b, back } => {
-                self.finish_compaction();
-                let from = (self.model.current + 1 - i64::from(*back))
-                    .max(self.model.compacted + 1)
-                    .max(1);
-                let range = range(*a, *b);
-                let mut got = Vec::new();
-                let mut next = from;
-                while next <= self.model.current {
-                    let (events, then) =
-                        events_between(&self.log, &range, next, self.model.current, 2).unwrap();
-                    assert!(then > next);
-                    next = then;
-                    got.extend(events);
-                }
-                let seen: Vec<_> =
-                    got.iter().map(|e: &Event| (e.revision, e.key.clone(), e.tombstone)).collect();
-                assert_eq!(seen, self.model.events(&range, from, self.model.current));
+                self.check_events(&range(*a, *b), self.model.current + 1 - i64::from(*back));
             }
-            Action::Hash { back } => {
-                let main = self.model.current - i64::from(*back);
-                // Members differ in how far their background compaction is; the hash must not.
-                let before = self.hash(main);
-                self.finish_compaction();
-                // After a finished compaction the hash comes from memory, with the previous
-                // compacted revision.
-                if let (Some(before), Some(after)) = (before, self.hash(main)) {
-                    assert_eq!(after, before, "at {main}");
-                }
+            Action::Hash { back } => self.check_hash(self.model.current - i64::from(*back)),
+        }
+    }
+
+    /// Compares a range with the model's, and starts a scan that must return the same result.
+    fn check_range(&mut self, request: &RangeRequest) {
+        match (self.store.range(&self.log, request), self.model.range(request)) {
+            (Ok(got), Ok(want)) => {
+                let decoded: Vec<KeyValue> =
+                    got.kvs.iter().map(|kv| KeyValue::decode(kv).unwrap()).collect();
+                assert_eq!((decoded, got.more, got.count), want, "{request:?}");
+                assert_eq!(got.revision, self.model.current);
+
+                let scan = self.store.range_scan::<String>(request).unwrap();
+                let pending = PendingScan { scan, expected: got, kvs: Vec::new(), measured: None };
+                self.pending_scans.push(pending);
             }
+            (Err(Error::Compacted | Error::Future), Err(())) => {}
+            (got, want) => panic!("{request:?}: got {got:?}, want {want:?}"),
+        }
+    }
+
+    fn compact(&mut self, main: i64, steps: u8) {
+        let is_valid = main > self.model.compacted && main <= self.model.current;
+        assert_eq!(self.store.compact(main).is_ok(), is_valid);
+        if is_valid {
+            self.model.compacted = main;
+        }
+
+        for _ in 0..steps {
+            self.compact_step();
+        }
+    }
+
+    fn check_events(&mut self, range: &KeyRange, from: i64) {
+        self.finish_compaction();
+        let from = from.max(self.model.compacted + 1).max(1);
+        let to = self.model.current;
+
+        let mut got = Vec::new();
+        let mut next = from;
+        while next <= to {
+            let (events, resume_at) = events_between(&self.log, range, next, to, 2).unwrap();
+            assert!(resume_at > next);
+            next = resume_at;
+            for Event { revision, key, tombstone, .. } in events {
+                got.push((revision, key, tombstone));
+            }
+        }
+
+        assert_eq!(got, self.model.events(range, from, to));
+    }
+
+    /// Members differ in how far their background compaction has come, but their hashes must not.
+    fn check_hash(&mut self, main: i64) {
+        let before = self.hash(main);
+        self.finish_compaction();
+
+        // A compaction at `main` leaves a cached hash with the previous compacted revision. There
+        // is nothing to compare then.
+        if let (Some(before), Some(after)) = (before, self.hash(main)) {
+            assert_eq!(after, before, "at {main}");
         }
     }
 
     fn advance_scans(&mut self) {
-        for mut reading in std::mem::take(&mut self.pending_scans) {
-            match reading.step(&self.store, &self.log) {
-                Ok(true) => reading.check(),
-                Ok(false) => self.pending_scans.push(reading),
+        for mut pending in std::mem::take(&mut self.pending_scans) {
+            match pending.step(&self.store, &self.log) {
+                Ok(true) => pending.check(),
+                Ok(false) => self.pending_scans.push(pending),
                 // The compaction did not wait for this scan.
                 Err(Error::Compacted) => {
-                    assert!(reading.scan.main() < self.store.purged());
+                    assert!(pending.scan.main() < self.store.purged());
                 }
                 Err(error) => panic!("{error}"),
             }
@@ -369,6 +416,7 @@ impl StoreAndModel {
         let mut request = TxnRequest::default();
         let main = self.model.current + 1;
         let mut sub = 0;
+
         for (kind, a, b) in ops {
             if *kind < 3 {
                 let value = Bytes::from(format!("v{}", b % 3));
@@ -379,23 +427,28 @@ impl StoreAndModel {
                     lease,
                     ..PutRequest::default()
                 }));
+
                 let change = (Revision::new(main, sub), key(*a), Some((value, lease)));
                 self.model.changes.push(change);
                 sub += 1;
             } else {
                 let range = range(*a, a + b);
-                let doomed: Vec<Bytes> =
+                let deleted: Vec<Bytes> =
                     self.model.state(main).into_keys().filter(|key| range.contains(key)).collect();
                 request.success.push(Op::Delete(DeleteRequest { range, prev_kv: true }));
-                for key in doomed {
+                for key in deleted {
                     self.model.changes.push((Revision::new(main, sub), key, None));
                     sub += 1;
                 }
             }
         }
+
         let (result, changes) = request.apply(&mut self.store, &self.log, &|_| true, true).unwrap();
         self.log.add(&changes);
-        self.model.current += i64::from(sub > 0);
+        if sub > 0 {
+            self.model.current += 1;
+        }
+
         assert_eq!(result.revision, self.model.current);
         assert_eq!(self.store.current(), self.model.current);
         assert_eq!(changes.len() as i64, sub);
@@ -403,7 +456,8 @@ impl StoreAndModel {
 
     fn compact_step(&mut self) -> bool {
         let mut dead = Vec::new();
-        let progress = self.store.compact_step(&self.log, 3, &mut |r| dead.push(r)).unwrap();
+        let progress =
+            self.store.compact_step(&self.log, 3, &mut |revision| dead.push(revision)).unwrap();
         for revision in dead {
             assert!(self.log.0.remove(&revision).is_some(), "{revision} died twice");
         }
@@ -421,6 +475,7 @@ impl StoreAndModel {
     /// Discards everything but the log and rebuilds the store, as a restart does.
     pub fn restart(&mut self) {
         self.pending_scans.clear();
+
         let mut index = norn_mvcc::KeyIndex::new();
         let mut last = 1;
         for (revision, (tombstone, record)) in &self.log.0 {
@@ -428,6 +483,7 @@ impl StoreAndModel {
             index.restore(&kv.key, *revision, *tombstone, kv.create_revision, kv.version);
             last = revision.main;
         }
+
         let compacted = self.model.compacted;
         self.store = Store::restore(index, last, -1, compacted);
     }
