@@ -34,7 +34,7 @@ fn remove(file: &str) -> DiskOp {
     DiskOp::Remove { file: name(file) }
 }
 
-/// The fixture for each case: a directory with a file, an empty directory, and a file.
+/// Creates the fixture of every case: a directory with a file, an empty directory, and a file.
 fn fixture<D: Disk>(open: &mut impl FnMut() -> D) -> D {
     let mut disk = open();
     for op in [
@@ -50,14 +50,17 @@ fn fixture<D: Disk>(open: &mut impl FnMut() -> D) -> D {
     disk
 }
 
-/// Paths of everything below `d`, with the length of each file.
+/// The paths of everything below `d`, with the length of each file.
 fn listing(disk: &impl Disk) -> Vec<String> {
     let mut found = Vec::new();
     for dir in ["d", "d/full", "d/empty", "d/new"] {
         for entry in disk.list(&name(dir)).expect("a directory is listed") {
             let path = format!("{dir}/{entry}");
             let len = disk.len(&name(&path)).expect("a name has a length or none");
-            found.push(len.map_or(path.clone(), |len| format!("{path} {len}")));
+            match len {
+                Some(len) => found.push(format!("{path} {len}")),
+                None => found.push(path),
+            }
         }
     }
     found
@@ -91,10 +94,14 @@ fn check_reads<D: Disk>(open: &mut impl FnMut() -> D) {
     assert_eq!(listing(&disk), FIXTURE_LISTING);
     assert_eq!(disk.list(&name("nowhere")), Ok(vec![]), "an absent directory has no entries");
     assert_eq!(disk.len(&name("nowhere")), Ok(None));
+
     let file = name("nowhere");
     assert_eq!(disk.read_at(&file, 0, 1), Err(DiskError::NotFound { file: file.clone() }));
-    for (offset, len, read) in [(0, 2, "te"), (1, 99, "ext"), (4, 1, ""), (9, 1, ""), (0, 0, "")] {
-        assert_eq!(disk.read_at(&name("d/file"), offset, len).expect("a file"), read);
+
+    for (offset, len, expected) in
+        [(0, 2, "te"), (1, 99, "ext"), (4, 1, ""), (9, 1, ""), (0, 0, "")]
+    {
+        assert_eq!(disk.read_at(&name("d/file"), offset, len).expect("a file"), expected);
     }
 }
 
@@ -109,7 +116,8 @@ fn check_no_ops<D: Disk>(open: &mut impl FnMut() -> D) {
         DiskOp::Sync { file: name("d/file") },
         DiskOp::SyncDir { dir: name("d") },
     ] {
-        assert_eq!(listing(&after(std::slice::from_ref(&op), open)), FIXTURE_LISTING, "{op:?}");
+        let disk = after(std::slice::from_ref(&op), open);
+        assert_eq!(listing(&disk), FIXTURE_LISTING, "{op:?}");
     }
 }
 
@@ -131,13 +139,14 @@ fn check_contents<D: Disk>(open: &mut impl FnMut() -> D) {
         let disk = after(std::slice::from_ref(&op), open);
         assert_eq!(read(&disk, "d/file"), content, "{op:?}");
     }
+
     // Truncated bytes do not reappear.
     let cut = [DiskOp::SetLen { file: file(), len: 1 }, DiskOp::SetLen { file: file(), len: 3 }];
     assert_eq!(read(&after(&cut, open), "d/file"), &b"t\0\0"[..]);
 }
 
 fn check_names<D: Disk>(open: &mut impl FnMut() -> D) {
-    for (ops, left) in [
+    for (ops, expected) in [
         (vec![rename("d/full", "d/new")], vec!["d/empty", "d/file 4", "d/new", "d/new/f 6"]),
         (vec![rename("d/full", "d/empty")], vec!["d/empty", "d/file 4", "d/empty/f 6"]),
         (vec![remove("d/empty"), remove("d/full/f"), remove("d/full")], vec!["d/file 4"]),
@@ -147,7 +156,7 @@ fn check_names<D: Disk>(open: &mut impl FnMut() -> D) {
         ),
     ] {
         let disk = after(&ops, open);
-        assert_eq!(listing(&disk), left, "{ops:?}");
+        assert_eq!(listing(&disk), expected, "{ops:?}");
     }
 }
 
@@ -168,8 +177,9 @@ fn check_invalid_operations<D: Disk>(open: &mut impl FnMut() -> D) {
         remove("d/full"),
     ] {
         let mut disk = fixture(open);
-        let refused = disk.execute(&op);
-        assert!(refused.is_err(), "{op:?} succeeded");
+        let result = disk.execute(&op);
+        assert!(result.is_err(), "{op:?} succeeded");
+
         // A disk may latch after an error, and then cannot be read until it is reopened.
         if let Ok(names) = disk.list(&name("d")) {
             assert_eq!(names, ["empty", "file", "full"], "{op:?}");
@@ -201,9 +211,11 @@ pub fn check_batches<D: Disk>(mut open: impl FnMut() -> D, next: impl Fn(&mut D)
     let mut disk = fixture(&mut open);
     disk.submit(batch(1, vec![write("d/file", 0, "T"), write("d/nothing", 0, "x"), create("d/a")]));
     disk.submit(batch(2, vec![create("d/b")]));
+
     let first = next(&mut disk);
     let file = name("d/nothing");
     assert_eq!(first, Completion { result: Err(DiskError::NotFound { file }), ..done(1, 1) });
+
     let second = next(&mut disk);
     assert_eq!((second.id, second.ran), (BatchId(2), 0));
     assert!(second.result.is_err(), "a batch ran after one that failed");

@@ -51,8 +51,8 @@ impl FileName {
         FileName::new(self.as_str().rsplit_once('/').map_or("", |(parent, _)| parent))
     }
 
-    /// Whether the name is that of a temporary file. The next start removes it, so its contents
-    /// need never reach the disk.
+    /// Whether the name is that of a temporary file. The next start removes such a file, so its
+    /// contents need never reach the disk.
     pub fn is_temporary(&self) -> bool {
         self.base().starts_with("tmp-")
     }

@@ -3,15 +3,17 @@
 use bytes::{Bytes, BytesMut};
 use norn_knobs::Knob;
 
-/// Length from which a value is shared. A part of a write costs about as much as copying this.
+/// The length from which a value is shared instead of copied. One more buffer in a gather write
+/// costs about as much as copying this many bytes.
 pub(crate) const SHARED_BYTES_MIN: Knob<usize> = Knob::new(4 << 10, 32..=512);
 
 /// Consecutive bytes of a file: copies of the small pieces, and references to the large ones.
 #[derive(Default)]
 pub(crate) struct GatherBuffer {
-    /// Its memory is reused once the parts of the last [`take`](Self::take) are dropped.
+    /// The copied pieces. Their memory is reused once the parts of the last [`take`](Self::take)
+    /// are dropped.
     pub(crate) copied: BytesMut,
-    /// Each with the position in `copied` before which it belongs.
+    /// The large values, each with the position in `copied` before which it belongs.
     shared: Vec<(usize, Bytes)>,
     shared_bytes: usize,
 }
@@ -27,7 +29,8 @@ impl GatherBuffer {
         self.shared.push((self.copied.len(), data));
     }
 
-    /// Empties the buffer. Visits its parts in order, with their offsets if it begins at `offset`.
+    /// Empties the buffer, and visits its parts in order with their file offsets. The first part is
+    /// at `offset`.
     pub(crate) fn take(&mut self, mut offset: u64, mut visit: impl FnMut(u64, Bytes)) {
         let mut emit = |part: Bytes| {
             let len = part.len() as u64;
@@ -36,6 +39,7 @@ impl GatherBuffer {
                 offset += len;
             }
         };
+
         let mut copied = self.copied.split().freeze();
         let mut taken = 0;
         for (at, shared) in self.shared.drain(..) {
@@ -43,6 +47,7 @@ impl GatherBuffer {
             emit(shared);
             taken = at;
         }
+
         emit(copied);
         self.shared_bytes = 0;
     }

@@ -12,8 +12,8 @@
 //! | 40 | 4 | running checksum of the record |
 //! | 44 | 4 | CRC-32C of bytes 0..44 |
 //!
-//! The file is overwritten in place and needs no sync: every version of it stays true, an older one
-//! only proves less.
+//! The file is overwritten in place and needs no sync. Every version names a record that was
+//! synced, so an older version only makes the check at startup weaker.
 
 use bytes::{Buf, BufMut, BytesMut};
 
@@ -50,21 +50,27 @@ impl Identity {
         if disk.len(&file)? != Some(BYTES as u64) {
             return Ok(None);
         }
+
         let bytes = match disk.read_at(&file, 0, BYTES) {
             Err(error) if error.is_media_error() => return Ok(None),
             read => read?,
         };
-        let Some(mut body) = bytes.strip_prefix(&MAGIC).filter(|_| bytes.len() == BYTES) else {
+        if bytes.len() != BYTES {
             return Ok(None);
-        };
+        }
+        let Some(mut body) = bytes.strip_prefix(&MAGIC) else { return Ok(None) };
+
         let member_id = body.get_u64_le();
         let cluster_id = body.get_u64_le();
         let sequence = body.get_u64_le();
         let offset = body.get_u64_le();
         let crc = body.get_u32_le();
-        let is_intact = body.get_u32_le() == crc32c::crc32c(&bytes[..BYTES - 4]);
+        if body.get_u32_le() != crc32c::crc32c(&bytes[..BYTES - 4]) {
+            return Ok(None);
+        }
+
         let synced = WalMark { sequence, offset, crc };
-        Ok(is_intact.then_some(Identity { member_id, cluster_id, synced }))
+        Ok(Some(Identity { member_id, cluster_id, synced }))
     }
 
     /// Emits the creation of the file in `dir`, durably.

@@ -11,14 +11,18 @@
 //!
 //! // For real files, use `norn_files::LayeredDisk::plain`.
 //! let mut disk = MemDisk::new();
-//! let (dir, options) = (FileName::new("wal"), WalOptions { segment_bytes: 4096, spare_pieces: 1 });
+//! let dir = FileName::new("wal");
+//! let options = WalOptions { segment_bytes: 4096, spare_pieces: 1 };
 //! let mut wal = Wal::create(&mut disk, dir.clone(), "my log".into(), options)?;
 //!
 //! // An append only lists operations. The entry is durable once they have run.
-//! let (payload, mut ops) = ("hello".into(), Vec::new());
+//! let payload = "hello".into();
+//! let mut ops = Vec::new();
 //! let entry = UnencodedEntry::new(0, 1, 1, &payload);
 //! wal.append_unencoded(&Save { sync: true, ..Save::default() }, [entry], &mut ops);
-//! ops.iter().try_for_each(|op| disk.execute(op))?;
+//! for op in &ops {
+//!     disk.execute(op)?;
+//! }
 //!
 //! // A power loss, whose seed decides what happens to unsynced bytes.
 //! disk.crash(7);

@@ -30,6 +30,7 @@ pub fn create(disk: &mut impl Disk, file: &FileName) -> Result<(), DiskError> {
     if disk.len(file)?.is_some() {
         return Ok(());
     }
+
     let tmp = file.parent().join("tmp-placeholder");
     let ops = [
         DiskOp::Create { file: tmp.clone() },

@@ -29,20 +29,27 @@ pub fn reserve(
     name: &str,
     ops: &mut Vec<DiskOp>,
 ) -> Result<FileName, DiskError> {
-    let numbered = |name: String| Some((name.split_once('-')?.0.parse::<u32>().ok()?, name));
-    let mut entries: Vec<(u32, String)> =
-        disk.list(dir)?.into_iter().filter_map(numbered).collect();
+    let parse_entry = |name: String| {
+        let (digits, _) = name.split_once('-')?;
+        let number: u32 = digits.parse().ok()?;
+        Some((number, name))
+    };
+    let mut entries: Vec<_> = disk.list(dir)?.into_iter().filter_map(parse_entry).collect();
     entries.sort_unstable();
+
     ops.push(DiskOp::MakeDir { dir: dir.clone() });
     ops.push(DiskOp::SyncDir { dir: dir.parent() });
+
+    // From the newest entry backwards, everything beyond a limit is removed.
     let mut bytes = 0;
-    for (newer, (_, name)) in entries.iter().rev().enumerate() {
+    for (newer_entries, (_, name)) in entries.iter().rev().enumerate() {
         let mut removals = Vec::new();
         bytes += emit_removal(disk, &dir.join(name), &mut removals)?;
-        if bytes > BYTES_MAX || newer + 1 >= ENTRIES_MAX {
+        if bytes > BYTES_MAX || newer_entries + 1 >= ENTRIES_MAX {
             ops.append(&mut removals);
         }
     }
+
     let number = entries.last().map_or(1, |(number, _)| u64::from(*number) + 1);
     Ok(dir.join(&format!("{number:06}-{name}")))
 }
@@ -55,6 +62,7 @@ pub fn move_into(
 ) -> Result<FileName, DiskError> {
     let mut ops = Vec::new();
     let to = reserve(disk, dir, file.base(), &mut ops)?;
+
     ops.push(DiskOp::Rename { from: file.clone(), to: to.clone() });
     ops.push(DiskOp::SyncDir { dir: dir.clone() });
     ops.push(DiskOp::SyncDir { dir: file.parent() });
@@ -71,17 +79,22 @@ pub fn reserve_wal_copy(
 ) -> Result<FileName, DiskError> {
     let dir = segment.parent();
     let newest = format!("{}.broken", segment.base());
-    // In byte order: by segment, then its numbered copies, then its newest one.
+    // Byte order sorts the copies by segment, and a segment's numbered copies before its newest.
     let mut copies = disk.list(&dir)?;
     copies.retain(|name| name.contains(".wal.") && name.ends_with(".broken"));
+
     let number = |name: &String| {
         let digits =
             name.strip_prefix(segment.base())?.strip_prefix('.')?.strip_suffix(".broken")?;
         digits.parse::<u32>().ok()
     };
     let next = copies.iter().filter_map(number).max().map_or(1, |last| u64::from(last) + 1);
+
     let excess = (copies.len() + 1).saturating_sub(WAL_COPIES_MAX);
-    ops.extend(copies.drain(..excess).map(|name| DiskOp::Remove { file: dir.join(&name) }));
+    for name in copies.drain(..excess) {
+        ops.push(DiskOp::Remove { file: dir.join(&name) });
+    }
+
     if copies.contains(&newest) {
         let to = FileName::new(format!("{segment}.{next:06}.broken"));
         ops.push(DiskOp::Rename { from: dir.join(&newest), to });
@@ -110,6 +123,7 @@ fn copy_bytes(
     to: &FileName,
 ) -> Result<(), DiskError> {
     disk.execute(&DiskOp::Create { file: to.clone() })?;
+
     let mut offset = 0;
     loop {
         let data = disk.read_at(from, start + offset, COPY_CHUNK_BYTES.get())?;
@@ -120,12 +134,13 @@ fn copy_bytes(
         disk.execute(&DiskOp::Write { file: to.clone(), offset, data })?;
         offset += len;
     }
+
     disk.execute(&DiskOp::Sync { file: to.clone() })?;
     disk.execute(&DiskOp::Close { file: to.clone() })?;
     disk.execute(&DiskOp::SyncDir { dir: to.parent() })
 }
 
-/// Emits the removal of a file, or of a directory with its content. Returns their bytes.
+/// Emits the removal of a file, or of a directory with its content. Returns their size in bytes.
 fn emit_removal(
     disk: &impl DiskRead,
     file: &FileName,
@@ -134,11 +149,11 @@ fn emit_removal(
     let bytes = match disk.len(file)? {
         Some(bytes) => bytes,
         None => {
-            let names = disk.list(file)?;
-            names
-                .iter()
-                .map(|name| emit_removal(disk, &file.join(name), ops))
-                .sum::<Result<_, _>>()?
+            let mut total = 0;
+            for name in disk.list(file)? {
+                total += emit_removal(disk, &file.join(&name), ops)?;
+            }
+            total
         }
     };
     ops.push(DiskOp::Remove { file: file.clone() });
@@ -166,6 +181,7 @@ mod tests {
             create(&mut disk, &file, 1);
             move_into(&mut disk, &dir, &file).unwrap();
         }
+
         let names = disk.list(&dir).unwrap();
         assert_eq!((names.len(), names[0].as_str()), (ENTRIES_MAX + 1, "000004-f"));
     }
@@ -191,9 +207,12 @@ mod tests {
             create(&mut disk, &segment, len);
             let mut ops = Vec::new();
             let to = reserve_wal_copy(&disk, &segment, &mut ops).unwrap();
-            ops.iter().for_each(|op| disk.execute(op).unwrap());
+            for op in &ops {
+                disk.execute(op).unwrap();
+            }
             copy(&mut disk, &segment, 0, &to).unwrap();
         }
+
         let names = disk.list(&segment.parent()).unwrap();
         let lens = names[1..].iter().map(|name| disk.len(&segment.parent().join(name)).unwrap());
         assert_eq!(lens.flatten().collect::<Vec<_>>(), [4, 5, 6, 7]);

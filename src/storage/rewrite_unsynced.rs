@@ -21,14 +21,16 @@ pub(crate) fn rewrite_range(
     range: Range<u64>,
 ) -> Result<(), DiskError> {
     assert!(range.start <= range.end, "{file}: the range {range:?} is reversed");
+
     let mut offset = range.start;
     while offset < range.end {
-        let data =
-            disk.read_at(file, offset, (range.end - offset).min(STEP_BYTES.get()) as usize)?;
+        let wanted = (range.end - offset).min(STEP_BYTES.get());
+        let data = disk.read_at(file, offset, wanted as usize)?;
         let len = data.len() as u64;
         if len == 0 {
             break;
         }
+
         disk.execute(&DiskOp::Write { file: file.clone(), offset, data })?;
         offset += len;
     }

@@ -5,7 +5,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::disk::{DiskRead, FileName};
+use crate::disk::{DiskError, DiskRead, FileName};
 
 /// Longest file that is read. Offsets in a segment have 32 bits, so no longer file is a segment.
 const FILE_BYTES_MAX: u64 = u32::MAX as u64;
@@ -49,21 +49,32 @@ pub(crate) fn read_file(
         Ok(None) => Err("missing".to_owned()),
         Err(error) => Err(error.to_string()),
     };
-    let len = len.map_err(|what| damage.push(Damage::whole_file(file, what))).ok()?;
-    let mut bytes = vec![0; len];
-    let read = |at: usize, into: &mut [u8]| {
-        let read = disk.read_at(file, at as u64, into.len());
-        read.map(|read| into[..read.len()].copy_from_slice(&read))
+    let len = match len {
+        Ok(len) => len,
+        Err(what) => {
+            damage.push(Damage::whole_file(file, what));
+            return None;
+        }
     };
+
+    let mut bytes = vec![0; len];
+    let read = |at: usize, into: &mut [u8]| -> Result<(), DiskError> {
+        let data = disk.read_at(file, at as u64, into.len())?;
+        into[..data.len()].copy_from_slice(&data);
+        Ok(())
+    };
+
     let mut was_readable = true;
     for (at, chunk) in (0..).step_by(CHUNK_BYTES).zip(bytes.chunks_mut(CHUNK_BYTES)) {
         if read(at, chunk).is_ok() {
             was_readable = true;
             continue;
         }
+
+        // The chunk is retried page by page. Each run of unreadable pages is reported once.
         for (at, page) in (at..).step_by(PAGE_BYTES).zip(chunk.chunks_mut(PAGE_BYTES)) {
             let result = read(at, page);
-            if let (Err(error), true) = (&result, was_readable) {
+            if was_readable && let Err(error) = &result {
                 damage.push(Damage::at(file, at, error));
             }
             was_readable = result.is_ok();
@@ -74,5 +85,11 @@ pub(crate) fn read_file(
 
 /// The names in a directory. A failure is added to `damage`.
 pub(crate) fn list(disk: &impl DiskRead, dir: &FileName, damage: &mut Vec<Damage>) -> Vec<String> {
-    disk.list(dir).map_err(|error| damage.push(Damage::whole_file(dir, error))).unwrap_or_default()
+    match disk.list(dir) {
+        Ok(names) => names,
+        Err(error) => {
+            damage.push(Damage::whole_file(dir, error));
+            Vec::new()
+        }
+    }
 }

@@ -134,6 +134,7 @@ impl ScrubTarget {
         let file = &self.file;
         let corrupt = |offset, what| ScrubError::Corrupt { file: file.clone(), offset, what };
         let len = disk.len(file)?.ok_or_else(|| DiskError::NotFound { file: file.clone() })?;
+
         match &self.check {
             Check::Wal(until) => {
                 wal::verify_segment(disk, file, *until).map_err(|error| match error {
@@ -157,7 +158,7 @@ impl ScrubTarget {
         }
     }
 
-    /// Checks only the live revisions of the file: the one thing that its owner does not have in
+    /// Checks only the live revisions of the file, which are all that its owner does not have in
     /// memory. If they are intact, the owner can write the file again.
     pub fn verify_live_revisions(&self, disk: &impl DiskRead) -> Result<(), ScrubError> {
         match &self.check {

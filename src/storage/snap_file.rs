@@ -34,8 +34,9 @@ impl SnapName {
     pub fn parse(name: &str) -> Option<SnapName> {
         let (term, index) = name.strip_suffix(".snap")?.split_once('-')?;
         let hex = |digits: &str| {
-            let plain = digits.len() == 16 && digits.bytes().all(|b| b.is_ascii_hexdigit());
-            plain.then(|| u64::from_str_radix(digits, 16).ok()).flatten()
+            let is_plain =
+                digits.len() == 16 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
+            if is_plain { u64::from_str_radix(digits, 16).ok() } else { None }
         };
         Some(SnapName { term: hex(term)?, index: hex(index)? })
     }
@@ -106,6 +107,7 @@ pub fn decode(file: &FileName, body: &Bytes) -> Result<Bytes, SnapError> {
     let mut crc = 0;
     let mut data = Bytes::new();
     let mut fields = Fields::new(body.clone());
+
     while let Some(field) = fields.next().map_err(|_| corrupt("not a snapshot file"))? {
         match field {
             Field::Varint(1, value) => {
@@ -115,6 +117,7 @@ pub fn decode(file: &FileName, body: &Bytes) -> Result<Bytes, SnapError> {
             _ => {}
         }
     }
+
     if crc == 0 || data.is_empty() {
         return Err(corrupt("empty snapshot file"));
     }
@@ -147,6 +150,7 @@ pub fn load_newest(
     for name in names.iter().filter(|name| name.starts_with("db.tmp")) {
         disk.execute(&DiskOp::Remove { file: FileName::new(format!("{dir}/{name}")) })?;
     }
+
     let mut snaps: Vec<_> = names.iter().filter_map(|name| SnapName::parse(name)).collect();
     snaps.sort_unstable();
     for name in snaps.into_iter().rev().filter(|name| accept(*name)) {
@@ -190,18 +194,26 @@ pub fn purge_up_to(
     if max == 0 {
         return Ok(());
     }
+
     let index = |name: &str| match name.strip_suffix(".snap.db") {
         Some(digits) => u64::from_str_radix(digits, 16).ok(),
         None => SnapName::parse(name).map(|name| name.index),
     };
+
     let mut names = disk.list(dir)?;
     names.retain(|name| index(name).is_none_or(|index| index <= last));
+
     for suffix in [".snap", ".snap.db"] {
-        let mut with: Vec<_> = names.iter().filter(|name| name.ends_with(suffix)).collect();
-        with.sort_unstable();
-        let old = with.len().saturating_sub(max);
-        let files = with[..old].iter().map(|name| FileName::new(format!("{dir}/{name}")));
-        ops.extend(files.filter(|file| !is_wanted(file)).map(|file| DiskOp::Remove { file }));
+        let mut of_kind: Vec<_> = names.iter().filter(|name| name.ends_with(suffix)).collect();
+        of_kind.sort_unstable();
+
+        let excess = of_kind.len().saturating_sub(max);
+        for name in &of_kind[..excess] {
+            let file = FileName::new(format!("{dir}/{name}"));
+            if !is_wanted(&file) {
+                ops.push(DiskOp::Remove { file });
+            }
+        }
     }
     Ok(())
 }
@@ -219,14 +231,13 @@ mod tests {
         let mut disk = MemDisk::new();
         let mut ops = vec![DiskOp::MakeDir { dir: dir() }];
         for (term, index) in names {
-            save(
-                &dir(),
-                SnapName { term: *term, index: *index },
-                format!("{term}.{index}").as_bytes(),
-                &mut ops,
-            );
+            let name = SnapName { term: *term, index: *index };
+            save(&dir(), name, format!("{term}.{index}").as_bytes(), &mut ops);
         }
-        ops.iter().for_each(|op| disk.execute(op).unwrap());
+
+        for op in &ops {
+            disk.execute(op).unwrap();
+        }
         disk
     }
 
@@ -235,6 +246,7 @@ mod tests {
         let mut disk = disk_with(&[(1, 5), (2, 9), (2, 0x1f), (3, 40)]);
         let damaged = SnapName { term: 2, index: 0x1f };
         assert!(disk.flip_bit(&damaged.file(&dir()), 9, 1));
+
         let loaded = load_newest(&mut disk, &dir(), &mut |name| name.term < 3).unwrap().unwrap();
         assert_eq!(loaded, (SnapName { term: 2, index: 9 }, Bytes::from_static(b"2.9")));
         let names = disk.list(&dir()).unwrap();
@@ -249,11 +261,13 @@ mod tests {
         let body = encode(b"some snapshot");
         let file = FileName::new("f");
         assert_eq!(decode(&file, &body).as_deref(), Ok(&b"some snapshot"[..]));
+
         for at in 0..body.len() * 8 {
             let mut bad = body.to_vec();
             bad[at / 8] ^= 1 << (at % 8);
             assert!(decode(&file, &Bytes::from(bad)).is_err(), "bit {at}");
         }
+
         for len in 0..body.len() {
             assert!(decode(&file, &body.slice(..len)).is_err());
         }
@@ -278,7 +292,10 @@ mod tests {
         let mut ops = Vec::new();
         let is_wanted = |file: &FileName| file.base() == wanted;
         purge(&disk, &dir(), 1, &is_wanted, &mut ops).unwrap();
-        ops.iter().for_each(|op| disk.execute(op).unwrap());
+
+        for op in &ops {
+            disk.execute(op).unwrap();
+        }
         assert_eq!(
             disk.list(&dir()).unwrap(),
             ["0000000000000002-000000000000000a.snap", wanted, "0000000000000009.snap.db"]

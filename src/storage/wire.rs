@@ -2,7 +2,7 @@
 //! length-delimited fields. Messages with more than a handful of fields are encoded elsewhere, and
 //! pass through as bytes.
 
-use bytes::{BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 pub(crate) use norn_words::put_varint;
 
 /// One field of a message. 32- and 64-bit fixed fields are skipped by the reader: no message here
@@ -32,11 +32,14 @@ impl Fields {
             if self.rest.is_empty() {
                 return Ok(None);
             }
+
             let key = self.varint()?;
             let number = u32::try_from(key >> 3).map_err(|_| Malformed)?;
             if number == 0 {
                 return Err(Malformed);
             }
+
+            // The low three bits are the wire type: varint, 64 bits, length-delimited or 32 bits.
             match key & 7 {
                 0 => return Ok(Some(Field::Varint(number, self.varint()?))),
                 1 => self.skip(8)?,
@@ -57,7 +60,7 @@ impl Fields {
         if len > self.rest.len() {
             return Err(Malformed);
         }
-        let _ = self.rest.split_to(len);
+        self.rest.advance(len);
         Ok(())
     }
 
@@ -70,7 +73,7 @@ impl Fields {
             }
             value |= u64::from(byte & 0x7f) << (7 * at);
             if byte & 0x80 == 0 {
-                let _ = self.rest.split_to(at + 1);
+                self.rest.advance(at + 1);
                 return Ok(value);
             }
         }

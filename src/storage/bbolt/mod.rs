@@ -162,6 +162,7 @@ impl PageSink for Vec<u8> {
         if self.len() < end {
             self.resize(end, 0);
         }
+
         self[offset as usize..end].copy_from_slice(bytes);
         Ok(())
     }

@@ -50,27 +50,27 @@ type Visit<'a> = &'a mut dyn FnMut(&LeafElement) -> Result<ControlFlow<()>, Bolt
 impl<S: PageSource> BoltReader<S> {
     /// Finds the newest valid meta page.
     pub fn open(source: S) -> Result<BoltReader<S>, BoltError> {
-        let mut best: Option<BoltReader<()>> = None;
         let first = parse_meta(&source, 0, 0)?;
-        // The second meta page's offset is the page size, which the first meta page records. If
-        // that one is corrupt, try all sizes.
+
+        // The second meta page's offset is the page size, which the first meta page records. If the
+        // first is corrupt, all sizes are tried.
         let sizes = match &first {
             Some(meta) => vec![u64::from(meta.page_bytes)],
             None => (0..15).map(|i| 1024 << i).collect(),
         };
-        let mut metas = vec![first];
+
+        let mut newest = first;
         for size in sizes {
-            metas.push(
-                parse_meta(&source, 1, size)?.filter(|meta| u64::from(meta.page_bytes) == size),
-            );
-        }
-        for meta in metas.into_iter().flatten() {
-            if best.as_ref().is_none_or(|best| best.txid < meta.txid) {
-                best = Some(meta);
+            if let Some(second) = parse_meta(&source, 1, size)?
+                && u64::from(second.page_bytes) == size
+                && newest.as_ref().is_none_or(|newest| newest.txid < second.txid)
+            {
+                newest = Some(second);
             }
         }
+
         let BoltReader { page_bytes, root, pages, txid, .. } =
-            best.ok_or(BoltError::NotABoltFile)?;
+            newest.ok_or(BoltError::NotABoltFile)?;
         Ok(BoltReader { source, page_bytes, root, pages, txid })
     }
 
@@ -122,24 +122,29 @@ impl<S: PageSource> BoltReader<S> {
         from: &[u8],
         visit: &mut dyn FnMut(&Bytes, &Bytes) -> ControlFlow<()>,
     ) -> Result<(), BoltError> {
-        let mut each = |leaf: &LeafElement| {
-            Ok(if leaf.is_bucket {
-                ControlFlow::Continue(())
-            } else {
-                visit(&leaf.key, &leaf.value)
-            })
+        let mut visit_pair = |leaf: &LeafElement| {
+            if leaf.is_bucket {
+                return Ok(ControlFlow::Continue(()));
+            }
+            Ok(visit(&leaf.key, &leaf.value))
         };
+
         match &bucket.inline {
-            Some(bytes) => walk_leaf(&parse_page(0, bytes.clone())?, from, &mut each).map(|_| ()),
-            None => self.walk(bucket.root, from, &mut each),
+            Some(bytes) => {
+                let page = parse_page(0, bytes.clone())?;
+                walk_leaf(&page, from, &mut visit_pair).map(drop)
+            }
+            None => self.walk(bucket.root, from, &mut visit_pair),
         }
     }
 
     /// The value of a key.
     pub fn value(&self, bucket: &Bucket, key: &[u8]) -> Result<Option<Bytes>, BoltError> {
         let mut found = None;
-        self.scan(bucket, key, &mut |at, value| {
-            found = (at == key).then(|| value.clone());
+        self.scan(bucket, key, &mut |first_key, value| {
+            if first_key == key {
+                found = Some(value.clone());
+            }
             ControlFlow::Break(())
         })?;
         Ok(found)
@@ -149,16 +154,19 @@ impl<S: PageSource> BoltReader<S> {
         if value.len() < BUCKET_BYTES {
             return Err(corrupt(self.root, "a bucket is too short"));
         }
+
         let root = u64_at(value, 0);
         let sequence = u64_at(value, 8);
         let inline = (root == 0).then(|| value.slice(BUCKET_BYTES..));
         Ok(Bucket { root, inline, sequence })
     }
 
+    /// Reads a branch or leaf page, with its overflow pages.
     fn page(&self, id: u64) -> Result<Page, BoltError> {
         if id < 2 || id >= self.pages {
             return Err(corrupt(id, "page number out of range"));
         }
+
         let size = self.page_bytes as usize;
         let offset =
             id.checked_mul(size as u64).ok_or_else(|| corrupt(id, "page number out of range"))?;
@@ -169,10 +177,12 @@ impl<S: PageSource> BoltReader<S> {
         if u64_at(&first, 0) != id {
             return Err(corrupt(id, "the page number does not match"));
         }
+
         let overflow = u64::from(u32_at(&first, 12));
         if overflow == 0 {
             return parse_page(id, first);
         }
+
         let len = (overflow + 1) * size as u64;
         if overflow >= self.pages - id || len > self.source.length()?.saturating_sub(offset) {
             return Err(corrupt(id, "more overflow than pages"));
@@ -182,22 +192,29 @@ impl<S: PageSource> BoltReader<S> {
 
     /// Visits leaf elements from the first key >= `from` on.
     fn walk(&self, root: u64, from: &[u8], visit: Visit<'_>) -> Result<(), BoltError> {
-        // Pages from the root down, with the next element of each.
+        // The branch pages from the root down, each with the index of its next child.
         let mut path: Vec<(Page, usize)> = Vec::new();
         let mut seeking = true;
         let mut next = Some(root);
-        // Limit the steps: a damaged file whose branches share pages would take for ever.
+        // A damaged file whose branches share pages would take for ever, so the walk visits at most
+        // as many pages as the file has.
         let pages = self.source.length()? / u64::from(self.page_bytes);
-        let mut steps = pages.min(self.pages);
+        let mut pages_left = pages.min(self.pages);
+
         loop {
             if let Some(id) = next.take() {
-                steps = steps.checked_sub(1).ok_or_else(|| corrupt(id, "the tree has a loop"))?;
+                pages_left =
+                    pages_left.checked_sub(1).ok_or_else(|| corrupt(id, "the tree has a loop"))?;
                 let page = self.page(id)?;
                 // Count the overflow pages, too. Otherwise many branches could lead to the same
                 // large leaf.
-                let more = page.bytes.len() as u64 / u64::from(self.page_bytes) - 1;
-                steps =
-                    steps.checked_sub(more).ok_or_else(|| corrupt(id, "the tree has a loop"))?;
+                let overflow = page.bytes.len() as u64 / u64::from(self.page_bytes) - 1;
+                pages_left = pages_left
+                    .checked_sub(overflow)
+                    .ok_or_else(|| corrupt(id, "the tree has a loop"))?;
+
+                // Only the descent to the first leaf searches for `from`. Later pages are visited
+                // from their first element.
                 if page.is_leaf {
                     let from = if seeking { from } else { &[] };
                     seeking = false;
@@ -212,6 +229,7 @@ impl<S: PageSource> BoltReader<S> {
                     path.push((page, at));
                 }
             }
+
             let Some((page, at)) = path.last_mut() else {
                 return Ok(());
             };
@@ -230,6 +248,7 @@ fn walk_leaf(page: &Page, from: &[u8], visit: Visit<'_>) -> Result<ControlFlow<(
     if !page.is_leaf {
         return Err(corrupt(page.id, "expected a leaf"));
     }
+
     let mut low = 0;
     let mut high = page.count;
     while low < high {
@@ -240,15 +259,17 @@ fn walk_leaf(page: &Page, from: &[u8], visit: Visit<'_>) -> Result<ControlFlow<(
             high = middle;
         }
     }
+
     // Elements must not overlap. If they could share bytes, a damaged page would yield the square
     // of its size.
-    let mut free = 0;
+    let mut previous_end = 0;
     for at in low..page.count {
         let (leaf, begin, end) = leaf_element_at(page, at)?;
-        if begin < free {
+        if begin < previous_end {
             return Err(corrupt(page.id, "elements overlap"));
         }
-        free = end;
+        previous_end = end;
+
         if visit(&leaf)?.is_break() {
             return Ok(ControlFlow::Break(()));
         }
@@ -256,7 +277,7 @@ fn walk_leaf(page: &Page, from: &[u8], visit: Visit<'_>) -> Result<ControlFlow<(
     Ok(ControlFlow::Continue(()))
 }
 
-/// The last child whose first key is <= `from`, else the first one.
+/// The index of the last child whose first key is <= `from`, or 0 if there is none.
 fn seek_branch(page: &Page, from: &[u8]) -> Result<usize, BoltError> {
     let mut low = 0;
     let mut high = page.count;
@@ -275,15 +296,18 @@ fn parse_page(id: u64, bytes: Bytes) -> Result<Page, BoltError> {
     if bytes.len() < PAGE_HEADER_BYTES {
         return Err(corrupt(id, "the page is too short"));
     }
+
     let is_leaf = match u16_at(&bytes, 8) {
         KIND_LEAF => true,
         KIND_BRANCH => false,
         _ => return Err(corrupt(id, "neither branch nor leaf")),
     };
+
     let count = usize::from(u16_at(&bytes, 10));
     if (bytes.len() - PAGE_HEADER_BYTES) / ELEMENT_BYTES < count {
         return Err(corrupt(id, "more elements than bytes"));
     }
+
     Ok(Page { id, is_leaf, count, bytes })
 }
 
@@ -301,6 +325,7 @@ fn leaf_element_at(page: &Page, at: usize) -> Result<(LeafElement, usize, usize)
     if end > page.bytes.len() {
         return Err(corrupt(page.id, "an element reaches beyond the page"));
     }
+
     let is_bucket = word(0) & LEAF_IS_BUCKET != 0;
     let key = page.bytes.slice(key_at..value_at);
     let value = page.bytes.slice(value_at..end);
@@ -312,9 +337,12 @@ fn branch_element(page: &Page, at: usize) -> Result<(&[u8], u64), BoltError> {
     let element = PAGE_HEADER_BYTES + at * ELEMENT_BYTES;
     let key_at = element + u32_at(&page.bytes, element) as usize;
     let end = key_at + u32_at(&page.bytes, element + 4) as usize;
-    let key = page.bytes.get(key_at..end);
-    let key = key.ok_or_else(|| corrupt(page.id, "an element reaches beyond the page"))?;
-    Ok((key, u64_at(&page.bytes, element + 8)))
+    let Some(key) = page.bytes.get(key_at..end) else {
+        return Err(corrupt(page.id, "an element reaches beyond the page"));
+    };
+
+    let child = u64_at(&page.bytes, element + 8);
+    Ok((key, child))
 }
 
 /// The meta page at `offset`, if it is valid.
@@ -330,17 +358,19 @@ fn parse_meta(
     {
         return Ok(None);
     }
+
     let meta = &page[PAGE_HEADER_BYTES..];
     let page_bytes = u32_at(meta, 8);
-    let valid = u32_at(meta, 0) == MAGIC
+    let is_valid = u32_at(meta, 0) == MAGIC
         && u32_at(meta, 4) == VERSION
         && u64_at(meta, 56) == fnv1a(&meta[..56])
         && page_bytes.is_power_of_two()
         && (1024..=1 << 24).contains(&page_bytes);
+
     let root = u64_at(meta, 16);
     let pages = u64_at(meta, 40);
     let txid = u64_at(meta, 48);
-    Ok(valid.then_some(BoltReader { source: (), page_bytes, root, pages, txid }))
+    Ok(is_valid.then_some(BoltReader { source: (), page_bytes, root, pages, txid }))
 }
 
 fn corrupt(page: u64, what: &'static str) -> BoltError {

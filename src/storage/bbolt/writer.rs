@@ -69,6 +69,7 @@ struct PageWriter<K> {
     /// Whether only the meta pages are written.
     is_measuring: bool,
     page_bytes: usize,
+    /// The number of the next page to write.
     next: u64,
     /// Reusable buffer for the page being assembled.
     buffer: BytesMut,
@@ -77,7 +78,7 @@ struct PageWriter<K> {
 /// A B+tree built bottom-up from left to right. It has one unfinished page per level, leaves first.
 struct TreeBuilder {
     levels: Vec<Level>,
-    /// Empty at first, which no key is.
+    /// The key that was added last. It starts empty, which is below every valid key.
     last_key: Vec<u8>,
 }
 
@@ -107,9 +108,8 @@ impl Level {
     }
 
     fn first_key(&self) -> Bytes {
-        Bytes::copy_from_slice(
-            &self.packed[..self.elements.first().map_or(0, |first| first.key_bytes)],
-        )
+        let key_bytes = self.elements.first().map_or(0, |first| first.key_bytes);
+        Bytes::copy_from_slice(&self.packed[..key_bytes])
     }
 
     /// Whether an element of `len` bytes must start a new page. bbolt needs at least two elements
@@ -120,10 +120,12 @@ impl Level {
         if self.elements.len() < 2 {
             return false;
         }
+
         let used = self.page_len();
-        let room = used.next_multiple_of(page_bytes);
-        let fits = used + ELEMENT_BYTES + len <= room - room / 10;
-        let is_well_filled = room - used <= room / 8 || room >= PAGES_MAX.get() * page_bytes;
+        let capacity = used.next_multiple_of(page_bytes);
+        let fits = used + ELEMENT_BYTES + len <= capacity - capacity / 10;
+        let is_well_filled =
+            capacity - used <= capacity / 8 || capacity >= PAGES_MAX.get() * page_bytes;
         self.elements.len() >= ELEMENTS_MAX || (!fits && is_well_filled)
     }
 }
@@ -136,19 +138,21 @@ impl<K: PageSink> BoltWriter<K> {
             "page size {page_bytes}"
         );
         assert!(txid >= 1, "the meta pages have two consecutive transactions");
+
         let page_bytes = page_bytes as usize;
         let buffer = BytesMut::new();
         let pages = PageWriter { sink, is_measuring: false, page_bytes, next: 2, buffer };
         BoltWriter { pages, txid, buckets: Vec::new(), open: None }
     }
 
-    /// Begins a bucket, and ends the one before. Buckets may come in any order, each once.
+    /// Begins a bucket, and ends the previous bucket. Buckets may come in any order, each once.
     pub fn bucket(&mut self, name: &[u8]) -> Result<(), BoltError> {
         self.end_bucket()?;
         assert!(
             !name.is_empty() && !self.buckets.iter().any(|(known, _)| known == name),
             "bucket {name:?}"
         );
+
         self.open = Some((Bytes::copy_from_slice(name), TreeBuilder::new()));
         Ok(())
     }
@@ -163,19 +167,24 @@ impl<K: PageSink> BoltWriter<K> {
     pub fn finish(mut self) -> Result<(K, u64), BoltError> {
         self.end_bucket()?;
         self.buckets.sort_unstable();
+
+        // The root bucket maps the name of each bucket to its root page.
         let mut root = TreeBuilder::new();
         for (name, page) in std::mem::take(&mut self.buckets) {
             let mut value = [0; BUCKET_BYTES];
             value[..8].copy_from_slice(&page.to_le_bytes());
             root.put(&mut self.pages, LEAF_IS_BUCKET, &name, &value)?;
         }
+
         let root = root.finish(&mut self.pages)?;
+
         let used = self.pages.next;
         // Write both meta pages as bbolt does: the number of a transaction decides which page it is
         // on.
         for txid in [self.txid - 1, self.txid] {
             self.pages.write_meta(txid, root, used)?;
         }
+
         let bytes = used * self.pages.page_bytes as u64;
         Ok((self.pages.sink, bytes))
     }
@@ -218,9 +227,11 @@ impl TreeBuilder {
         assert!(value_bytes <= VALUE_BYTES_MAX, "a value of {value_bytes} bytes");
         assert!(self.last_key.as_slice() < key, "key {key:?} is not above the one before");
         key.clone_into(&mut self.last_key);
+
         if self.levels[0].is_full_for(key.len() + value_bytes, pages.page_bytes) {
             self.flush(pages, 0)?;
         }
+
         let level = &mut self.levels[0];
         level.packed.extend_from_slice(key);
         level.bytes += key.len() + value_bytes;
@@ -228,7 +239,7 @@ impl TreeBuilder {
         Ok(())
     }
 
-    /// Writes the page being filled of a level and enters it in the level above.
+    /// Writes the unfinished page of level `at`, and adds the page to its parent.
     fn flush<K: PageSink>(
         &mut self,
         pages: &mut PageWriter<K>,
@@ -237,21 +248,25 @@ impl TreeBuilder {
         let level = &mut self.levels[at];
         assert!(!level.elements.is_empty(), "an empty page of level {at} gets a parent");
         let key = level.first_key();
-        let child = pages.write(if at == 0 { KIND_LEAF } else { KIND_BRANCH }, level)?;
+        let kind = if at == 0 { KIND_LEAF } else { KIND_BRANCH };
+        let child = pages.write(kind, level)?;
+
         level.elements.clear();
         level.packed.clear();
         level.bytes = 0;
         level.written += 1;
+
+        // The parent level gets an element that points to the new page.
         if self.levels.len() == at + 1 {
             self.levels.push(Level::default());
         }
         if self.levels[at + 1].is_full_for(key.len(), pages.page_bytes) {
             self.flush(pages, at + 1)?;
         }
-        let above = &mut self.levels[at + 1];
-        above.packed.extend_from_slice(&key);
-        above.bytes += key.len();
-        above.elements.push(Element { flags: 0, key_bytes: key.len(), value_bytes: 0, child });
+        let parent = &mut self.levels[at + 1];
+        parent.packed.extend_from_slice(&key);
+        parent.bytes += key.len();
+        parent.elements.push(Element { flags: 0, key_bytes: key.len(), value_bytes: 0, child });
         Ok(())
     }
 
@@ -261,9 +276,10 @@ impl TreeBuilder {
         loop {
             // The only page of the highest level is the root.
             if at + 1 == self.levels.len() && self.levels[at].written == 0 {
-                return pages
-                    .write(if at == 0 { KIND_LEAF } else { KIND_BRANCH }, &self.levels[at]);
+                let kind = if at == 0 { KIND_LEAF } else { KIND_BRANCH };
+                return pages.write(kind, &self.levels[at]);
             }
+
             if !self.levels[at].elements.is_empty() {
                 self.flush(pages, at)?;
             }
@@ -273,23 +289,27 @@ impl TreeBuilder {
 }
 
 impl<K: PageSink> PageWriter<K> {
-    /// Writes a page, extended over as many as it takes. Returns its number.
+    /// Writes a page, with as many overflow pages as it needs. Returns its number.
     fn write(&mut self, kind: u16, level: &Level) -> Result<u64, BoltError> {
         let page_bytes = self.page_bytes;
-        let count = level.page_len().div_ceil(page_bytes);
+        let page_count = level.page_len().div_ceil(page_bytes);
         let id = self.next;
         let elements = level.elements.len();
         assert!(elements <= ELEMENTS_MAX, "page {id} has {elements} elements");
-        self.next += count as u64;
+
+        self.next += page_count as u64;
         if self.is_measuring {
             return Ok(id);
         }
+
         let out = &mut self.buffer;
         out.clear();
         out.put_u64_le(id);
         out.put_u16_le(kind);
         out.put_u16_le(level.elements.len() as u16);
-        out.put_u32_le(count as u32 - 1);
+        out.put_u32_le(page_count as u32 - 1);
+
+        // Each element locates its key relative to the element itself.
         let mut packed_at = PAGE_HEADER_BYTES + level.elements.len() * ELEMENT_BYTES;
         for (at, element) in level.elements.iter().enumerate() {
             let position = (packed_at - PAGE_HEADER_BYTES - at * ELEMENT_BYTES) as u32;
@@ -307,10 +327,16 @@ impl<K: PageSink> PageWriter<K> {
             }
             packed_at += element.key_bytes + element.value_bytes;
         }
+
         out.put_slice(&level.packed);
         assert_eq!(out.len(), packed_at, "page {id} does not end with its last element");
-        assert!(out.len() <= count * page_bytes, "{} bytes are cut to {count} pages", out.len());
-        out.resize(count * page_bytes, 0);
+        assert!(
+            out.len() <= page_count * page_bytes,
+            "{} bytes are cut to {page_count} pages",
+            out.len()
+        );
+
+        out.resize(page_count * page_bytes, 0);
         self.sink.write_at(id * page_bytes as u64, out)?;
         Ok(id)
     }
@@ -324,6 +350,8 @@ impl<K: PageSink> PageWriter<K> {
         out.put_u16_le(KIND_META);
         out.put_u16_le(0);
         out.put_u32_le(0);
+
+        // The meta record follows the page header, and ends with its own hash.
         out.put_u32_le(MAGIC);
         out.put_u32_le(VERSION);
         out.put_u32_le(self.page_bytes as u32);
@@ -333,6 +361,7 @@ impl<K: PageSink> PageWriter<K> {
         out.put_u64_le(NO_FREELIST);
         out.put_u64_le(used);
         out.put_u64_le(txid);
+
         let hash = fnv1a(&out[PAGE_HEADER_BYTES..]);
         out.put_u64_le(hash);
         debug_assert_eq!(out.len(), PAGE_HEADER_BYTES + META_BYTES);

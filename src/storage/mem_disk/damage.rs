@@ -39,11 +39,13 @@ impl MediaFaults {
         };
     }
 
+    /// Counts a read of `file`, and fails it if the file is unreadable.
     pub(super) fn read(&mut self, file: &FileName) -> Result<(), DiskError> {
         self.reads += 1;
         if self.fail_read_at == Some(self.reads) {
             self.unreadable = Some(file.clone());
         }
+
         if self.unreadable.as_ref() == Some(file) {
             Err(injected_error(file, "read"))
         } else {
@@ -54,20 +56,26 @@ impl MediaFaults {
     /// The operation to run instead, if this is the write to misdirect.
     pub(super) fn misdirect(&mut self, op: &DiskOp, tree: &FileTree) -> Option<DiskOp> {
         let DiskOp::Write { file, offset, data } = op else { return None };
-        let stray = self.planned_misdirect.as_mut().filter(|stray| {
-            file.as_str().strip_prefix(stray.dir.as_str()).is_some_and(|rest| rest.starts_with('/'))
-        })?;
-        stray.nth -= 1;
-        if stray.nth > 0 {
+        let plan = self.planned_misdirect.as_mut()?;
+        let below_dir = file.as_str().strip_prefix(plan.dir.as_str())?;
+        if !below_dir.starts_with('/') {
             return None;
         }
-        let stray = self.planned_misdirect.take()?;
-        let to = if tree.bytes(&stray.to).is_some() { stray.to } else { file.clone() };
+
+        plan.nth -= 1;
+        if plan.nth > 0 {
+            return None;
+        }
+
+        // The write lands in another file, or at least in another sector of its own file.
+        let plan = self.planned_misdirect.take()?;
+        let to = if tree.bytes(&plan.to).is_some() { plan.to } else { file.clone() };
         let sectors = tree.bytes(&to).map_or(0, Pages::len).div_ceil(SECTOR).max(1);
-        let mut sector = stray.sector % sectors;
+        let mut sector = plan.sector % sectors;
         if to == *file && sector == offset / SECTOR {
             sector += 1;
         }
+
         let at = sector * SECTOR + offset % SECTOR;
         let len = data.len();
         self.misdirect_report =
@@ -87,6 +95,7 @@ impl MemDisk {
         let start = offset / SECTOR * SECTOR;
         let tree = &mut self.state().tree;
         let bytes = tree.bytes(file).map(|pages| pages.read(start, SECTOR as usize));
+
         let mut is_changed = false;
         for (at, byte) in (start..).zip(bytes.unwrap_or_default()) {
             for bit in (0..8).filter(|bit| byte >> bit & 1 == 1) {
@@ -137,12 +146,14 @@ mod tests {
         let mut disk = MemDisk::new();
         let a = FileName::new("d/a");
         let b = FileName::new("b");
+
         disk.execute(&DiskOp::MakeDir { dir: FileName::new("d") }).unwrap();
         for file in [&a, &b] {
             disk.execute(&DiskOp::Create { file: file.clone() }).unwrap();
             let data = Bytes::from(vec![b'.'; 2 * SECTOR as usize]);
             disk.execute(&DiskOp::Write { file: file.clone(), offset: 0, data }).unwrap();
         }
+
         (disk, a, b)
     }
 
@@ -150,12 +161,14 @@ mod tests {
     fn file_stays_unreadable_until_restart() {
         let (mut disk, a, b) = disk();
         disk.fail_read(2);
+
         assert!(disk.read_at(&a, 0, 1).is_ok());
         let error = disk.read_at(&a, 0, 1).unwrap_err();
         assert_eq!(error.to_string(), "read d/a: injected");
         assert!(disk.read_at(&a, 7, 1).is_err());
         assert!(disk.read_at(&b, 0, 1).is_ok());
         assert_eq!(disk.unreadable(), Some(a.clone()));
+
         disk.kill(1);
         assert!(disk.read_at(&a, 0, 1).is_ok());
     }
@@ -165,6 +178,7 @@ mod tests {
         let (mut disk, a, b) = disk();
         let dir = FileName::new("d");
         disk.misdirect_write(MisdirectedWrite { nth: 2, dir, to: b.clone(), sector: 3 });
+
         let write = |file: &FileName, data: &'static [u8]| {
             let data = Bytes::from_static(data);
             DiskOp::Write { file: file.clone(), offset: 2, data }
@@ -172,6 +186,7 @@ mod tests {
         for op in [write(&b, b"0"), write(&a, b"1"), write(&a, b"2"), write(&a, b"3")] {
             disk.execute(&op).unwrap();
         }
+
         let went = "1 bytes for d/a at 2 went to b at 514";
         assert_eq!(disk.take_misdirect_report().as_deref(), Some(went));
         assert_eq!(&disk.read_at(&a, 2, 1).unwrap()[..], b"3");

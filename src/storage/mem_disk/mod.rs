@@ -58,6 +58,7 @@ struct State {
     deferred: bool,
     capacity: Option<u64>,
     latched: bool,
+    /// The numbers of operations and of syncs that have run.
     ops: u64,
     syncs: u64,
     /// Values of `ops` and `syncs` at which a fault is due. See the methods that set them.
@@ -128,6 +129,7 @@ impl MemDisk {
         let mut state = self.state();
         state.run_some(&mut rng);
         state.tree.crash(&mut rng);
+
         let incarnation = state.next_incarnation();
         drop(state);
         self.incarnation = incarnation;
@@ -138,6 +140,7 @@ impl MemDisk {
     pub fn kill(&mut self, seed: u64) {
         let mut state = self.state();
         state.run_some(&mut Rng::new(seed));
+
         let incarnation = state.next_incarnation();
         drop(state);
         self.incarnation = incarnation;
@@ -167,16 +170,26 @@ impl MemDisk {
     pub fn crash_images(&self) -> Vec<MemDisk> {
         let tree = &self.state().tree;
         let mut keeps = vec![Keep::None, Keep::All];
+
         if let Some(len) = tree.last_write_len() {
-            let tears = (0..len).filter(|at| {
-                len <= 64 || *at < 10 || len - *at < 10 || at % 512 < 2 || at % 97 == 0
-            });
-            keeps.extend(tears.flat_map(|n| [Keep::LastTorn(n), Keep::OnlyLast(n)]));
+            let is_tested = |at: &u64| {
+                let is_near_edge = *at < 10 || len - *at < 10 || at % 512 < 2;
+                len <= 64 || is_near_edge || at.is_multiple_of(97)
+            };
+            for torn_at in (0..len).filter(is_tested) {
+                keeps.push(Keep::LastTorn(torn_at));
+                keeps.push(Keep::OnlyLast(torn_at));
+            }
             keeps.push(Keep::OnlyLast(len));
         }
-        let names = [KeepNames::All, KeepNames::None, KeepNames::OnlyLast];
-        let both = keeps.iter().flat_map(|keep| names.map(|names| (*keep, names)));
-        both.map(|(keep, names)| MemDisk::with_tree(tree.crash_exactly(keep, names))).collect()
+
+        let mut images = Vec::new();
+        for keep in keeps {
+            for names in [KeepNames::All, KeepNames::None, KeepNames::OnlyLast] {
+                images.push(MemDisk::with_tree(tree.crash_exactly(keep, names)));
+            }
+        }
+        images
     }
 
     /// Limits the summed length of all files. Growth beyond it fails with `NoSpace` after writing
@@ -214,13 +227,17 @@ impl MemDisk {
         state.fail_op_at = Some(state.ops + nth);
     }
 
-    /// `true`: submitted batches wait for [`MemDisk::step`] or [`MemDisk::complete_next`].
-    /// `false` (as at the beginning): they run when submitted; what waits now runs first.
+    /// Sets whether submitted batches wait for [`MemDisk::step`] or [`MemDisk::complete_next`]. By
+    /// default they run when they are submitted. Turning this off runs the waiting batches.
     pub fn defer(&self, on: bool) {
         let mut state = self.state();
         state.deferred = on;
+        if on {
+            return;
+        }
+
         for queue in [DiskQueue::Log, DiskQueue::Bulk] {
-            while !on && state.step(queue) {}
+            while state.step(queue) {}
         }
     }
 
@@ -254,6 +271,7 @@ impl MemDisk {
         self.state().syncs
     }
 
+    /// Locks the state, unless a crash has made this handle stale.
     fn lock_if_current(&self) -> Result<MutexGuard<'_, State>, DiskError> {
         let state = self.state();
         if state.incarnation == self.incarnation { Ok(state) } else { Err(DiskError::Latched) }
@@ -276,24 +294,31 @@ impl State {
 
     /// Runs a seeded number of waiting operations, the two queues interleaved.
     fn run_some(&mut self, rng: &mut Rng) {
-        let waiting =
-            self.queues.iter().flatten().map(|w| w.batch.ops.len() - w.ran).sum::<usize>();
+        let batches = self.queues.iter().flatten();
+        let waiting: usize = batches.map(|queued| queued.batch.ops.len() - queued.ran).sum();
+
         for _ in 0..rng.below(waiting as u64 + 1) {
             let queue = if rng.chance(1, 2) { DiskQueue::Log } else { DiskQueue::Bulk };
             self.step(queue);
         }
     }
 
+    /// Runs the next operation of a queue. Returns false if the queue is empty.
     fn step(&mut self, queue: DiskQueue) -> bool {
         let Some(first) = self.queues[queue as usize].front_mut() else {
             return false;
         };
+
         let op = first.batch.ops.get(first.ran).cloned();
         first.ran += 1;
-        let last = first.ran >= first.batch.ops.len();
-        let result = op.map_or(Ok(()), |op| self.run(&op));
+        let is_last = first.ran >= first.batch.ops.len();
+        let result = match op {
+            Some(op) => self.run(&op),
+            None => Ok(()),
+        };
+
         match result {
-            Ok(()) if !last => {}
+            Ok(()) if !is_last => {}
             Ok(()) => {
                 let first = self.queues[queue as usize].pop_front().expect("it was there");
                 let id = first.batch.id;
@@ -305,6 +330,8 @@ impl State {
                 for waiting in std::mem::take(&mut self.queues[queue as usize]) {
                     let id = waiting.batch.id;
                     let result = Err(error.clone());
+                    // Only the first batch has started, and its count includes the failed
+                    // operation.
                     let ran = waiting.ran.saturating_sub(1);
                     self.done.push_back(Completion { id, ran, result });
                 }
@@ -313,11 +340,14 @@ impl State {
         true
     }
 
+    /// Runs one operation, unless a planned fault is due.
     fn run(&mut self, op: &DiskOp) -> Result<(), DiskError> {
         if self.latched {
             return Err(DiskError::Latched);
         }
+
         self.ops += 1;
+
         let synced = match op {
             DiskOp::Sync { file } => Some(file),
             DiskOp::SyncDir { dir } => Some(dir),
@@ -336,16 +366,20 @@ impl State {
                 return Err(injected_error(file, "sync"));
             }
         }
+
         if self.fail_op_at == Some(self.ops) {
             self.latched = true;
             return Err(injected_error(target(op), "operation on"));
         }
-        let room = self.capacity.map_or(u64::MAX, |most| most.saturating_sub(self.tree.used));
+
+        let room =
+            self.capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(self.tree.used));
         let result = match self.damage.misdirect(op, &self.tree) {
             // The capacity limit does not apply to a misdirected write.
-            Some(stray) => self.tree.run(&stray, u64::MAX),
+            Some(misdirected) => self.tree.run(&misdirected, u64::MAX),
             None => self.tree.run(op, room),
         };
+
         if !matches!(result, Ok(()) | Err(DiskError::NoSpace { .. })) {
             self.latched = true;
         }
@@ -391,12 +425,13 @@ impl Disk for MemDisk {
             state.queues.iter().all(VecDeque::is_empty),
             "execute beside submitted batches: {op:?}"
         );
-        let latched = state.latched;
+
+        let was_latched = state.latched;
         let result = state.run(op);
         // An absent file does not latch the disk here: opening copes with it. Only a running node
         // must stop.
         if matches!(result, Err(DiskError::NotFound { .. })) {
-            state.latched = latched;
+            state.latched = was_latched;
         }
         result
     }
@@ -413,6 +448,7 @@ impl Disk for MemDisk {
     }
 }
 
+/// The file or directory that an error of `op` names.
 fn target(op: &DiskOp) -> &FileName {
     match op {
         DiskOp::MakeDir { dir } | DiskOp::SyncDir { dir } => dir,
@@ -470,8 +506,10 @@ mod tests {
                     DiskOp::Create { file: name("a/b/g") },
                 ],
             );
+
             let mut dead = disk.clone();
             disk.crash(seed);
+
             let bytes = disk.read_at(&name("a/b/f"), 0, 100).unwrap();
             assert!(bytes.starts_with(b"durable") && bytes.len() <= 15, "{bytes:?}");
             assert!(disk.list(&name("a")).unwrap() == ["b"]);
@@ -492,6 +530,7 @@ mod tests {
                 &[DiskOp::Create { file: old.clone() }, DiskOp::SyncDir { dir: name("") }],
             );
             run(&mut disk, &[DiskOp::Rename { from: old, to: new }]);
+
             disk.crash(seed);
             let names = disk.list(&name("")).unwrap();
             assert!(names == ["old"] || names == ["new"], "{names:?}");
@@ -509,8 +548,10 @@ mod tests {
             &mut disk,
             &[DiskOp::MakeDir { dir: dir.clone() }, DiskOp::Create { file: file.clone() }],
         );
+
         let mut full = disk.snapshot_image();
         assert!(full.execute(&DiskOp::Remove { file: dir.clone() }).is_err());
+
         run(&mut disk, &[DiskOp::Remove { file }, DiskOp::Remove { file: dir }]);
         assert!(disk.list(&name("")).unwrap().is_empty());
     }
@@ -532,6 +573,7 @@ mod tests {
                     write("f", 700, &[2; 4]),
                 ],
             );
+
             disk.crash(seed);
             let bytes = disk.read_at(&name("f"), 0, 1024).unwrap();
             let kept = [bytes[0], bytes[512], bytes[700]];
@@ -552,10 +594,12 @@ mod tests {
             queue: DiskQueue::Bulk,
             ops: ops.to_vec(),
         };
+
         disk.submit(batch(1, &ops));
         let full = Err(DiskError::NoSpace { file: name("f") });
         assert_eq!(disk.poll(), Some(Completion { id: BatchId(1), ran: 1, result: full }));
         assert_eq!(disk.used_bytes(), 4);
+
         disk.limit_bytes(None);
         disk.submit(batch(2, &ops));
         assert_eq!(disk.poll(), Some(Completion { id: BatchId(2), ran: 2, result: Ok(()) }));
@@ -567,9 +611,11 @@ mod tests {
         let mut disk = MemDisk::new();
         run(&mut disk, &[DiskOp::Create { file: name("f") }, DiskOp::SyncDir { dir: name("") }]);
         run(&mut disk, &[write("f", 0, b"lost")]);
+
         disk.fail_sync(1);
         assert!(disk.execute(&DiskOp::Sync { file: name("f") }).is_err());
         assert_eq!(disk.execute(&DiskOp::Sync { file: name("f") }), Err(DiskError::Latched));
+
         disk.crash(1);
         assert_eq!(disk.len(&name("f")), Ok(Some(0)));
     }
@@ -582,11 +628,13 @@ mod tests {
             let ops = vec![DiskOp::Create { file: name(&format!("f{id}")) }];
             disk.submit(DiskBatch { id: BatchId(id), queue, ops });
         }
+
         assert_eq!(disk.poll(), None);
         assert_eq!(disk.complete_next(DiskQueue::Bulk), Some(BatchId(2)));
         assert_eq!(disk.complete_next(DiskQueue::Log), Some(BatchId(1)));
         assert_eq!(disk.list(&name("")).unwrap(), ["f1", "f2"]);
         assert_eq!(disk.poll().map(|done| done.id), Some(BatchId(2)));
+
         disk.defer(false);
         assert_eq!(disk.poll().map(|done| done.id), Some(BatchId(1)));
         assert_eq!(disk.poll().map(|done| done.id), Some(BatchId(3)));

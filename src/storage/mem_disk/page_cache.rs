@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use super::MemDisk;
 use crate::disk::FileName;
 
-/// Number of reads after which a prefetched range counts as evicted again. A reader that needs
-/// several ranges at once must find them all within this many.
+/// The number of later misses after which a prefetched range counts as evicted again. A reader that
+/// needs several ranges at once must find them all within this many misses.
 const PREFETCHED_MAX: usize = 4_096;
 
 #[derive(Default)]
@@ -19,13 +19,15 @@ pub(super) struct PageCache {
 }
 
 impl PageCache {
-    /// Whether this non-blocking read misses. Its retry does not.
+    /// Whether this non-blocking read misses the cache. A retry of a read that missed does not.
     pub(super) fn misses(&mut self, file: &FileName, offset: u64) -> bool {
         self.reads += 1;
         let is_due = self.miss_one_in > 0 && self.reads.is_multiple_of(self.miss_one_in);
-        if !is_due || self.prefetched.iter().any(|(other, at)| *at == offset && other == file) {
+        let is_this_read = |(other, at): &(FileName, u64)| *at == offset && other == file;
+        if !is_due || self.prefetched.iter().any(is_this_read) {
             return false;
         }
+
         if self.prefetched.len() == PREFETCHED_MAX {
             self.prefetched.pop_front();
         }

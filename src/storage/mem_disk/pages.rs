@@ -27,11 +27,13 @@ impl Pages {
         if len < self.len {
             self.zero(len, self.len);
         }
+
         debug_assert!(
             self.is_zero_at(len.min(self.len)),
             "old bytes stay when the length goes from {} to {len}",
             self.len
         );
+
         self.pages.resize(len.div_ceil(PAGE), None);
         self.len = len;
     }
@@ -40,13 +42,14 @@ impl Pages {
     pub(super) fn write(&mut self, offset: u64, mut data: &[u8]) {
         let mut at = offset as usize;
         assert!(at + data.len() <= self.len, "a write beyond the end of the file");
+
         while !data.is_empty() {
             let number = at / PAGE;
             let from = at % PAGE;
-            let (now, later) = data.split_at(data.len().min(PAGE - from));
-            self.page(number)[from..from + now.len()].copy_from_slice(now);
-            at += now.len();
-            data = later;
+            let (in_page, rest) = data.split_at(data.len().min(PAGE - from));
+            self.page(number)[from..from + in_page.len()].copy_from_slice(in_page);
+            at += in_page.len();
+            data = rest;
         }
     }
 
@@ -74,6 +77,7 @@ impl Pages {
         self.pages.get(at / PAGE).and_then(Option::as_ref).is_none_or(|page| page[at % PAGE] == 0)
     }
 
+    /// The page for writing. It is allocated if it is all zeros, and copied if it is shared.
     fn page(&mut self, number: usize) -> &mut Page {
         Arc::make_mut(self.pages[number].get_or_insert_with(|| Arc::new([0; PAGE])))
     }
@@ -82,9 +86,13 @@ impl Pages {
     pub(super) fn read(&self, offset: u64, len: usize) -> Bytes {
         let from = usize::try_from(offset).map_or(self.len, |offset| offset.min(self.len));
         let to = from.saturating_add(len).min(self.len);
-        if let (Some(Some(page)), true) = (self.pages.get(from / PAGE), from / PAGE == to / PAGE) {
+        // A read within one page needs only one copy.
+        if from / PAGE == to / PAGE
+            && let Some(Some(page)) = self.pages.get(from / PAGE)
+        {
             return Bytes::copy_from_slice(&page[from % PAGE..to % PAGE]);
         }
+
         let mut bytes = Vec::with_capacity(to - from);
         while from + bytes.len() < to {
             let at = from + bytes.len();
@@ -101,12 +109,13 @@ impl Pages {
 
     /// Flips a bit. Returns false if the file is not that long.
     pub(super) fn flip_bit(&mut self, offset: u64, bit: u8) -> bool {
-        let is_there = offset < self.len();
-        if is_there {
-            let at = offset as usize;
-            self.page(at / PAGE)[at % PAGE] ^= 1 << (bit & 7);
+        if offset >= self.len() {
+            return false;
         }
-        is_there
+
+        let at = offset as usize;
+        self.page(at / PAGE)[at % PAGE] ^= 1 << (bit & 7);
+        true
     }
 }
 
@@ -126,16 +135,16 @@ mod tests {
     }
 
     fn actions() -> impl Strategy<Value = Vec<Action>> {
-        let place = 0usize..3 * PAGE;
-        let act = prop_oneof![
-            place.clone().prop_map(Action::Resize),
-            (place.clone(), prop::collection::vec(any::<u8>(), 0..2 * PAGE))
+        let offset = 0usize..3 * PAGE;
+        let action = prop_oneof![
+            offset.clone().prop_map(Action::Resize),
+            (offset.clone(), prop::collection::vec(any::<u8>(), 0..2 * PAGE))
                 .prop_map(|(at, data)| Action::Write(at, data)),
-            (place.clone(), place.clone()).prop_map(|(a, b)| Action::Zero(a.min(b), a.max(b))),
-            (place, any::<u8>()).prop_map(|(at, bit)| Action::Flip(at, bit)),
+            (offset.clone(), offset.clone()).prop_map(|(a, b)| Action::Zero(a.min(b), a.max(b))),
+            (offset, any::<u8>()).prop_map(|(at, bit)| Action::Flip(at, bit)),
             Just(Action::Copy),
         ];
-        prop::collection::vec(act, 1..20)
+        prop::collection::vec(action, 1..20)
     }
 
     proptest! {
@@ -143,14 +152,14 @@ mod tests {
 
         #[test]
         fn pages_match_vec_model_and_clones_are_isolated(
-            acts in actions(),
+            actions_to_run in actions(),
             reads in prop::collection::vec((0u64..4 * PAGE as u64, 0usize..3 * PAGE), 1..10),
         ) {
             let mut pages = Pages::default();
             let mut model = Vec::<u8>::new();
             let mut copies = Vec::new();
-            for act in acts {
-                match act {
+            for action in actions_to_run {
+                match action {
                     Action::Resize(len) => {
                         pages.resize(len as u64);
                         model.resize(len, 0);
@@ -177,6 +186,7 @@ mod tests {
                     Action::Copy => copies.push((pages.clone(), model.clone())),
                 }
             }
+
             copies.push((pages, model));
             for (pages, model) in copies {
                 prop_assert_eq!(pages.len(), model.len() as u64);

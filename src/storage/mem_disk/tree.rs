@@ -23,6 +23,7 @@ enum Node {
     File(u64),
 }
 
+/// The entries of each directory, by the directory's ID.
 type Names = BTreeMap<u64, BTreeMap<String, Node>>;
 
 /// A directory change that no directory sync has covered yet.
@@ -77,6 +78,7 @@ enum DataChange {
 }
 
 impl DataChange {
+    /// The offset and length of the bytes that the change writes.
     fn span(&self) -> (u64, u64) {
         match self {
             DataChange::Write { offset, data } => (*offset, data.len() as u64),
@@ -112,6 +114,7 @@ impl DataChange {
         if from >= to {
             return;
         }
+
         if bytes.len() < to {
             bytes.resize(to);
         }
@@ -139,6 +142,7 @@ impl DataChange {
             }
             return;
         }
+
         let (offset, len) = self.span();
         let mut from = offset;
         while from < offset + len {
@@ -235,12 +239,12 @@ impl FileTree {
     }
 
     fn node(&self, path: &str) -> Option<Node> {
-        let mut at = Node::Dir(ROOT);
+        let mut node = Node::Dir(ROOT);
         for part in path.split('/').filter(|part| !part.is_empty()) {
-            let Node::Dir(dir) = at else { return None };
-            at = *self.live.get(&dir)?.get(part)?;
+            let Node::Dir(dir) = node else { return None };
+            node = *self.live.get(&dir)?.get(part)?;
         }
-        Some(at)
+        Some(node)
     }
 
     fn file(&self, file: &FileName) -> Result<u64, DiskError> {
@@ -270,8 +274,10 @@ impl FileTree {
         if let Some(Node::File(id)) = self.live.get(dir).and_then(|names| names.get(name)) {
             self.used -= self.files[id].live.len();
         }
+
         change.apply(&mut self.live);
         self.pending.push(change);
+
         if self.pending.len() > NAME_CHANGES_MAX {
             for change in self.pending.drain(..NAME_CHANGES_MAX / 2) {
                 change.apply(&mut self.durable);
@@ -297,9 +303,11 @@ impl FileTree {
     fn apply_data_change(&mut self, id: u64, change: DataChange) {
         self.clock += 1;
         let file = self.files.get_mut(&id).expect("a named file has bytes");
+
         let before = file.live.len();
         change.apply(&mut file.live);
         self.used = self.used + file.live.len() - before;
+
         file.pending.push(change);
         file.touched = self.clock;
     }
@@ -320,12 +328,13 @@ impl FileTree {
             return false;
         };
         let bytes = self.files.get_mut(&id).expect("a named file has bytes");
-        let [live, durable] =
-            [&mut bytes.live, &mut bytes.durable].map(|b| b.flip_bit(offset, bit));
-        live || durable
+        let is_live_flipped = bytes.live.flip_bit(offset, bit);
+        let is_durable_flipped = bytes.durable.flip_bit(offset, bit);
+
+        is_live_flipped || is_durable_flipped
     }
 
-    /// Runs one operation. `room`: free space in bytes.
+    /// Runs one operation. `room` is the free disk space in bytes.
     pub(super) fn run(&mut self, op: &DiskOp, room: u64) -> Result<(), DiskError> {
         match op {
             DiskOp::MakeDir { dir } => self.make_dir(dir),
@@ -333,11 +342,12 @@ impl FileTree {
             DiskOp::Write { file, offset, data } => {
                 let id = self.file(file)?;
                 let fits = self.bytes_that_fit(id, *offset, data.len() as u64, room);
+
                 // A full disk takes what fits: a short write.
-                let short = fits < data.len() as u64;
+                let is_short = fits < data.len() as u64;
                 let data = data.slice(..fits as usize);
                 self.apply_data_change(id, DataChange::Write { offset: *offset, data });
-                if short { Err(DiskError::NoSpace { file: file.clone() }) } else { Ok(()) }
+                if is_short { Err(DiskError::NoSpace { file: file.clone() }) } else { Ok(()) }
             }
             DiskOp::Zero { file, offset, len } => {
                 let id = self.file(file)?;
@@ -355,11 +365,11 @@ impl FileTree {
             }
             DiskOp::Reserve { file, len } => {
                 let id = self.file(file)?;
-                let most = self.files[&id].live.len();
-                if *len <= most {
+                let file_len = self.files[&id].live.len();
+                if *len <= file_len {
                     return Ok(());
                 }
-                if *len > most.saturating_add(room) {
+                if *len > file_len.saturating_add(room) {
                     return Err(DiskError::NoSpace { file: file.clone() });
                 }
                 self.apply_data_change(id, DataChange::SetLen(*len));
@@ -384,14 +394,14 @@ impl FileTree {
     }
 
     fn bytes_that_fit(&self, id: u64, offset: u64, len: u64, room: u64) -> u64 {
-        let most = self.files[&id].live.len();
-        len.min((most.saturating_add(room)).saturating_sub(offset))
+        let reachable_len = self.files[&id].live.len().saturating_add(room);
+        len.min(reachable_len.saturating_sub(offset))
     }
 
     fn make_dir(&mut self, dir: &FileName) -> Result<(), DiskError> {
-        let mut at = ROOT;
+        let mut parent = ROOT;
         for part in dir.as_str().split('/').filter(|part| !part.is_empty()) {
-            at = match self.live[&at].get(part) {
+            parent = match self.live[&parent].get(part) {
                 Some(Node::Dir(id)) => *id,
                 Some(Node::File(_)) => {
                     return Err(io_error(dir, "make directory", "a file has this name"));
@@ -401,12 +411,12 @@ impl FileTree {
                     self.next_id += 1;
                     self.live.insert(id, BTreeMap::new());
                     self.durable.insert(id, BTreeMap::new());
-                    let node = Node::Dir(id);
-                    self.apply_name_change(NameChange::Link {
-                        dir: at,
+                    let link = NameChange::Link {
+                        dir: parent,
                         name: part.to_string(),
-                        node,
-                    });
+                        node: Node::Dir(id),
+                    };
+                    self.apply_name_change(link);
                     id
                 }
             };
@@ -437,14 +447,21 @@ impl FileTree {
         let source = self.parent(from)?;
         let target = self.parent(to)?;
         let Some(node) = self.live[&source.0].get(&source.1).copied() else {
-            let again = self.live[&target.0].contains_key(&target.1);
-            return if again { Ok(()) } else { Err(DiskError::NotFound { file: from.clone() }) };
+            // A resubmitted rename finds its source gone and its target in place.
+            let is_repeated = self.live[&target.0].contains_key(&target.1);
+            return if is_repeated {
+                Ok(())
+            } else {
+                Err(DiskError::NotFound { file: from.clone() })
+            };
         };
+
         match (node, self.live[&target.0].get(&target.1)) {
             (_, None) | (Node::File(_), Some(Node::File(_))) => {}
             (Node::Dir(_), Some(Node::Dir(id))) if self.live[id].is_empty() => {}
             _ => return Err(io_error(to, "rename onto", "the target is in the way")),
         }
+
         self.apply_name_change(NameChange::Move { from: source, to: target, node });
         Ok(())
     }
@@ -472,16 +489,17 @@ impl FileTree {
 
     fn sync_dir(&mut self, id: u64) {
         let durable = &mut self.durable;
-        let mut takes_away = false;
+        let mut may_unlink = false;
         self.pending.retain(|change| {
-            let covered = change.touches(id);
-            if covered {
-                takes_away |= !matches!(change, NameChange::Link { .. });
+            let is_covered = change.touches(id);
+            if is_covered {
+                may_unlink |= !matches!(change, NameChange::Link { .. });
                 change.apply(durable);
             }
-            !covered
+            !is_covered
         });
-        if takes_away {
+
+        if may_unlink {
             self.free_unlinked_files();
         }
     }
@@ -490,19 +508,22 @@ impl FileTree {
     /// unsynced changes until the next crash, which draws random numbers for each of them.
     fn free_unlinked_files(&mut self) {
         let mut named = BTreeSet::new();
-        let mut name = |node: &Node| {
+        let mut add_named = |node: &Node| {
             if let Node::File(id) = node {
                 named.insert(*id);
             }
         };
         for names in [&self.live, &self.durable] {
-            names.values().flat_map(BTreeMap::values).for_each(&mut name);
+            for node in names.values().flat_map(BTreeMap::values) {
+                add_named(node);
+            }
         }
         for change in &self.pending {
             if let NameChange::Link { node, .. } | NameChange::Move { node, .. } = change {
-                name(node);
+                add_named(node);
             }
         }
+
         self.files.retain(|id, file| {
             if !named.contains(id) {
                 file.live = Pages::default();
@@ -512,7 +533,8 @@ impl FileTree {
         });
     }
 
-    /// Failed sync: the unsynced changes are gone, although reads still show them.
+    /// Simulates a failed sync: the unsynced changes never become durable, although reads still
+    /// show them.
     pub(super) fn lose_pending(&mut self, file: &FileName) {
         if let Ok(id) = self.file(file) {
             self.files.get_mut(&id).expect("a named file has bytes").pending.clear();
@@ -533,23 +555,25 @@ impl FileTree {
     /// The tree after a power loss that keeps exactly these changes.
     pub(super) fn crash_exactly(&self, data: Keep, names: KeepNames) -> FileTree {
         let mut after = self.clone();
-        let last = self.last_touched();
+        let last_file = self.last_touched();
         for (id, file) in &mut after.files {
             let pending = std::mem::take(&mut file.pending);
             let count = pending.len();
             let (last_at, _) = pending.last().map_or((0, 0), DataChange::span);
             for (at, change) in pending.into_iter().enumerate() {
-                let is_file = last == Some(*id);
+                let is_last_file = last_file == Some(*id);
                 let (offset, _) = change.span();
                 match data {
                     Keep::None => {}
-                    Keep::LastTorn(n) | Keep::OnlyLast(n) if is_file && at + 1 == count => {
-                        change.apply_part(&mut file.durable, offset, offset + n);
+                    Keep::LastTorn(kept_bytes) | Keep::OnlyLast(kept_bytes)
+                        if is_last_file && at + 1 == count =>
+                    {
+                        change.apply_part(&mut file.durable, offset, offset + kept_bytes);
                     }
                     // A sector is written back together with all earlier writes to it.
-                    Keep::OnlyLast(n) if is_file && n > 0 => {
+                    Keep::OnlyLast(kept_bytes) if is_last_file && kept_bytes > 0 => {
                         let from = last_at / SECTOR * SECTOR;
-                        let to = (last_at + n).next_multiple_of(SECTOR);
+                        let to = (last_at + kept_bytes).next_multiple_of(SECTOR);
                         change.apply_part(&mut file.durable, from, to);
                     }
                     Keep::OnlyLast(_) => {}
@@ -557,6 +581,7 @@ impl FileTree {
                 }
             }
         }
+
         let pending = std::mem::take(&mut after.pending);
         let from = match names {
             KeepNames::None => pending.len(),
@@ -566,15 +591,17 @@ impl FileTree {
         for change in &pending[from..] {
             change.apply(&mut after.durable);
         }
+
         after.restart_from_durable();
         after
     }
 
-    /// Power loss: `rng` chooses the changes that stay.
+    /// Simulates a power loss, in which `rng` chooses the changes that survive.
     pub(super) fn crash(&mut self, rng: &mut Rng) {
-        // Pick one mode for the whole disk, so that "nothing was written back" and "everything was"
-        // are not rare.
+        // One mode applies to the whole disk, so that the extremes are not rare: in mode 0 nothing
+        // was written back, and in mode 1 everything was. Other modes decide for each change.
         let mode = rng.below(6);
+
         for file in self.files.values_mut() {
             let pending = std::mem::take(&mut file.pending);
             let count = pending.len();
@@ -590,11 +617,8 @@ impl FileTree {
                     // cut short in the page cache may end within a sector, but only the last write
                     // can be.
                     (2.., 2) if at + 1 == count => {
-                        change.truncated(rng.below(len + 1)).apply_sectors(
-                            bytes,
-                            lost,
-                            &mut || true,
-                        );
+                        let cut_short = change.truncated(rng.below(len + 1));
+                        cut_short.apply_sectors(bytes, lost, &mut || true);
                     }
                     _ if matches!(change, DataChange::SetLen(_)) => {
                         change.apply_sectors(bytes, lost, &mut || true);
@@ -609,17 +633,20 @@ impl FileTree {
                 }
             }
         }
+
         for change in std::mem::take(&mut self.pending) {
             if mode == 1 || (mode != 0 && rng.chance(1, 2)) {
                 change.apply(&mut self.durable);
             }
         }
+
         self.restart_from_durable();
     }
 
     fn restart_from_durable(&mut self) {
         self.live = self.durable.clone();
         self.pending.clear();
+
         let mut reached = Vec::new();
         let mut dirs = vec![ROOT];
         while let Some(dir) = dirs.pop() {
@@ -630,6 +657,7 @@ impl FileTree {
                 }
             }
         }
+
         self.files.retain(|id, _| reached.contains(id));
         for file in self.files.values_mut() {
             assert_eq!(file.pending.len(), 0, "unsynced changes outlive a power loss");

@@ -31,6 +31,7 @@ struct VerifiedRecords(
 );
 
 impl VerifiedRecords {
+    /// The word and the mask for the record that starts at this offset of the block.
     fn bit(start: usize) -> (usize, u64) {
         let record = start / RECORD_HEADER_BYTES;
         (record / 64, 1 << (record % 64))
@@ -51,6 +52,7 @@ pub(super) struct BlockCache {
     frames: Vec<Frame>,
     /// Each block's index in `frames` plus one, by segment and block number. 0: not cached.
     frame_indexes: BTreeMap<u64, Vec<u32>>,
+    /// CLOCK's hand: the next frame to consider for eviction.
     hand: usize,
     frames_max: usize,
 }
@@ -69,16 +71,16 @@ impl BlockCache {
     /// The block, if at least its first `len` bytes are cached: the last block of a growing segment
     /// may have been read short.
     pub(super) fn block(&mut self, key: BlockKey, len: usize) -> Option<Bytes> {
-        let place = self.frame_index(key)?;
-        let frame = &mut self.frames[place];
+        let index = self.frame_index(key)?;
+        let frame = &mut self.frames[index];
         frame.referenced = true;
         (frame.bytes.len() >= len).then(|| frame.bytes.clone())
     }
 
     /// The cached part of a record, for prefetching. Does not set the reference bit.
     pub(super) fn peek(&self, key: BlockKey, start: usize, len: usize) -> &[u8] {
-        let Some(place) = self.frame_index(key) else { return &[] };
-        let bytes = &self.frames[place].bytes;
+        let Some(index) = self.frame_index(key) else { return &[] };
+        let bytes = &self.frames[index].bytes;
         bytes.get(start..bytes.len().min(start + len)).unwrap_or_default()
     }
 
@@ -93,17 +95,20 @@ impl BlockCache {
             start + RECORD_HEADER_BYTES <= end && end <= BLOCK_BYTES.get() as usize,
             "{start}..{end} is not a record within block {key:?}"
         );
-        let place = self.frame_index(key)?;
-        let frame = &mut self.frames[place];
+        let index = self.frame_index(key)?;
+        let frame = &mut self.frames[index];
         frame.referenced = true;
-        (frame.bytes.len() >= end)
-            .then(|| (frame.bytes.slice(start..end), frame.verified.has(start)))
+        if frame.bytes.len() < end {
+            return None;
+        }
+
+        Some((frame.bytes.slice(start..end), frame.verified.has(start)))
     }
 
     /// Marks the record at `start` of this block as verified.
     pub(super) fn mark_verified(&mut self, key: BlockKey, start: usize) {
-        if let Some(place) = self.frame_index(key) {
-            self.frames[place].verified.add(start);
+        if let Some(index) = self.frame_index(key) {
+            self.frames[index].verified.add(start);
         }
     }
 
@@ -113,52 +118,61 @@ impl BlockCache {
             "block {key:?} has {} bytes",
             bytes.len()
         );
+
         let frame = Frame { key, bytes, verified: VerifiedRecords::default(), referenced: false };
-        if let Some(place) = self.frame_index(key) {
-            self.frames[place] = Frame { referenced: true, ..frame };
+        if let Some(index) = self.frame_index(key) {
+            self.frames[index] = Frame { referenced: true, ..frame };
             return;
         }
+
         if self.frames.len() < self.frames_max {
-            self.set_frame_index(key, self.frames.len() + 1);
+            self.set_frame_index(key, self.frames.len() as u32 + 1);
             self.frames.push(frame);
             return;
         }
+
+        // The cache is full. The hand clears reference bits until it finds a frame without one.
         while std::mem::take(&mut self.frames[self.hand].referenced) {
             self.hand = (self.hand + 1) % self.frames.len();
         }
+
         self.set_frame_index(self.frames[self.hand].key, 0);
-        self.set_frame_index(key, self.hand + 1);
+        self.set_frame_index(key, self.hand as u32 + 1);
         self.frames[self.hand] = frame;
         self.hand = (self.hand + 1) % self.frames.len();
     }
 
     /// Frees the memory of a segment's blocks. Their frames are the next to be reused.
     pub(super) fn evict_segment(&mut self, uid: u64) {
-        for place in self.frame_indexes.remove(&uid).unwrap_or_default() {
-            if place > 0 {
-                let frame = &mut self.frames[place as usize - 1];
-                assert_eq!(frame.key.0, uid, "a block of another segment is freed");
-                frame.bytes = Bytes::new();
-                frame.referenced = false;
-            }
+        let entries = self.frame_indexes.remove(&uid).unwrap_or_default();
+        for entry in entries.into_iter().filter(|entry| *entry > 0) {
+            let frame = &mut self.frames[entry as usize - 1];
+            assert_eq!(frame.key.0, uid, "a block of another segment is freed");
+            frame.bytes = Bytes::new();
+            frame.referenced = false;
         }
     }
 
-    fn frame_index(&self, (uid, block): BlockKey) -> Option<usize> {
-        let place = *self.frame_indexes.get(&uid)?.get(block as usize)?;
-        let place = (place as usize).checked_sub(1)?;
-        debug_assert_eq!(self.frames[place].key, (uid, block), "frame {place} has another block");
-        Some(place)
+    fn frame_index(&self, key: BlockKey) -> Option<usize> {
+        let (uid, block) = key;
+        let entry = *self.frame_indexes.get(&uid)?.get(block as usize)?;
+        let index = (entry as usize).checked_sub(1)?;
+
+        debug_assert_eq!(self.frames[index].key, (uid, block), "frame {index} has another block");
+        Some(index)
     }
 
-    fn set_frame_index(&mut self, (uid, block): BlockKey, place: usize) {
-        if place == 0 && !self.frame_indexes.contains_key(&uid) {
+    /// Sets a block's entry in `frame_indexes`: its frame's index plus one, or 0 for none.
+    fn set_frame_index(&mut self, key: BlockKey, entry: u32) {
+        let (uid, block) = key;
+        if entry == 0 && !self.frame_indexes.contains_key(&uid) {
             return;
         }
+
         let blocks = self.frame_indexes.entry(uid).or_default();
         if blocks.len() <= block as usize {
             blocks.resize(block as usize + 1, 0);
         }
-        blocks[block as usize] = place as u32;
+        blocks[block as usize] = entry;
     }
 }

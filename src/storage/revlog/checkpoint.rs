@@ -6,6 +6,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::disk::{DiskOp, DiskRead, FileName};
 
+use super::gc::GcRun;
 use super::log::RevisionLog;
 use super::record::{self, SLOT_BYTES};
 use super::segment::{LIVE_MAGIC, NO_VERSION, SegmentName};
@@ -45,6 +46,7 @@ impl Manifest {
         if body.len() < MANIFEST_BYTES {
             return None;
         }
+
         let mut manifest = Manifest {
             applied_index: body.get_u64_le(),
             term: body.get_u64_le(),
@@ -57,13 +59,15 @@ impl Manifest {
             segments: Vec::new(),
             tables: Vec::new(),
         };
-        let segments = body.get_u32_le();
-        let tables = body.get_u32_le();
+
+        let segment_count = body.get_u32_le();
+        let row_count = body.get_u32_le();
         manifest.salt = body.get_u32_le();
-        if body.len() / MANIFEST_SEGMENT_BYTES < segments as usize {
+        if body.len() / MANIFEST_SEGMENT_BYTES < segment_count as usize {
             return None;
         }
-        for _ in 0..segments {
+
+        for _ in 0..segment_count {
             let first = body.get_u64_le();
             let last = body.get_u64_le();
             let generation = body.get_u32_le();
@@ -74,7 +78,8 @@ impl Manifest {
                 low: (body.get_i64_le(), body.get_i64_le()),
             });
         }
-        for _ in 0..tables {
+
+        for _ in 0..row_count {
             manifest.tables.push(record::decode_table_record(&mut body)?);
         }
         body.is_empty().then_some(manifest)
@@ -86,7 +91,9 @@ impl Manifest {
 pub(super) struct PendingCheckpoint {
     ticket: u64,
     applied_index: u64,
+    /// The number of the active segment.
     active: u64,
+    /// The length of the `checkpoint` file.
     bytes: u64,
     /// Segments at the time of the checkpoint, by uid.
     segments: BTreeMap<u64, PendingSegment>,
@@ -129,10 +136,10 @@ pub(super) fn checkpoint_file(dir: &FileName) -> FileName {
     FileName::new(format!("{dir}/checkpoint"))
 }
 
-/// The dead-record count as stored in an index image. The salt makes that of another log's image
-/// too high. Applying the salt again restores the count.
-pub(super) fn salted(deaths: u64, salt: u32) -> u64 {
-    deaths ^ u64::from(salt) << 32
+/// The dead-record count as an index image stores it. Under another log's salt, the count comes out
+/// so high that the image is rejected. Applying the same salt again restores the count.
+pub(super) fn salted(dead_count: u64, salt: u32) -> u64 {
+    dead_count ^ u64::from(salt) << 32
 }
 
 pub(super) fn index_file(dir: &FileName, main: i64) -> FileName {
@@ -144,12 +151,14 @@ impl<R: DiskRead> RevisionLog<R> {
     /// while another checkpoint or the last step of a garbage collection is in flight: retry once
     /// that is acknowledged.
     pub fn checkpoint(&mut self, ops: &mut Vec<DiskOp>) -> Option<CheckpointTicket> {
-        if self.pending.is_some() || self.gc_run.as_ref().is_some_and(|c| c.is_finishing()) {
+        if self.pending.is_some() || self.gc_run.as_ref().is_some_and(GcRun::is_finishing) {
             return None;
         }
+
         self.assert_totals();
         self.checkpoint_dead_count = self.dead_count;
 
+        // Everything that the checkpoint refers to becomes durable first.
         let synced = std::mem::take(&mut self.dirty);
         let active = self.active().uid;
         for segment in self.segments.iter().filter(|segment| synced.contains(&segment.uid)) {
@@ -158,6 +167,7 @@ impl<R: DiskRead> RevisionLog<R> {
         let stale = self.write_live_files(ops);
         ops.push(DiskOp::SyncDir { dir: self.dir.clone() });
 
+        // The rename is the commit point.
         let file = checkpoint_file(&self.dir);
         let tmp = FileName::new(format!("{file}.tmp"));
         let bytes = sealed::write(&tmp, CHECKPOINT_MAGIC, self.encode_manifest(), ops);
@@ -165,13 +175,13 @@ impl<R: DiskRead> RevisionLog<R> {
         ops.push(DiskOp::SyncDir { dir: self.dir.clone() });
 
         // Remove stale files last, when nothing durable refers to them any more.
-        let images = self.images.files.len().saturating_sub(1);
-        let stale = stale
-            .into_iter()
-            .chain(self.images.files.drain(..images))
-            .chain(self.garbage.drain(..));
-        ops.extend(stale.map(|file| DiskOp::Remove { file }));
+        let remove = |file| DiskOp::Remove { file };
+        let old_images = self.images.files.len().saturating_sub(1);
+        ops.extend(stale.into_iter().map(remove));
+        ops.extend(self.images.files.drain(..old_images).map(remove));
+        ops.extend(self.garbage.drain(..).map(remove));
 
+        // The segments may change before the operations complete, so their present state is kept.
         self.tickets += 1;
         let segments = self.segments.iter().map(|segment| {
             assert!(
@@ -179,12 +189,12 @@ impl<R: DiskRead> RevisionLog<R> {
                 "{}: the checkpoint has an outdated .live file",
                 segment.file
             );
-            let then = PendingSegment {
+            let saved = PendingSegment {
                 dead_count: segment.dead_count,
                 live_version: segment.live_version_emitted,
                 live_records: segment.live_records,
             };
-            (segment.uid, then)
+            (segment.uid, saved)
         });
         self.pending = Some(PendingCheckpoint {
             ticket: self.tickets,
@@ -212,67 +222,74 @@ impl<R: DiskRead> RevisionLog<R> {
             self.abort_live_file(ops);
             return false;
         }
+
         // Writing a `.live` file drops dead slots, which the last GC step needs to find records
         // that died late.
-        if self.gc_run.as_ref().is_some_and(|collecting| collecting.is_finishing()) {
+        if self.gc_run.as_ref().is_some_and(GcRun::is_finishing) {
             return true;
         }
-        if !self
-            .live_file_write
-            .as_ref()
-            .is_some_and(|saving| self.segments.iter().any(|s| s.uid == saving.uid))
-        {
+
+        // The collector may have removed the segment whose file was being written.
+        let has_segment =
+            |write: &LiveFileWrite| self.segments.iter().any(|segment| segment.uid == write.uid);
+        if !self.live_file_write.as_ref().is_some_and(has_segment) {
             self.abort_live_file(ops);
             self.start_live_file(ops);
         }
-        let Some(mut saving) = self.live_file_write.take() else { return false };
-        let segment = self.segments.iter_mut().find(|segment| segment.uid == saving.uid);
-        let segment = segment.expect("looked for above");
+
+        let Some(mut write) = self.live_file_write.take() else { return false };
+        let segment = self.segments.iter_mut().find(|segment| segment.uid == write.uid);
+        let segment = segment.expect("the file's segment exists");
         assert_eq!(
-            saving.version,
+            write.version,
             segment.next_live_version(),
             "{}: two .live files are being written",
             segment.file
         );
         assert!(
-            saving.slots <= segment.slots.len(),
+            write.slots <= segment.slots.len(),
             "{}: {} slots are being saved, and only {} are left",
             segment.file,
-            saving.slots,
+            write.slots,
             segment.slots.len()
         );
-        let to = saving.slots.min(saving.next + (bytes / SLOT_BYTES).max(1));
-        saving.file.write(segment.live_slots(saving.next..to), ops);
-        saving.next = to;
-        if to < saving.slots {
-            self.live_file_write = Some(saving);
+
+        let to = write.slots.min(write.next + (bytes / SLOT_BYTES).max(1));
+        write.file.write(segment.live_slots(write.next..to), ops);
+        write.next = to;
+        if to < write.slots {
+            self.live_file_write = Some(write);
             return true;
         }
-        saving.file.finish(LIVE_MAGIC, ops);
-        segment.live_version_emitted = saving.version;
-        segment.live_covers = saving.covers;
-        segment.dead_count_saved = saving.dead_count;
+
+        write.file.finish(LIVE_MAGIC, ops);
+        segment.live_version_emitted = write.version;
+        segment.live_covers = write.covers;
+        segment.dead_count_saved = write.dead_count;
         self.has_outdated_live_files()
     }
 
     fn start_live_file(&mut self, ops: &mut Vec<DiskOp>) {
         assert_eq!(
-            self.live_file_write.as_ref().map(|saving| saving.uid),
+            self.live_file_write.as_ref().map(|write| write.uid),
             None,
             "a .live file is still open"
         );
         let pending = self.pending.as_ref().map(|pending| pending.ticket);
         assert_eq!(pending, None, "a .live file is started during a checkpoint");
+
         let active = self.active().uid;
         let Some(segment) =
             self.segments.iter_mut().find(|segment| segment.needs_live_file(active))
         else {
             return;
         };
+
         let version = segment.next_live_version();
         let mut file =
             sealed::SealedWriter::create(segment.name.live_file(&self.dir, version), ops);
         file.write(segment.live_head(version), ops);
+
         self.live_file_write = Some(LiveFileWrite {
             uid: segment.uid,
             version,
@@ -287,11 +304,12 @@ impl<R: DiskRead> RevisionLog<R> {
     /// Abandons the `.live` file being written. The next checkpoint removes it, and its version is
     /// not reused.
     fn abort_live_file(&mut self, ops: &mut Vec<DiskOp>) {
-        let Some(saving) = self.live_file_write.take() else { return };
-        let file = saving.file.abort(ops);
-        match self.segments.iter_mut().find(|segment| segment.uid == saving.uid) {
+        let Some(write) = self.live_file_write.take() else { return };
+        let file = write.file.abort(ops);
+        match self.segments.iter_mut().find(|segment| segment.uid == write.uid) {
             Some(segment) => {
-                segment.live_version_emitted = saving.version;
+                segment.live_version_emitted = write.version;
+                // No count equals this value, so the segment needs a new `.live` file.
                 segment.dead_count_saved = u64::MAX;
             }
             None => self.garbage.push(file),
@@ -301,6 +319,7 @@ impl<R: DiskRead> RevisionLog<R> {
     /// Emits the `.live` files that are due. Returns the files that they replace, finished or not.
     fn write_live_files(&mut self, ops: &mut Vec<DiskOp>) -> Vec<FileName> {
         self.abort_live_file(ops);
+
         let mut stale = Vec::new();
         let active = self.active().uid;
         for segment in &mut self.segments {
@@ -312,6 +331,7 @@ impl<R: DiskRead> RevisionLog<R> {
                 segment.live_covers = segment.bytes;
                 segment.dead_count_saved = segment.dead_count;
             }
+
             // Several versions may have been written incrementally since the durable one.
             let versions = match (segment.live_version, segment.live_version_emitted) {
                 (_, NO_VERSION) => continue,
@@ -330,6 +350,7 @@ impl<R: DiskRead> RevisionLog<R> {
         let tables: usize = self.tables.iter().map(Rows::len).sum();
         let len = MANIFEST_BYTES + MANIFEST_SEGMENT_BYTES * self.segments.len();
         let mut body = BytesMut::with_capacity(len);
+
         body.put_u64_le(self.applied_index);
         body.put_u64_le(self.term);
         body.put_i64_le(self.last.0);
@@ -341,6 +362,7 @@ impl<R: DiskRead> RevisionLog<R> {
         body.put_u32_le(self.segments.len() as u32);
         body.put_u32_le(tables as u32);
         body.put_u32_le(self.salt);
+
         for segment in &self.segments {
             body.put_u64_le(segment.name.first);
             body.put_u64_le(segment.name.last);
@@ -350,8 +372,9 @@ impl<R: DiskRead> RevisionLog<R> {
             body.put_i64_le(segment.low.0);
             body.put_i64_le(segment.low.1);
         }
+
         assert_eq!(body.len(), len, "length of a checkpoint of {} segments", self.segments.len());
-        let rows = self.tables.iter().flat_map(Rows::encoded).filter(|piece| !piece.is_empty());
+        let rows = self.tables.iter().flat_map(Rows::encoded).filter(|chunk| !chunk.is_empty());
         std::iter::once(body.freeze()).chain(rows.cloned()).collect()
     }
 
@@ -360,6 +383,7 @@ impl<R: DiskRead> RevisionLog<R> {
     pub fn complete_checkpoint(&mut self, ticket: CheckpointTicket, ok: bool) -> u64 {
         let pending = self.pending.take().expect("a checkpoint is in flight");
         assert_eq!(pending.ticket, ticket.0, "the ticket belongs to another checkpoint");
+
         self.is_gc_idle = false;
         if ok {
             self.durable_index = pending.applied_index;
@@ -368,26 +392,27 @@ impl<R: DiskRead> RevisionLog<R> {
         } else {
             self.dirty.extend(&pending.synced);
         }
+
         for segment in &mut self.segments {
-            let Some(then) = pending.segments.get(&segment.uid) else {
+            let Some(saved) = pending.segments.get(&segment.uid) else {
                 continue;
             };
             assert_eq!(
-                then.live_version, segment.live_version_emitted,
+                saved.live_version, segment.live_version_emitted,
                 "{}: a .live file was written during the checkpoint",
                 segment.file
             );
             if ok {
                 let possible = segment.dead_count_durable..=segment.dead_count;
                 assert!(
-                    possible.contains(&then.dead_count),
+                    possible.contains(&saved.dead_count),
                     "{}: {} dead marks become durable, outside {possible:?}",
                     segment.file,
-                    then.dead_count
+                    saved.dead_count
                 );
-                segment.dead_count_durable = then.dead_count;
-                segment.live_version = then.live_version;
-                segment.live_durable = Some(then.live_records);
+                segment.dead_count_durable = saved.dead_count;
+                segment.live_version = saved.live_version;
+                segment.live_durable = Some(saved.live_records);
             } else if segment.live_version_emitted != segment.live_version {
                 // The new `.live` file may be missing or incomplete, so it must not be relied on.
                 segment.dead_count_saved = u64::MAX;
@@ -405,6 +430,7 @@ impl<R: DiskRead> RevisionLog<R> {
         let name = index_file(&self.dir, main);
         let file = sealed::SealedWriter::create(FileName::new(format!("{name}.tmp")), ops);
         let mut writer = IndexWriter { name, dead_count: self.dead_count, file };
+
         let mut head = BytesMut::with_capacity(16);
         head.put_i64_le(main);
         head.put_u64_le(salted(self.dead_count, self.salt));
@@ -414,19 +440,20 @@ impl<R: DiskRead> RevisionLog<R> {
 
     /// Completes an index image: emits its header, which is written last, and its final name.
     pub fn finish_index(&mut self, writer: IndexWriter, ops: &mut Vec<DiskOp>) {
-        let IndexWriter { name, dead_count: deaths, file } = writer;
+        let IndexWriter { name, dead_count, file } = writer;
         let (tmp, bytes) = file.finish(INDEX_MAGIC, ops);
         ops.push(DiskOp::Rename { from: tmp, to: name.clone() });
         ops.push(DiskOp::SyncDir { dir: self.dir.clone() });
+
         self.images.bytes = bytes;
-        self.images.dead_count = Some(deaths);
+        self.images.dead_count = Some(dead_count);
         self.images.files.retain(|known| *known != name);
         self.images.files.push(name);
     }
 
     /// Number of records marked dead since the newest index image. `None` if there is no image.
     pub fn dead_records_since_index(&self) -> Option<u64> {
-        self.images.dead_count.map(|then| self.dead_count - then)
+        self.images.dead_count.map(|at_image| self.dead_count - at_image)
     }
 
     /// Size of the newest index image, if its dead-record count is still current, so that a restart

@@ -6,7 +6,7 @@
 //! data does not end up in thousands of files.
 //!
 //! A copy needs space before it frees any. If the disk is full, the run is aborted, and the
-//! collector goes on with smaller ones, whose gain may make room for the larger.
+//! collector continues with smaller runs, which may free enough space for the larger one.
 
 use bytes::{BufMut, BytesMut};
 
@@ -65,6 +65,7 @@ impl GcRun {
         self.bytes
     }
 
+    /// A run without a copy. It holds the ticket of a step that only removes files.
     fn removing() -> GcRun {
         GcRun {
             sources: Vec::new(),
@@ -90,9 +91,10 @@ impl<R: DiskRead> RevisionLog<R> {
         budget_bytes: u64,
         ops: &mut Vec<DiskOp>,
     ) -> Result<GcProgress, RevLogError> {
-        if self.gc_run.as_ref().is_some_and(|collecting| collecting.waiting.is_some()) {
+        if self.gc_run.as_ref().is_some_and(|run| run.waiting.is_some()) {
             return Ok(GcProgress::Waiting);
         }
+
         if self.is_gc_idle && self.garbage.is_empty() {
             debug_assert!(self.choose_run(&mut Vec::new()).is_none(), "the collector has work");
             return Ok(GcProgress::Idle);
@@ -102,14 +104,19 @@ impl<R: DiskRead> RevisionLog<R> {
         if self.gc_run.is_none() {
             self.drop_dead_segments();
         }
+
         // Remove old files first: a new run may reuse the name of an aborted one.
         let removals = self.garbage.len();
         ops.extend(self.garbage.drain(..).map(|file| DiskOp::Remove { file }));
-        let run = self.gc_run.take().or_else(|| self.choose_run(ops));
-        let Some(mut run) = run.or_else(|| (removals > 0).then(GcRun::removing)) else {
+        let mut run = if let Some(run) = self.gc_run.take().or_else(|| self.choose_run(ops)) {
+            run
+        } else if removals > 0 {
+            GcRun::removing()
+        } else {
             self.is_gc_idle = true;
             return Ok(GcProgress::Idle);
         };
+
         self.is_gc_idle = false;
 
         if run.stage == GcStage::Copying {
@@ -120,20 +127,23 @@ impl<R: DiskRead> RevisionLog<R> {
                 }
                 Ok(false) => {}
                 Err(error) => {
-                    let spoilt = run.sources[run.source].0;
-                    for segment in self.segments.iter_mut().filter(|segment| segment.uid == spoilt)
+                    let (source_uid, _) = run.sources[run.source];
+                    if let Some(source) =
+                        self.segments.iter_mut().find(|segment| segment.uid == source_uid)
                     {
-                        segment.is_corrupt = true;
+                        source.is_corrupt = true;
                     }
                     self.garbage.push(run.tmp);
                     return Err(error);
                 }
             }
-        } else if run.stage == GcStage::WritingLiveFile
-            && self.write_target_live_file(&mut run, budget_bytes, ops)
-        {
-            Self::finish(&self.dir, &mut run, ops);
+        } else if run.stage == GcStage::WritingLiveFile {
+            let is_complete = self.write_target_live_file(&mut run, budget_bytes, ops);
+            if is_complete {
+                Self::finish(&self.dir, &mut run, ops);
+            }
         }
+
         self.tickets += 1;
         run.waiting = Some(self.tickets);
         self.gc_run = Some(run);
@@ -145,6 +155,7 @@ impl<R: DiskRead> RevisionLog<R> {
     pub fn complete_gc_step(&mut self, ticket: GcTicket, ok: bool) {
         let mut run = self.gc_run.take().expect("a step is in flight");
         assert_eq!(run.waiting.take(), Some(ticket.0), "the ticket belongs to another step");
+
         match (run.stage, ok) {
             (GcStage::Removing, _) => {}
             // The run has failed. Its unfinished files are removed, and the sources are still
@@ -180,10 +191,13 @@ impl<R: DiskRead> RevisionLog<R> {
         if !is_unfinished {
             return false;
         }
+
         let files = [run.tmp.clone(), run.target.live_file(&self.dir, 0)];
         left.retain(|op| !is_commit(op) && op.file().is_none_or(|file| !files.contains(file)));
         left.splice(..0, files.map(|file| DiskOp::Remove { file }));
+
         self.gc_bytes_max = Some(run.bytes / 8 * 7);
+        // A step in flight keeps its ticket, so that the caller can still complete it.
         let waiting = run.waiting;
         self.gc_run = waiting.map(|_| GcRun { waiting, ..GcRun::removing() });
         true
@@ -207,8 +221,8 @@ impl<R: DiskRead> RevisionLog<R> {
     }
 
     fn is_sparse(&self, segment: &Segment) -> bool {
-        let share = if self.is_gc_aggressive { AGGRESSIVE_DEAD_DIVISOR } else { 2 };
-        segment.needs_rewrite || segment.dead_bytes() * share > segment.bytes
+        let divisor = if self.is_gc_aggressive { AGGRESSIVE_DEAD_DIVISOR } else { 2 };
+        segment.needs_rewrite || segment.dead_bytes() * divisor > segment.bytes
     }
 
     /// Aborts the run if more records of a source were marked dead. The copy would otherwise revive
@@ -221,13 +235,14 @@ impl<R: DiskRead> RevisionLog<R> {
             run.tmp,
             run.stage
         );
-        let overtaken = run.sources.iter().any(|(uid, deaths)| {
-            !self
-                .segments
+
+        let is_unchanged = |(uid, dead_count): &(u64, u64)| {
+            self.segments
                 .iter()
-                .any(|segment| segment.uid == *uid && segment.dead_count == *deaths)
-        });
-        if overtaken {
+                .any(|segment| segment.uid == *uid && segment.dead_count == *dead_count)
+        };
+
+        if !run.sources.iter().all(is_unchanged) {
             self.garbage.push(run.tmp.clone());
             if run.live_file.is_some() {
                 self.garbage.push(run.target.live_file(&self.dir, 0));
@@ -249,24 +264,20 @@ impl<R: DiskRead> RevisionLog<R> {
 
     /// Removes segments without live records. The checkpoint allows them to be missing.
     fn drop_dead_segments(&mut self) {
-        let dead = |log: &Self, segment: &Segment| {
-            segment.live_records == 0 && log.is_collectable(segment)
-        };
-        let gone: Vec<u64> = self
-            .segments
-            .iter()
-            .filter(|segment| dead(self, segment))
-            .map(|segment| segment.uid)
-            .collect();
-        for uid in gone {
-            let at =
-                self.segments.iter().position(|segment| segment.uid == uid).expect("just seen");
-            let segment = self.segments.remove(at);
-            self.discard(&segment);
+        let mut at = 0;
+        while let Some(segment) = self.segments.get(at) {
+            if segment.live_records == 0 && self.is_collectable(segment) {
+                let segment = self.segments.remove(at);
+                self.discard(&segment);
+            } else {
+                at += 1;
+            }
         }
+
         self.on_segments_changed();
     }
 
+    /// Frees the cached blocks of a segment that has left the log, and marks its files as garbage.
     fn discard(&mut self, segment: &Segment) {
         let file = &segment.file;
         let durable = self.durable_segment;
@@ -275,6 +286,7 @@ impl<R: DiskRead> RevisionLog<R> {
             "{file} is discarded, and the checkpoint is in {durable}"
         );
         assert!(!self.dirty.contains(&segment.uid), "{file} is discarded, and waits for a sync");
+
         self.evict_blocks(segment.uid);
         self.gc_bytes_max = self.gc_bytes_max.map(|max| max + segment.dead_bytes());
         self.garbage.push(segment.file.clone());
@@ -283,36 +295,43 @@ impl<R: DiskRead> RevisionLog<R> {
         }
     }
 
+    /// Finds the first adjacent segments that are worth copying, and emits the creation of their
+    /// target.
     fn choose_run(&self, ops: &mut Vec<DiskOp>) -> Option<GcRun> {
-        let most = self.opts.segment_bytes;
-        let sparse = |segment: &Segment| self.is_sparse(segment);
-        let small = |segment: &Segment| segment.bytes < most / 4;
-        let settled = |segment: &&Segment| self.is_collectable(segment);
+        let segment_bytes = self.opts.segment_bytes;
+        let is_sparse = |segment: &Segment| self.is_sparse(segment);
+        let is_small = |segment: &Segment| segment.bytes < segment_bytes / 4;
+        let is_collectable = |segment: &&Segment| self.is_collectable(segment);
+
         for (at, first) in self.segments.iter().enumerate() {
-            if !settled(&first) || !(sparse(first) || small(first)) {
+            if !is_collectable(&first) || !(is_sparse(first) || is_small(first)) {
                 continue;
             }
-            let mut live = 0;
+
+            // The run takes the following segments while their live records fit into one segment.
+            let mut live_bytes = 0;
             let run: Vec<&Segment> = self.segments[at..]
                 .iter()
-                .take_while(settled)
-                .take_while(|segment| sparse(segment) || small(segment))
+                .take_while(is_collectable)
+                .take_while(|segment| is_sparse(segment) || is_small(segment))
                 .take_while(|segment| {
-                    live += segment.live_bytes;
-                    if !self.may_copy(live) {
+                    live_bytes += segment.live_bytes;
+                    if !self.may_copy(live_bytes) {
                         return false;
                     }
                     // One large batch can make a segment longer than the limit.
-                    live <= most || segment.uid == first.uid
+                    live_bytes <= segment_bytes || segment.uid == first.uid
                 })
                 .collect();
-            // The copy must be worth it: space to gain, or files to join.
-            if !run.iter().any(|segment| sparse(segment)) && run.len() < 2 {
+
+            // The copy must free space or merge files.
+            if !run.iter().any(|segment| is_sparse(segment)) && run.len() < 2 {
                 continue;
             }
             let (Some(first), Some(last)) = (run.first(), run.last()) else {
                 continue;
             };
+
             let target = SegmentName {
                 first: first.name.first,
                 last: last.name.last,
@@ -320,12 +339,14 @@ impl<R: DiskRead> RevisionLog<R> {
             };
             let tmp = FileName::new(format!("{}.tmp", target.file(&self.dir)));
             let records = run.iter().map(|segment| segment.live_records as usize).sum();
+
             ops.push(DiskOp::Create { file: tmp.clone() });
             ops.push(DiskOp::Write {
                 file: tmp.clone(),
                 offset: 0,
                 data: target.header(self.salt),
             });
+
             return Some(GcRun {
                 sources: run.iter().map(|segment| (segment.uid, segment.dead_count)).collect(),
                 target,
@@ -342,7 +363,7 @@ impl<R: DiskRead> RevisionLog<R> {
         None
     }
 
-    /// Emits the copies of about `budget_bytes` of records; true when all are copied.
+    /// Emits the copies of about `budget` bytes of records. Returns whether all are copied.
     fn copy(
         &self,
         run: &mut GcRun,
@@ -351,14 +372,16 @@ impl<R: DiskRead> RevisionLog<R> {
     ) -> Result<bool, RevLogError> {
         let mut copies = BytesMut::new();
         let mut chunk = ReadAhead::default();
-        while let Some((uid, deaths)) = run.sources.get(run.source) {
+
+        while let Some((uid, dead_count)) = run.sources.get(run.source) {
             let segment = self.segments.iter().find(|segment| segment.uid == *uid);
-            let segment = segment.expect("sources stay while a run is not overtaken");
+            let segment = segment.expect("a run whose sources have changed is aborted");
             debug_assert_eq!(
-                segment.dead_count, *deaths,
+                segment.dead_count, *dead_count,
                 "{}: records died during the copy",
                 segment.file
             );
+
             let Some(slot) = segment.slots.get(run.slot) else {
                 run.source += 1;
                 run.slot = 0;
@@ -372,16 +395,20 @@ impl<R: DiskRead> RevisionLog<R> {
                 run.slot += 1;
                 continue;
             }
+
+            // A record that is being prefetched ends this step. The next step tries it again.
             let Some(record) =
                 self.scan_record(segment, slot, i64::MAX, &mut chunk, OnMiss::Prefetch)?
             else {
                 break;
             };
+
             run.slot += 1;
             self.verify_record(segment, slot, &record)?;
             run.slots.push(slot.with_offset(run.bytes + copies.len() as u64));
             copies.put_slice(&record);
         }
+
         if !copies.is_empty() {
             let data = copies.freeze();
             let offset = run.bytes;
@@ -391,15 +418,17 @@ impl<R: DiskRead> RevisionLog<R> {
         Ok(run.source == run.sources.len())
     }
 
-    /// Checks that the target has as many records and bytes as live in the sources.
+    /// Checks that the target has as many records and bytes as are live in the sources.
     fn assert_copied(&self, run: &GcRun) {
         let sources = self.segments.iter().skip_while(|segment| segment.uid != run.sources[0].0);
+
         let mut records = 0;
         let mut bytes = SEGMENT_HEADER_BYTES;
         for source in sources.take(run.sources.len()) {
             records += source.live_records;
             bytes += source.live_bytes;
         }
+
         assert_eq!(run.slots.len() as u64, records, "{}: copied and live records", run.tmp);
         assert_eq!(run.bytes, bytes, "{}: copied and live bytes", run.tmp);
     }
@@ -411,12 +440,16 @@ impl<R: DiskRead> RevisionLog<R> {
         budget_bytes: u64,
         ops: &mut Vec<DiskOp>,
     ) -> bool {
-        let (mut file, next) = run.live_file.take().unwrap_or_else(|| {
-            let name = run.target.live_file(&self.dir, 0);
-            let mut file = sealed::SealedWriter::create(name, ops);
-            file.write(segment::live_head(run.target, 0, run.bytes, 0, run.slots.len()), ops);
-            (file, 0)
-        });
+        let (mut file, next) = match run.live_file.take() {
+            Some(started) => started,
+            None => {
+                let name = run.target.live_file(&self.dir, 0);
+                let mut file = sealed::SealedWriter::create(name, ops);
+                file.write(segment::live_head(run.target, 0, run.bytes, 0, run.slots.len()), ops);
+                (file, 0)
+            }
+        };
+
         let count = usize::try_from(budget_bytes).unwrap_or(usize::MAX) / SLOT_BYTES;
         let to = run.slots.len().min(next + count.max(1));
         file.write(segment::live_slots(&run.slots[next..to]), ops);
@@ -428,20 +461,24 @@ impl<R: DiskRead> RevisionLog<R> {
     fn finish(dir: &FileName, run: &mut GcRun, ops: &mut Vec<DiskOp>) {
         ops.push(DiskOp::Sync { file: run.tmp.clone() });
         ops.push(DiskOp::Close { file: run.tmp.clone() });
-        if let Some((list, listed)) = run.live_file.take() {
+        if let Some((live_file, listed)) = run.live_file.take() {
             assert_eq!(listed, run.slots.len(), "{}: listed and copied records", run.tmp);
-            list.finish(LIVE_MAGIC, ops);
+            live_file.finish(LIVE_MAGIC, ops);
         }
+
+        // The `.live` file must have a durable name before the rename makes recovery need it.
         ops.push(DiskOp::SyncDir { dir: dir.clone() });
         ops.push(DiskOp::Rename { from: run.tmp.clone(), to: run.target.file(dir) });
         ops.push(DiskOp::SyncDir { dir: dir.clone() });
         run.stage = GcStage::Finishing;
     }
 
+    /// The segment that a finished run has written.
     fn collected_segment(&mut self, run: &mut GcRun) -> Segment {
         let (first, _) = run.sources[0];
-        let low =
-            self.segments.iter().find(|segment| segment.uid == first).expect("sources stay").low;
+        let first_source = self.segments.iter().find(|segment| segment.uid == first);
+        let low = first_source.expect("sources stay").low;
+
         self.next_uid += 1;
         let mut segment = Segment::new(&self.dir, run.target, self.next_uid, low, 0);
         segment.set_slots(std::mem::take(&mut run.slots));
@@ -455,16 +492,21 @@ impl<R: DiskRead> RevisionLog<R> {
     }
 
     fn replace_sources(&mut self, mut run: GcRun) {
+        debug_assert!(run.is_finishing(), "{}: an unfinished copy replaces its sources", run.tmp);
+
         let mut segment = self.collected_segment(&mut run);
         let is_source = |uid: u64| run.sources.iter().any(|(source, _)| *source == uid);
         let at =
             self.segments.iter().position(|segment| is_source(segment.uid)).expect("sources stay");
-        // Records marked dead after the rename was emitted. The next checkpoint persists them.
+
+        // Records may have been marked dead after the rename was emitted. The target takes over
+        // these marks, and the next checkpoint persists them.
         for source in self.segments.iter().filter(|segment| is_source(segment.uid)) {
             for slot in source.slots.iter().filter(|slot| slot.is_dead()) {
                 segment.mark_dead(slot.revision());
             }
         }
+
         let sources: Vec<Segment> = self.segments.drain(at..at + run.sources.len()).collect();
         self.segments.insert(at, segment);
         for (source, (uid, _)) in sources.into_iter().zip(&run.sources) {

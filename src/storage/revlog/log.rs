@@ -86,9 +86,9 @@ pub struct RevisionLog<R> {
     should_roll: bool,
     pub(super) is_gc_aggressive: bool,
     /// Whether the collector has found nothing to do, and nothing has happened since that could
-    /// give it work. It spares each call a pass over the segments.
+    /// give it work. This flag saves each call a pass over the segments.
     pub(super) is_gc_idle: bool,
-    /// The most that a GC run may copy, after one did not fit on the disk.
+    /// The most bytes that a GC run may copy, after a copy did not fit on the disk.
     pub(super) gc_bytes_max: Option<u64>,
     /// The first corruption that a read has found.
     damage: OnceLock<RevLogError>,
@@ -96,7 +96,8 @@ pub struct RevisionLog<R> {
     has_missed: AtomicBool,
 }
 
-/// Sums over all segments. Every write checks them against the quota.
+/// Sums over all segments. They are kept up to date, because every write checks them against the
+/// quota.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Totals {
     bytes: u64,
@@ -143,6 +144,7 @@ pub enum ReadOutcome {
     TooLarge,
 }
 
+/// An emitted write. Reads use its bytes until it completes.
 #[derive(Codec)]
 struct PendingWrite {
     id: u64,
@@ -205,8 +207,8 @@ impl<R: DiskRead> RevisionLog<R> {
         }
     }
 
-    /// Emits the writes of one batch, which can be read at once. It is not synced: until the next
-    /// checkpoint the WAL can replay it.
+    /// Emits the writes of one batch, whose revisions are readable at once. The batch is not
+    /// synced: until the next checkpoint the WAL can replay it.
     pub fn append(&mut self, batch: &Batch<'_>, ops: &mut Vec<DiskOp>) -> AppendId {
         assert!(
             batch.applied_index >= self.applied_index,
@@ -214,58 +216,70 @@ impl<R: DiskRead> RevisionLog<R> {
             self.applied_index,
             batch.applied_index
         );
+
         let mut buffer = std::mem::take(&mut self.buffer);
         assert_eq!(buffer.len(), 0, "bytes are left of the batch before");
+
         if self.active().bytes >= self.opts.segment_bytes || std::mem::take(&mut self.should_roll) {
-            let before = self.active();
-            let name = SegmentName::appended(before.name.last + 1);
-            let chain = before.chain;
+            let previous = self.active();
+            let name = SegmentName::appended(previous.name.last + 1);
+            let chain = previous.chain;
             let segment = self.new_segment(name, chain);
             ops.push(DiskOp::Create { file: segment.file.clone() });
             buffer.copied.put_slice(&name.header(chain));
             self.totals.add(&segment);
             self.segments.push(segment);
         }
+
         let mut last = self.last;
         let active = self.segments.last_mut().expect("there is an active segment");
         assert_eq!(active.name.generation, 0, "a batch for the collected {}", active.file);
         self.totals.subtract(active);
-        // The header, if the segment is new, goes out in the same write.
+
+        // The header of a new segment goes out in the same write as its first batch.
         let offset = active.bytes - buffer.len() as u64;
-        active.chain =
-            record::encode_batch(batch, active.chain, offset, &mut buffer, &mut |slot| {
-                let revision = slot.revision();
-                assert!(revision > last, "revision {revision:?} appended after {last:?}");
-                last = revision;
-                active.push(slot);
-            });
+        let chain = active.chain;
+        let mut on_slot = |slot: Slot| {
+            let revision = slot.revision();
+            assert!(revision > last, "revision {revision:?} appended after {last:?}");
+            last = revision;
+            active.push(slot);
+        };
+        active.chain = record::encode_batch(batch, chain, offset, &mut buffer, &mut on_slot);
+
         let uid = active.uid;
         let file = active.file.clone();
         let len = buffer.len();
         active.bytes = offset + len as u64;
         self.totals.add(active);
         self.appended_bytes += len as u64;
+
         self.last = last;
         self.applied_index = batch.applied_index;
         self.term = batch.term;
         for change in batch.tables {
             self.change_table(change);
         }
+
         self.dirty.insert(uid);
         self.appends += 1;
-        if let Some(before) = self.tail.back() {
-            let end = (before.uid, before.offset + before.bytes.len() as u64);
+
+        // `read_from_tail` searches the writes, so they must ascend.
+        if let Some(previous) = self.tail.back() {
+            let end = (previous.uid, previous.offset + previous.bytes.len() as u64);
             assert!(
                 end <= (uid, offset),
                 "a write at {:?} follows one up to {end:?}",
                 (uid, offset)
             );
         }
+
         self.tail_bytes += len;
         buffer.take(offset, |offset, bytes| {
             ops.push(DiskOp::Write { file: file.clone(), offset, data: bytes.clone() });
             self.tail.push_back(PendingWrite { id: self.appends, uid, offset, bytes });
         });
+
         self.buffer = buffer;
         AppendId(self.appends)
     }
@@ -273,9 +287,12 @@ impl<R: DiskRead> RevisionLog<R> {
     /// Reports that all appends up to and including this one have been written, which releases
     /// their buffers.
     pub fn mark_written(&mut self, up_to: AppendId) {
-        while let Some(first) = self.tail.front().filter(|first| first.id <= up_to.0) {
+        while let Some(first) = self.tail.front()
+            && first.id <= up_to.0
+        {
             let uid = first.uid;
             let end = first.offset + first.bytes.len() as u64;
+
             if let Some(segment) = self.segments.iter_mut().rev().find(|segment| segment.uid == uid)
             {
                 let Segment { file, written, bytes, .. } = &*segment;
@@ -283,9 +300,11 @@ impl<R: DiskRead> RevisionLog<R> {
                 assert!(end <= *bytes, "{file}: {end} bytes are written, and {bytes} emitted");
                 segment.written = end;
             }
+
             self.tail_bytes -= first.bytes.len();
             self.tail.pop_front();
         }
+
         let writes = self.tail.len();
         let bytes = self.tail_bytes;
         assert_eq!(writes == 0, bytes == 0, "{writes} writes in flight have {bytes} bytes");
@@ -367,9 +386,9 @@ impl<R: DiskRead> RevisionLog<R> {
 
     /// Bytes of all files.
     pub fn size_on_disk(&self) -> u64 {
-        let collecting = self.gc_run.as_ref().map_or(0, |collecting| collecting.bytes());
+        let gc_bytes = self.gc_run.as_ref().map_or(0, GcRun::bytes);
 
-        self.totals.bytes + self.checkpoint_bytes + self.images.bytes + collecting
+        self.totals.bytes + self.checkpoint_bytes + self.images.bytes + gc_bytes
     }
 
     /// Whether a segment that was given to [`RevisionLog::rewrite`] is still in use.
@@ -407,14 +426,17 @@ impl<R: DiskRead> RevisionLog<R> {
         let Some(at) = segment.find((main, sub)) else {
             return Ok(None);
         };
+
         let slot = &segment.slots[at];
-        Ok(self.value(segment, slot, OnMiss::Block)?.map(|value| (value, slot.is_tombstone())))
+        let value = self.value(segment, slot, OnMiss::Block)?;
+        Ok(value.map(|value| (value, slot.is_tombstone())))
     }
 
     /// Length of a revision's value, without reading it. `None`: never written, or dead.
     pub fn value_bytes(&self, main: i64, sub: i64) -> Option<usize> {
         let segment = self.segment_of((main, sub))?;
-        Some(segment.slots[segment.find((main, sub))?].value_len())
+        let at = segment.find((main, sub))?;
+        Some(segment.slots[at].value_len())
     }
 
     /// Appends the values of many revisions to `out`, in their order. Stops at a revision that was
@@ -428,15 +450,15 @@ impl<R: DiskRead> RevisionLog<R> {
         out: &mut Vec<Bytes>,
     ) -> Result<Option<(i64, i64)>, RevLogError> {
         let mut unlimited = usize::MAX;
-        Ok(match self.read_values(revisions, out, &mut unlimited, OnMiss::Block)? {
-            ReadOutcome::Missing(revision) => Some(revision),
-            _ => None,
-        })
+        match self.read_values(revisions, out, &mut unlimited, OnMiss::Block)? {
+            ReadOutcome::Missing(revision) => Ok(Some(revision)),
+            _ => Ok(None),
+        }
     }
 
     /// Like [`RevisionLog::read_all`], but never blocks on the device, and reads at most
-    /// `bytes_left`, which it reduces. Unless it is complete, `out` gets only some of the values.
-    /// All that miss the page cache are prefetched in parallel.
+    /// `bytes_left`, which it reduces. Unless the outcome is `Complete`, `out` gets only some of
+    /// the values. All values that miss the page cache are prefetched in parallel.
     pub fn try_read_all(
         &self,
         revisions: impl IntoIterator<Item = (i64, i64)>,
@@ -452,14 +474,20 @@ impl<R: DiskRead> RevisionLog<R> {
         revision: (i64, i64),
         bytes_left: &mut usize,
     ) -> Result<Result<Bytes, ReadOutcome>, RevLogError> {
-        let found = self.segment_of(revision).and_then(|at| Some((at, at.find(revision)?)));
-        let Some((segment, at)) = found else { return Ok(Err(ReadOutcome::Missing(revision))) };
+        let Some(segment) = self.segment_of(revision) else {
+            return Ok(Err(ReadOutcome::Missing(revision)));
+        };
+        let Some(at) = segment.find(revision) else {
+            return Ok(Err(ReadOutcome::Missing(revision)));
+        };
         let slot = &segment.slots[at];
+
         let Some(left) = bytes_left.checked_sub(slot.value_len()) else {
             return Ok(Err(ReadOutcome::TooLarge));
         };
         *bytes_left = left;
-        Ok(self.value(segment, slot, OnMiss::Prefetch)?.ok_or(ReadOutcome::WouldBlock))
+        let value = self.value(segment, slot, OnMiss::Prefetch)?;
+        Ok(value.ok_or(ReadOutcome::WouldBlock))
     }
 
     /// Whether a non-blocking read has missed the page cache since [`RevisionLog::clear_miss`].
@@ -481,21 +509,26 @@ impl<R: DiskRead> RevisionLog<R> {
     ) -> Result<ReadOutcome, RevLogError> {
         let mut outcome = ReadOutcome::Complete;
         let mut revisions = revisions.into_iter();
-        let mut asked: Vec<((i64, i64), &Segment)> = Vec::with_capacity(PREFETCH_BATCH.get());
+        let mut requested: Vec<((i64, i64), &Segment)> = Vec::with_capacity(PREFETCH_BATCH.get());
         let mut found: Vec<(&Segment, &Slot)> = Vec::with_capacity(PREFETCH_BATCH.get());
+
         loop {
+            // Load the first slot that each search will probe. `touched` only keeps the compiler
+            // from removing these loads.
             let mut touched = 0;
             for revision in revisions.by_ref().take(PREFETCH_BATCH.get()) {
                 let Some(segment) = self.segment_of(revision) else {
                     return Ok(ReadOutcome::Missing(revision));
                 };
                 touched ^= segment.prefetch(revision);
-                asked.push((revision, segment));
+                requested.push((revision, segment));
             }
-            if asked.is_empty() {
+            if requested.is_empty() {
                 return Ok(outcome);
             }
-            for (revision, segment) in asked.drain(..) {
+
+            // Find the slots, and charge their values to the byte limit.
+            for (revision, segment) in requested.drain(..) {
                 let Some(at) = segment.find(revision) else {
                     return Ok(ReadOutcome::Missing(revision));
                 };
@@ -505,6 +538,8 @@ impl<R: DiskRead> RevisionLog<R> {
                 *bytes_left = left;
                 found.push((segment, &segment.slots[at]));
             }
+
+            // Load every cache line of the records that are in the block cache.
             let cache = self.cache();
             let mut records: [&[u8]; _] = [&[]; PREFETCH_BATCH.production()];
             for (record, (segment, slot)) in records.iter_mut().zip(&found) {
@@ -517,6 +552,7 @@ impl<R: DiskRead> RevisionLog<R> {
             }
             drop(cache);
             black_box(touched);
+
             for (segment, slot) in found.drain(..) {
                 match self.value(segment, slot, on_miss)? {
                     Some(value) => out.push(value),
@@ -537,11 +573,13 @@ impl<R: DiskRead> RevisionLog<R> {
         let Some(segment) = self.segments[..at].last_mut() else { return false };
 
         self.totals.subtract(segment);
-        let died = segment.mark_dead((main, sub));
+        let was_live = segment.mark_dead((main, sub));
         self.totals.add(segment);
 
-        self.dead_count += u64::from(died);
-        died
+        if was_live {
+            self.dead_count += 1;
+        }
+        was_live
     }
 
     pub(super) fn active(&self) -> &Segment {
@@ -554,13 +592,16 @@ impl<R: DiskRead> RevisionLog<R> {
     pub(super) fn new_segment(&mut self, name: SegmentName, chain: u32) -> Segment {
         self.next_uid += 1;
         let mut segment = Segment::new(&self.dir, name, self.next_uid, self.last, chain);
-        let full = self.segments.last().filter(|before| before.bytes >= self.opts.segment_bytes);
+
+        let full =
+            self.segments.last().filter(|previous| previous.bytes >= self.opts.segment_bytes);
         let slots = match full {
-            Some(before) => before.slots.len() + before.slots.len() / 8,
+            Some(previous) => previous.slots.len() + previous.slots.len() / 8,
             None => {
                 usize::try_from(self.opts.segment_bytes / RECORD_BYTES_GUESS.get()).unwrap_or(0)
             }
         };
+
         Arc::make_mut(&mut segment.slots).reserve_exact(slots);
         segment
     }
@@ -569,11 +610,13 @@ impl<R: DiskRead> RevisionLog<R> {
         self.tables[change.table as usize].change(&change.key, change.value.as_ref());
     }
 
+    /// The only segment that can hold `revision`.
     fn segment_of(&self, revision: (i64, i64)) -> Option<&Segment> {
         let at = self.segments.partition_point(|segment| segment.low < revision);
         self.segments.get(at.checked_sub(1)?)
     }
 
+    /// The value of a whole record. A wrong checksum is also remembered as the log's damage.
     pub(super) fn verify_record(
         &self,
         segment: &Segment,
@@ -583,11 +626,8 @@ impl<R: DiskRead> RevisionLog<R> {
         record::check_record(slot, record).ok_or_else(|| {
             let file = segment.file.clone();
             let offset = u64::from(slot.offset);
-            self.record_if_corrupt(RevLogError::Corrupt {
-                file,
-                offset,
-                what: "damaged revision record",
-            })
+            let what = "damaged revision record";
+            self.record_if_corrupt(RevLogError::Corrupt { file, offset, what })
         })
     }
 
@@ -609,7 +649,7 @@ impl<R: DiskRead> RevisionLog<R> {
         error
     }
 
-    /// The value of a record, checked. `None`: it is being prefetched.
+    /// Reads and verifies the value of a record. Returns `None` if it is being prefetched.
     fn value(
         &self,
         segment: &Segment,
@@ -623,16 +663,22 @@ impl<R: DiskRead> RevisionLog<R> {
             let offset = offset + RECORD_HEADER_BYTES as u64;
             return Ok(Some(self.read_from_tail(segment, offset, slot.value_len())));
         }
+
         let block = offset / BLOCK_BYTES.get();
         let start = (offset % BLOCK_BYTES.get()) as usize;
         let end = start + len;
+
+        // A record that spans blocks has no bit in the cache, and is verified on every read.
         if end > BLOCK_BYTES.get() as usize {
-            let record = match len > CACHED_RECORD_BYTES_MAX.get() {
-                true => self.read_exact(segment, offset, len, on_miss)?,
-                false => self.read_across_blocks(segment, block, start, len, on_miss)?,
+            let record = if len > CACHED_RECORD_BYTES_MAX.get() {
+                self.read_exact(segment, offset, len, on_miss)?
+            } else {
+                self.read_across_blocks(segment, block, start, len, on_miss)?
             };
             return record.map(|record| self.verify_record(segment, slot, &record)).transpose();
         }
+
+        // A record within one block is verified once while the block stays cached.
         let key = (segment.uid, block as u32);
         let cached = self.cache().record(key, start, end);
         let record = match cached {
@@ -646,6 +692,7 @@ impl<R: DiskRead> RevisionLog<R> {
                 None => return Ok(None),
             },
         };
+
         let value = self.verify_record(segment, slot, &record)?;
         self.cache().mark_verified(key, start);
         Ok(Some(value))
@@ -668,6 +715,7 @@ impl<R: DiskRead> RevisionLog<R> {
             if let Some(bytes) = self.block(segment, block, end, on_miss)? {
                 record.put_slice(&bytes[start..end]);
             }
+
             left -= end - start;
             block += 1;
             start = 0;
@@ -688,14 +736,19 @@ impl<R: DiskRead> RevisionLog<R> {
         if cached.is_some() {
             return Ok(cached);
         }
+
         // Read no further than `written`: bytes that are being written may be read in any state,
         // and must not be cached.
         let offset = block * BLOCK_BYTES.get();
         let end = segment.written;
         let available = (end - offset).min(BLOCK_BYTES.get()) as usize;
         assert!(len <= available, "{}: {len} bytes at {offset} reach beyond {end}", segment.file);
+
         let bytes = self.read_exact(segment, offset, available, on_miss)?;
-        Ok(bytes.inspect(|bytes| self.cache().insert(key, bytes.clone())))
+        if let Some(bytes) = &bytes {
+            self.cache().insert(key, bytes.clone());
+        }
+        Ok(bytes)
     }
 
     fn cache(&self) -> std::sync::MutexGuard<'_, BlockCache> {
@@ -706,6 +759,7 @@ impl<R: DiskRead> RevisionLog<R> {
         self.cache().evict_segment(uid);
     }
 
+    /// Reads `len` bytes of a segment's file. Returns `None` if they are being prefetched.
     fn read_exact(
         &self,
         segment: &Segment,
@@ -717,10 +771,12 @@ impl<R: DiskRead> RevisionLog<R> {
             OnMiss::Block => self.reader.read_at(&segment.file, offset, len).map(Some),
             OnMiss::Prefetch => self.reader.try_read_at(&segment.file, offset, len),
         };
+
         let Some(bytes) = read.map_err(|error| self.record_if_corrupt(error.into()))? else {
             self.has_missed.store(true, Ordering::Relaxed);
             return Ok(None);
         };
+
         if bytes.len() < len {
             return Err(self.record_if_corrupt(RevLogError::Corrupt {
                 file: segment.file.clone(),
@@ -738,10 +794,13 @@ impl<R: DiskRead> RevisionLog<R> {
             self.tail.partition_point(|write| (write.uid, write.offset) <= (segment.uid, offset));
         let write = &self.tail[at.checked_sub(1).expect("what is not written is in the tail")];
         assert_eq!(write.uid, segment.uid, "{}: byte {offset} is not in the tail", segment.file);
+
         let start = (offset - write.offset) as usize;
         if start + len <= write.bytes.len() {
             return write.bytes.slice(start..start + len);
         }
+
+        // The record continues in the next write, which is its shared value.
         let record = [&write.bytes[start..], &self.tail[at].bytes].concat();
         assert_eq!(record.len(), len, "{}: the record at byte {offset}", segment.file);
         record.into()

@@ -79,8 +79,8 @@ impl Slot {
     pub(super) fn encoded(&self) -> [u8; SLOT_BYTES] {
         let words = [self.main_high, self.main_low, self.sub, self.offset, self.len & !DEAD];
         let mut bytes = [0; SLOT_BYTES];
-        for (at, word) in bytes.chunks_exact_mut(4).zip(words) {
-            at.copy_from_slice(&word.to_le_bytes());
+        for (field, word) in bytes.chunks_exact_mut(4).zip(words) {
+            field.copy_from_slice(&word.to_le_bytes());
         }
         bytes
     }
@@ -90,7 +90,10 @@ impl Slot {
         let main_high = from.get_u32_le();
         let main_low = from.get_u32_le();
         let sub = from.get_u32_le();
-        Slot { main_high, main_low, sub, offset: from.get_u32_le(), len: from.get_u32_le() & !DEAD }
+        let offset = from.get_u32_le();
+        let len = from.get_u32_le() & !DEAD;
+
+        Slot { main_high, main_low, sub, offset, len }
     }
 }
 
@@ -105,21 +108,25 @@ pub(super) fn encode_batch(
 ) -> u32 {
     let is_shared = |value: &Bytes| value.len() >= SHARED_BYTES_MIN.get();
     let values = || batch.revisions.iter().map(|revision| &revision.value);
-    let revisions = values().map(|value| RECORD_HEADER_BYTES + value.len()).sum::<usize>();
-    let tables = batch.tables.iter().map(table_record_len).sum::<usize>();
-    let body = u32::try_from(revisions + tables).expect("a batch is shorter than 4 GiB");
-    let shared = values().filter(|value| is_shared(value)).map(Bytes::len).sum::<usize>();
-    out.copied.reserve(BATCH_HEADER_BYTES + body as usize - shared);
+    let revision_bytes = values().map(|value| RECORD_HEADER_BYTES + value.len()).sum::<usize>();
+    let table_bytes = batch.tables.iter().map(table_record_len).sum::<usize>();
+    let body_len =
+        u32::try_from(revision_bytes + table_bytes).expect("a batch is shorter than 4 GiB");
+    let shared_bytes = values().filter(|value| is_shared(value)).map(Bytes::len).sum::<usize>();
+    out.copied.reserve(BATCH_HEADER_BYTES + body_len as usize - shared_bytes);
+
+    // The header's chain value is filled in at the end, when the whole body is known.
     let start = out.copied.len();
-    let end = out.len() + BATCH_HEADER_BYTES + body as usize;
-    out.copied.put_u32_le(body);
+    let end = out.len() + BATCH_HEADER_BYTES + body_len as usize;
+    out.copied.put_u32_le(body_len);
     out.copied.put_u32_le(0);
     out.copied.put_u64_le(batch.applied_index);
     out.copied.put_u64_le(batch.term);
     out.copied.put_u32_le(batch.revisions.len() as u32);
     out.copied.put_u32_le(batch.tables.len() as u32);
-    // `chain` covers the copied bytes before `chained`, and the shared values among them.
-    let mut chain = crc32c::crc32c_append(chain, &body.to_le_bytes());
+
+    // `chain` covers the copied bytes before position `chained`, and the shared values among them.
+    let mut chain = crc32c::crc32c_append(chain, &body_len.to_le_bytes());
     let mut chained = start + 8;
     for RevisionRecord { main, sub, tombstone, value } in batch.revisions {
         let slot = Slot::new(*main, *sub, *tombstone, base + out.len() as u64, value.len());
@@ -130,11 +137,13 @@ pub(super) fn encode_batch(
         out.copied.put_i64_le(*sub);
         let crc = crc32c::crc32c_append(crc32c::crc32c(&out.copied[at + 4..]), value);
         out.copied[at..at + 4].copy_from_slice(&crc.to_le_bytes());
+
         debug_assert_eq!(
             decode_record_header(&out.copied[at..], slot.offset.into()),
             Some(slot),
             "the record is not read as it was written"
         );
+
         if is_shared(value) {
             chain = crc32c::crc32c_append(chain, &out.copied[chained..]);
             chain = crc32c::crc32c_append(chain, value);
@@ -145,15 +154,18 @@ pub(super) fn encode_batch(
         }
         on_slot(slot);
     }
+
     for change in batch.tables {
         encode_table_record(change.table, &change.key, change.value.as_ref(), &mut out.copied);
     }
+
     assert_eq!(out.len(), end, "length of a batch");
     let chain = crc32c::crc32c_append(chain, &out.copied[chained..]);
     out.copied[start + 4..start + 8].copy_from_slice(&chain.to_le_bytes());
     chain
 }
 
+/// The chain value after a whole batch. It covers all bytes except the field that stores it.
 pub(super) fn chain_after(chain: u32, batch: &[u8]) -> u32 {
     let chain = crc32c::crc32c_append(chain, &batch[..4]);
     crc32c::crc32c_append(chain, &batch[8..])
@@ -180,11 +192,12 @@ pub(super) fn encode_table_record(
     out.put_slice(value.map_or(&[], |value| &value[..]));
 }
 
-/// Takes a table record; `None` if there is none.
+/// Takes a table record from the front of `from`. Returns `None` if the bytes are malformed.
 pub(super) fn decode_table_record(from: &mut Bytes) -> Option<TableRecord> {
     if from.len() < TABLE_HEADER_BYTES {
         return None;
     }
+
     let table = Table::parse(from.get_u8())?;
     let present = from.get_u8();
     from.advance(2);
@@ -193,6 +206,7 @@ pub(super) fn decode_table_record(from: &mut Bytes) -> Option<TableRecord> {
     if present > 1 || key_len.checked_add(value_len)? > from.len() {
         return None;
     }
+
     let key = from.split_to(key_len);
     let value = from.split_to(value_len);
     Some(TableRecord { table, key, value: (present == 1).then_some(value) })
@@ -215,13 +229,10 @@ impl BatchHeader {
         from.advance(4);
         let applied_index = from.get_u64_le();
         let term = from.get_u64_le();
-        BatchHeader {
-            body_len,
-            applied_index,
-            term,
-            revisions: from.get_u32_le(),
-            tables: from.get_u32_le(),
-        }
+        let revisions = from.get_u32_le();
+        let tables = from.get_u32_le();
+
+        BatchHeader { body_len, applied_index, term, revisions, tables }
     }
 }
 
@@ -243,6 +254,7 @@ pub(super) fn decode_batch(
     let header = BatchHeader::parse(&batch);
     let end = at + batch.len() as u64;
     batch.advance(BATCH_HEADER_BYTES);
+
     for _ in 0..header.revisions {
         let offset = end - batch.len() as u64;
         let slot = decode_record_header(&batch, offset)?;
@@ -252,12 +264,14 @@ pub(super) fn decode_batch(
         batch.advance(slot.record_len());
         on_slot(slot);
     }
+
     for _ in 0..header.tables {
         change(decode_table_record(&mut batch)?);
     }
     batch.is_empty().then_some(())
 }
 
+/// The slot of the record at `offset`, from its header. The checksum is not verified.
 pub(super) fn decode_record_header(mut from: &[u8], offset: u64) -> Option<Slot> {
     if from.len() < RECORD_HEADER_BYTES {
         return None;
@@ -266,25 +280,24 @@ pub(super) fn decode_record_header(mut from: &[u8], offset: u64) -> Option<Slot>
     let len = from.get_u32_le();
     let main = from.get_i64_le();
     let sub = from.get_i64_le();
+
     let offset = u32::try_from(offset).ok()?;
-    let valid = main >= 0 && len & DEAD == 0;
     let sub = u32::try_from(sub).ok()?;
-    valid.then_some(Slot {
-        main_high: (main >> 32) as u32,
-        main_low: main as u32,
-        sub,
-        offset,
-        len,
-    })
+    if main < 0 || len & DEAD != 0 {
+        return None;
+    }
+
+    Some(Slot { main_high: (main >> 32) as u32, main_low: main as u32, sub, offset, len })
 }
 
 /// The value of a whole record, if `slot` describes this record and its checksum is good.
 pub(super) fn check_record(slot: &Slot, record: &Bytes) -> Option<Bytes> {
     let crc = u32::from_le_bytes(record.get(..4)?.try_into().expect("four bytes"));
     let found = decode_record_header(record, u64::from(slot.offset))?;
-    let same = found.revision() == slot.revision()
+
+    let is_intact = found.revision() == slot.revision()
         && found.record_len() == record.len()
         && found.is_tombstone() == slot.is_tombstone()
         && crc32c::crc32c(&record[4..]) == crc;
-    same.then(|| record.slice(RECORD_HEADER_BYTES..))
+    is_intact.then(|| record.slice(RECORD_HEADER_BYTES..))
 }

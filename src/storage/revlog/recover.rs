@@ -43,9 +43,12 @@ impl<R: DiskRead> InspectedLog<R> {
         if !exists(disk, &dir)? {
             return Ok(None);
         }
+
         let names = disk.list(&dir)?;
         let mut files: Vec<_> = names.iter().filter_map(|name| SegmentName::parse(name)).collect();
         files.sort_unstable();
+
+        // The checkpoint gives the durable state, and the batches after it continue that state.
         let file = checkpoint::checkpoint_file(&dir);
         let mut log = RevisionLog::empty(reader, dir, opts);
         let body = sealed::read(disk, &file, CHECKPOINT_MAGIC)?;
@@ -55,6 +58,7 @@ impl<R: DiskRead> InspectedLog<R> {
         log.salt = manifest.salt;
         log.load_segments(disk, &manifest, &files, &file)?;
         log.load_state(&manifest);
+
         let mut unsynced = Vec::new();
         let cut = log.replay_batches(disk, &manifest, &files, &mut unsynced)?;
         let mut recovered = Recovered {
@@ -68,7 +72,9 @@ impl<R: DiskRead> InspectedLog<R> {
         log.on_segments_changed();
 
         let damaged_images = log.load_image(disk, &names, manifest.dead_count, &mut recovered)?;
+        // An image that is not exact must not reach a caller who expects an exact one.
         let outdated_image = recovered.index_image.take_if(|_| log.index_bytes().is_none());
+
         Ok(Some(InspectedLog { log, recovered, names, unsynced, damaged_images, outdated_image }))
     }
 
@@ -103,10 +109,12 @@ impl<R: DiskRead> InspectedLog<R> {
         quarantine: Option<&FileName>,
     ) -> Result<(RevisionLog<R>, Vec<FileName>), RevLogError> {
         let mut kept = Vec::new();
+
         // Rewrite these bytes, so that the next checkpoint's sync covers them.
         for (file, range) in &self.unsynced {
             rewrite_range(disk, file, range.clone())?;
         }
+
         if let Some(dir) = quarantine {
             match self.quarantine_discarded(disk, dir, &mut kept) {
                 // The WAL has these entries, and a full disk must not prevent a start.
@@ -114,6 +122,7 @@ impl<R: DiskRead> InspectedLog<R> {
                 Err(error) => return Err(error.into()),
             }
         }
+
         if let Some(TornTail { file, offset, .. }) = self.recovered.cut {
             // The truncation must be durable. Otherwise a power loss could keep the next batch
             // written here, but not the new length. The stale bytes after it would then reappear,
@@ -121,6 +130,7 @@ impl<R: DiskRead> InspectedLog<R> {
             disk.execute(&DiskOp::SetLen { file: file.clone(), len: offset })?;
             disk.execute(&DiskOp::Sync { file })?;
         }
+
         self.log.remove_unreferenced_files(disk, &self.names)?;
         Ok((self.log, kept))
     }
@@ -135,9 +145,11 @@ impl<R: DiskRead> InspectedLog<R> {
         let active = self.log.active().name;
         let segments = self.names.iter().filter_map(|name| SegmentName::parse(name));
         let later = segments.filter(|name| name.first > active.last);
-        for file in later.map(|name| name.file(&self.log.dir)).chain(self.damaged_images.clone()) {
+        let later_files = later.map(|name| name.file(&self.log.dir));
+        for file in later_files.chain(self.damaged_images.clone()) {
             kept.push(quarantine::move_into(disk, dir, &file)?);
         }
+
         if let Some(TornTail { file, offset, .. }) = &self.recovered.cut {
             let name = format!("{}.from-byte-{offset}", file.base());
             let mut ops = Vec::new();
@@ -152,21 +164,24 @@ impl<R: DiskRead> InspectedLog<R> {
 
 impl<R: DiskRead> RevisionLog<R> {
     /// Opens the log in `dir`, or makes an empty one. `reader` is a second handle of the same disk,
-    /// kept for reads. A torn end is dropped: [`InspectedLog::open`] can keep it.
+    /// kept for reads. A torn tail is dropped. To keep it, use [`InspectedLog::open`].
     pub fn open(
         disk: &mut impl Disk,
         reader: R,
         dir: FileName,
         opts: RevLogOptions,
     ) -> Result<(RevisionLog<R>, Recovered), RevLogError> {
-        if disk.len(&checkpoint::checkpoint_file(&dir))?.is_none() {
-            return Ok((RevisionLog::create(disk, reader, dir, opts, 0)?, Recovered::default()));
-        }
         let file = checkpoint::checkpoint_file(&dir);
+        if disk.len(&file)?.is_none() {
+            let log = RevisionLog::create(disk, reader, dir, opts, 0)?;
+            return Ok((log, Recovered::default()));
+        }
+
         let inspected = InspectedLog::read(disk, reader, dir, opts)?;
         let inspected = inspected.ok_or(RevLogError::Missing { file })?;
         let recovered = inspected.recovered.clone();
-        Ok((inspected.open(disk, None)?.0, recovered))
+        let (log, _) = inspected.open(disk, None)?;
+        Ok((log, recovered))
     }
 
     /// Creates an empty log with a durable checkpoint in `dir`, which must not hold one. `salt`
@@ -183,6 +198,7 @@ impl<R: DiskRead> RevisionLog<R> {
             let reason = "a revision log exists already".to_owned();
             return Err(DiskError::Io { file, action: "create", reason }.into());
         }
+
         let mut ops = Vec::new();
         let (mut log, ticket) = RevisionLog::begin_create_salted(reader, dir, opts, salt, &mut ops);
         ops.iter().try_for_each(|op| disk.execute(op))?;
@@ -225,6 +241,7 @@ impl<R: DiskRead> RevisionLog<R> {
         self.dirty.insert(segment.uid);
         self.segments.push(segment);
         self.on_segments_changed();
+
         ops.push(DiskOp::Create { file: file.clone() });
         ops.push(DiskOp::Write { file, offset: 0, data: first.header(chain) });
         ops.push(DiskOp::SyncDir { dir: self.dir.parent() });
@@ -235,6 +252,7 @@ impl<R: DiskRead> RevisionLog<R> {
     /// refers to files by name.
     pub fn set_dir(&mut self, dir: FileName) {
         assert!(self.gc_run.is_none() && self.live_file_write.is_none(), "files are being written");
+
         for segment in &mut self.segments {
             segment.file = segment.name.file(&dir);
         }
@@ -252,6 +270,8 @@ impl<R: DiskRead> RevisionLog<R> {
         files: &[SegmentName],
         file: &FileName,
     ) -> Result<(), RevLogError> {
+        // The highest segment number that is dealt with. One collected file may cover several
+        // listed segments.
         let mut covered = None;
         for listed in &manifest.segments {
             if covered >= Some(listed.name.last) {
@@ -261,6 +281,8 @@ impl<R: DiskRead> RevisionLog<R> {
                 return Err(corrupt(file, 0, "the list of segments is out of order"));
             }
             covered = Some(listed.name.last);
+
+            // The collector may have replaced the listed segment after the checkpoint.
             let newer = files.iter().filter(|name| name.supersedes(listed.name));
             if let Some(newer) = newer.max_by_key(|name| name.generation) {
                 covered = Some(newer.last);
@@ -276,6 +298,7 @@ impl<R: DiskRead> RevisionLog<R> {
                 return Err(RevLogError::Missing { file: listed.name.file(&self.dir) });
             }
         }
+
         match self.segments.last() {
             Some(last) if last.name == SegmentName::appended(manifest.segment) => Ok(()),
             _ => Err(corrupt(file, 0, "the active segment is not listed")),
@@ -293,17 +316,19 @@ impl<R: DiskRead> RevisionLog<R> {
         let mut segment = Segment::new(&self.dir, name, self.next_uid, listed.low, 0);
         let file = segment.file.clone();
         let len = disk.len(&file)?.unwrap_or(0);
-        segment.chain =
-            chain_of_header(&disk.read_at(&file, 0, SEGMENT_HEADER_BYTES as usize)?, name)
-                .ok_or_else(|| corrupt(&file, 0, "damaged segment header"))?;
+        let header = disk.read_at(&file, 0, SEGMENT_HEADER_BYTES as usize)?;
+        segment.chain = chain_of_header(&header, name)
+            .ok_or_else(|| corrupt(&file, 0, "damaged segment header"))?;
         if !self.is_own_segment(name, segment.chain) {
             return Err(corrupt(&file, 0, "the segment is another store's"));
         }
+
         if live_version != NO_VERSION {
             let live_file = name.live_file(&self.dir, live_version);
             let body = sealed::read(disk, &live_file, LIVE_MAGIC)?;
-            let loaded = segment.load_live(live_version, body);
-            loaded.ok_or_else(|| corrupt(&live_file, 0, "about another segment"))?;
+            if segment.load_live(live_version, body).is_none() {
+                return Err(corrupt(&live_file, 0, "about another segment"));
+            }
             if segment.bytes > len {
                 return Err(corrupt(&file, len, "the file ends before its records"));
             }
@@ -318,15 +343,19 @@ impl<R: DiskRead> RevisionLog<R> {
             // An older version, which writes 0, may have run in between.
             return chain == self.salt || chain == 0 || self.salt == 0;
         }
-        let before = self.segments.last();
-        let before = before.filter(|before| before.name == SegmentName::appended(name.first - 1));
-        before.is_none_or(|before| before.chain == chain)
+
+        let previous_name = SegmentName::appended(name.first - 1);
+        match self.segments.last() {
+            Some(previous) if previous.name == previous_name => previous.chain == chain,
+            _ => true,
+        }
     }
 
     fn load_state(&mut self, manifest: &Manifest) {
         for change in &manifest.tables {
             self.change_table(change);
         }
+
         self.dead_count = manifest.dead_count;
         self.checkpoint_dead_count = manifest.dead_count;
         self.durable_index = manifest.applied_index;
@@ -348,32 +377,36 @@ impl<R: DiskRead> RevisionLog<R> {
         let active = self.segments.last_mut().expect("load_segments checked");
         let file = active.file.clone();
         let from = active.bytes;
+
+        // Up to the checkpoint's position, only the slots have to be rebuilt.
         let mut batches = BatchReader::open(disk, active)?;
         while batches.offset < manifest.offset {
             let at = batches.offset;
             let Some((_, batch)) = batches.next(disk)? else {
                 return Err(corrupt(&file, at, "damaged batch before the checkpoint"));
             };
-            // Tables up to here are in the checkpoint.
+            // The checkpoint has the tables up to here, so their changes are ignored.
             index_batch(active, batch, at, &mut |_| {}).map_err(|what| corrupt(&file, at, what))?;
         }
         if batches.offset != manifest.offset || batches.chain != manifest.chain {
             return Err(corrupt(&file, from, "the batches are not those of the checkpoint"));
         }
+
+        // Each round replays the valid batches of one segment.
         let mut unproven_from = manifest.offset;
         loop {
             let mut changes: Vec<TableRecord> = Vec::new();
-            let active = self.segments.last_mut().expect("there is one");
+            let active = self.segments.last_mut().expect("there is an active segment");
             while let Some((header, batch)) = batches.next(disk)? {
                 let at = batches.offset - batch.len() as u64;
                 if index_batch(active, batch, at, &mut |change| changes.push(change)).is_err() {
-                    // The chain holds, but the batch is unreadable: it was not torn, but written
-                    // wrong.
+                    // The chain value is right, so the batch was not torn, but written wrong.
                     return Err(corrupt(&active.file, at, "unreadable batch"));
                 }
                 self.applied_index = header.applied_index;
                 self.term = header.term;
             }
+
             let end = batches.offset;
             let chain = batches.chain;
             let file_bytes = batches.file_bytes;
@@ -382,15 +415,20 @@ impl<R: DiskRead> RevisionLog<R> {
             active.chain = chain;
             unsynced.push((active.file.clone(), unproven_from..end));
             unproven_from = 0;
+
             if let Some(slot) = active.slots.last() {
                 self.last = self.last.max(slot.revision());
             }
             let file = active.file.clone();
             let number = active.name.last;
             let uid = active.uid;
-            changes.drain(..).for_each(|change| self.change_table(&change));
+            for change in changes {
+                self.change_table(&change);
+            }
             self.dirty.insert(uid);
 
+            // The log continues in the next segment only if this one is complete, and the next
+            // header continues the chain.
             let next = SegmentName::appended(number + 1);
             if end == file_bytes && files.contains(&next) {
                 let header =
@@ -402,20 +440,19 @@ impl<R: DiskRead> RevisionLog<R> {
                     continue;
                 }
             }
-            return Ok((end < file_bytes).then(|| TornTail {
-                file,
-                offset: end,
-                bytes: file_bytes - end,
-            }));
+            if end < file_bytes {
+                return Ok(Some(TornTail { file, offset: end, bytes: file_bytes - end }));
+            }
+            return Ok(None);
         }
     }
 
-    /// Finds the newest usable index image. Returns the damaged ones.
+    /// Finds the newest usable index image. Returns the files of the damaged images that it met.
     fn load_image(
         &mut self,
         disk: &impl DiskRead,
         names: &[String],
-        deaths: u64,
+        dead_count: u64,
         recovered: &mut Recovered,
     ) -> Result<Vec<FileName>, RevLogError> {
         let mut damaged = Vec::new();
@@ -425,6 +462,7 @@ impl<R: DiskRead> RevisionLog<R> {
         });
         let mut mains: Vec<i64> = mains.filter(|main| (0..=self.last.0).contains(main)).collect();
         mains.sort_unstable();
+
         for main in mains.into_iter().rev() {
             let file = checkpoint::index_file(&self.dir, main);
             let mut body = match sealed::read(disk, &file, INDEX_MAGIC) {
@@ -437,16 +475,17 @@ impl<R: DiskRead> RevisionLog<R> {
                     continue;
                 }
             };
+
             let bytes = (body.len() + sealed::HEADER_BYTES) as u64;
             if body.len() < 16 || body.get_i64_le() != main {
                 continue;
             }
 
-            let image_deaths = checkpoint::salted(body.get_u64_le(), self.salt);
-            if image_deaths <= deaths {
+            let image_dead_count = checkpoint::salted(body.get_u64_le(), self.salt);
+            if image_dead_count <= dead_count {
                 self.images.files.push(file);
                 self.images.bytes = bytes;
-                self.images.dead_count = Some(image_deaths);
+                self.images.dead_count = Some(image_dead_count);
                 recovered.index_image = Some((main, body));
                 break;
             }
@@ -464,15 +503,16 @@ impl<R: DiskRead> RevisionLog<R> {
         let mut wanted = BTreeSet::new();
         let mut want = |file: &FileName| wanted.insert(file.base().to_string());
         want(&checkpoint::checkpoint_file(&self.dir));
-        self.images.files.iter().for_each(|file| {
+        for file in &self.images.files {
             want(file);
-        });
+        }
         for segment in &self.segments {
             want(&segment.file);
             if segment.live_version != NO_VERSION {
                 want(&segment.name.live_file(&self.dir, segment.live_version));
             }
         }
+
         for name in names.iter().filter(|name| !wanted.contains(*name) && is_own_file(name)) {
             disk.execute(&DiskOp::Remove { file: self.dir.join(name) })?;
         }
@@ -502,6 +542,7 @@ pub fn is_own_file(name: &str) -> bool {
     let is_hex = |digits: &str| u64::from_str_radix(digits, 16).is_ok();
     let image = name.strip_prefix("index-").and_then(|rest| rest.strip_suffix(".idx"));
     let live = name.strip_suffix(".live").and_then(|rest| rest.rsplit_once('.'));
+
     name == "checkpoint"
         || SegmentName::parse(name).is_some()
         || image.is_some_and(is_hex)
@@ -517,6 +558,7 @@ fn exists(disk: &impl DiskRead, dir: &FileName) -> Result<bool, RevLogError> {
     if disk.len(&file)?.is_some() {
         return Ok(true);
     }
+
     for name in disk.list(dir)?.iter().filter_map(|name| SegmentName::parse(name)) {
         let len = disk.len(&name.file(dir))?.unwrap_or(0);
         if name != SegmentName::appended(0) || len > SEGMENT_HEADER_BYTES {
@@ -526,6 +568,8 @@ fn exists(disk: &impl DiskRead, dir: &FileName) -> Result<bool, RevLogError> {
     Ok(false)
 }
 
+/// Adds the revisions of the batch at offset `at` to the slots of `segment`, and passes its table
+/// records to `change`.
 pub(super) fn index_batch(
     segment: &mut Segment,
     batch: Bytes,
@@ -533,22 +577,18 @@ pub(super) fn index_batch(
     change: &mut dyn FnMut(TableRecord),
 ) -> Result<(), &'static str> {
     let mut last = segment.slots.last().map_or(segment.low, |slot| slot.revision());
-    let mut ascending = true;
-    let taken = record::decode_batch(
-        batch,
-        at,
-        &mut |slot| {
-            ascending &= slot.revision() > last;
-            last = slot.revision();
-            segment.push(slot);
-        },
-        change,
-    );
-    match taken {
-        Some(()) if ascending => Ok(()),
-        Some(()) => Err("revisions out of order"),
-        None => Err("unreadable batch"),
+    let mut is_ascending = true;
+    let mut on_slot = |slot: record::Slot| {
+        is_ascending &= slot.revision() > last;
+        last = slot.revision();
+        segment.push(slot);
+    };
+
+    record::decode_batch(batch, at, &mut on_slot, change).ok_or("unreadable batch")?;
+    if !is_ascending {
+        return Err("revisions out of order");
     }
+    Ok(())
 }
 
 /// The chain value in a segment's header, if the header belongs to this segment.
@@ -586,6 +626,7 @@ impl BatchReader {
         Ok(BatchReader { file, file_bytes, offset, chain, chunk: Bytes::new(), chunk_at: 0 })
     }
 
+    /// The next batch with its header. Returns `None` at the end of the valid chain.
     pub(super) fn next(
         &mut self,
         disk: &impl DiskRead,
@@ -595,12 +636,14 @@ impl BatchReader {
         };
         let header = BatchHeader::parse(&header);
         let len = BATCH_HEADER_BYTES as u64 + header.body_len;
+
         let Some(batch) = self.bytes(disk, len)? else {
             return Ok(None);
         };
         let Some(chain) = record::check_chain(self.chain, &batch) else {
             return Ok(None);
         };
+
         self.chain = chain;
         self.offset += len;
         Ok(Some((header, batch)))
@@ -611,6 +654,7 @@ impl BatchReader {
         if len > self.file_bytes.saturating_sub(self.offset) {
             return Ok(None);
         }
+
         let len = len as usize;
         let start = self.offset.saturating_sub(self.chunk_at) as usize;
         if self.offset < self.chunk_at || start + len > self.chunk.len() {

@@ -54,7 +54,8 @@ impl Rows {
     /// The value of `key`, if present.
     pub fn get(&self, key: &[u8]) -> Option<Bytes> {
         let (_, chunk) = self.chunks.range::<[u8], _>(up_to(key)).next_back()?;
-        Some(chunk.slice(find(chunk, key).value?))
+        let value = find(chunk, key).value?;
+        Some(chunk.slice(value))
     }
 
     /// Keys and values, in the order of keys.
@@ -64,15 +65,17 @@ impl Rows {
 
     /// Keys and values in the order of keys, beginning with the key `start` or the next one.
     pub fn iter_from<'a>(&'a self, start: &[u8]) -> impl Iterator<Item = (Bytes, Bytes)> + use<'a> {
-        let chunk = self.chunks.range::<[u8], _>(up_to(start)).next_back();
-        let mut chunks = self.chunks.range::<[u8], _>((Bound::Excluded(start), Bound::Unbounded));
-        let mut chunk = chunk.map_or_else(Bytes::new, |(_, chunk)| {
-            let span = find(chunk, start);
-            chunk.slice(span.start..)
-        });
+        let first = self.chunks.range::<[u8], _>(up_to(start)).next_back();
+        let mut chunk = match first {
+            Some((_, chunk)) => chunk.slice(find(chunk, start).start..),
+            None => Bytes::new(),
+        };
+        let mut later = self.chunks.range::<[u8], _>((Bound::Excluded(start), Bound::Unbounded));
+
         std::iter::from_fn(move || {
             while chunk.is_empty() {
-                chunk = chunks.next()?.1.clone();
+                let (_, next) = later.next()?;
+                chunk = next.clone();
             }
             let row = decode_table_record(&mut chunk).expect("rows are encoded here");
             Some((row.key, row.value?))
@@ -94,15 +97,20 @@ impl Rows {
         if self.chunks.is_empty() {
             self.chunks.insert(Bytes::new(), Bytes::new());
         }
-        let mut around = self.chunks.range_mut::<[u8], _>(up_to(key));
-        let (fence, chunk) = around.next_back().expect("the first is not greater than any key");
+
+        let mut candidates = self.chunks.range_mut::<[u8], _>(up_to(key));
+        let (chunk_key, chunk) =
+            candidates.next_back().expect("the first is not greater than any key");
         let span = find(chunk, key);
-        if let Some(value) = &span.value {
+
+        if let Some(old_value) = &span.value {
             self.len -= 1;
-            self.bytes -= (key.len() + value.len()) as u64;
+            self.bytes -= (key.len() + old_value.len()) as u64;
         } else if value.is_none() {
             return;
         }
+
+        // Clones of the table share the chunk, so it is rewritten instead of changed.
         let added = value.map_or(0, |value| TABLE_HEADER_BYTES + key.len() + value.len());
         let new_len = chunk.len() + added - (span.end - span.start);
         let mut new = BytesMut::with_capacity(new_len);
@@ -113,6 +121,7 @@ impl Rows {
             self.bytes += (key.len() + value.len()) as u64;
         }
         new.extend_from_slice(&chunk[span.end..]);
+
         assert_eq!(new.len(), new_len, "length of a chunk of {:?}", self.table);
         assert!(
             self.len > 0 || self.bytes == 0,
@@ -121,17 +130,19 @@ impl Rows {
             self.bytes
         );
         *chunk = new.freeze();
-        if chunk.is_empty() && !fence.is_empty() {
-            let fence = fence.clone();
-            self.chunks.remove(&fence);
+
+        // An empty chunk is removed unless it is the first, and a long chunk is split.
+        if chunk.is_empty() && !chunk_key.is_empty() {
+            let chunk_key = chunk_key.clone();
+            self.chunks.remove(&chunk_key);
         } else if chunk.len() > CHUNK_BYTES.get()
             && let Some(middle) = split_offset(chunk)
         {
             // Copy both halves, so that neither keeps the whole chunk alive.
             let upper = Bytes::copy_from_slice(&chunk[middle..]);
             *chunk = Bytes::copy_from_slice(&chunk[..middle]);
-            let fence = Bytes::copy_from_slice(parse_row(&upper, 0).0);
-            let replaced = self.chunks.insert(fence, upper).map(|chunk| chunk.len());
+            let chunk_key = Bytes::copy_from_slice(parse_row(&upper, 0).0);
+            let replaced = self.chunks.insert(chunk_key, upper).map(|chunk| chunk.len());
             assert_eq!(replaced, None, "two chunks of {:?} have the same key", self.table);
         }
     }
@@ -141,7 +152,7 @@ fn up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
     (Bound::Unbounded, Bound::Included(key))
 }
 
-/// Key, value and end of the row that begins at `start`.
+/// The key of the row that begins at `start`, and the range of its value, which ends the row.
 fn parse_row(chunk: &[u8], start: usize) -> (&[u8], std::ops::Range<usize>) {
     let word = |at: usize| {
         let word = chunk[start + at..start + at + 4].try_into().expect("four bytes");
@@ -169,10 +180,12 @@ fn find(chunk: &[u8], key: &[u8]) -> RowSpan {
 
 /// Offset at which to split a chunk. `None` if it has a single row.
 fn split_offset(chunk: &[u8]) -> Option<usize> {
-    let mut at = parse_row(chunk, 0).1.end;
+    let row_end = |start| parse_row(chunk, start).1.end;
+    let mut at = row_end(0);
     while at < chunk.len() / 2 {
-        at = parse_row(chunk, at).1.end;
+        at = row_end(at);
     }
+
     (at < chunk.len()).then_some(at)
 }
 
@@ -198,35 +211,39 @@ mod tests {
             let own = |(key, value): (&Bytes, &Bytes)| (key.clone(), value.clone());
             let mut rows = Rows::new(Table::Lease);
             let mut model: BTreeMap<Bytes, Bytes> = BTreeMap::new();
+
             for (key, value) in changes {
                 rows.change(&key, value.as_ref());
                 match value {
-                    Some(value) => drop(model.insert(key.clone(), value)),
-                    None => drop(model.remove(&key)),
-                }
+                Some(value) => model.insert(key.clone(), value),
+                None => model.remove(&key),
+                };
                 prop_assert_eq!(rows.get(&key), model.get(&key).cloned());
                 prop_assert_eq!(rows.len(), model.len());
             }
+
             let all: Vec<_> = rows.iter().collect();
             let expected: Vec<_> = model.iter().map(own).collect();
             prop_assert_eq!(&all, &expected);
             let from: Vec<_> = rows.iter_from(&start).collect();
             prop_assert_eq!(from, model.range(start..).map(own).collect::<Vec<_>>());
+
             let bytes = model.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
             prop_assert_eq!(rows.bytes(), bytes as u64);
             for chunk in rows.encoded() {
                 prop_assert!(chunk.len() <= CHUNK_BYTES.get() || split_offset(chunk).is_none());
             }
+
             // Rows decoded from a checkpoint are the rows of the table.
-            let mut again = Rows::new(Table::Lease);
+            let mut decoded = Rows::new(Table::Lease);
             for chunk in rows.encoded() {
                 let mut chunk = chunk.clone();
                 while !chunk.is_empty() {
                     let record = decode_table_record(&mut chunk).expect("encoded rows");
-                    again.change(&record.key, record.value.as_ref());
+                    decoded.change(&record.key, record.value.as_ref());
                 }
             }
-            prop_assert_eq!(again.iter().collect::<Vec<_>>(), expected);
+            prop_assert_eq!(decoded.iter().collect::<Vec<_>>(), expected);
         }
     }
 }

@@ -26,6 +26,7 @@ fn encode_header(magic: [u8; 8], len: u64, crc: u32) -> Bytes {
     header.put_u64_le(len);
     header.put_u32_le(crc);
     header.put_u32_le(crc32c::crc32c(&header));
+
     assert_eq!(header.len(), HEADER_BYTES, "length of the header of a sealed file");
     header.freeze()
 }
@@ -39,6 +40,7 @@ pub(super) fn write(
     ops: &mut Vec<DiskOp>,
 ) -> u64 {
     let header = header(magic, parts.iter());
+
     ops.push(DiskOp::Create { file: file.clone() });
     let mut offset = 0;
     for data in std::iter::once(header).chain(parts) {
@@ -46,6 +48,7 @@ pub(super) fn write(
         ops.push(DiskOp::Write { file: file.clone(), offset, data });
         offset += len;
     }
+
     ops.push(DiskOp::Sync { file: file.clone() });
     ops.push(DiskOp::Close { file: file.clone() });
     offset
@@ -115,6 +118,7 @@ pub(super) fn visit_body(
     let Some(len) = disk.len(file)? else {
         return Err(RevLogError::Missing { file: file.clone() });
     };
+
     let header = disk.read_at(file, 0, HEADER_BYTES)?;
     if header.len() < HEADER_BYTES {
         return Err(corrupt(0, "the file is too short"));
@@ -123,22 +127,26 @@ pub(super) fn visit_body(
     if header[..8] != magic || word(20) != crc32c::crc32c(&header[..20]) {
         return Err(corrupt(0, "damaged header"));
     }
+
     let body_len = u64::from(word(8)) | u64::from(word(12)) << 32;
     let mut at = HEADER_BYTES as u64;
     let mut crc = 0;
     if len.checked_sub(at) != Some(body_len) {
         return Err(corrupt(8, "the file does not have its length"));
     }
+
     while at < len {
         let left = usize::try_from(len - at).map_err(|_| corrupt(0, "the file is too long"))?;
-        let chunk = disk.read_at(file, at, left.min(chunk_bytes))?;
-        if chunk.len() < left.min(chunk_bytes) {
+        let wanted = left.min(chunk_bytes);
+        let chunk = disk.read_at(file, at, wanted)?;
+        if chunk.len() < wanted {
             return Err(corrupt(8, "the file does not have its length"));
         }
         at += chunk.len() as u64;
         crc = crc32c::crc32c_append(crc, &chunk);
         visit(chunk);
     }
+
     if crc != word(16) {
         return Err(corrupt(HEADER_BYTES as u64, "checksum mismatch"));
     }

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use norn_knobs::Knob;
 
 use crate::disk::FileName;
@@ -40,9 +40,10 @@ impl SegmentName {
         let mut parts = stem.split('-');
         let mut hex = |len: usize| {
             let part = parts.next()?;
-            let plain = part.len() == len && part.bytes().all(|b| b.is_ascii_hexdigit());
-            plain.then(|| u64::from_str_radix(part, 16).ok()).flatten()
+            let is_plain = part.len() == len && part.bytes().all(|byte| byte.is_ascii_hexdigit());
+            if is_plain { u64::from_str_radix(part, 16).ok() } else { None }
         };
+
         let name = SegmentName { first: hex(16)?, last: hex(16)?, generation: hex(8)? as u32 };
         (parts.next().is_none() && name.first <= name.last).then_some(name)
     }
@@ -73,6 +74,7 @@ impl SegmentName {
         header.put_u32_le(chain);
         header.put_u32_le(crc32c::crc32c(&header));
         header.put_u32_le(0);
+
         assert_eq!(header.len() as u64, SEGMENT_HEADER_BYTES, "length of the header of {self:?}");
         header.freeze()
     }
@@ -89,7 +91,7 @@ pub(super) const NO_VERSION: u32 = u32::MAX;
 pub(super) struct Segment {
     pub(super) name: SegmentName,
     pub(super) file: FileName,
-    /// Number of this file, unique among all that were open in this run.
+    /// The ID of this file, unique among all segments since the log was opened.
     pub(super) uid: u64,
     /// Length with all emitted writes, and length with the completed ones only.
     pub(super) bytes: u64,
@@ -189,6 +191,7 @@ impl Segment {
     /// unlike a binary search of a large segment.
     fn search(&self, revision: (i64, i64)) -> Option<usize> {
         let (guess, last) = self.interpolate(revision)?;
+
         let mut from = guess;
         let mut to = guess;
         let mut step = 4;
@@ -196,11 +199,13 @@ impl Segment {
             from = from.saturating_sub(step);
             step *= 2;
         }
+
         step = 4;
         while to < last && self.slots[to].revision() < revision {
             to = (to + step).min(last);
             step *= 2;
         }
+
         let found = self.slots[from..=to].binary_search_by_key(&revision, Slot::revision).ok()?;
         Some(from + found)
     }
@@ -213,11 +218,14 @@ impl Segment {
         if revision.0 < low || revision.0 > high {
             return None;
         }
+
         let share = (revision.0 - low) as f64 / (high - low).max(1) as f64;
-        Some((((share * last as f64) as usize).min(last), last))
+        let guess = (share * last as f64) as usize;
+        Some((guess.min(last), last))
     }
 
-    /// Prefetches the slot that [`Segment::find`] probes first. The result is meaningless.
+    /// Loads the slot that [`Segment::find`] probes first into the CPU cache. The result only keeps
+    /// the compiler from removing the load.
     pub(super) fn prefetch(&self, revision: (i64, i64)) -> u32 {
         self.interpolate(revision).map_or(0, |(guess, _)| self.slots[guess].offset)
     }
@@ -235,10 +243,12 @@ impl Segment {
         self.bytes.saturating_sub(self.live_bytes + SEGMENT_HEADER_BYTES)
     }
 
+    /// Marks a revision as dead. Returns false if the segment has no such live revision.
     pub(super) fn mark_dead(&mut self, revision: (i64, i64)) -> bool {
         let Some(at) = self.find(revision) else {
             return false;
         };
+
         let slot = &mut Arc::make_mut(&mut self.slots)[at];
         slot.mark_dead();
         self.dead_count += 1;
@@ -247,7 +257,8 @@ impl Segment {
         true
     }
 
-    /// Whether the next checkpoint needs a new `.live` file for this segment.
+    /// Whether the next checkpoint needs a new `.live` file for this segment. `active` is the uid
+    /// of the active segment.
     pub(super) fn needs_live_file(&self, active: u64) -> bool {
         let has_grown = self.uid != active && self.live_covers < self.bytes;
         has_grown || self.dead_count != self.dead_count_saved
@@ -271,6 +282,7 @@ impl Segment {
         if slots.len() <= slots.capacity() / 2 {
             slots.shrink_to(slots.len() * 5 / 4);
         }
+
         assert_eq!(self.slots.len() as u64, self.live_records, "{}: live records", self.file);
         debug_assert_eq!(records_bytes(&self.slots), self.live_bytes, "{}: live bytes", self.file);
         live_head(self.name, version, self.bytes, self.chain, self.slots.len())
@@ -293,34 +305,41 @@ impl Segment {
     /// Takes over the contents of a `.live` file. `None` if it belongs to another segment or
     /// version.
     pub(super) fn load_live(&mut self, version: u32, mut body: Bytes) -> Option<()> {
-        use bytes::Buf;
         assert_eq!(self.slots.len(), 0, "{}: list {version} is added to other slots", self.file);
+
         if body.len() < LIVE_HEAD_BYTES {
             return None;
         }
+
         let name = SegmentName {
             first: body.get_u64_le(),
             last: body.get_u64_le(),
             generation: body.get_u32_le(),
         };
-        let found = body.get_u32_le();
+        let found_version = body.get_u32_le();
         let covers = body.get_u64_le();
         let chain = body.get_u32_le();
         let count = body.get_u32_le();
-        if name != self.name || found != version || body.len() != count as usize * SLOT_BYTES {
+
+        if name != self.name
+            || found_version != version
+            || body.len() != count as usize * SLOT_BYTES
+        {
             return None;
         }
+
         Arc::make_mut(&mut self.slots).reserve_exact(count as usize);
-        let mut before = self.low;
+        let mut previous = self.low;
         for _ in 0..count {
             let slot = Slot::decode(&mut body);
             let end = u64::from(slot.offset) + slot.record_len() as u64;
-            if slot.revision() <= before || end > covers {
+            if slot.revision() <= previous || end > covers {
                 return None;
             }
-            before = slot.revision();
+            previous = slot.revision();
             self.push(slot);
         }
+
         self.chain = chain;
         self.bytes = covers;
         self.written = covers;
@@ -359,7 +378,9 @@ pub(super) fn live_head(
 /// The part of a `.live` file with these slots.
 pub(super) fn live_slots(slots: &[Slot]) -> Bytes {
     let mut part = Vec::with_capacity(slots.len() * SLOT_BYTES);
-    slots.iter().for_each(|slot| part.extend_from_slice(&slot.encoded()));
+    for slot in slots {
+        part.extend_from_slice(&slot.encoded());
+    }
     part.into()
 }
 

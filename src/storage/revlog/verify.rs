@@ -26,7 +26,8 @@ enum Content {
     Sealed {
         magic: [u8; 8],
     },
-    /// A segment, as far as its writes have completed. `chain`: the value there, if it is known.
+    /// A segment, as far as its writes have completed. `chain` is the chain value at `written`, if
+    /// that is known.
     Segment {
         name: SegmentName,
         written: u64,
@@ -40,9 +41,13 @@ impl<R: DiskRead> RevisionLog<R> {
     pub(crate) fn file_checks(&self) -> Vec<(FileName, FileCheck)> {
         let sealed = |magic| FileCheck(Content::Sealed { magic });
         let mut checks = vec![(checkpoint::checkpoint_file(&self.dir), sealed(CHECKPOINT_MAGIC))];
-        if let Some(image) = self.images.files.last().filter(|_| self.pending.is_none()) {
+
+        if self.pending.is_none()
+            && let Some(image) = self.images.files.last()
+        {
             checks.push((image.clone(), sealed(INDEX_MAGIC)));
         }
+
         for segment in &self.segments {
             let Segment { name, written, live_version, .. } = *segment;
             let is_replaced =
@@ -58,6 +63,7 @@ impl<R: DiskRead> RevisionLog<R> {
                 checks.push((segment.file.clone(), FileCheck(content)));
             }
         }
+
         checks
     }
 
@@ -71,12 +77,17 @@ impl<R: DiskRead> RevisionLog<R> {
             self.images.bytes = 0;
             ops.push(DiskOp::Remove { file: file.clone() });
         }
+
         for segment in &mut self.segments {
-            segment.needs_rewrite |= segment.file == *file;
+            if segment.file == *file {
+                segment.needs_rewrite = true;
+            }
             if segment.name.live_file(&self.dir, segment.live_version) == *file {
+                // No count equals this value, so the segment needs a new `.live` file.
                 segment.dead_count_saved = u64::MAX;
             }
         }
+
         self.on_segments_changed();
     }
 }
@@ -89,25 +100,31 @@ impl FileCheck {
             }
             Content::Segment { name, written, chain, .. } => (name, written, chain),
         };
-        let mut window = ChunkedReader::new(disk, file, written);
-        let header = window.bytes(0, SEGMENT_HEADER_BYTES)?;
+
+        let mut reader = ChunkedReader::new(disk, file, written);
+        let header = reader.bytes(0, SEGMENT_HEADER_BYTES)?;
         let mut chain = chain_of_header(&header, name)
             .ok_or_else(|| corrupt(file, 0, "damaged segment header"))?;
+
+        // An appended segment consists of batches.
         let mut at = SEGMENT_HEADER_BYTES;
         while at < written && name.generation == 0 {
-            let header = BatchHeader::parse(&window.bytes(at, BATCH_HEADER_BYTES as u64)?);
-            let batch = window.bytes(at, BATCH_HEADER_BYTES as u64 + header.body_len)?;
+            let header = BatchHeader::parse(&reader.bytes(at, BATCH_HEADER_BYTES as u64)?);
+            let batch = reader.bytes(at, BATCH_HEADER_BYTES as u64 + header.body_len)?;
             chain = record::check_chain(chain, &batch)
                 .ok_or_else(|| corrupt(file, at, "damaged batch"))?;
             at += batch.len() as u64;
         }
+
+        // A collected segment consists of bare records.
         while at < written {
-            let header = window.bytes(at, RECORD_HEADER_BYTES as u64)?;
+            let header = reader.bytes(at, RECORD_HEADER_BYTES as u64)?;
             let slot = record::decode_record_header(&header, at)
                 .ok_or_else(|| corrupt(file, at, "damaged revision record"))?;
-            window.check(&slot)?;
+            reader.check(&slot)?;
             at += slot.record_len() as u64;
         }
+
         if name.generation == 0 && last_chain.is_some_and(|last| last != chain) {
             return Err(corrupt(file, 0, "the batches are those of another log"));
         }
@@ -120,9 +137,12 @@ impl FileCheck {
         file: &FileName,
     ) -> Result<(), RevLogError> {
         let Content::Segment { written, slots, .. } = &self.0 else { return Ok(()) };
-        let mut window = ChunkedReader::new(disk, file, *written);
+        let mut reader = ChunkedReader::new(disk, file, *written);
         let on_disk = slots.iter().take_while(|slot| u64::from(slot.offset) < *written);
-        on_disk.filter(|slot| !slot.is_dead()).try_for_each(|slot| window.check(slot))
+        for slot in on_disk.filter(|slot| !slot.is_dead()) {
+            reader.check(slot)?;
+        }
+        Ok(())
     }
 }
 
@@ -144,6 +164,7 @@ impl<'a, D: DiskRead> ChunkedReader<'a, D> {
         if at + len > self.end {
             return Err(corrupt(self.file, at, "a length reaches beyond what was written"));
         }
+
         if at + len > self.chunk_at + self.chunk.len() as u64 {
             let wanted = len.max(CHUNK_BYTES.get() as u64).min(self.end - at);
             self.chunk = self.disk.read_at(self.file, at, wanted as usize)?;
@@ -152,6 +173,7 @@ impl<'a, D: DiskRead> ChunkedReader<'a, D> {
                 return Err(corrupt(self.file, at, "the file ends before its records"));
             }
         }
+
         let start = (at - self.chunk_at) as usize;
         Ok(self.chunk.slice(start..start + len as usize))
     }
@@ -159,7 +181,9 @@ impl<'a, D: DiskRead> ChunkedReader<'a, D> {
     fn check(&mut self, slot: &Slot) -> Result<(), RevLogError> {
         let at = u64::from(slot.offset);
         let record = self.bytes(at, slot.record_len() as u64)?;
-        let value = record::check_record(slot, &record);
-        value.map(drop).ok_or_else(|| corrupt(self.file, at, "damaged revision record"))
+        match record::check_record(slot, &record) {
+            Some(_) => Ok(()),
+            None => Err(corrupt(self.file, at, "damaged revision record")),
+        }
     }
 }

@@ -73,6 +73,7 @@ impl Wal {
             return Ok(WalRead::WouldBlock);
         };
 
+        // The segment has no more records, so the cursor moves to the next segment.
         if header_of(&bytes).is_none() {
             *cursor = WalCursor { sequence: cursor.sequence + 1, offset: 0, crc: 0 };
             return Ok(WalRead::Advanced);
@@ -82,7 +83,9 @@ impl Wal {
         // frame of a step is known to be complete.
         let start = cursor.offset;
         while let Some((entry, next)) = take_frame(&mut bytes, *cursor) {
-            if entry.is_some_and(|entry| visit(entry).is_break()) {
+            if let Some(entry) = entry
+                && visit(entry).is_break()
+            {
                 return Ok(WalRead::Advanced);
             }
             *cursor = next;

@@ -60,7 +60,8 @@ impl Encoder {
         Encoder { crc, last_frame_bytes: 0, buffer: GatherBuffer::default(), scratch: Vec::new() }
     }
 
-    /// The records collected since the last call, none of which is an [`entry`](Self::entry).
+    /// Takes the records collected since the last call. None of them may be an
+    /// [`entry`](Self::entry), whose payload could be shared.
     pub(super) fn take(&mut self) -> Bytes {
         assert_eq!(self.buffer.len(), self.buffer.copied.len(), "a payload would be left out");
         self.buffer.copied.split().freeze()
@@ -88,6 +89,7 @@ impl Encoder {
         if !payload.is_empty() {
             wire::put_bytes_head(&mut head, 4, payload.len());
         }
+
         self.crc = crc32c::crc32c_append(crc32c::crc32c_append(self.crc, &head), payload);
         self.frame(RecordKind::Entry, Some(head.len() + payload.len()), |out| {
             out.copied.put_slice(&head);
@@ -99,15 +101,18 @@ impl Encoder {
     pub(super) fn state(&mut self, state: &WalHardState) {
         let mut data = std::mem::take(&mut self.scratch);
         data.clear();
+
         wire::put_varint_field(&mut data, 1, state.term);
         wire::put_varint_field(&mut data, 2, state.vote);
         wire::put_varint_field(&mut data, 3, state.commit);
+
         self.record(RecordKind::State, &data);
         self.scratch = data;
     }
 
     pub(super) fn snapshot(&mut self, snapshot: &WalSnapshot) {
         let mut data = std::mem::take(&mut self.scratch);
+
         data.clear();
         wire::put_varint_field(&mut data, 1, snapshot.index);
         wire::put_varint_field(&mut data, 2, snapshot.term);
@@ -116,6 +121,7 @@ impl Encoder {
         if snapshot.index > 0 || !snapshot.conf_state.is_empty() {
             wire::put_bytes_field(&mut data, 3, &snapshot.conf_state);
         }
+
         self.record(RecordKind::Snapshot, &data);
         self.scratch = data;
     }
@@ -128,6 +134,7 @@ impl Encoder {
         put_data: impl FnOnce(&mut GatherBuffer),
     ) {
         let crc = self.crc;
+        // Type and checksum take two tags, one byte for the type, and the checksum's varint.
         let data_field = data_len.map_or(0, |len| 1 + wire::varint_len(len as u64) + len);
         let len = 3 + wire::varint_len(u64::from(crc)) + data_field;
         let padding = len.wrapping_neg() % 8;
@@ -139,6 +146,7 @@ impl Encoder {
             FrameHeader::parse(header).well_formed,
             "readers refuse the header {header:#x}"
         );
+
         let out = &mut self.buffer;
         let body_at = out.len() + FRAME_HEADER_BYTES as usize;
         out.copied.put_u64_le(header);
@@ -148,22 +156,28 @@ impl Encoder {
             wire::put_bytes_head(&mut out.copied, 3, len);
         }
         put_data(out);
+
         assert_eq!(out.len() - body_at, len, "length of a record of the kind {kind:?}");
         out.copied.put_bytes(0, padding);
         self.last_frame_bytes = FRAME_HEADER_BYTES + (len + padding) as u64;
     }
 }
 
-/// Shares the whole sectors of a large payload, and copies the rest. If two writes met within a
-/// sector, a power loss could keep only the first of them there, and later sectors as well. Such a
-/// record does not look torn.
+/// Shares the whole sectors of a large payload, and copies the rest.
+///
+/// The writes must meet at sector boundaries. If two writes met within a sector, a power loss could
+/// keep only the first write's part of that sector, and also keep later sectors. Recovery would not
+/// recognize such a record as torn.
 fn put_payload(out: &mut GatherBuffer, payload: &Bytes, offset: u64) {
-    let before = ((offset + out.len() as u64).wrapping_neg() % SECTOR_BYTES) as usize;
-    let sectors = payload.len().saturating_sub(before) / SECTOR_BYTES as usize;
-    let shared = before..before + sectors * SECTOR_BYTES as usize;
+    let to_boundary = ((offset + out.len() as u64).wrapping_neg() % SECTOR_BYTES) as usize;
+    let sectors = payload.len().saturating_sub(to_boundary) / SECTOR_BYTES as usize;
+    let shared = to_boundary..to_boundary + sectors * SECTOR_BYTES as usize;
+
     if shared.len() < SHARED_BYTES_MIN.get() {
-        return out.copied.put_slice(payload);
+        out.copied.put_slice(payload);
+        return;
     }
+
     out.copied.put_slice(&payload[..shared.start]);
     out.share(payload.slice(shared.clone()));
     out.copied.put_slice(&payload[shared.end..]);
@@ -184,7 +198,8 @@ impl FrameHeader {
         // etcd ignores the padding bits unless the flag is set.
         let padding = if top & 0x80 != 0 { top & 7 } else { 0 };
         let expected = len.wrapping_neg() % 8;
-        let well_formed = top == if expected == 0 { 0 } else { 0x80 | expected };
+        let expected_top = if expected == 0 { 0 } else { 0x80 | expected };
+        let well_formed = top == expected_top;
         FrameHeader { len, padding, well_formed }
     }
 }
@@ -201,6 +216,7 @@ pub(super) fn parse_record(record: Bytes) -> Option<RawRecord> {
     let mut crc = None;
     let mut data = Bytes::new();
     let mut fields = Fields::new(record);
+
     while let Some(field) = fields.next().ok()? {
         match field {
             Field::Varint(1, value) => kind = Some(value),
@@ -211,6 +227,7 @@ pub(super) fn parse_record(record: Bytes) -> Option<RawRecord> {
             _ => {}
         }
     }
+
     // Every writer writes both fields, even if they are zero. Otherwise a record whose damaged
     // length leaves only its type could pass, with the checksum of no data.
     Some(RawRecord { kind: kind?, crc: crc?, data })
@@ -221,11 +238,14 @@ pub(super) fn parse_record(record: Bytes) -> Option<RawRecord> {
 pub(super) fn self_described_len(start: &Bytes) -> Option<u64> {
     let mut at = 0;
     let mut kind = 0;
+
+    // These are the protobuf tags of type, checksum and data. Each is followed by a varint.
     for tag in [0x08, 0x10, 0x1a] {
         if *start.get(at)? != tag {
             return None;
         }
         at += 1;
+
         let mut value = 0u64;
         for shift in (0..64).step_by(7) {
             let byte = *start.get(at)?;
@@ -235,6 +255,7 @@ pub(super) fn self_described_len(start: &Bytes) -> Option<u64> {
                 break;
             }
         }
+
         match tag {
             0x08 => kind = value,
             0x10 if kind == RecordKind::Crc as u64 => return Some(at as u64),
@@ -282,8 +303,8 @@ pub(super) fn parse_entry(data: Bytes) -> Option<(u64, u64)> {
     let mut fields = Fields::new(data);
     while let Some(field) = fields.next().ok()? {
         match field {
-            // Normal, ConfChange, ConfChangeV2; anything else may be a state whose type has a
-            // flipped bit.
+            // The entry types are Normal, ConfChange and ConfChangeV2. Any other number may belong
+            // to a state record whose type has a flipped bit.
             Field::Varint(1, 3..) => return None,
             Field::Varint(2, value) => term = value,
             Field::Varint(3, value) => index = value,

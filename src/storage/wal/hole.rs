@@ -24,10 +24,11 @@ pub(super) fn was_synced(
     from: u64,
     file_bytes: u64,
 ) -> Result<bool, WalError> {
-    // At most one segment, and only after a torn write or damage.
+    // This reads at most one segment, and only after a torn write or damage.
     let len = usize::try_from(file_bytes - from).unwrap_or(usize::MAX);
     let mut rest = disk.read_at(file, from, len)?;
-    let mut writes = SyncDetector::default();
+
+    let mut detector = SyncDetector::default();
     // The running checksum is unknown after a hole. Each record verifies the next one.
     let mut crc = None;
     while rest.len() >= FRAME_HEADER_BYTES as usize {
@@ -36,11 +37,13 @@ pub(super) fn was_synced(
             rest.advance(FRAME_HEADER_BYTES as usize);
             continue;
         };
+
         let is_intact =
             crc.is_some_and(|crc| crc32c::crc32c_append(crc, &record.data) == record.crc);
-        if is_intact && writes.follows_a_sync(&record) {
+        if is_intact && detector.follows_a_sync(&record) {
             return Ok(true);
         }
+
         crc = Some(record.crc);
         rest.advance(frame_bytes);
     }
@@ -49,13 +52,16 @@ pub(super) fn was_synced(
 
 /// The record whose frame begins `bytes`, unverified, and the length of the frame.
 pub(super) fn record_at(bytes: &Bytes) -> Option<(RawRecord, usize)> {
-    let header = FrameHeader::parse(u64::from_le_bytes(*bytes.first_chunk()?));
+    let raw = u64::from_le_bytes(*bytes.first_chunk()?);
+    let header = FrameHeader::parse(raw);
     let frame_bytes = usize::try_from(FRAME_HEADER_BYTES + header.len + header.padding).ok()?;
     if header.len == 0 || !header.well_formed || frame_bytes > bytes.len() {
         return None;
     }
+
     let body = FRAME_HEADER_BYTES as usize..frame_bytes - header.padding as usize;
-    Some((frame::parse_record(bytes.slice(body))?, frame_bytes))
+    let record = frame::parse_record(bytes.slice(body))?;
+    Some((record, frame_bytes))
 }
 
 /// Finds the end of a synced write in a sequence of intact records.
@@ -75,12 +81,14 @@ impl SyncDetector {
         if self.has_synced || (self.must_sync && kind == Some(RecordKind::Snapshot)) {
             return true;
         }
+
         match kind {
             Some(RecordKind::Entry | RecordKind::Snapshot) => self.must_sync = true,
             Some(RecordKind::State) => {
                 let state = frame::parse_state(record.data.clone());
                 let states = self.state.zip(state);
-                let has_voted = states.is_some_and(|(a, b)| (a.term, a.vote) != (b.term, b.vote));
+                let has_voted =
+                    states.is_some_and(|(old, new)| (old.term, old.vote) != (new.term, new.vote));
                 self.has_synced = self.must_sync || has_voted;
                 self.state = state;
             }

@@ -29,13 +29,15 @@ impl InspectedWal {
     ) -> Result<InspectedWal, WalError> {
         let segments = segment::list(disk, dir)?;
         let first = segment::find_start_segment(&segments, dir, start.index)?;
-        let mut collector = ReplayBuilder::new(start);
+
+        let mut builder = ReplayBuilder::new(start);
         let mut tail =
-            scan::scan(disk, dir, &segments[first..], &mut |record| collector.take(record))?;
+            scan::scan(disk, dir, &segments[first..], &mut |record| builder.take(record))?;
         check_end(disk, &mut tail)?;
-        let last_index = collector.last_index.max(start.index);
-        let later_snapshots = std::mem::take(&mut collector.later_snapshots);
-        let replay = collector.finish(&tail)?;
+
+        let last_index = builder.last_index.max(start.index);
+        let later_snapshots = std::mem::take(&mut builder.later_snapshots);
+        let replay = builder.finish(&tail)?;
         let dir = dir.clone();
         Ok(InspectedWal { dir, segments, first, tail, last_index, replay, later_snapshots })
     }
@@ -56,9 +58,12 @@ impl InspectedWal {
         if (mark.sequence, mark.offset) >= (last.sequence, self.tail.offset) {
             return Ok(false);
         }
+
+        // The segment is older than all that are left, so it was purged.
         let Some(segment) = self.segments.iter().find(|name| name.sequence == mark.sequence) else {
             return Ok(true);
         };
+
         let file = segment.file(&self.dir);
         let header = disk.read_at(&file, mark.offset, FRAME_HEADER_BYTES as usize)?;
         let Some(header) = header.first_chunk() else { return Ok(false) };
@@ -67,16 +72,19 @@ impl InspectedWal {
         if mark.offset + len > disk.len(&file)?.unwrap_or(0) {
             return Ok(false);
         }
+
         let frame = disk.read_at(&file, mark.offset, len as usize)?;
         Ok(hole::record_at(&frame).is_some_and(|(record, _)| record.crc == mark.crc))
     }
 }
 
-/// Checks the bytes after the last intact record. Anything but zeros is a torn write, or damage.
+/// Checks the bytes after the last intact record. Anything but zeros is damage, or a torn write,
+/// which is noted in `tail`.
 pub(super) fn check_end(disk: &impl DiskRead, tail: &mut Tail) -> Result<(), WalError> {
     if scan::is_zero(disk, &tail.file, tail.offset, tail.file_bytes)? {
         return Ok(());
     }
+
     if hole::was_synced(disk, &tail.file, tail.offset, tail.file_bytes)? {
         let file = tail.file.clone();
         let offset = tail.offset;
@@ -97,6 +105,7 @@ pub(super) fn newest_snapshot(
     if segments.is_empty() {
         return Err(WalError::NotFound { dir: dir.clone(), index: 0 });
     }
+
     let mut snapshots = Vec::new();
     let mut commit = None;
     for segment in segments.chunks(1).rev() {
@@ -110,6 +119,7 @@ pub(super) fn newest_snapshot(
             }
         }
     }
+
     snapshots.retain(|snapshot| snapshot.index <= commit.unwrap_or(0));
     Ok(snapshots.into_iter().max_by_key(|snapshot| snapshot.index))
 }
@@ -126,12 +136,14 @@ pub(super) fn snapshots_in(
         match record.kind {
             RecordKind::Snapshot => {
                 let snapshot = frame::parse_snapshot(record.data.clone());
-                snapshots
-                    .push(snapshot.ok_or_else(|| record.corrupt("unreadable snapshot record"))?);
+                let snapshot =
+                    snapshot.ok_or_else(|| record.corrupt("unreadable snapshot record"))?;
+                snapshots.push(snapshot);
             }
             RecordKind::State => {
                 let state = frame::parse_state(record.data.clone());
-                commit = Some(state.ok_or_else(|| record.corrupt("unreadable state"))?.commit);
+                let state = state.ok_or_else(|| record.corrupt("unreadable state"))?;
+                commit = Some(state.commit);
             }
             _ => {}
         }

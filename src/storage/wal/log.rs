@@ -41,6 +41,7 @@ pub struct Wal {
     segments: Vec<SegmentName>,
     /// Number of the oldest segments that are released.
     released: usize,
+    /// The offset in the tail at which the next record is written.
     offset: u64,
     /// Whether the file system has allocated all of the tail. If not, it grows with each append.
     is_tail_allocated: bool,
@@ -53,8 +54,8 @@ pub struct Wal {
     /// A purged segment that will become the next spare, under its new name and with its old
     /// length. At most one: the next purge comes after the next cut.
     recycled: Option<FileName>,
-    /// Number of the last `.tmp` name. Each name is new: a file that is being renamed in one queue
-    /// must not be created anew in the other.
+    /// The number of the next `.tmp` name. Each name is new: a file that is being renamed in one
+    /// queue must not be created anew in the other.
     spares: u64,
 }
 
@@ -75,20 +76,22 @@ enum SpareSegment {
     Reserved(FileName, u64),
 }
 
-/// Only the segment size divided by this is zeroed in the first segment: startup waits for it, and
-/// zeroing all of it takes a third of a second. The rest is preallocated, so that no append runs
-/// out of space, but is rarely used: once the zeroed part is full and the spare is ready, the log
-/// cuts over to the spare, which was zeroed in the background. Zeroing the rest during appends
-/// would need ordering between the two disk queues.
+/// The first segment is zeroed only up to the segment size divided by this.
+///
+/// Startup waits for that zeroing, which would take a third of a second for the whole segment. The
+/// rest is preallocated, so that no append runs out of space, but is rarely used: once the zeroed
+/// part is full and the spare is ready, the log cuts over to the spare, which was zeroed in the
+/// background. Zeroing the rest during appends would need ordering between the two disk queues.
 const FIRST_SEGMENT_ZEROED_DIVISOR: u64 = 16;
 
 /// A single zeroing must not hold up the queue for long.
 const ZERO_CHUNK_BYTES: Knob<u64> = Knob::new(4 << 20, 1_000..=8_000);
 
-/// Zeroing spares each sync a commit of the file system's journal, but writes every byte twice.
-/// From this many bytes per sync on, that costs more than it saves.
+/// The average bytes per sync from which the spare is not zeroed. Zeroing saves each sync a commit
+/// of the file system's journal, but writes every byte twice, which costs more for large syncs.
 const LARGE_SYNC_BYTES: Knob<u64> = Knob::new(64 << 10, 100..=2_000);
-/// Zeroing resumes below that size divided by this, so that a load near it does not alternate.
+/// Zeroing resumes below `LARGE_SYNC_BYTES` divided by this, so that a load near that size does not
+/// switch back and forth.
 const SMALL_SYNC_DIVISOR: u64 = 4;
 /// About the number of syncs in the moving average.
 const AVERAGED_SYNCS: u64 = 32;
@@ -110,6 +113,7 @@ impl Wal {
         if Wal::exists(disk, &dir)? {
             return Err(WalError::Exists { dir });
         }
+
         let name = SegmentName { sequence: 0, index: 0 };
         let mut encoder = Encoder::new(0);
         encoder.crc_record();
@@ -133,6 +137,7 @@ impl Wal {
         for op in &ops {
             disk.execute(op)?;
         }
+
         Ok(Wal {
             dir,
             opts,
@@ -171,21 +176,25 @@ impl Wal {
         opts: WalOptions,
     ) -> Result<(Wal, Replay), WalError> {
         let InspectedWal { dir, segments, first, tail, last_index, mut replay, .. } = inspected;
+
+        // Spares of an earlier run may be partly zeroed, or may still hold old records.
         for name in disk.list(&dir)?.iter().filter(|name| is_spare(name)) {
             disk.execute(&DiskOp::Remove { file: dir.join(name) })?;
         }
+
         if let Some(repair) = &mut replay.repaired {
             let mut ops = Vec::new();
             let copy = quarantine::reserve_wal_copy(disk, &repair.file, &mut ops)?;
             assert_eq!(copy, repair.copy, "name of the copy of a torn segment");
             ops.iter().try_for_each(|op| disk.execute(op))?;
             match quarantine::copy(disk, &repair.file, 0, &copy) {
-                // A full disk tears writes, and the member must run to make space. Nothing that
-                // is cut off was acknowledged.
+                // A full disk tears writes, and the member must run to free space. The start
+                // continues without a copy: nothing that is cut off was acknowledged.
                 Err(DiskError::NoSpace { .. }) => repair.copy = FileName::new(""),
                 other => other?,
             }
         }
+
         let mut encoder = Encoder::new(tail.crc);
         encoder.last_frame_bytes = tail.last_frame_bytes;
         let mut wal = Wal {
@@ -205,20 +214,25 @@ impl Wal {
             recycled: None,
             spares: 0,
         };
+
         wal.repair_and_sync_tail(disk, &tail)?;
         Ok((wal, replay))
     }
 
     /// Makes the records that were read durable, and fills the rest of the file with zeros.
     fn repair_and_sync_tail(&mut self, disk: &mut impl Disk, tail: &Tail) -> Result<(), WalError> {
+        debug_assert_eq!(self.offset, tail.offset, "the WAL was appended to before its repair");
+
         let file = tail.file.clone();
         rewrite_range(disk, &file, tail.unproven_from..tail.offset)?;
+
         let mut ops = Vec::new();
         if !tail.saw_metadata {
             // Later starts may begin with this file, so it needs its head.
             self.encoder.crc = tail.crc_at_start;
             self.offset = 0;
         }
+
         let is_settled =
             tail.torn.is_none() && tail.file_bytes >= self.opts.segment_bytes && tail.saw_metadata;
         if !is_settled {
@@ -227,7 +241,8 @@ impl Wal {
             ops.push(DiskOp::SetLen { file: file.clone(), len: self.offset });
             ops.push(DiskOp::Sync { file: file.clone() });
             emit_zeroes(&file, self.offset, self.opts.segment_bytes, &mut ops);
-            match std::mem::take(&mut ops).iter().try_for_each(|op| disk.execute(op)) {
+            let zeroing = std::mem::take(&mut ops);
+            match zeroing.iter().try_for_each(|op| disk.execute(op)) {
                 // The zeros only make syncs faster, so a full disk need not prevent a start.
                 Err(DiskError::NoSpace { .. }) => {
                     self.is_tail_allocated = false;
@@ -236,12 +251,14 @@ impl Wal {
                 other => other?,
             }
         }
+
         if !tail.saw_metadata {
             self.encode_segment_head();
             let data = self.encoder.take();
             self.offset = data.len() as u64;
             ops.push(DiskOp::Write { file: file.clone(), offset: 0, data });
         }
+
         ops.push(DiskOp::Sync { file });
         ops.push(DiskOp::SyncDir { dir: self.dir.clone() });
         for op in &ops {
@@ -273,8 +290,9 @@ impl Wal {
         disk: &impl DiskRead,
         dir: &FileName,
     ) -> Result<Vec<WalSnapshot>, WalError> {
-        let (mut snapshots, commit) =
-            inspect::snapshots_in(disk, dir, &Wal::all_segments(disk, dir)?)?;
+        let segments = Wal::all_segments(disk, dir)?;
+        let (mut snapshots, commit) = inspect::snapshots_in(disk, dir, &segments)?;
+
         snapshots.retain(|snapshot| snapshot.index <= commit.unwrap_or(0));
         Ok(snapshots)
     }
@@ -296,14 +314,16 @@ impl Wal {
         visit: &mut dyn FnMut(Record) -> Result<(), WalError>,
     ) -> Result<(), WalError> {
         let segments = Wal::all_segments(disk, dir)?;
-        inspect::check_end(disk, &mut scan::scan(disk, dir, &segments, visit)?)
+        let mut tail = scan::scan(disk, dir, &segments, visit)?;
+        inspect::check_end(disk, &mut tail)
     }
 
     fn all_segments(disk: &impl DiskRead, dir: &FileName) -> Result<Vec<SegmentName>, WalError> {
         let segments = segment::list(disk, dir)?;
-        let first = segments.first().map_or(0, |first| first.index);
-        // Checks that no file is missing; the first one covers its own beginning.
-        let _ = segment::find_start_segment(&segments[..segments.len().min(1)], dir, first)?;
+        if segments.is_empty() {
+            return Err(WalError::NotFound { dir: dir.clone(), index: 0 });
+        }
+
         Ok(segments)
     }
 
@@ -337,6 +357,7 @@ impl Wal {
             self.encoder.state(&state);
             self.state = Some(state);
         }
+
         let file = self.tail();
         let len = self.encoder.buffer.len() as u64;
         // An aligned frame header is within one sector, so no power loss tears it.
@@ -345,9 +366,11 @@ impl Wal {
             ops.push(DiskOp::Write { file: file.clone(), offset, data });
         });
         self.offset += len;
+
         if save.sync {
             self.sync_bytes = (self.sync_bytes * (AVERAGED_SYNCS - 1) + len) / AVERAGED_SYNCS;
         }
+
         if self.is_full() {
             self.cut(ops);
         } else if save.sync {
@@ -355,25 +378,33 @@ impl Wal {
         }
     }
 
+    /// Whether the tail is at its size limit, or past its zeroed part while a zeroed spare is
+    /// ready.
     fn is_full(&self) -> bool {
         self.offset >= self.opts.segment_bytes
             || (self.offset >= self.prezeroed_bytes()
                 && matches!(self.spare, SpareSegment::Ready(_)))
     }
 
-    /// Number of bytes after which the tail gives way to a zeroed spare.
+    /// The offset from which the tail is cut as soon as a zeroed spare is ready.
     fn prezeroed_bytes(&self) -> u64 {
         let is_first = self.segments.last().is_some_and(|tail| tail.sequence == 0);
         let is_zeroed = !is_first && !self.is_tail_reserved;
-        self.opts.segment_bytes / if is_zeroed { 1 } else { FIRST_SEGMENT_ZEROED_DIVISOR }
+        if is_zeroed {
+            self.opts.segment_bytes
+        } else {
+            self.opts.segment_bytes / FIRST_SEGMENT_ZEROED_DIVISOR
+        }
     }
 
+    /// Emits the end of the tail, and the start of the next segment.
     fn cut(&mut self, ops: &mut Vec<DiskOp>) {
         self.seal_tail(ops);
         self.encode_segment_head();
         self.begin_segment(self.last_index + 1, ops);
     }
 
+    /// Emits the truncation of the tail to its records, and its sync.
     fn seal_tail(&self, ops: &mut Vec<DiskOp>) {
         ops.push(DiskOp::SetLen { file: self.tail(), len: self.offset });
         ops.push(DiskOp::Sync { file: self.tail() });
@@ -382,9 +413,13 @@ impl Wal {
     /// Emits a new tail segment with the records in the encoder. It appears atomically, by rename.
     /// `index`: the first Raft index that may be in it.
     fn begin_segment(&mut self, index: u64, ops: &mut Vec<DiskOp>) {
+        debug_assert!(self.encoder.buffer.len() > 0, "a segment begins without its head");
+
         let old = self.tail();
         let sequence = self.segments.last().expect("there is a tail").sequence + 1;
         let name = SegmentName { sequence, index };
+
+        // A complete spare becomes the new tail. Otherwise the tail is a new, empty file.
         self.is_tail_reserved =
             matches!(self.spare, SpareSegment::Reserved(_, len) if len == self.opts.segment_bytes);
         self.is_tail_allocated =
@@ -400,6 +435,7 @@ impl Wal {
                 tmp
             }
         };
+
         let head = self.encoder.take();
         self.offset = head.len() as u64;
         ops.push(DiskOp::Write { file: tmp.clone(), offset: 0, data: head });
@@ -419,10 +455,14 @@ impl Wal {
         ops: &mut Vec<DiskOp>,
     ) {
         assert!(snapshot.index <= state.commit, "{snapshot:?} is not committed in {state:?}");
+
         self.state = Some(state);
         self.encode_segment_head();
         self.encoder.snapshot(snapshot);
-        entries.iter().for_each(|entry| self.encoder.record(RecordKind::Entry, &entry.data));
+
+        for entry in entries {
+            self.encoder.record(RecordKind::Entry, &entry.data);
+        }
         self.last_index = entries.last().map_or(snapshot.index, |entry| entry.index);
         self.begin_segment(snapshot.index, ops);
     }
@@ -445,6 +485,7 @@ impl Wal {
         ops: &mut Vec<DiskOp>,
     ) {
         self.begin_segment_at_snapshot(snapshot, entries, state, ops);
+
         self.released = 0;
         for old in self.segments.drain(..self.segments.len() - 1) {
             ops.push(DiskOp::Remove { file: old.file(&self.dir) });
@@ -455,21 +496,21 @@ impl Wal {
     /// The record that was emitted last.
     pub fn mark(&self) -> WalMark {
         let sequence = self.segments.last().expect("there is a tail").sequence;
-        WalMark {
-            sequence,
-            offset: self.offset - self.encoder.last_frame_bytes,
-            crc: self.encoder.crc,
-        }
+        let offset = self.offset - self.encoder.last_frame_bytes;
+
+        WalMark { sequence, offset, crc: self.encoder.crc }
     }
 
-    /// The segments that hold the records up to `synced`. The last one comes with that mark.
+    /// The segments that hold the records up to `synced`. The segment with the marked record comes
+    /// with the mark.
     pub(crate) fn synced_segments(
         &self,
         synced: WalMark,
     ) -> impl Iterator<Item = (FileName, Option<WalMark>)> {
         let segments = self.segments.iter().filter(move |name| name.sequence <= synced.sequence);
         segments.map(move |name| {
-            (name.file(&self.dir), (name.sequence == synced.sequence).then_some(synced))
+            let until = if name.sequence == synced.sequence { Some(synced) } else { None };
+            (name.file(&self.dir), until)
         })
     }
 
@@ -487,10 +528,15 @@ impl Wal {
     /// the tail is four fifths full. While syncs are large, the spare is only preallocated.
     pub fn prepare(&mut self, ops: &mut Vec<DiskOp>) -> bool {
         let segment_bytes = self.opts.segment_bytes;
+
         let (file, zeroed) = match std::mem::replace(&mut self.spare, SpareSegment::Absent) {
             SpareSegment::Absent if self.sync_bytes >= LARGE_SYNC_BYTES.get() => {
-                // It must be a new file: a recycled one has old records.
-                ops.extend(self.recycled.take().map(|file| DiskOp::Remove { file }));
+                // A spare that is not zeroed must be a new file, because a recycled file has old
+                // records.
+                if let Some(file) = self.recycled.take() {
+                    ops.push(DiskOp::Remove { file });
+                }
+
                 let file = self.next_spare();
                 ops.push(DiskOp::Create { file: file.clone() });
                 self.reserve_spare(file, 0, ops);
@@ -500,6 +546,7 @@ impl Wal {
                 self.reserve_spare(file, len, ops);
                 return true;
             }
+            // Syncs have become small again, so the preallocated spare is zeroed after all.
             SpareSegment::Reserved(file, _)
                 if self.sync_bytes < LARGE_SYNC_BYTES.get() / SMALL_SYNC_DIVISOR =>
             {
@@ -528,11 +575,13 @@ impl Wal {
                 return false;
             }
         };
+
         assert_ne!(self.recycled.as_ref(), Some(&file), "the spare would be used twice");
         assert!(
             zeroed == 0 || zeroed < segment_bytes,
             "{file} is whole at {zeroed}, and not ready"
         );
+
         let to = self.piece_end(zeroed);
         emit_zeroes(&file, zeroed, to, ops);
         if to == segment_bytes {
@@ -552,6 +601,7 @@ impl Wal {
         self.spare = SpareSegment::Reserving(file, len);
     }
 
+    /// The end of the step of zeroing or preallocation that begins at `start`.
     fn piece_end(&self, start: u64) -> u64 {
         let piece = (self.opts.segment_bytes / self.opts.spare_pieces.max(1)).max(1);
         (start + piece).min(self.opts.segment_bytes)
@@ -560,6 +610,7 @@ impl Wal {
     /// Whether the next zeroing step is due. The spare is zeroed slightly faster than the tail
     /// fills, so it is ready in time without starving other users of the disk or CPU.
     fn spare_is_due(&self, zeroed: u64) -> bool {
+        // The step is due if zeroed / segment_bytes <= 5/4 * offset / prezeroed_bytes.
         let filled = u128::from(self.offset) * u128::from(self.opts.segment_bytes);
         4 * u128::from(zeroed) * u128::from(self.prezeroed_bytes()) <= 5 * filled
     }
@@ -599,15 +650,16 @@ impl Wal {
     /// may hold it are released.
     pub fn release_to(&mut self, index: u64) {
         let held = &self.segments[self.released..];
-        let keep = match held.iter().position(|segment| segment.index >= index) {
+        let newly_released = match held.iter().position(|segment| segment.index >= index) {
             Some(at) => at.saturating_sub(1),
             None => held.len() - 1,
         };
-        self.released += keep;
+
+        self.released += newly_released;
         self.assert_tail_held();
     }
 
-    /// Takes back the release of segments, including that of [`Wal::open`], which releases those
+    /// Holds all segments again. This includes those that [`Wal::open`] released because they lie
     /// before its start.
     pub fn hold_all(&mut self) {
         self.released = 0;
@@ -620,10 +672,12 @@ impl Wal {
         if max_wals == 0 {
             return;
         }
+
         let count = self.segments.len().saturating_sub(max_wals).min(self.released);
         if count == 0 {
             return;
         }
+
         self.released -= count;
         // Remove the oldest segment first, and make each removal durable before the next. A power
         // loss must leave segments without a gap, and may undo any of several removals that share a
@@ -647,7 +701,9 @@ impl Wal {
     /// that [`Wal::discard_spare`] gives up.
     pub fn preallocated_bytes(&self) -> u64 {
         let segment_bytes = self.opts.segment_bytes;
-        let in_tail = segment_bytes.saturating_sub(self.offset) * u64::from(self.is_tail_allocated);
+        let in_tail =
+            if self.is_tail_allocated { segment_bytes.saturating_sub(self.offset) } else { 0 };
+
         let in_spare = match self.spare {
             SpareSegment::Absent | SpareSegment::Failed(_) => 0,
             SpareSegment::Preparing(_, len)
@@ -656,13 +712,17 @@ impl Wal {
             | SpareSegment::Reserved(_, len) => len,
             SpareSegment::Ready(_) => segment_bytes,
         };
-        in_tail + in_spare + segment_bytes * u64::from(self.recycled.is_some())
+
+        let in_recycled = if self.recycled.is_some() { segment_bytes } else { 0 };
+
+        in_tail + in_spare + in_recycled
     }
 
     /// Gives up the preallocated rest of the tail, which then grows with each append. The
     /// operations must be ordered with those of [`Wal::append`].
     pub fn shrink_tail(&mut self, ops: &mut Vec<DiskOp>) {
-        if std::mem::take(&mut self.is_tail_allocated) {
+        if self.is_tail_allocated {
+            self.is_tail_allocated = false;
             ops.push(DiskOp::SetLen { file: self.tail(), len: self.offset });
         }
     }
@@ -701,8 +761,10 @@ impl Wal {
     }
 
     fn next_spare(&mut self) -> FileName {
+        let number = self.spares;
         self.spares += 1;
-        FileName::new(format!("{}/{}.tmp", self.dir, self.spares - 1))
+
+        FileName::new(format!("{}/{number}.tmp", self.dir))
     }
 }
 

@@ -47,19 +47,22 @@ impl SalvagedWal {
             scanner.wal.damage.push(Damage::whole_file(dir, "no WAL files"));
             scanner.mark_gap();
         }
-        let mut before: Option<u64> = None;
+
+        let mut previous: Option<u64> = None;
         for name in segments {
             let file = name.file(dir);
-            if before.is_some_and(|before| before.wrapping_add(1) != name.sequence) {
+            if previous.is_some_and(|previous| previous.wrapping_add(1) != name.sequence) {
                 scanner.wal.damage.push(Damage::whole_file(&file, "the file before it is missing"));
                 scanner.mark_gap();
             }
-            before = Some(name.sequence);
+            previous = Some(name.sequence);
+
             match read_file(disk, &file, &mut scanner.wal.damage) {
                 Some(bytes) => scanner.scan_file(&file, &bytes),
                 None => scanner.mark_gap(),
             }
         }
+
         scanner.wal
     }
 }
@@ -82,6 +85,7 @@ impl Scanner {
             self.wal.damage.push(Damage::whole_file(file, "empty"));
             self.mark_gap();
         }
+
         let mut at = 0;
         let mut is_in_damage = false;
         while at < used {
@@ -89,6 +93,7 @@ impl Scanner {
                 Some((record, next)) => (self.take(file, record, at == 0), next),
                 None => (false, at + ALIGNMENT),
             };
+
             if is_intact {
                 self.wal.is_end_damaged = false;
             } else if !is_in_damage {
@@ -110,31 +115,37 @@ impl Scanner {
     fn take(&mut self, file: &FileName, record: RawRecord, is_first: bool) -> bool {
         let kind = RecordKind::parse(record.kind);
         if kind == Some(RecordKind::Crc) && is_first {
-            let continues = self.wal.metadata.is_none() || self.crcs.contains(&record.crc);
-            if !continues && !self.wal.is_end_damaged {
-                self.wal
-                    .damage
-                    .push(Damage::whole_file(file, "does not continue the file before it"));
+            let continues_chain = self.wal.metadata.is_none() || self.crcs.contains(&record.crc);
+            if !continues_chain && !self.wal.is_end_damaged {
+                let what = "does not continue the file before it";
+                self.wal.damage.push(Damage::whole_file(file, what));
                 self.mark_gap();
             }
             self.crcs = [record.crc, self.crcs[0]];
             return true;
         }
+
         let computed = self.crcs.map(|crc| crc32c::crc32c_append(crc, &record.data));
         if record.data.is_empty() || !computed.contains(&record.crc) {
             self.crcs = [record.crc, computed[0]];
             return false;
         }
+
         self.crcs = [record.crc; 2];
-        kind.and_then(|kind| self.take_data(kind, record.data)).is_some()
+        let Some(kind) = kind else { return false };
+        self.take_data(kind, record.data).is_some()
     }
 
-    /// Takes verified data. `None`: it is not of this kind, which the checksum does not cover.
+    /// Takes the verified data of a record. Returns `None` if the data does not fit `kind`, which
+    /// the checksum does not cover.
     fn take_data(&mut self, kind: RecordKind, data: Bytes) -> Option<()> {
         match kind {
             RecordKind::Crc => return None,
             RecordKind::Metadata => {
-                return (*self.wal.metadata.get_or_insert(data.clone()) == data).then_some(());
+                let first = self.wal.metadata.get_or_insert_with(|| data.clone());
+                if *first != data {
+                    return None;
+                }
             }
             RecordKind::State => {
                 let state = frame::parse_state(data)?;
@@ -145,6 +156,7 @@ impl Scanner {
                 let snapshot = frame::parse_snapshot(data)?;
                 let index = snapshot.index;
                 let term = snapshot.term;
+
                 // A leader's snapshot replaces a log that does not lead up to it.
                 if self.wal.entries.get(&index).is_none_or(|entry| entry.term != term) {
                     let commit = self.wal.commit;
@@ -158,6 +170,7 @@ impl Scanner {
                 if term == 0 || index == 0 || self.is_committed(index) {
                     return None;
                 }
+
                 self.resume_in(term);
                 if self.wal.entries.last_key_value().is_some_and(|(last, _)| *last >= index) {
                     self.wal.entries.split_off(&index);
@@ -188,10 +201,15 @@ fn frame_at(bytes: &Bytes, at: usize) -> Option<(RawRecord, usize)> {
     let start = at + ALIGNMENT;
     let header = FrameHeader::parse(bytes.get(at..start)?.get_u64_le());
     let rest = bytes.slice(start..);
+
     // A record encodes its own length, so it survives the loss of its frame header.
-    let own = frame::self_described_len(&rest);
-    let len = own.filter(|own| !header.well_formed || header.len == 0 || header.len == *own)?;
-    let len = usize::try_from(len).ok().filter(|len| *len <= rest.len())?;
+    let own_len = frame::self_described_len(&rest)?;
+    let is_header_usable = header.well_formed && header.len != 0;
+    if is_header_usable && header.len != own_len {
+        return None;
+    }
+
+    let len = usize::try_from(own_len).ok().filter(|len| *len <= rest.len())?;
     let record = frame::parse_record(rest.slice(..len))?;
     Some((record, start + len.next_multiple_of(ALIGNMENT)))
 }

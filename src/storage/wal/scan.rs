@@ -46,7 +46,7 @@ pub(super) struct Tail {
     pub(super) torn: Option<&'static str>,
 }
 
-/// Finds the end of a file that its last sync may have missed.
+/// Finds the part at the end of a file that the last sync may have missed.
 ///
 /// ```text
 ///   entries | state | entries, state | state | state | entries, state
@@ -75,7 +75,7 @@ impl UnprovenTail {
     }
 }
 
-/// Gives every record of the segments to `visit`.
+/// Passes every record of the segments to `visit`, and returns the end of the last segment.
 pub(super) fn scan(
     disk: &impl DiskRead,
     dir: &FileName,
@@ -84,11 +84,14 @@ pub(super) fn scan(
 ) -> Result<Tail, WalError> {
     let mut crc = 0;
     let mut tail = None;
+
     for (at, segment) in segments.iter().enumerate() {
-        let mut reader = Reader::open(disk, segment.file(dir), at + 1 == segments.len(), crc)?;
+        let is_last = at + 1 == segments.len();
+        let mut reader = Reader::open(disk, segment.file(dir), is_last, crc)?;
         let mut saw_metadata = false;
         let mut unproven = UnprovenTail::default();
         let mut last_frame_bytes = 0;
+
         let torn = loop {
             match reader.next()? {
                 ReadStep::Record(record) => {
@@ -101,42 +104,41 @@ pub(super) fn scan(
                 ReadStep::Torn(what) => break Some(what),
             }
         };
-        assert!(
-            torn.is_none() || at + 1 == segments.len(),
-            "{} is not the tail, and counts as torn: {torn:?}",
-            reader.file
-        );
-        if !saw_metadata && at + 1 < segments.len() {
-            return Err(reader.corrupt("no metadata record before the end of the file"));
+
+        // Every segment but the last was synced in full, so it must be complete.
+        if !is_last {
+            assert!(
+                torn.is_none(),
+                "{} is not the tail, and counts as torn: {torn:?}",
+                reader.file
+            );
+            if !saw_metadata {
+                return Err(reader.corrupt("no metadata record before the end of the file"));
+            }
+            if !is_zero(disk, &reader.file, reader.offset, reader.file_bytes)? {
+                return Err(reader.corrupt("zeros instead of a record"));
+            }
         }
-        if at + 1 < segments.len()
-            && !is_zero(disk, &reader.file, reader.offset, reader.file_bytes)?
-        {
-            return Err(reader.corrupt("zeros instead of a record"));
-        }
+
         let crc_at_start = crc;
-        let offset = reader.offset;
         crc = reader.crc;
-        let file = reader.file;
-        let file_bytes = reader.file_bytes;
-        let unproven_from = unproven.from;
         tail = Some(Tail {
-            file,
-            offset,
+            file: reader.file,
+            offset: reader.offset,
             last_frame_bytes,
-            file_bytes,
+            file_bytes: reader.file_bytes,
             crc,
             crc_at_start,
             saw_metadata,
-            unproven_from,
+            unproven_from: unproven.from,
             torn,
         });
     }
     tail.ok_or_else(|| WalError::NotFound { dir: dir.clone(), index: 0 })
 }
 
-/// Checks every record of one segment. `until`: the last record to check, because later ones are
-/// being written. `None`: the segment is complete.
+/// Checks the records of one segment. `until` marks the last record to check, because later records
+/// are being written. Without it, the segment must be complete.
 pub(crate) fn verify_segment(
     disk: &impl DiskRead,
     file: &FileName,
@@ -153,6 +155,7 @@ pub(crate) fn verify_segment(
             RecordKind::Metadata => record.offset < HEAD_BYTES_MAX,
             RecordKind::Crc => true,
         };
+
         if !is_of_its_type {
             return Err(record.corrupt("a record of the wrong type"));
         }
@@ -160,6 +163,7 @@ pub(crate) fn verify_segment(
             return Ok(());
         }
     }
+
     let is_complete = until.is_none()
         && reader.offset > 0
         && is_zero(disk, file, reader.offset, reader.file_bytes)?;
@@ -205,35 +209,37 @@ impl ReplayBuilder {
                 _ => self.metadata = Some(record.data),
             },
             RecordKind::State => return self.take_state(&record),
-            RecordKind::Snapshot => {
-                let snapshot = frame::parse_snapshot(record.data.clone());
-                let snapshot =
-                    snapshot.ok_or_else(|| record.corrupt("unreadable snapshot record"))?;
-                if snapshot.index == self.start.index {
-                    if snapshot.term != self.start.term {
-                        return Err(WalError::SnapshotMismatch {
-                            file: record.file,
-                            offset: record.offset,
-                            expected: self.start.term,
-                            found: snapshot.term,
-                        });
-                    }
-                    self.snapshot_found = true;
-                    // Terms never decrease in a log. These entries are left over from before a
-                    // leader's snapshot replaced the log.
-                    if self.entries.first().is_some_and(|entry| entry.term < snapshot.term) {
-                        self.entries.clear();
-                    }
-                }
-                if snapshot.index > self.start.index {
-                    let index = snapshot.index;
-                    let term = snapshot.term;
-                    self.later_snapshots.push(WalPosition { index, term });
-                }
-                self.last_index = self.last_index.max(snapshot.index);
-            }
+            RecordKind::Snapshot => return self.take_snapshot(record),
             RecordKind::Entry => return self.take_entry(record),
         }
+        Ok(())
+    }
+
+    fn take_snapshot(&mut self, record: Record) -> Result<(), WalError> {
+        let snapshot = frame::parse_snapshot(record.data.clone());
+        let snapshot = snapshot.ok_or_else(|| record.corrupt("unreadable snapshot record"))?;
+
+        if snapshot.index == self.start.index {
+            if snapshot.term != self.start.term {
+                return Err(WalError::SnapshotMismatch {
+                    file: record.file,
+                    offset: record.offset,
+                    expected: self.start.term,
+                    found: snapshot.term,
+                });
+            }
+            self.snapshot_found = true;
+
+            // Terms never decrease in a log. Entries of an older term are left over from before a
+            // leader's snapshot replaced the log.
+            if self.entries.first().is_some_and(|entry| entry.term < snapshot.term) {
+                self.entries.clear();
+            }
+        } else if snapshot.index > self.start.index {
+            self.later_snapshots.push(WalPosition { index: snapshot.index, term: snapshot.term });
+        }
+
+        self.last_index = self.last_index.max(snapshot.index);
         Ok(())
     }
 
@@ -244,10 +250,12 @@ impl ReplayBuilder {
     fn take_state(&mut self, record: &Record) -> Result<(), WalError> {
         let state = frame::parse_state(record.data.clone());
         let state = state.ok_or_else(|| record.corrupt("unreadable state"))?;
+
         let before = self.state.unwrap_or_default();
         if state.term < before.term || state.commit < before.commit {
             return Err(record.corrupt("a state whose term or commit index falls"));
         }
+
         self.state = Some(state);
         Ok(())
     }
@@ -258,6 +266,7 @@ impl ReplayBuilder {
         if term == 0 || index == 0 {
             return Err(record.corrupt("an entry without a term or an index"));
         }
+
         self.last_index = index;
         if index > self.start.index {
             let keep = index - self.start.index - 1;
@@ -269,13 +278,14 @@ impl ReplayBuilder {
                     found: index,
                 });
             }
+
             // A new leader's entries replace the uncommitted entries of an old one.
             self.entries.truncate(keep as usize);
-            if self.entries.last().is_some_and(|before| before.term > term) {
+            if self.entries.last().is_some_and(|previous| previous.term > term) {
                 return Err(record.corrupt("the entry before is of a later term"));
             }
             debug_assert_eq!(
-                self.entries.last().map_or(self.start.index, |before| before.index),
+                self.entries.last().map_or(self.start.index, |previous| previous.index),
                 index - 1,
                 "the replayed entries have a gap"
             );
@@ -297,6 +307,7 @@ impl ReplayBuilder {
                 what: "no metadata record",
             });
         };
+
         let repaired = tail.torn.map(|reason| Repair {
             file: tail.file.clone(),
             offset: tail.offset,
@@ -333,9 +344,16 @@ const CHUNK_BYTES: Knob<usize> = Knob::new(256 << 10, 64..=1_000);
 impl<'a, D: DiskRead> Reader<'a, D> {
     fn open(disk: &'a D, file: FileName, is_last: bool, crc: u32) -> Result<Self, WalError> {
         let file_bytes = disk.len(&file)?.unwrap_or(0);
-        let chunk = Bytes::new();
-        let chunk_at = 0;
-        Ok(Reader { disk, file, file_bytes, is_last, crc, offset: 0, chunk, chunk_at })
+        Ok(Reader {
+            disk,
+            file,
+            file_bytes,
+            is_last,
+            crc,
+            offset: 0,
+            chunk: Bytes::new(),
+            chunk_at: 0,
+        })
     }
 
     fn next(&mut self) -> Result<ReadStep, WalError> {
@@ -343,21 +361,22 @@ impl<'a, D: DiskRead> Reader<'a, D> {
         if left == 0 {
             return Ok(ReadStep::End);
         }
+
         let Some(mut raw) = self.bytes(self.offset, FRAME_HEADER_BYTES.min(left))? else {
             return self.torn_or_corrupt("the file ends within a frame header");
         };
         if left < FRAME_HEADER_BYTES {
-            // Less than a header of zeros is the end of preallocated space like any other.
-            let zero = raw.iter().all(|byte| *byte == 0);
-            return if zero {
-                Ok(ReadStep::End)
-            } else {
-                self.torn_or_corrupt("the file ends within a frame header")
-            };
+            // The preallocated zeros may end with less than a whole header.
+            if raw.iter().all(|byte| *byte == 0) {
+                return Ok(ReadStep::End);
+            }
+            return self.torn_or_corrupt("the file ends within a frame header");
         }
+
         let raw = raw.get_u64_le();
         if raw == 0 {
-            // A header may be lost alone only if it is the last of its sector.
+            // A power loss can drop a header and keep its record only if a sector ends between
+            // them.
             if !(self.offset + FRAME_HEADER_BYTES).is_multiple_of(SECTOR_BYTES)
                 && self.intact_record_len()?.is_some()
             {
@@ -365,6 +384,7 @@ impl<'a, D: DiskRead> Reader<'a, D> {
             }
             return Ok(ReadStep::End);
         }
+
         let header = FrameHeader::parse(raw);
         let body_at = self.offset + FRAME_HEADER_BYTES;
         if header.len + header.padding > left - FRAME_HEADER_BYTES {
@@ -377,6 +397,7 @@ impl<'a, D: DiskRead> Reader<'a, D> {
         let Some(body) = self.bytes(body_at, header.len + header.padding)? else {
             return self.torn_or_corrupt("a record reaches beyond the end of the file");
         };
+
         match self.check(&header, &body) {
             Ok((kind, crc, data)) => {
                 let record = Record { file: self.file.clone(), offset: self.offset, kind, data };
@@ -410,46 +431,52 @@ impl<'a, D: DiskRead> Reader<'a, D> {
         if !header.well_formed {
             return Err("malformed frame header");
         }
+
         let record =
             frame::parse_record(body.slice(..header.len as usize)).ok_or("unreadable record")?;
         let kind = RecordKind::parse(record.kind).ok_or("unknown record type")?;
         let mismatch = "checksum mismatch";
         if kind == RecordKind::Crc {
-            // This is stricter than etcd, which accepts any checksum record here while its own
-            // checksum is zero. Damage may look like one.
+            // This is stricter than etcd, which accepts a checksum record anywhere while its own
+            // checksum is zero. Damaged bytes may look like such a record.
             if self.offset > 0 {
                 return Err("a checksum record within a file");
             }
-            // A reader that began in the middle has no value of its own yet.
-            let agrees = self.crc == 0 || self.crc == record.crc;
-            return agrees.then_some((kind, record.crc, record.data)).ok_or(mismatch);
+            // A reader that began at a later segment has no checksum of its own yet.
+            if self.crc != 0 && self.crc != record.crc {
+                return Err(mismatch);
+            }
+            return Ok((kind, record.crc, record.data));
         }
+
         let crc = crc32c::crc32c_append(self.crc, &record.data);
         let agrees = crc == record.crc;
-        agrees.then_some((kind, crc, record.data)).ok_or(mismatch)
+        if agrees { Ok((kind, crc, record.data)) } else { Err(mismatch) }
     }
 
     /// Whether a bad record is one that a crash left unfinished.
     fn is_torn(&self, header: &FrameHeader, body: &Bytes) -> Result<bool, WalError> {
+        // A lost sector reads as zeros, so the record is examined sector by sector.
         let mut at = self.offset + FRAME_HEADER_BYTES;
         let mut rest = body.clone();
         while !rest.is_empty() {
             let sector_end = (at / SECTOR_BYTES + 1) * SECTOR_BYTES;
-            let piece = rest.split_to((sector_end - at).min(rest.len() as u64) as usize);
-            at += piece.len() as u64;
+            let in_sector = rest.split_to((sector_end - at).min(rest.len() as u64) as usize);
+            at += in_sector.len() as u64;
             // This is stricter than etcd. A lost sector is lost with everything that was written to
             // it later. If a record follows in the sector, it was not lost, and the zeros are
             // damage.
-            if piece.iter().all(|byte| *byte == 0)
+            if in_sector.iter().all(|byte| *byte == 0)
                 && is_zero(self.disk, &self.file, at, sector_end.min(self.file_bytes))?
             {
                 return Ok(true);
             }
         }
+
         // etcd has no such check: a short write within a sector leaves a record that ends in zeros,
         // followed only by zeros.
-        let cut_short = body[..header.len as usize].last() == Some(&0);
-        Ok(cut_short && is_zero(self.disk, &self.file, at, self.file_bytes)?)
+        let is_cut_short = body[..header.len as usize].last() == Some(&0);
+        Ok(is_cut_short && is_zero(self.disk, &self.file, at, self.file_bytes)?)
     }
 
     /// Length of an intact record after a corrupt frame header, if there is one. The record's own
@@ -469,14 +496,15 @@ impl<'a, D: DiskRead> Reader<'a, D> {
         let Some(record) = frame::parse_record(record) else {
             return Ok(None);
         };
-        let intact = if record.kind == RecordKind::Crc as u64 {
+
+        let is_intact = if record.kind == RecordKind::Crc as u64 {
             // A checksum record begins a file, which was synced before it got its name: no power
             // loss tears it.
             self.offset == 0 && (self.crc == 0 || self.crc == record.crc)
         } else {
             crc32c::crc32c_append(self.crc, &record.data) == record.crc
         };
-        Ok(intact.then_some(len))
+        Ok(is_intact.then_some(len))
     }
 
     fn torn_or_corrupt(&self, what: &'static str) -> Result<ReadStep, WalError> {
@@ -487,23 +515,25 @@ impl<'a, D: DiskRead> Reader<'a, D> {
         WalError::Corrupt { file: self.file.clone(), offset: self.offset, what }
     }
 
-    /// Bytes of the file; `None` if it ends before. `len` must not exceed what the file's length
-    /// justifies.
+    /// Reads `len` bytes at `at`, which must lie within `file_bytes`. Returns `None` if the file
+    /// turns out to be shorter.
     fn bytes(&mut self, at: u64, len: u64) -> Result<Option<Bytes>, WalError> {
         let file = &self.file;
         let end = self.file_bytes;
         assert!(at + len <= end, "{file}: {len} bytes at {at} reach beyond {end}");
+
         let len = len as usize;
-        let inside = |chunk: &Bytes, chunk_at: u64| {
+        let slice_of = |chunk: &Bytes, chunk_at: u64| {
             let from = usize::try_from(at.checked_sub(chunk_at)?).ok()?;
             (from.checked_add(len)? <= chunk.len()).then(|| chunk.slice(from..from + len))
         };
-        if let Some(bytes) = inside(&self.chunk, self.chunk_at) {
+        if let Some(bytes) = slice_of(&self.chunk, self.chunk_at) {
             return Ok(Some(bytes));
         }
+
         self.chunk = self.disk.read_at(&self.file, at, len.max(CHUNK_BYTES.get()))?;
         self.chunk_at = at;
-        Ok(inside(&self.chunk, self.chunk_at))
+        Ok(slice_of(&self.chunk, self.chunk_at))
     }
 }
 
@@ -517,7 +547,8 @@ pub(super) fn is_zero(
     // Comparing slices is a `memcmp`, which is fast in unoptimized builds, too.
     const ZEROS: &[u8] = &[0; 4096];
     while at < to {
-        let bytes = disk.read_at(file, at, (to - at).min(CHUNK_BYTES.get() as u64) as usize)?;
+        let wanted = (to - at).min(CHUNK_BYTES.get() as u64);
+        let bytes = disk.read_at(file, at, wanted as usize)?;
         if bytes.chunks(ZEROS.len()).any(|chunk| chunk != &ZEROS[..chunk.len()]) {
             return Ok(false);
         }

@@ -16,8 +16,9 @@ impl SegmentName {
     fn parse(name: &str) -> Option<SegmentName> {
         let (sequence, index) = name.strip_suffix(".wal")?.split_once('-')?;
         let hex = |digits: &str| {
-            let plain = digits.len() == 16 && digits.bytes().all(|b| b.is_ascii_hexdigit());
-            plain.then(|| u64::from_str_radix(digits, 16).ok()).flatten()
+            let is_plain =
+                digits.len() == 16 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
+            if is_plain { u64::from_str_radix(digits, 16).ok() } else { None }
         };
         Some(SegmentName { sequence: hex(sequence)?, index: hex(index)? })
     }
@@ -44,6 +45,7 @@ pub(super) fn find_start_segment(
 ) -> Result<usize, WalError> {
     let at = names.iter().rposition(|name| name.index <= index);
     let at = at.ok_or_else(|| WalError::NotFound { dir: dir.clone(), index })?;
+
     for pair in names[at..].windows(2) {
         if pair[1].sequence != pair[0].sequence.wrapping_add(1) {
             let before = pair[0].sequence;

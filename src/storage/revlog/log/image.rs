@@ -23,7 +23,7 @@ impl<R: DiskRead> RevisionLog<R> {
             applied_index,
             term,
             last,
-            dead_count: deaths,
+            dead_count,
             checkpoint_dead_count,
             next_uid,
             tail,
@@ -38,40 +38,44 @@ impl<R: DiskRead> RevisionLog<R> {
             durable_segment,
             checkpoint_bytes,
             pending,
-            live_file_write: saving,
+            live_file_write,
             images,
-            gc_run: collecting,
+            gc_run,
             garbage,
             tickets,
-            should_roll: is_cut,
-            is_gc_aggressive: collects_all,
+            should_roll,
+            is_gc_aggressive,
             is_gc_idle: _,
             gc_bytes_max,
             damage: _,
             has_missed: _,
         } = self;
+
         image.push(dir);
         image.push(opts);
         image.push(salt);
         image.push(segments);
+
         for segment in segments {
             image.push_deferred(Arc::clone(&segment.slots));
         }
         for rows in tables {
             image.push_deferred(rows.clone());
         }
+
         image.push(&(*applied_index, *term, *last));
-        image.push(&(*deaths, *checkpoint_dead_count, *next_uid));
+        image.push(&(*dead_count, *checkpoint_dead_count, *next_uid));
         image.push(tail);
         image.push(&(*tail_bytes, *appends, *appended_bytes));
         image.push(dirty);
         image.push(&(*durable_index, *durable_segment, *checkpoint_bytes));
+
         image.push(pending);
-        image.push(saving);
+        image.push(live_file_write);
         image.push(images);
-        image.push(collecting);
+        image.push(gc_run);
         image.push(garbage);
-        image.push(&(*tickets, *is_cut, *collects_all));
+        image.push(&(*tickets, *should_roll, *is_gc_aggressive));
         image.push(gc_bytes_max);
     }
 
@@ -82,20 +86,24 @@ impl<R: DiskRead> RevisionLog<R> {
     pub fn resume(reader: R, from: &mut Bytes) -> Result<RevisionLog<R>, DecodeError> {
         let (dir, opts) = Codec::take(from)?;
         let mut log = RevisionLog::empty(reader, dir, opts);
+
         log.salt = Codec::take(from)?;
         log.segments = Codec::take(from)?;
+
         for segment in &mut log.segments {
             segment.slots = Codec::take(from)?;
         }
         for rows in &mut log.tables {
             *rows = Codec::take(from)?;
         }
+
         (log.applied_index, log.term, log.last) = Codec::take(from)?;
         (log.dead_count, log.checkpoint_dead_count, log.next_uid) = Codec::take(from)?;
         log.tail = Codec::take(from)?;
         (log.tail_bytes, log.appends, log.appended_bytes) = Codec::take(from)?;
         log.dirty = Codec::take(from)?;
         (log.durable_index, log.durable_segment, log.checkpoint_bytes) = Codec::take(from)?;
+
         log.pending = Codec::take(from)?;
         log.live_file_write = Codec::take(from)?;
         log.images = Codec::take(from)?;
@@ -103,6 +111,7 @@ impl<R: DiskRead> RevisionLog<R> {
         log.garbage = Codec::take(from)?;
         (log.tickets, log.should_roll, log.is_gc_aggressive) = Codec::take(from)?;
         log.gc_bytes_max = Codec::take(from)?;
+
         log.on_segments_changed();
         Ok(log)
     }

@@ -57,7 +57,7 @@ impl<R: DiskRead> RevisionLog<R> {
     }
 
     /// Like [`RevisionLog::scan`], but stops at the first revision that is not in the page cache.
-    /// That one is returned, and prefetched.
+    /// That revision is returned, and prefetched.
     pub fn try_scan(
         &self,
         from: (i64, i64),
@@ -146,7 +146,8 @@ impl<R: DiskRead> RevisionLog<R> {
         for (segment, slot) in self.live_slots(pinned, from, to_main) {
             let at = (segment.uid, slot.offset);
             if uid.replace(segment.uid) != Some(segment.uid) {
-                // Any other scan reads the file again, so that it notices new damage.
+                // Only a scan that resumes at the paused record reuses its chunk. Any other scan
+                // reads the file again, so that it notices new damage.
                 let resumed = paused_scan().take().filter(|paused| paused.at == at);
                 chunk = resumed.map(|paused| paused.chunk).unwrap_or_default();
             }
@@ -167,8 +168,8 @@ impl<R: DiskRead> RevisionLog<R> {
         Ok(None)
     }
 
-    /// The whole record, unchecked, read through a window that moves forward. `None`: it is
-    /// being prefetched. The window ends before the first record after `to_main`.
+    /// Reads a whole record through `chunk`, without verifying it. Returns `None` if the record is
+    /// being prefetched. The read-ahead ends before the first record after `to_main`.
     pub(in crate::revlog) fn scan_record(
         &self,
         segment: &Segment,
@@ -182,24 +183,25 @@ impl<R: DiskRead> RevisionLog<R> {
         if offset >= segment.written {
             return Ok(Some(self.read_from_tail(segment, offset, len)));
         }
-        let ends = chunk.offset + chunk.bytes.len() as u64;
-        if offset < chunk.offset || offset + len as u64 > ends {
+
+        let chunk_end = chunk.offset + chunk.bytes.len() as u64;
+        if offset < chunk.offset || offset + len as u64 > chunk_end {
             let needed = segment.end_of(to_main).min(segment.written).saturating_sub(offset);
-            let bytes = needed.min(SCAN_CHUNK_BYTES.get()).max(len as u64) as usize;
-            // The disk may reuse its memory.
+            let read_len = needed.min(SCAN_CHUNK_BYTES.get()).max(len as u64) as usize;
+            // The old chunk is dropped first, so that the disk can reuse its memory.
             chunk.bytes = Bytes::new();
-            let Some(bytes) = self.read_exact(segment, offset, bytes, on_miss)? else {
+            let Some(bytes) = self.read_exact(segment, offset, read_len, on_miss)? else {
                 return Ok(None);
             };
             chunk.offset = offset;
             chunk.bytes = bytes;
         }
+
         let start = (offset - chunk.offset) as usize;
-        chunk.bytes.get(start..start + len).ok_or_else(|| RevLogError::Corrupt {
-            file: segment.file.clone(),
-            offset,
-            what: "a record reaches beyond what was written",
-        })?;
+        if start + len > chunk.bytes.len() {
+            let what = "a record reaches beyond what was written";
+            return Err(RevLogError::Corrupt { file: segment.file.clone(), offset, what });
+        }
         Ok(Some(chunk.bytes.slice(start..start + len)))
     }
 }

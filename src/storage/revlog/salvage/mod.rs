@@ -65,11 +65,12 @@ impl IntactRecord {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Gap {
-    /// The bounds, both inclusive. `i64::MAX` stands for an unknown end.
+    /// The first revision of the gap. In both bounds, `i64::MAX` stands for an unknown end.
     pub first: (i64, i64),
     /// The last revision of the gap, inclusive.
     pub last: (i64, i64),
-    /// Set if a `.live` file names the one record that is lost: whether it is a tombstone.
+    /// Whether the lost record is a tombstone. This is known only if a `.live` file names the
+    /// record.
     pub is_tombstone: Option<bool>,
     /// The first bytes of the first damaged value. They are unverified, and may be empty.
     pub remnant: Bytes,
@@ -90,7 +91,8 @@ pub struct RecoveryPoint {
     pub last_main: i64,
     /// Whether every change of the tables up to here is known.
     pub has_all_tables: bool,
-    /// Whether this is the checkpoint or a later point. Dead records were dead then already.
+    /// Whether this is the checkpoint or a later point. Records that count as dead were already
+    /// dead at such a point.
     pub is_after_checkpoint: bool,
     /// Changes since the point before. The checkpoint has all rows instead.
     changes: Vec<TableRecord>,
@@ -120,8 +122,15 @@ impl SalvagedLog {
     pub fn scan(disk: &impl DiskRead, dir: &FileName) -> SalvagedLog {
         let mut damage = Vec::new();
         let names = list(disk, dir, &mut damage);
-        let manifest = read_manifest(disk, dir).map_err(|found| damage.push(found)).ok();
+        let manifest = match read_manifest(disk, dir) {
+            Ok(manifest) => Some(manifest),
+            Err(found) => {
+                damage.push(found);
+                None
+            }
+        };
         let index_image = read_image(disk, dir, &names, &mut damage);
+
         let log = SalvagedLog {
             records: Vec::new(),
             gaps: Vec::new(),
@@ -144,14 +153,16 @@ impl SalvagedLog {
             chain: None,
             is_after_collected: false,
         };
-        let mut next = 0;
+
+        let mut expected_number = 0;
         for name in segments {
-            if name.first != next {
-                scanner.skip_segments(next, name);
+            if name.first != expected_number {
+                scanner.skip_segments(expected_number, name);
             }
             scanner.scan_segment(name);
-            next = name.last.saturating_add(1);
+            expected_number = name.last.saturating_add(1);
         }
+
         scanner.close_gap((i64::MAX, i64::MAX));
         if scanner.is_after_collected {
             scanner.log.collected_up_to = i64::MAX;
@@ -174,6 +185,7 @@ impl SalvagedLog {
     pub fn tables_at(&self, point: usize) -> Tables {
         let points = &self.points[..=point];
         let checkpoint = points.iter().position(|point| point.is_after_checkpoint);
+
         let mut tables = Tables::new();
         for change in points[checkpoint.unwrap_or(0)..].iter().flat_map(|point| &point.changes) {
             let key = (change.table, change.key.clone());
@@ -241,51 +253,57 @@ impl<D: DiskRead> Scanner<'_, D> {
             let found = damaged.iter().map(|at| Damage::at(&file, *at, "damaged records"));
             self.log.damage.extend(found);
         }
+
         self.check_continuity(name, &file, first_chain);
         self.chain = (name.generation == 0 && damaged.is_empty()).then_some(chains[0]);
 
-        let deaths = self.read_dead_records(name);
+        let dead_records = self.read_dead_records(name);
         let manifest = self.manifest.as_ref();
         let checkpoint_at = manifest
             .filter(|manifest| name == SegmentName::appended(manifest.segment))
             .map(|manifest| manifest.offset as usize);
-        let covers = match &deaths {
+        let covers = match &dead_records {
             DeadRecords::Listed { covers, .. } => *covers,
             DeadRecords::All => usize::MAX,
             DeadRecords::None | DeadRecords::Unknown => 0,
         };
+
+        // The `.live` file and the checkpoint both prove that the file once had a certain length.
         let listed_len = if covers == usize::MAX { 0 } else { covers };
-        let least_len = listed_len.max(checkpoint_at.unwrap_or(0));
-        if bytes.len() < least_len {
+        let expected_len = listed_len.max(checkpoint_at.unwrap_or(0));
+        if bytes.len() < expected_len {
             if is_readable {
                 self.log.damage.push(Damage::at(&file, bytes.len(), "truncated"));
             }
             // The second mark is for what may have followed.
-            for at in [least_len - 1, least_len] {
-                items.extend([
-                    (at, ScanItem::LostRecords(Bytes::new())),
-                    (at, ScanItem::LostTables),
-                ]);
+            for at in [expected_len - 1, expected_len] {
+                items.push((at, ScanItem::LostRecords(Bytes::new())));
+                items.push((at, ScanItem::LostTables));
             }
             self.chain = None;
         }
+
         // Within its range, a `.live` file says exactly which records are lost.
         let count = items.len();
         items.retain(|(at, item)| *at >= covers || !matches!(item, ScanItem::LostRecords(_)));
         let lacks_dead_records = name.generation > 0 || items.len() < count;
-        if let DeadRecords::Listed { live, .. } = &deaths {
+        if let DeadRecords::Listed { live, .. } = &dead_records {
             for slot in live.iter().filter(|slot| !segment_scan::is_intact_record(&bytes, slot)) {
                 let at = slot.offset as usize;
                 items.push((at, ScanItem::LostRecord(*slot, segment_scan::remnant(&bytes, at))));
             }
         }
-        items.extend(checkpoint_at.map(|at| (at, ScanItem::Checkpoint)));
+
+        if let Some(at) = checkpoint_at {
+            items.push((at, ScanItem::Checkpoint));
+        }
+        // The checkpoint comes before a record that begins at its position.
         items.sort_by_key(|(at, item)| (*at, !matches!(item, ScanItem::Checkpoint)));
 
         self.log.files.push(file);
         for (at, item) in items {
             self.is_after_collected |= lacks_dead_records;
-            self.process_item(item, |slot| match &deaths {
+            self.process_item(item, |slot| match &dead_records {
                 DeadRecords::Unknown => Liveness::Unknown,
                 _ if at >= covers => Liveness::Live,
                 DeadRecords::Listed { live, .. }
@@ -304,9 +322,8 @@ impl<D: DiskRead> Scanner<'_, D> {
         if name.generation > 0 {
             self.has_all_tables = false;
         } else if self.chain.zip(first_chain).is_some_and(|(before, first)| before != first) {
-            self.log
-                .damage
-                .push(Damage::whole_file(file, "does not continue the segment before it"));
+            let what = "does not continue the segment before it";
+            self.log.damage.push(Damage::whole_file(file, what));
             self.has_all_tables = false;
             self.begin_gap(Bytes::new());
         }
@@ -336,7 +353,7 @@ impl<D: DiskRead> Scanner<'_, D> {
             ScanItem::LostTables => self.has_all_tables = false,
             ScanItem::Batch { applied_index, term, changes } => {
                 let is_after_checkpoint =
-                    self.log.points.last().is_some_and(|p| p.is_after_checkpoint);
+                    self.log.points.last().is_some_and(|point| point.is_after_checkpoint);
                 self.add_point(applied_index, term, is_after_checkpoint, changes);
             }
             ScanItem::Checkpoint => {
@@ -378,6 +395,7 @@ impl<D: DiskRead> Scanner<'_, D> {
         if revision <= self.last {
             return false;
         }
+
         let (main, sub) = revision;
         self.close_gap(if sub > 0 { (main, sub - 1) } else { (main - 1, i64::MAX) });
         if std::mem::take(&mut self.is_after_collected) {
@@ -395,8 +413,11 @@ impl<D: DiskRead> Scanner<'_, D> {
     }
 
     fn close_gap(&mut self, last: Revision) {
-        let gap = self.open_gap.take().filter(|gap| gap.first <= last);
-        self.log.gaps.extend(gap.map(|gap| Gap { last, ..gap }));
+        if let Some(gap) = self.open_gap.take()
+            && gap.first <= last
+        {
+            self.log.gaps.push(Gap { last, ..gap });
+        }
     }
 
     /// Reads the `.live` file of a segment.
@@ -412,15 +433,17 @@ impl<D: DiskRead> Scanner<'_, D> {
                 None => NO_VERSION,
             },
             None => {
+                // Without a checkpoint, the directory shows which versions exist.
                 let stem = name.file(self.dir).base().trim_end_matches("seg").to_owned();
                 let versions = self.names.iter().filter_map(|file| {
                     u32::from_str_radix(file.strip_prefix(&stem)?.strip_suffix(".live")?, 16).ok()
                 });
-                // The newest one may be unfinished.
+                // The newest version may be unfinished, so older versions are tried too.
                 let newest = versions.rev().find_map(|version| self.read_live(name, version).ok());
                 return newest.unwrap_or(DeadRecords::Unknown);
             }
         };
+
         if version == NO_VERSION {
             return DeadRecords::None;
         }
@@ -433,9 +456,12 @@ impl<D: DiskRead> Scanner<'_, D> {
     fn read_live(&self, name: SegmentName, version: u32) -> Result<DeadRecords, Damage> {
         let file = name.live_file(self.dir, version);
         let body = read_sealed(self.disk, &file, LIVE_MAGIC)?;
+
         let mut segment = Segment::new(self.dir, name, 0, (0, 0), 0);
-        let loaded = segment.load_live(version, body);
-        loaded.ok_or_else(|| Damage::whole_file(&file, "belongs to another segment"))?;
+        if segment.load_live(version, body).is_none() {
+            return Err(Damage::whole_file(&file, "belongs to another segment"));
+        }
+
         Ok(DeadRecords::Listed { live: segment.slots.to_vec(), covers: segment.bytes as usize })
     }
 }
@@ -447,13 +473,15 @@ fn expected_segments(names: &[String], manifest: Option<&Manifest>) -> Vec<Segme
         // Other files are left over from the collector, and have only dead or copied records.
         all.retain(|name| {
             let is_listed = |listed: SegmentName| *name == listed || name.supersedes(listed);
-            name.first > manifest.segment || manifest.segments.iter().any(|s| is_listed(s.name))
+            name.first > manifest.segment
+                || manifest.segments.iter().any(|listed| is_listed(listed.name))
         });
         let needed = manifest.segments.iter().filter(|listed| listed.live_records > 0);
         all.extend(needed.map(|listed| listed.name));
         all.insert(SegmentName::appended(manifest.segment));
     }
-    all.iter().copied().filter(|name| !all.iter().any(|other| other.supersedes(*name))).collect()
+    let is_superseded = |name: &SegmentName| all.iter().any(|other| other.supersedes(*name));
+    all.iter().copied().filter(|name| !is_superseded(name)).collect()
 }
 
 fn read_manifest(disk: &impl DiskRead, dir: &FileName) -> Result<Manifest, Damage> {
@@ -462,19 +490,27 @@ fn read_manifest(disk: &impl DiskRead, dir: &FileName) -> Result<Manifest, Damag
     Manifest::decode(body).ok_or_else(|| Damage::whole_file(&file, "not a checkpoint"))
 }
 
+/// The newest intact index image. Newer images that are damaged are added to `damage`.
 fn read_image(
     disk: &impl DiskRead,
     dir: &FileName,
     names: &[String],
     damage: &mut Vec<Damage>,
 ) -> Option<(i64, Bytes)> {
-    names.iter().rev().filter(|name| name.ends_with(".idx")).find_map(|name| {
-        let body = read_sealed(disk, &FileName::new(format!("{dir}/{name}")), INDEX_MAGIC);
-        let mut body = body.map_err(|found| damage.push(found)).ok()?;
-        let main = body.try_get_i64_le().ok()?;
-        let _deaths = body.try_get_u64_le().ok()?;
-        Some((main, body))
-    })
+    for name in names.iter().rev().filter(|name| name.ends_with(".idx")) {
+        match read_sealed(disk, &FileName::new(format!("{dir}/{name}")), INDEX_MAGIC) {
+            Ok(mut body) => {
+                if let Ok(main) = body.try_get_i64_le()
+                    && let Ok(_dead_count) = body.try_get_u64_le()
+                {
+                    return Some((main, body));
+                }
+            }
+            Err(found) => damage.push(found),
+        }
+    }
+
+    None
 }
 
 fn read_sealed(disk: &impl DiskRead, file: &FileName, magic: [u8; 8]) -> Result<Bytes, Damage> {

@@ -43,7 +43,8 @@ pub(super) struct SegmentScan {
 }
 
 impl SegmentScan {
-    /// `chain_before`: the chain value at the end of the segment before.
+    /// Scans the bytes of a segment. `chain_before` is the chain value at the end of the previous
+    /// segment.
     pub(super) fn scan(name: SegmentName, bytes: &Bytes, chain_before: u32) -> SegmentScan {
         let stored = u32_at(bytes, SEGMENT_CHAIN_AT);
         let mut scan = SegmentScan { chains: [stored, chain_before], ..SegmentScan::default() };
@@ -53,13 +54,15 @@ impl SegmentScan {
             scan.damaged.push(0);
         }
         if bytes.len() < HEADER_BYTES {
-            scan.items
-                .extend([(0, ScanItem::LostRecords(Bytes::new())), (0, ScanItem::LostTables)]);
+            scan.items.push((0, ScanItem::LostRecords(Bytes::new())));
+            scan.items.push((0, ScanItem::LostTables));
         }
+
         let has_batches = name.generation == 0;
         let mut at = HEADER_BYTES;
         while at < bytes.len() {
-            at = match has_batches.then(|| batch_at(bytes, at)).flatten() {
+            let batch = if has_batches { batch_at(bytes, at) } else { None };
+            at = match batch {
                 Some(batch) => scan.take_batch(bytes, at, batch),
                 None => scan.take_records(bytes, at, has_batches),
             };
@@ -74,19 +77,23 @@ impl SegmentScan {
         let computed = self.chains.map(|chain| record::chain_after(chain, &bytes[at..end]));
         let is_intact = computed.contains(&stored);
         self.chains = [stored, if is_intact { stored } else { computed[0] }];
+
         for slot in slots {
             let offset = slot.offset as usize;
-            let item = match is_intact || is_intact_record(bytes, &slot) {
-                true => ScanItem::Record(slot),
-                false => ScanItem::LostRecords(remnant(bytes, offset)),
+            let item = if is_intact || is_intact_record(bytes, &slot) {
+                ScanItem::Record(slot)
+            } else {
+                ScanItem::LostRecords(remnant(bytes, offset))
             };
             self.items.push((offset, item));
         }
+
         if is_intact {
             let BatchHeader { applied_index, term, .. } = header;
             self.items.push((end - 1, ScanItem::Batch { applied_index, term, changes }));
             return end;
         }
+
         self.damaged.push(at);
         if header.tables > 0 {
             self.items.push((end - 1, ScanItem::LostTables));
@@ -94,8 +101,8 @@ impl SegmentScan {
         end
     }
 
-    /// Takes single records, searching byte by byte where there is none, up to the next batch.
-    /// Returns its offset, or the end of the file.
+    /// Takes single records up to the next batch, and searches byte by byte between them. Returns
+    /// the offset of that batch, or the end of the file.
     fn take_records(&mut self, bytes: &Bytes, start: usize, has_batches: bool) -> usize {
         let mut at = start;
         let mut skipped_from = start;
@@ -106,6 +113,7 @@ impl SegmentScan {
             at = (start + BATCH_HEADER_BYTES).min(bytes.len());
             skipped_from = at;
         }
+
         while at < bytes.len() {
             if let Some(slot) = record_at(bytes, at) {
                 self.mark_skipped(bytes, skipped_from, at, has_batches);
@@ -113,12 +121,14 @@ impl SegmentScan {
                 at += slot.record_len();
                 skipped_from = at;
             } else if has_batches && u32_at(bytes, at) > 0 && batch_at(bytes, at).is_some() {
-                // An empty batch is too easily found in damaged bytes.
+                // Only a batch with a body ends the search: damaged bytes too easily look like an
+                // empty batch.
                 break;
             } else {
                 at += 1;
             }
         }
+
         self.mark_skipped(bytes, skipped_from, at, has_batches);
         if has_batches {
             self.items.push((at - 1, ScanItem::LostTables));
@@ -130,10 +140,12 @@ impl SegmentScan {
         at
     }
 
+    /// Notes that the bytes `from..to` hold no intact record.
     fn mark_skipped(&mut self, bytes: &Bytes, from: usize, to: usize, has_batches: bool) {
         if from == to {
             return;
         }
+
         if !has_batches {
             self.damaged.push(from);
         }
@@ -159,15 +171,17 @@ fn batch_at(bytes: &Bytes, at: usize) -> Option<ParsedBatch> {
     if is_zeroed || end > bytes.len() {
         return None;
     }
+
     let mut slots = Vec::new();
     let mut changes = Vec::new();
-    let mut change = |change: TableRecord| {
+    let mut on_change = |change: TableRecord| {
         // A slice would keep the whole segment in memory.
         let value = change.value.as_deref().map(Bytes::copy_from_slice);
         changes.push(TableRecord { key: Bytes::copy_from_slice(&change.key), value, ..change });
     };
+
     let batch = bytes.slice(at..end);
-    record::decode_batch(batch, at as u64, &mut |slot| slots.push(slot), &mut change)?;
+    record::decode_batch(batch, at as u64, &mut |slot| slots.push(slot), &mut on_change)?;
     Some(ParsedBatch { header, end, slots, changes })
 }
 
@@ -178,7 +192,7 @@ fn record_at(bytes: &Bytes, at: usize) -> Option<Slot> {
 
 pub(super) fn is_intact_record(bytes: &Bytes, slot: &Slot) -> bool {
     let start = slot.offset as usize;
-    let end = slot.offset as usize + slot.record_len();
+    let end = start + slot.record_len();
     end <= bytes.len() && record::check_record(slot, &bytes.slice(start..end)).is_some()
 }
 

@@ -24,6 +24,7 @@ pub(crate) fn write(contents: &Contents, page_bytes: u32) -> Vec<u8> {
             layout.put(key, value.len()).unwrap();
         }
     }
+
     let (bytes, len) = writer.finish().unwrap();
     assert_eq!(bytes.len() as u64, len);
     let meta_pages = Bytes::copy_from_slice(&bytes[..2 * page_bytes as usize]);
@@ -33,6 +34,7 @@ pub(crate) fn write(contents: &Contents, page_bytes: u32) -> Vec<u8> {
 
 pub(crate) fn read<S: PageSource>(source: S) -> Result<Contents, BoltError> {
     let reader = BoltReader::open(source)?;
+
     let mut contents = Contents::new();
     for (bucket_name, bucket) in reader.buckets()? {
         let mut pairs = BTreeMap::new();
@@ -47,17 +49,18 @@ pub(crate) fn read<S: PageSource>(source: S) -> Result<Contents, BoltError> {
 
 /// 5000 keys of 17 bytes, some values over several pages, an empty bucket and a small one.
 pub(crate) fn large_contents() -> Contents {
-    let mut dice = Rng(4);
+    let mut rng = Rng(4);
     let mut contents = Contents::new();
     contents.insert(b"alarm".to_vec(), BTreeMap::new());
     contents.insert(b"meta".to_vec(), BTreeMap::from([(b"term".to_vec(), vec![1])]));
+
     let mut main = 1u64;
     let keys = (0..5000).map(|at| {
-        main += 1 + dice.below(3);
+        main += 1 + rng.below(3);
         let mut key = main.to_be_bytes().to_vec();
         key.push(b'_');
-        key.extend_from_slice(&dice.below(9).to_be_bytes());
-        let value = if at % 500 == 3 { dice.bytes(20_000) } else { dice.bytes(300) };
+        key.extend_from_slice(&rng.below(9).to_be_bytes());
+        let value = if at % 500 == 3 { rng.bytes(20_000) } else { rng.bytes(300) };
         (key, value.to_vec())
     });
     contents.insert(b"key".to_vec(), keys.collect());
@@ -70,18 +73,21 @@ fn written_keys_are_scanned_and_looked_up() {
     for page_bytes in [1024, 4096, 65536] {
         let bytes = Bytes::from(write(&contents, page_bytes));
         assert_eq!(read(bytes.clone()).unwrap(), contents);
+
         let reader = BoltReader::open(bytes).unwrap();
         assert_eq!((reader.page_bytes(), reader.txid()), (page_bytes, 7));
+
         let bucket = reader.bucket(b"key").unwrap().unwrap();
-        assert!(
-            reader.bucket(b"kez").unwrap().is_none() && reader.bucket(b"ke").unwrap().is_none()
-        );
+        assert!(reader.bucket(b"kez").unwrap().is_none());
+        assert!(reader.bucket(b"ke").unwrap().is_none());
+
         let pairs = &contents[&b"key"[..]];
         for (key, value) in pairs.iter().step_by(7) {
             assert_eq!(reader.value(&bucket, key).unwrap().as_deref(), Some(&value[..]));
             let mut absent = key.clone();
             absent.push(0);
             assert_eq!(reader.value(&bucket, &absent), Ok(None));
+
             let mut after = Vec::new();
             reader
                 .scan(&bucket, &absent, &mut |key, _| {
@@ -118,6 +124,7 @@ fn reads_a_file_written_by_bbolt() {
         (b"key".to_vec(), key),
         (b"meta".to_vec(), meta),
     ]);
+
     let bytes = Bytes::from_static(include_bytes!("../testdata/bbolt-1.4.3.db"));
     assert_eq!(read(bytes.clone()).unwrap(), expected);
 
@@ -127,6 +134,7 @@ fn reads_a_file_written_by_bbolt() {
     disk.execute(&DiskOp::Create { file: file.clone() }).unwrap();
     disk.execute(&DiskOp::Write { file: file.clone(), offset: 0, data: bytes }).unwrap();
     assert_eq!(read(FileSource { disk: &disk, file: file.clone() }).unwrap(), expected);
+
     for meta in 0..2 {
         let image = disk.snapshot_image();
         assert!(image.flip_bit(&file, meta * 1024 + 60, 3));
@@ -135,6 +143,7 @@ fn reads_a_file_written_by_bbolt() {
             found == expected || found[&b"key"[..]].contains_key(&b"k00007"[..]),
             "meta {meta}"
         );
+
         assert!(image.flip_bit(&file, (1 - meta) * 1024 + 60, 3));
         let neither = read(FileSource { disk: &image, file: file.clone() });
         assert_eq!(neither, Err(BoltError::NotABoltFile));
@@ -182,6 +191,7 @@ proptest! {
             let at = 1024 + at as usize % (bytes.len() - 1024);
             bytes[at] = value;
         }
+
         if let Some(cut) = cut {
             bytes.truncate(cut as usize % bytes.len());
         }

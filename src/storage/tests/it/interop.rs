@@ -44,16 +44,19 @@ fn reads_and_appends_to_a_wal_written_by_etcd() {
         assert_eq!(indexes, (from..=60).collect::<Vec<_>>());
         assert_eq!(replay.entries, (from..=60).map(|i| zero_entry(1, i)).collect::<Vec<_>>());
     };
+
     let snapshots = Wal::valid_snapshots(&disk, &file_name("wal")).unwrap();
     let conf_state = snapshots[1].conf_state.clone();
     assert_eq!(&conf_state[..2], [8, 1]);
     let empty = WalSnapshot { index: 0, term: 0, conf_state: Bytes::new() };
     assert_eq!(snapshots, [empty, WalSnapshot { index: 30, term: 1, conf_state }]);
+
     let start = WalPosition { index: 30, term: 1 };
     check(&Wal::read_only(&disk, &file_name("wal"), start).unwrap(), 31);
     let (mut wal, replay) =
         Wal::open(&mut disk, file_name("wal"), WalPosition::default(), OPTS).unwrap();
     check(&replay, 1);
+
     let more = [zero_entry(2, 61)];
     let mut ops = Vec::new();
     wal.append(&Save { entries: &more, sync: true, ..Save::default() }, &mut ops);

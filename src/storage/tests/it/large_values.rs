@@ -1,4 +1,4 @@
-//! Large values are written without a copy, and the files are the same as with one.
+//! Large values are written without a copy, and yield the same files as copied values.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -15,7 +15,8 @@ use crate::wal_workload::{START, dir, empty_entry, entry, first_file, fresh_disk
 
 const OPTS: WalOptions = WalOptions { segment_bytes: 1 << 20, spare_pieces: 4 };
 
-/// Values on both sides of the size from which they are shared. Any sector of zeros is a tear.
+/// Values on both sides of the size from which they are shared. They have no zero bytes, so that a
+/// sector of zeros always comes from a torn write.
 fn values(rng: &mut Rng, count: usize) -> Vec<Bytes> {
     let value = |_| {
         let len = [0, rng.below(300), 3_500 + rng.below(2_000), 20_000][rng.below(4) as usize];
@@ -58,6 +59,7 @@ fn wal_shares_large_payloads_and_has_the_same_bytes() {
         let mut twin_disk = fresh_disk();
         let mut wal = create(&mut disk);
         let mut twin = create(&mut twin_disk);
+
         let payloads = values(&mut Rng(seed), 12);
         let ops = append(&mut wal, &payloads);
         let large = payloads.iter().filter(|payload| payload.len() == 20_000).count();
@@ -66,11 +68,14 @@ fn wal_shares_large_payloads_and_has_the_same_bytes() {
             let splits_sector = matches!(op, DiskOp::Write { offset, .. } if offset % 512 != 0);
             assert!(!splits_sector, "seed {seed}");
         }
+
         execute_ops(&mut disk, &ops).unwrap();
+
         let entries: Vec<_> = (1..).zip(&payloads).map(|(at, data)| encoded(at, data)).collect();
         let mut ops = Vec::new();
         twin.append(&Save { entries: &entries, sync: true, ..Save::default() }, &mut ops);
         execute_ops(&mut twin_disk, &ops).unwrap();
+
         let read = |disk: &MemDisk| disk.read_at(&first_file(), 0, usize::MAX).unwrap();
         assert!(read(&disk) == read(&twin_disk), "seed {seed}");
         assert_eq!(wal.mark(), twin.mark());
@@ -87,6 +92,7 @@ fn wal_with_large_syncs_survives_a_crash_after_any_operation() {
         let mut written = Vec::new();
         let mut synced = 0;
         let mut ops_left = 1 + rng.below(1_500) as usize;
+
         while ops_left > 0 {
             let payloads = values(&mut rng, 30);
             let mut ops = append(&mut wal, &payloads);
@@ -96,9 +102,12 @@ fn wal_with_large_syncs_survives_a_crash_after_any_operation() {
                 wal.complete_prepare(true);
             }
             execute_ops(&mut disk, &ops[..ops_left.min(ops.len())]).unwrap();
-            synced = if ops_left >= append_ops { written.len() } else { synced };
+            if ops_left >= append_ops {
+                synced = written.len();
+            }
             ops_left = ops_left.saturating_sub(ops.len());
         }
+
         disk.crash(seed);
         let opened = Wal::open(&mut disk, dir(), START, OPTS);
         let entries = opened.unwrap_or_else(|error| panic!("seed {seed}: {error}")).1.entries;
@@ -126,32 +135,39 @@ fn wal_is_zeroed_only_while_its_syncs_are_small() {
         }
         (zeroed, wal.mark())
     };
+
     zeroed_for(200_000, 40);
     let (zeroed, before) = zeroed_for(200_000, 40);
     assert_eq!(zeroed, 0);
-    // These fill less than a segment, but leave the one that is not zeroed.
+
+    // These syncs fill less than a segment, but the log cuts away from the segment that is not
+    // zeroed.
     let (zeroed, after) = zeroed_for(500, 300);
     assert!(zeroed >= 4, "{zeroed}");
     let segment = |mark: String| mark.rsplit(' ').next().map(str::to_owned);
     assert_ne!(segment(before.to_string()), segment(after.to_string()));
 }
 
+/// A disk that counts the bytes that are read from it.
 #[derive(Clone)]
-struct CountingDisk(MemDisk, Arc<AtomicUsize>);
+struct CountingDisk {
+    disk: MemDisk,
+    read_bytes: Arc<AtomicUsize>,
+}
 
 impl DiskRead for CountingDisk {
     fn list(&self, dir: &FileName) -> Result<Vec<String>, DiskError> {
-        self.0.list(dir)
+        self.disk.list(dir)
     }
 
     fn len(&self, file: &FileName) -> Result<Option<u64>, DiskError> {
-        self.0.len(file)
+        self.disk.len(file)
     }
 
     fn read_at(&self, file: &FileName, offset: u64, len: usize) -> Result<Bytes, DiskError> {
-        self.0
-            .read_at(file, offset, len)
-            .inspect(|bytes| _ = self.1.fetch_add(bytes.len(), Relaxed))
+        let bytes = self.disk.read_at(file, offset, len)?;
+        self.read_bytes.fetch_add(bytes.len(), Relaxed);
+        Ok(bytes)
     }
 }
 
@@ -178,9 +194,10 @@ fn scan_in_steps(log: &RevisionLog<impl DiskRead>) -> Vec<Bytes> {
 fn revision_log_shares_large_values_and_a_scan_reads_them_once() {
     let mut disk = revlog_workload::fresh_disk();
     let dir = revlog_workload::dir();
-    let reader = CountingDisk(disk.clone(), Arc::default());
+    let reader = CountingDisk { disk: disk.clone(), read_bytes: Arc::default() };
     let options = RevLogOptions::default();
     let mut log = RevisionLog::create(&mut disk, reader.clone(), dir, options, 1).unwrap();
+
     let values = values(&mut Rng(1), 200);
     let record = |(main, value): (i64, &Bytes)| RevisionRecord {
         main,
@@ -189,11 +206,13 @@ fn revision_log_shares_large_values_and_a_scan_reads_them_once() {
         value: value.clone(),
     };
     let revisions: Vec<_> = (1..).zip(&values).map(record).collect();
+
     let mut ops = Vec::new();
-    let id = log
-        .append(&Batch { applied_index: 1, term: 1, revisions: &revisions, tables: &[] }, &mut ops);
+    let batch = Batch { applied_index: 1, term: 1, revisions: &revisions, tables: &[] };
+    let id = log.append(&batch, &mut ops);
     let total: usize = values.iter().map(Bytes::len).sum();
     assert!(shared_bytes(&ops, &values) > total * 8 / 10);
+
     let read = |main| log.read(main, 0).unwrap().unwrap().0;
     assert!((1..=200).map(read).eq(values.iter().cloned()), "before they are written");
     assert!(scan_in_steps(&log) == values);
@@ -201,9 +220,10 @@ fn revision_log_shares_large_values_and_a_scan_reads_them_once() {
     execute_ops(&mut disk, &ops).unwrap();
     log.mark_written(id);
     for _ in 0..2 {
-        reader.1.store(0, Relaxed);
+        reader.read_bytes.store(0, Relaxed);
         assert!(scan_in_steps(&log) == values);
-        assert!((total..total * 11 / 10).contains(&reader.1.load(Relaxed)), "{:?}", reader.1);
+        let read_bytes = reader.read_bytes.load(Relaxed);
+        assert!((total..total * 11 / 10).contains(&read_bytes), "{read_bytes}");
     }
     assert!(scan_in_steps(&revlog_workload::open(&mut disk).unwrap().0) == values);
 }

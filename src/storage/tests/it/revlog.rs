@@ -22,9 +22,11 @@ fn log_matches_model_before_and_after_restart() {
                 workload.assert_matches_model();
             }
         }
+
         assert!(workload.collected > 5, "{}", workload.collected);
         workload.restart(workload.disk.snapshot_image(), "clean");
         workload.assert_matches_model();
+
         for _ in 0..50 {
             workload.step().unwrap();
         }
@@ -43,11 +45,11 @@ fn recovers_from_a_crash_at_every_sync_point() {
     });
 }
 
-/// Crashes the workload at each of these syncs, until one is beyond its end.
+/// Crashes the workload at each of these syncs, until a sync lies beyond the workload's end.
 fn crash_at_syncs(syncs: impl Iterator<Item = u64>) {
-    for k in syncs {
+    for sync_number in syncs {
         let disk = fresh_disk();
-        disk.freeze_at_sync(k);
+        disk.freeze_at_sync(sync_number);
         let Ok(mut workload) = Workload::new(disk.clone(), Rng(5)) else {
             for mut image in disk.crash_images() {
                 let (_, recovered) = open(&mut image).unwrap();
@@ -55,21 +57,25 @@ fn crash_at_syncs(syncs: impl Iterator<Item = u64>) {
             }
             continue;
         };
+
         let mut steps = 0;
         while steps < 220 && workload.step().is_ok() {
             steps += 1;
         }
+
         if !disk.is_frozen() {
             assert!(
-                k > 80 && workload.collected > 5,
-                "{k} syncs, {} collector steps",
+                sync_number > 80 && workload.collected > 5,
+                "{sync_number} syncs, {} collector steps",
                 workload.collected
             );
             return;
         }
+
         for (at, mut image) in disk.crash_images().into_iter().enumerate() {
-            let at = format!("sync {k}, image {at}");
+            let at = format!("sync {sync_number}, image {at}");
             let (mut log, model) = workload.check_recovery(&mut image, &at);
+
             // The log must remain usable: append, checkpoint, and find both after another crash.
             let value = Bytes::from_static(b"more");
             let more = [RevisionRecord { main: model.main + 1, sub: 0, tombstone: false, value }];
@@ -80,6 +86,7 @@ fn crash_at_syncs(syncs: impl Iterator<Item = u64>) {
             let ticket = log.checkpoint(&mut ops).unwrap();
             execute_ops(&mut image, &ops).unwrap();
             log.complete_checkpoint(ticket, true);
+
             let mut after = image.crash_images().swap_remove(0);
             let (log, recovered) = open(&mut after).unwrap();
             assert_eq!((recovered.applied_index, recovered.term), (model.applied + 1, 9), "{at}");
@@ -107,12 +114,14 @@ fn random_crashes_keep_durable_writes() {
             }
             let stopped = (0..workload.rng.below(60)).any(|_| workload.step().is_err());
             assert!(fails || !stopped, "seed {seed} round {round}: a step failed on a good disk");
+
             let mut disk = workload.disk.clone();
             if stopped || workload.rng.one_in(5) {
                 disk.kill(1);
             } else {
                 disk.crash(workload.rng.next_u64());
             }
+
             workload.restart(disk, &format!("seed {seed} round {round}"));
             workload.assert_matches_model();
         }
@@ -136,6 +145,7 @@ fn reads_see_submitted_but_unwritten_appends() {
             value: workload.rng.bytes(200),
         })
         .collect();
+
     let mut waiting = Vec::new();
     for (at, revision) in revisions.chunks(3).enumerate() {
         let mut ops = Vec::new();
@@ -143,6 +153,7 @@ fn reads_see_submitted_but_unwritten_appends() {
             Batch { applied_index: at as u64 + 1, term: 1, revisions: revision, tables: &[] };
         waiting.push((workload.log.append(&batch, &mut ops), ops));
     }
+
     let check = |log: &RevisionLog<MemDisk>| {
         for revision in &revisions {
             let found = log.read(revision.main, 0).unwrap();
@@ -150,6 +161,7 @@ fn reads_see_submitted_but_unwritten_appends() {
         }
         assert_eq!(scan(log, (0, 0), i64::MAX).unwrap().len(), 30);
     };
+
     check(&workload.log);
     for (id, ops) in waiting {
         execute_ops(&mut workload.disk, &ops).unwrap();
@@ -166,9 +178,11 @@ fn a_flipped_bit_is_never_served() {
         workload.step().unwrap();
     }
     workload.checkpoint().unwrap();
+
     let live = workload.model.live(workload.model.applied, &workload.model.dead);
     let mut rejected = 0;
     let mut served = 0;
+
     for file in workload.disk.list(&dir()).unwrap() {
         let file = file_name(&format!("{}/{file}", dir()));
         let bits = workload.disk.len(&file).unwrap().unwrap() * 8;
@@ -176,31 +190,34 @@ fn a_flipped_bit_is_never_served() {
             let mut image = workload.disk.snapshot_image();
             assert!(image.flip_bit(&file, bit / 8, (bit % 8) as u8));
             let at = format!("{file} bit {bit}");
-            let named = |error: RevLogError| match error {
+            let assert_names_the_flip = |error: RevLogError| match error {
                 RevLogError::Corrupt { file: found, offset, .. } => {
                     assert!(found == file && offset <= bit / 8, "{at}: {found} at {offset}");
                 }
                 error => panic!("{at}: {error}"),
             };
+
             let (log, recovered) = match open(&mut image) {
                 Ok(opened) => opened,
                 Err(error) => {
                     rejected += 1;
-                    named(error);
+                    assert_names_the_flip(error);
                     continue;
                 }
             };
+
             served += 1;
             assert_eq!(recovered.applied_index, workload.model.applied, "{at}");
             assert_eq!(tables(&log), workload.model.tables[&workload.model.applied], "{at}");
             for (revision, (tombstone, value)) in &live {
                 match log.read(revision.0, revision.1) {
                     Ok(found) => assert_eq!(found, Some((value.clone(), *tombstone)), "{at}"),
-                    Err(error) => named(error),
+                    Err(error) => assert_names_the_flip(error),
                 }
             }
         }
     }
+
     assert!(rejected > 100 && served > 100, "refused {rejected}, opened {served}");
 }
 
@@ -211,6 +228,7 @@ fn missing_file_error_names_the_file() {
         workload.step().unwrap();
     }
     workload.checkpoint().unwrap();
+
     for file in workload.disk.list(&dir()).unwrap() {
         let mut image = workload.disk.snapshot_image();
         let file = file_name(&format!("{}/{file}", dir()));
@@ -231,6 +249,7 @@ fn missing_file_error_names_the_file() {
 fn resubmitting_after_no_space_succeeds() {
     let mut workload = Workload::new(fresh_disk(), Rng(21)).unwrap();
     let mut failures = 0;
+
     for step in 0..120 {
         workload.disk.limit_bytes(Some(workload.disk.used_bytes() + workload.rng.below(300)));
         let mut ops = Vec::new();
@@ -240,7 +259,9 @@ fn resubmitting_after_no_space_succeeds() {
                 let ticket = workload.log.checkpoint(&mut ops).unwrap();
                 // A failed checkpoint may simply be abandoned.
                 let ok = execute_ops(&mut workload.disk, &ops).is_ok();
-                failures += u32::from(!ok);
+                if !ok {
+                    failures += 1;
+                }
                 workload.log.complete_checkpoint(ticket, ok);
                 if ok {
                     workload.durable_applied = workload.model.applied;
@@ -252,7 +273,9 @@ fn resubmitting_after_no_space_succeeds() {
                     workload.log.collect_garbage(5000, &mut ops).unwrap()
                 {
                     let ok = execute_ops(&mut workload.disk, &ops).is_ok();
-                    failures += u32::from(!ok);
+                    if !ok {
+                        failures += 1;
+                    }
                     workload.log.complete_gc_step(ticket, ok);
                 }
             }
@@ -280,6 +303,7 @@ fn resubmitting_after_no_space_succeeds() {
         }
         workload.disk.limit_bytes(None);
     }
+
     assert!(failures > 10, "{failures}");
     workload.assert_matches_model();
     workload.checkpoint().unwrap();
@@ -294,18 +318,21 @@ fn collector_reclaims_space_and_merges_small_segments() {
         workload.append().unwrap();
     }
     workload.checkpoint().unwrap();
+
     let full = workload.log.size_on_disk();
     let all: Vec<_> = workload.model.revisions.keys().copied().collect();
     for (at, revision) in all.iter().enumerate().filter(|(at, _)| at % 20 != 0) {
         assert!(workload.log.mark_dead(revision.0, revision.1), "{at}");
         workload.model.dead.insert(*revision);
     }
+
     let mut ops = Vec::new();
     assert_eq!(
         workload.log.collect_garbage(1000, &mut ops),
         Ok(GcProgress::Idle),
         "the dead marks are not durable yet"
     );
+
     workload.checkpoint().unwrap();
     loop {
         let before = workload.collected;
@@ -315,12 +342,14 @@ fn collector_reclaims_space_and_merges_small_segments() {
             break;
         }
     }
+
     assert!(workload.log.size_on_disk() < full / 5, "{} of {full}", workload.log.size_on_disk());
     let used: u64 = workload.disk.used_bytes();
     assert!(used < full / 4, "{used} of {full}");
     let segments =
         workload.disk.list(&dir()).unwrap().iter().filter(|name| name.ends_with(".seg")).count();
     assert!(segments < 8, "{segments} segments");
+
     workload.restart(workload.disk.snapshot_image(), "after collecting");
     workload.assert_matches_model();
 }
@@ -332,11 +361,13 @@ fn a_log_moves_with_its_directory() {
     for _ in 0..100 {
         workload.append().unwrap();
     }
+
     for (from, to) in [(dir(), file_name("member/other")), (file_name("member/other"), dir())] {
         execute_ops(&mut workload.disk, &[DiskOp::Rename { from, to: to.clone() }]).unwrap();
         workload.log.set_dir(to);
         workload.assert_matches_model();
     }
+
     for _ in 0..100 {
         workload.step().unwrap();
     }
@@ -350,6 +381,7 @@ fn index_image_is_invalidated_by_later_dead_revisions() {
     for _ in 0..40 {
         workload.append().unwrap();
     }
+
     let reopen =
         |workload: &Workload| open(&mut workload.disk.snapshot_image()).unwrap().1.index_image;
     let save = |workload: &mut Workload| {
@@ -364,18 +396,22 @@ fn index_image_is_invalidated_by_later_dead_revisions() {
         execute_ops(&mut workload.disk, &ops).unwrap();
         workload.log.complete_checkpoint(ticket, true);
     };
+
     save(&mut workload);
     let main = workload.model.main;
     assert_eq!(reopen(&workload), Some((main, Bytes::from_static(b"deaths 0"))));
+
     workload.append().unwrap();
     checkpoint(&mut workload);
     assert_eq!(reopen(&workload).map(|(main, _)| main), Some(main), "older than the log, and good");
+
     let first = *workload.model.revisions.keys().next().unwrap();
     assert!(workload.log.mark_dead(first.0, first.1));
     workload.model.dead.insert(first);
     assert!(reopen(&workload).is_some(), "dead marks that are not durable do not matter");
     checkpoint(&mut workload);
     assert_eq!(reopen(&workload), None);
+
     save(&mut workload);
     checkpoint(&mut workload);
     assert_eq!(reopen(&workload), Some((workload.model.main, Bytes::from_static(b"deaths 1"))));
@@ -394,6 +430,7 @@ proptest! {
         for _ in 0..40 {
             workload.step().unwrap();
         }
+
         let files = workload.disk.list(&dir()).unwrap();
         let file = file_name(&format!("{}/{}", dir(), files[which as usize % files.len()]));
         let len = workload.disk.len(&file).unwrap().unwrap();
@@ -405,9 +442,11 @@ proptest! {
             };
             execute_ops(&mut workload.disk, &[write]).unwrap();
         }
+
         if let Some(cut) = cut {
             execute_ops(&mut workload.disk, &[DiskOp::SetLen { file, len: u64::from(cut) % (2 * len) }]).unwrap();
         }
+
         if let Ok((log, _)) = open(&mut workload.disk) {
             let _ = scan(&log, (0, 0), i64::MAX);
         }
@@ -425,6 +464,7 @@ fn appends_in_flight_are_read_and_found_in_whole_batches() {
         let mut submitted = 0;
         let mut appends = VecDeque::new();
         let mut checkpoint = None;
+
         for _ in 0..workload.rng.below(60) {
             let mut ops = Vec::new();
             submitted += 1;
@@ -456,12 +496,17 @@ fn appends_in_flight_are_read_and_found_in_whole_batches() {
                     }
                 }
             }
+
             if !ops.is_empty() {
                 disk.submit(DiskBatch { id: BatchId(submitted), queue: DiskQueue::Bulk, ops });
             }
+
             while let Some(done) = disk.poll() {
                 done.result.unwrap();
-                if let Some((_, id)) = appends.pop_front_if(|(batch, _)| *batch == done.id.0) {
+                if let Some(&(batch, id)) = appends.front()
+                    && batch == done.id.0
+                {
+                    appends.pop_front();
                     workload.log.mark_written(id);
                 } else if let Some((_, ticket)) =
                     checkpoint.take_if(|(batch, _)| *batch == done.id.0)
@@ -472,6 +517,7 @@ fn appends_in_flight_are_read_and_found_in_whole_batches() {
             }
             workload.assert_matches_model();
         }
+
         if workload.rng.one_in(2) {
             disk.crash(seed);
         } else {
@@ -486,7 +532,10 @@ fn appends_in_flight_are_read_and_found_in_whole_batches() {
 fn output_is_deterministic() {
     let contents = || {
         let mut workload = Workload::new(fresh_disk(), Rng(23)).unwrap();
-        (0..200).for_each(|_| workload.step().unwrap());
+        for _ in 0..200 {
+            workload.step().unwrap();
+        }
+
         let names = workload.disk.list(&dir()).unwrap();
         let read = |file: &String| {
             workload.disk.read_at(&file_name(&format!("{}/{file}", dir())), 0, 1 << 20).unwrap()
@@ -504,20 +553,21 @@ fn a_revision_that_dies_during_the_last_step_of_a_collection_stays_dead() {
     let (mut log, _) = RevisionLog::open(&mut disk.clone(), disk.clone(), dir(), options).unwrap();
     let mut ops = Vec::new();
     let mut write = |ops: &mut Vec<DiskOp>| execute_ops(&mut disk, &std::mem::take(ops)).unwrap();
+
     for main in 1..=20 {
         let revisions =
             &[RevisionRecord { main, sub: 0, tombstone: false, value: vec![7; 100].into() }];
-        let id = log.append(
-            &Batch { applied_index: main as u64, term: 1, revisions, tables: &[] },
-            &mut ops,
-        );
+        let batch = Batch { applied_index: main as u64, term: 1, revisions, tables: &[] };
+        let id = log.append(&batch, &mut ops);
         write(&mut ops);
         log.mark_written(id);
     }
+
     assert!((1..=9).all(|main| log.mark_dead(main, 0)));
     let ticket = log.checkpoint(&mut ops).unwrap();
     write(&mut ops);
     log.complete_checkpoint(ticket, true);
+
     while let GcProgress::Step(ticket) = log.collect_garbage(1 << 20, &mut ops).unwrap() {
         if ops.iter().any(|op| matches!(op, DiskOp::Rename { .. })) {
             assert!(log.mark_dead(10, 0));
@@ -526,5 +576,6 @@ fn a_revision_that_dies_during_the_last_step_of_a_collection_stays_dead() {
         write(&mut ops);
         log.complete_gc_step(ticket, true);
     }
+
     assert_eq!(log.read(10, 0).unwrap(), None);
 }

@@ -29,11 +29,9 @@ pub(crate) fn open(disk: &mut MemDisk) -> Result<(RevisionLog<MemDisk>, Recovere
 
 pub(crate) fn fresh_disk() -> MemDisk {
     let mut disk = MemDisk::new();
-    execute_ops(
-        &mut disk,
-        &[DiskOp::MakeDir { dir: file_name("member") }, DiskOp::SyncDir { dir: file_name("") }],
-    )
-    .unwrap();
+    let ops =
+        [DiskOp::MakeDir { dir: file_name("member") }, DiskOp::SyncDir { dir: file_name("") }];
+    execute_ops(&mut disk, &ops).unwrap();
     disk
 }
 
@@ -81,15 +79,20 @@ pub(crate) fn scan(
 }
 
 pub(crate) fn tables(log: &RevisionLog<MemDisk>) -> Tables {
-    let all = Table::ALL
-        .into_iter()
-        .flat_map(|table| log.table(table).iter().map(move |(k, v)| (table, k, v)));
-    all.map(|(table, key, value)| ((table, key), value)).collect()
+    let mut tables = Tables::new();
+    for table in Table::ALL {
+        for (key, value) in log.table(table).iter() {
+            tables.insert((table, key), value);
+        }
+    }
+    tables
 }
 
 pub(crate) fn save_index(log: &mut RevisionLog<MemDisk>, image: Vec<Bytes>, ops: &mut Vec<DiskOp>) {
     let mut writer = log.begin_index(ops);
-    image.into_iter().for_each(|part| writer.write(part, ops));
+    for chunk in image {
+        writer.write(chunk, ops);
+    }
     log.finish_index(writer, ops);
 }
 
@@ -112,6 +115,7 @@ impl Workload {
     pub(crate) fn new(mut disk: MemDisk, rng: Rng) -> Result<Workload, RevLogError> {
         let (log, recovered) = open(&mut disk)?;
         assert_eq!(recovered, Recovered::default());
+
         let mut model = LogModel::default();
         model.tables.insert(0, Tables::new());
         Ok(Workload {
@@ -144,6 +148,7 @@ impl Workload {
             13..=14 => self.checkpoint(),
             _ => (0..3).try_for_each(|_| self.collect()),
         }?;
+
         // This step draws no random number, so inputs that once found a bug still find it.
         if self.model.applied.is_multiple_of(3) { self.save_some() } else { Ok(()) }
     }
@@ -160,6 +165,7 @@ impl Workload {
     pub(crate) fn append(&mut self) -> Result<(), RevLogError> {
         let model = &mut self.model;
         model.applied += 1 + self.rng.below(3);
+
         let mut revisions = Vec::new();
         for _ in 0..self.rng.below(3) {
             model.main += 1 + self.rng.below(2) as i64;
@@ -172,12 +178,13 @@ impl Workload {
                 revisions.push(RevisionRecord { main: model.main, sub, tombstone, value });
             }
         }
+
         let mut state = model.tables.values().next_back().expect("there is one").clone();
         let mut changes = Vec::new();
         for _ in 0..self.rng.below(3) {
             let table = Table::ALL[self.rng.below(9) as usize];
             let key = Bytes::from(vec![self.rng.below(4) as u8]);
-            let value = (!self.rng.one_in(3)).then(|| self.rng.bytes(20));
+            let value = if self.rng.one_in(3) { None } else { Some(self.rng.bytes(20)) };
             match &value {
                 Some(value) => state.insert((table, key.clone()), value.clone()),
                 None => state.remove(&(table, key.clone())),
@@ -185,6 +192,7 @@ impl Workload {
             changes.push(TableRecord { table, key, value });
         }
         model.tables.insert(model.applied, state);
+
         let batch = Batch {
             applied_index: model.applied,
             term: 1,
@@ -217,18 +225,22 @@ impl Workload {
             let image = self.image();
             save_index(&mut self.log, image, &mut ops);
         }
+
         let ticket = self.log.checkpoint(&mut ops).expect("no checkpoint is in flight");
         self.pending_dead = Some(self.model.dead.clone());
         execute_ops(&mut self.disk, &ops)?;
+
         let applied = self.model.applied;
         self.work_meanwhile()?;
         let durable = self.log.complete_checkpoint(ticket, true);
         assert_eq!(durable, applied);
+
         let names = self.disk.list(&dir())?;
         let mut segments = BTreeSet::new();
         for name in names.iter().filter(|name| name.ends_with(".live")) {
             assert!(segments.insert(name.split('.').next()), "an outdated file in {names:?}");
         }
+
         self.durable_applied = durable;
         self.durable_dead = self.pending_dead.take().expect("just set");
         Ok(())
@@ -236,9 +248,13 @@ impl Workload {
 
     /// What a node may do while it waits for an acknowledgement.
     fn work_meanwhile(&mut self) -> Result<(), RevLogError> {
-        match self.acknowledges_late.then(|| self.rng.below(8)) {
-            Some(0) => self.append()?,
-            Some(1 | 2) => self.compact(),
+        if !self.acknowledges_late {
+            return Ok(());
+        }
+
+        match self.rng.below(8) {
+            0 => self.append()?,
+            1 | 2 => self.compact(),
             _ => {}
         }
         Ok(())
@@ -271,6 +287,7 @@ impl Workload {
         assert_eq!(scan(&self.log, (0, 0), i64::MAX).unwrap(), live);
         assert_eq!(tables(&self.log), self.model.tables[&self.model.applied]);
         assert_eq!(self.log.live_revisions(), live.len() as u64);
+
         for _ in 0..20 {
             let revision =
                 (self.rng.below(self.model.main as u64 + 2) as i64, self.rng.below(4) as i64);
@@ -279,15 +296,20 @@ impl Workload {
                 live.get(&revision).map(|(tombstone, value)| (value.clone(), *tombstone));
             assert_eq!(found, expected, "{revision:?}");
         }
+
         let some = live.iter().filter(|_| self.rng.below(3) > 0);
-        let (revisions, values): (Vec<_>, Vec<_>) = some.map(|(r, (_, v))| (*r, v.clone())).unzip();
+        let (revisions, values): (Vec<_>, Vec<_>) =
+            some.map(|(revision, (_, value))| (*revision, value.clone())).unzip();
         let mut found = Vec::new();
         assert_eq!(self.log.read_all(revisions, &mut found).unwrap(), None);
         assert_eq!(found, values);
+
         let from = self.rng.below(self.model.main as u64 + 2) as i64;
         let to = from + self.rng.below(5) as i64;
-        let range: Revisions =
-            live.range((from, 1)..(to + 1, 0)).map(|(r, v)| (*r, v.clone())).collect();
+        let range: Revisions = live
+            .range((from, 1)..(to + 1, 0))
+            .map(|(revision, record)| (*revision, record.clone()))
+            .collect();
         assert_eq!(scan(&self.log, (from, 1), to).unwrap(), range);
     }
 
@@ -305,24 +327,29 @@ impl Workload {
             "{at}: {recovered:?}, durable {}",
             self.durable_applied
         );
+
         let tables_then =
             self.model.tables.get(&applied).unwrap_or_else(|| panic!("{at}: no batch {applied}"));
         assert_eq!(&tables(&log), tables_then, "{at}");
+
         let found = scan(&log, (0, 0), i64::MAX).unwrap_or_else(|error| panic!("{at}: {error}"));
-        let deaths = std::iter::once(&self.durable_dead).chain(&self.pending_dead);
+        let dead_sets = std::iter::once(&self.durable_dead).chain(&self.pending_dead);
         // A revision cannot be dead before its batch is durable, because dead marks come with a
         // later checkpoint.
-        let dead = deaths.clone().find(|dead| self.model.live(applied, dead) == found);
+        let dead = dead_sets.clone().find(|dead| self.model.live(applied, dead) == found);
         let dead = dead.unwrap_or_else(|| panic!("{at}: wrong live revisions at {applied}"));
+
         let present = self.model.revisions.iter().filter(|(_, (at, ..))| *at <= applied);
         let last = present.map(|(revision, _)| revision.0).max().unwrap_or(0);
         assert_eq!(recovered.last_main, last, "{at}");
+
         if let Some((main, image)) = &recovered.index_image {
             assert!(*main <= last, "{at}");
             let expected: Vec<String> =
-                deaths.map(|dead| format!("deaths {}", dead.len())).collect();
+                dead_sets.map(|dead| format!("deaths {}", dead.len())).collect();
             assert!(expected.iter().any(|text| text.as_bytes() == &image[..]), "{at}: {image:?}");
         }
+
         let mut model = self.model.clone();
         model.revisions.retain(|_, (at, ..)| *at <= applied);
         model.tables.retain(|at, _| *at <= applied);

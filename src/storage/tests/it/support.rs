@@ -20,14 +20,14 @@ impl Rng {
     }
 
     /// Bytes that are sometimes all zero, and often end in zeros.
-    pub(crate) fn bytes(&mut self, most: u64) -> Bytes {
-        let len = self.below(most + 1) as usize;
-        let zeros = match self.below(4) {
+    pub(crate) fn bytes(&mut self, len_max: u64) -> Bytes {
+        let len = self.below(len_max + 1) as usize;
+        let random_len = match self.below(4) {
             0 => 0,
             1 => len,
             _ => self.below(len as u64 + 1) as usize,
         };
-        let mut bytes: Vec<u8> = (0..zeros).map(|_| self.next_u64() as u8).collect();
+        let mut bytes: Vec<u8> = (0..random_len).map(|_| self.next_u64() as u8).collect();
         bytes.resize(len, 0);
         Bytes::from(bytes)
     }

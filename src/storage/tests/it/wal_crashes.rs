@@ -9,9 +9,9 @@ use crate::wal_workload::{ModelRecord, OPTS, START, Workload, dir, entry, first_
 
 #[test]
 fn recovers_from_a_crash_at_every_sync_point() {
-    for k in 1.. {
+    for sync_number in 1.. {
         let disk = fresh_disk();
-        disk.freeze_at_sync(k);
+        disk.freeze_at_sync(sync_number);
         let Ok(mut workload) = Workload::new(disk.clone(), 7) else {
             for mut image in disk.crash_images() {
                 if Wal::exists(&image, &dir()).unwrap() {
@@ -22,12 +22,14 @@ fn recovers_from_a_crash_at_every_sync_point() {
             }
             continue;
         };
+
         let mut steps = 0;
         while steps < 120 && workload.step().is_ok() {
             steps += 1;
         }
+
         if !disk.is_frozen() {
-            assert!(k > 60, "the workload must sync");
+            assert!(sync_number > 60, "the workload must sync");
             assert!(
                 workload.reused > 2,
                 "the workload must recycle, not {} times",
@@ -35,9 +37,11 @@ fn recovers_from_a_crash_at_every_sync_point() {
             );
             return;
         }
+
         for (at, mut image) in disk.crash_images().into_iter().enumerate() {
-            let at = format!("sync {k}, image {at}");
+            let at = format!("sync {sync_number}, image {at}");
             let (mut wal, model) = workload.check_recovery(&mut image, &at);
+
             // Reopening finds the same entries, and the log remains usable.
             let next = model.entries.len() as u64 + 1;
             let more = entry(99, next.max(workload.start.index + 1), b"more");
@@ -48,6 +52,7 @@ fn recovers_from_a_crash_at_every_sync_point() {
             let mut ops = Vec::new();
             wal.append(&save, &mut ops);
             execute_ops(&mut image, &ops).unwrap();
+
             let mut after = image.crash_images().swap_remove(0);
             let (_, replay) = Wal::open(&mut after, dir(), workload.start, OPTS).unwrap();
             let mut expected =
@@ -74,6 +79,7 @@ fn random_crashes_keep_synced_records() {
             }
             let stopped = (0..workload.rng.below(25)).any(|_| workload.step().is_err());
             assert!(fails || !stopped, "seed {seed} round {round}: a step failed on a good disk");
+
             let mut disk = workload.disk.clone();
             // Bytes that a killed process left unsynced, and that the next process has read, must
             // survive a later power loss.
@@ -82,6 +88,7 @@ fn random_crashes_keep_synced_records() {
             } else {
                 disk.crash(workload.rng.next_u64());
             }
+
             // The power may fail again while the log is opened and repaired.
             if workload.rng.one_in(2) {
                 disk.freeze_at_sync(1 + workload.rng.below(4));
@@ -89,6 +96,7 @@ fn random_crashes_keep_synced_records() {
                 disk = disk.snapshot_image();
                 disk.crash(workload.rng.next_u64());
             }
+
             let (wal, model) =
                 workload.check_recovery(&mut disk, &format!("seed {seed} round {round}"));
             workload.last = model.entries.len() as u64;
@@ -107,19 +115,20 @@ fn random_crashes_keep_synced_records() {
 fn interrupted_tail_repair_leaves_an_openable_log() {
     let mut disk = fresh_disk();
     let mut wal = Wal::create(&mut disk, dir(), Bytes::from_static(b"meta"), OPTS).unwrap();
+
     let available = OPTS.segment_bytes as usize - first_file_used_bytes(&disk) - 60;
     let mut ops = Vec::new();
     for (index, len, sync) in [(1, available, true), (2, 100, false)] {
         let more = entry(1, index, &vec![7; len]);
-        wal.append(
-            &Save { entries: std::slice::from_ref(&more), sync, ..Save::default() },
-            &mut ops,
-        );
+        let save = Save { entries: std::slice::from_ref(&more), sync, ..Save::default() };
+        wal.append(&save, &mut ops);
     }
+
     // Leave out only the operations that end the segment: the second entry is written, and may be
     // torn.
     let written = ops.iter().rposition(|op| matches!(op, DiskOp::SetLen { .. })).unwrap();
     execute_ops(&mut disk, &ops[..written]).unwrap();
+
     let mut interrupted = 0;
     for torn in disk.crash_images() {
         for sync in 1.. {
@@ -135,6 +144,7 @@ fn interrupted_tail_repair_leaves_an_openable_log() {
             }
         }
     }
+
     assert!(interrupted > 1000, "{interrupted}");
 }
 
@@ -153,6 +163,7 @@ fn saves_in_flight_are_whole_or_absent() {
         let mut workload = Workload::with_options(fresh_disk(), seed, opts).unwrap();
         let mut disk = workload.disk.clone();
         disk.defer(true);
+
         let mut saved = Vec::new();
         let mut submitted = 0;
         let mut index = 0;
@@ -191,6 +202,7 @@ fn saves_in_flight_are_whole_or_absent() {
                     disk.complete_next(DiskQueue::Log);
                 }
             }
+
             while let Some(done) = disk.poll() {
                 done.result.unwrap();
                 if done.id.0 == 1 << 32 {
@@ -202,6 +214,7 @@ fn saves_in_flight_are_whole_or_absent() {
                 workload.durable.apply(&change);
             }
         }
+
         workload.unsynced = saved.into_iter().map(|(_, change)| change).collect();
         if workload.rng.one_in(2) {
             disk.crash(seed);

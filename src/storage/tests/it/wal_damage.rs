@@ -24,35 +24,40 @@ fn a_flipped_bit_is_reported_with_file_and_offset() {
         _ => None,
     });
     execute_ops(&mut disk, &ops).unwrap();
+
     let mut reported = 0;
     let mut silent = Vec::new();
     let bytes = disk.read_at(&first_file(), 0, 4096).unwrap();
-    for at in 0..written.unwrap() * 8 {
-        let byte = at / 8;
-        let is_type = at / 8 % 8 == 1 && bytes[at as usize / 8 - 1] == 0x08;
+    for bit in 0..written.unwrap() * 8 {
+        let byte = bit / 8;
+        let is_type = byte % 8 == 1 && bytes[byte as usize - 1] == 0x08;
         if is_type && matches!(bytes[byte as usize], 2 | 3) {
             continue;
         }
+
         let mut image = disk.snapshot_image();
-        assert!(image.flip_bit(&first_file(), at / 8, (at % 8) as u8));
+        assert!(image.flip_bit(&first_file(), bit / 8, (bit % 8) as u8));
         match Wal::open(&mut image, dir(), START, OPTS) {
             Err(error @ WalError::Corrupt { .. }) => {
                 let WalError::Corrupt { file, offset, .. } = &error else { unreachable!() };
                 assert_eq!(*file, first_file());
                 assert!(
-                    *offset <= at / 8 + 16 && at / 8 < offset + 128,
-                    "bit {at} reported at {offset}"
+                    *offset <= bit / 8 + 16 && bit / 8 < offset + 128,
+                    "bit {bit} reported at {offset}"
                 );
                 assert!(error.to_string().contains("remove this member"), "{error}");
                 reported += 1;
             }
             Err(WalError::EntryGap { .. } | WalError::SnapshotMismatch { .. }) => reported += 1,
-            Err(error) => panic!("bit {at}: {error}"),
+            Err(error) => panic!("bit {bit}: {error}"),
             // The bit is padding, or in the upper half of a protobuf number, which readers ignore.
             Ok((_, replay)) if replay.entries == entries && replay.state == state => {}
-            Ok((_, r)) => silent.push((at, r.repaired.map(|r| (r.offset, r.reason)))),
+            Ok((_, replay)) => {
+                silent.push((bit, replay.repaired.map(|repair| (repair.offset, repair.reason))));
+            }
         }
     }
+
     assert!(reported > 2000, "{reported}");
     assert!(silent.is_empty(), "flips that lost records silently: {silent:?}");
 }
@@ -68,6 +73,7 @@ fn zeroed_last_byte_is_corruption_if_a_record_follows() {
         let entries = [entry(1, 1, &vec![1; bytes]), entry(1, 2, b"behind")];
         wal.append(&Save { entries: &entries, sync: true, ..Save::default() }, &mut ops);
         execute_ops(&mut disk, &ops).unwrap();
+
         let mut offsets = Vec::new();
         let mut note = |record: norn_storage::wal::Record| {
             offsets.push((record.offset, record.data.len() as u64));
@@ -78,6 +84,7 @@ fn zeroed_last_byte_is_corruption_if_a_record_follows() {
         let (next, _) = offsets[offsets.len() - 1];
         let image = disk.read_at(&first_file(), offset, (next - offset) as usize).unwrap();
         let last = offset + image.iter().rposition(|byte| *byte != 0).unwrap() as u64;
+
         assert!(disk.flip_bit(&first_file(), last, 0));
         match Wal::open(&mut disk, dir(), START, OPTS) {
             Err(WalError::Corrupt { file, offset: at, .. }) => {
@@ -103,14 +110,15 @@ fn swapped_entry_and_state_types_are_detected() {
         wal.append(&Save { entries: &entries, state, snapshot: None, sync: true }, &mut ops);
     }
     execute_ops(&mut disk, &ops).unwrap();
+
     let mut records = Vec::new();
     Wal::records(&disk, &dir(), &mut |record| {
         records.push((record.offset, record.kind));
         Ok(())
     })
     .unwrap();
-    let is_one = |kind| matches!(kind, RecordKind::Entry | RecordKind::State);
-    records.retain(|(_, kind)| is_one(*kind));
+
+    records.retain(|(_, kind)| matches!(kind, RecordKind::Entry | RecordKind::State));
     assert_eq!(records.len(), 10);
     // The last entry and the last state are left out: no record follows that could tell them apart.
     for (offset, kind) in &records[..8] {
@@ -129,10 +137,12 @@ fn a_checksum_record_within_a_file_is_refused() {
     const METADATA: &[u8] = b"thirty-five bytes of metadata, then\x08\x04\x10\x01";
     let mut disk = fresh_disk();
     Wal::create(&mut disk, dir(), Bytes::from_static(METADATA), OPTS).unwrap();
+
     let bytes = disk.read_at(&first_file(), 0, 4096).unwrap();
     let at = bytes.windows(METADATA.len()).position(|window| window == METADATA).unwrap() - 1;
     assert_eq!((usize::from(bytes[at]), METADATA.len() ^ 4), (39, 35));
     assert!(disk.flip_bit(&first_file(), at as u64, 2));
+
     match Wal::open(&mut disk, dir(), START, OPTS) {
         Err(WalError::Corrupt { offset: 16, .. }) => {}
         other => panic!("{:?}", other.map(|(_, replay)| replay)),
@@ -145,6 +155,7 @@ fn damage_before_the_last_file_is_never_a_torn_tail() {
     while workload.wal.segment_count() < 3 {
         workload.step().unwrap();
     }
+
     let mut names = workload.disk.list(&dir()).unwrap();
     names.retain(|name| name.ends_with(".wal"));
     let file = file_name(&format!("{}/{}", dir(), names[names.len() - 2]));
@@ -152,6 +163,7 @@ fn damage_before_the_last_file_is_never_a_torn_tail() {
     let len = disk.len(&file).unwrap().unwrap();
     execute_ops(&mut disk, &[DiskOp::SetLen { file: file.clone(), len: len - 8 }]).unwrap();
     let start = WalPosition { index: workload.start.index, term: workload.start.term };
+
     match Wal::open(&mut disk, dir(), start, OPTS) {
         Err(WalError::Corrupt { file: found, .. }) => assert_eq!(found, file),
         other => panic!("{:?}", other.map(|(_, replay)| replay)),
@@ -168,10 +180,12 @@ fn missing_segment_is_reported_as_a_gap() {
         workload.wal.append(&save, &mut ops);
     }
     execute_ops(&mut workload.disk, &ops).unwrap();
+
     let names = workload.disk.list(&dir()).unwrap();
     assert!(names.len() >= 4, "{names:?}");
     let file = file_name(&format!("{}/{}", dir(), names[1]));
     execute_ops(&mut workload.disk, &[DiskOp::Remove { file }]).unwrap();
+
     let opened = Wal::open(&mut workload.disk, dir(), START, OPTS);
     assert_eq!(opened.err(), Some(WalError::Gap { dir: dir(), before: 0, after: 2 }));
 }
@@ -208,11 +222,13 @@ fn torn_tail_is_backed_up_and_truncated() {
     let file = first_file();
     let read = Wal::read_only(&disk, &dir(), START).unwrap();
     assert_eq!(read.entries.len(), 1);
+
     let (_, replay) = Wal::open(&mut disk, dir(), START, OPTS).unwrap();
     let repair = replay.repaired.unwrap();
     assert_eq!((replay.entries.len(), &repair.file), (1, &file));
     assert_eq!(disk.len(&repair.copy), Ok(Some(2048)));
     assert_eq!(disk.len(&file), Ok(Some(2048)));
+
     let (_, again) = Wal::open(&mut disk, dir(), START, OPTS).unwrap();
     assert_eq!((again.entries.len(), again.repaired), (1, None));
 }

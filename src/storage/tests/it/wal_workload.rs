@@ -137,10 +137,12 @@ impl Workload {
         let mut ops = Vec::new();
         match self.rng.below(10) {
             0 => {
-                let ready = self.wal.prepare(&mut ops);
-                self.reused += usize::from(matches!(ops.first(), Some(DiskOp::SetLen { .. })));
+                let is_preparing = self.wal.prepare(&mut ops);
+                if matches!(ops.first(), Some(DiskOp::SetLen { .. })) {
+                    self.reused += 1;
+                }
                 execute_ops(&mut self.disk, &ops)?;
-                if ready {
+                if is_preparing {
                     self.wal.complete_prepare(true);
                 }
                 return Ok(());
@@ -161,21 +163,27 @@ impl Workload {
             }
             _ => {}
         }
+
         // A new leader may replace the end of the log, but nothing that is committed.
-        let is_new = self.rng.one_in(6);
-        if is_new {
+        let has_new_leader = self.rng.one_in(6);
+        if has_new_leader {
             self.term += 1;
             self.last -= self.rng.below(3).min(self.last - self.commit);
         }
+
         let mut entries = Vec::new();
         for _ in 0..=self.rng.below(4) {
             self.last += 1;
             entries.push(entry(self.term, self.last, &self.rng.bytes(300)));
         }
+
         let state = WalHardState { term: self.term, vote: 2, commit: self.commit };
-        let state = (self.rng.one_in(2) || is_new).then_some(state);
+        let state = (self.rng.one_in(2) || has_new_leader).then_some(state);
         self.unsynced.extend(entries.iter().cloned().map(ModelRecord::Entry));
-        self.unsynced.extend(state.map(ModelRecord::State));
+        if let Some(state) = state {
+            self.unsynced.push(ModelRecord::State(state));
+        }
+
         self.wal.append(&Save { entries: &entries, state, snapshot: None, sync: true }, &mut ops);
         execute_ops(&mut self.disk, &ops)?;
         self.mark_synced();
@@ -186,6 +194,7 @@ impl Workload {
         if self.last == self.start.index {
             return Ok(());
         }
+
         let mut ops = Vec::new();
         let conf_state = Bytes::from_static(&[8, 1, 8, 2]);
         let snapshot = WalSnapshot { index: self.last, term: self.term, conf_state };
@@ -194,10 +203,12 @@ impl Workload {
         self.unsynced.push(ModelRecord::Snapshot(snapshot.clone()));
         self.unsynced.push(ModelRecord::State(state));
         let start = WalPosition { index: snapshot.index, term: snapshot.term };
+
         let save = Save { entries: &[], state: Some(state), snapshot: Some(snapshot), sync: true };
         self.wal.append(&save, &mut ops);
         execute_ops(&mut self.disk, &ops)?;
         self.mark_synced();
+
         self.start = start;
         self.wal.release_to(start.index);
         ops.clear();
@@ -220,6 +231,7 @@ impl Workload {
         let (wal, replay) = opened.unwrap_or_else(|error| panic!("{at}: {error}"));
         assert_eq!(replay.metadata, &b"meta"[..], "{at}");
         assert!(replay.snapshot_found, "{at}");
+
         let mut model = self.durable.clone();
         let mut unsynced = self.unsynced.iter();
         while !model.matches(self.start, &replay) {
