@@ -1,7 +1,7 @@
 //! One turn of a node: its time, its inputs, and their outcome.
 
 use norn_node::{
-    CallId, ChunkedRange, ExportPart, HostEvent, Node, NodeInput, NodeOutput, Reader, Time,
+    CallId, ExportPart, HostEvent, LargeRange, Node, NodeInput, NodeOutput, Reader, Time,
 };
 use norn_raft::Message;
 use norn_storage::{Completion, DiskOp};
@@ -24,7 +24,7 @@ pub struct RecordedTurn {
 pub struct TurnOutcome {
     /// Disk completions, each with the number of times that the node had polled the disk before it.
     pub done: Vec<(u32, Completion)>,
-    /// Long ranges whose readers were gone when the turn began.
+    /// Large ranges whose readers were gone when the turn began.
     pub ranges_over: Vec<CallId>,
     /// Checksum of all output so far.
     pub sum: u32,
@@ -121,7 +121,7 @@ impl TurnObserver {
         }
     }
 
-    pub(crate) fn add_ranges(&mut self, ranges: &[(CallId, ChunkedRange)]) {
+    pub(crate) fn add_ranges(&mut self, ranges: &[(CallId, LargeRange)]) {
         for (id, _) in ranges {
             self.outcome.sum = crc32c::crc32c_append(self.outcome.sum, &id.0.to_le_bytes());
         }

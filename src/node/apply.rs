@@ -9,9 +9,9 @@ use crate::auth::{Access, Caller};
 use crate::backend::BackendError;
 use crate::calls::Proposals;
 use crate::calls::quota::check_quota_at_apply;
-use crate::chunked_range::{Layout, PairsKind};
 use crate::command::cost::{put_cost, txn_cost};
 use crate::encoding::convert;
+use crate::large_reads::{Layout, PairsKind};
 use crate::state::State;
 use crate::turn::Turn;
 use crate::turn::counters::OpCounts;
@@ -21,7 +21,7 @@ use crate::{Error, Reader};
 /// The response to a write.
 pub(crate) enum Response {
     Encoded(Bytes),
-    /// It has key-value pairs, which are yet to be read.
+    /// A response with key-value pairs that are yet to be read.
     Unread(Layout),
 }
 
@@ -40,10 +40,11 @@ impl Response {
 pub(crate) fn range<R: Reader>(
     state: &mut State<R>,
     caller: &Caller,
-    r: &pb::RangeRequest,
+    message: &pb::RangeRequest,
 ) -> Result<Bytes, Error> {
-    let request = convert::range_request(r)?;
+    let request = convert::range_request(message)?;
     state.auth.check_keys(caller, Access::Read, &request.range)?;
+
     let result = state.store.range(&state.backend, &request)?;
     Ok(convert::range_reply(&state.header_at(result.revision), &result))
 }
@@ -54,21 +55,26 @@ pub(crate) fn put<R: Reader>(
     watchers: &mut Watchers,
     proposals: &mut Proposals,
     caller: &Caller,
-    r: &pb::PutRequest,
+    message: &pb::PutRequest,
     mut reads: ResponseReads,
 ) -> Result<Response, Error> {
-    let request = convert::put_request(r);
+    let request = convert::put_request(message);
     state.check_put(caller, &request)?;
-    let fits = check_quota_at_apply(turn, state, proposals, put_cost(r));
+
+    // A put that exceeds the quota is applied all the same, and only its response is an error.
+    let quota = check_quota_at_apply(turn, state, proposals, put_cost(message));
     let lessor = &state.lessor;
     request.check_state::<BackendError>(&state.store, &|id| lessor.contains(id))?;
+
     let mut txn = state.store.write();
     let result = request.apply_with(&mut txn, &state.backend, &mut reads)?;
     let changes = txn.finish();
     assert_eq!(changes.len(), 1, "changes by one put");
+
     turn.counters.add(&OpCounts::put(&request));
     record_changes(state, watchers, &changes)?;
-    fits?;
+
+    quota?;
     let head = convert::put_reply(&state.header_at(result.revision), &result);
     Ok(Response::flat(head, PairsKind::Put, reads))
 }
@@ -83,9 +89,11 @@ pub(crate) fn delete<R: Reader>(
 ) -> Result<Response, Error> {
     state.check_delete(caller, request)?;
     turn.counters.add(&OpCounts::delete(request));
+
     let mut txn = state.store.write();
     let result = request.apply_with(&mut txn, &state.backend, &mut reads)?;
     let changes = txn.finish();
+
     turn.journal.record_delete(&request.range, result.deleted);
     assert_eq!(
         changes.len() as i64,
@@ -93,6 +101,7 @@ pub(crate) fn delete<R: Reader>(
         "number of changes vs. the deleted count in the response"
     );
     record_changes(state, watchers, &changes)?;
+
     let head = convert::delete_reply(&state.header_at(result.revision), &result);
     Ok(Response::flat(head, PairsKind::Delete, reads))
 }
@@ -103,25 +112,29 @@ pub(crate) fn txn<R: Reader>(
     watchers: &mut Watchers,
     proposals: &mut Proposals,
     caller: &Caller,
-    r: &pb::TxnRequest,
+    message: &pb::TxnRequest,
     mut reads: ResponseReads,
 ) -> Result<Response, Error> {
-    let request = convert::txn_request(r)?;
+    let request = convert::txn_request(message)?;
     state.check_txn(caller, &request)?;
-    let fits = check_quota_at_apply(turn, state, proposals, txn_cost(r));
+
+    let quota = check_quota_at_apply(turn, state, proposals, txn_cost(message));
     let State { store, backend, lessor, .. } = state;
     let (result, changes) =
         request.apply_with(store, backend, &|id| lessor.contains(id), &mut reads)?;
+
     turn.journal.record_txn(&request, &result);
     turn.counters.add(&OpCounts::txn(&request, &result));
     record_changes(state, watchers, &changes)?;
-    fits?;
+
+    quota?;
     let header = state.header_at(result.revision);
     let scans = reads.into_scans();
-    Ok(match scans.is_empty() {
-        true => Response::Encoded(convert::txn_reply(&header, &result)),
-        false => Response::Unread(Layout::txn(&header, &result, scans)),
-    })
+    if scans.is_empty() {
+        Ok(Response::Encoded(convert::txn_reply(&header, &result)))
+    } else {
+        Ok(Response::Unread(Layout::txn(&header, &result, scans)))
+    }
 }
 
 /// Makes revisions below this one unreadable. They are removed later, incrementally.
@@ -133,6 +146,8 @@ pub(crate) fn compaction<R: Reader>(
     let before = state.store.compacted();
     state.store.compact(revision).map_err(Error::from_infallible)?;
     watchers.on_compaction(before, revision);
+
+    // A restart resumes the compaction from this row.
     let (key, len) = norn_mvcc::Revision::new(revision, 0).to_bytes(false);
     let scheduled = Bytes::from_static(b"scheduledCompactRev");
     state.backend.set(Table::Meta, scheduled, key[..len].to_vec());
@@ -146,6 +161,7 @@ pub(crate) fn record_changes<R: Reader>(
     changes: &[Change],
 ) -> Result<(), Error> {
     state.backend.add_changes(changes);
+
     let current = state.store.current();
     for change in changes {
         assert_eq!(change.revision.main, current, "a request makes one revision");
@@ -155,6 +171,7 @@ pub(crate) fn record_changes<R: Reader>(
             state.lessor.attach(&change.key, change.lease);
         }
     }
+
     if watchers.stream_count() > 0 && !changes.is_empty() {
         watchers.notify_changes(changes, &state.header(), (&state.store, &state.backend))?;
     }

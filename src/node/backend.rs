@@ -92,6 +92,7 @@ impl<R: Reader> Backend<R> {
             let Revision { main, sub } = change.revision;
             let last = self.revisions.last().map(|last| (last.main, last.sub));
             assert!(last < Some((main, sub)), "revision {main}.{sub} after {last:?}");
+
             self.bytes += change.record.len();
             let tombstone = change.tombstone;
             let value = change.record.clone();
@@ -122,12 +123,15 @@ impl<R: Reader> Backend<R> {
     pub(crate) fn commit(&mut self, index: u64, term: u64, ops: &mut Vec<DiskOp>) -> AppendId {
         let before = self.log.applied_index();
         assert!(index >= before, "entry {index} is recorded as applied after entry {before}");
+
         let bytes = self.bytes;
         let count = self.revisions.len() + self.tables.len();
         assert!(bytes == 0 || count > 0, "{bytes} bytes without a change");
+
         let batch =
             Batch { applied_index: index, term, revisions: &self.revisions, tables: &self.tables };
         let id = self.log.append(&batch, ops);
+
         self.revisions.clear();
         self.revisions.shrink_to(RETAINED_REVISIONS_MAX);
         self.tables.clear();
@@ -141,12 +145,14 @@ impl<R: Reader> Values for Backend<R> {
 
     fn read(&self, revision: Revision) -> Result<Bytes, BackendError> {
         if self.is_unappended(revision) {
-            let at = self
+            let wanted = (revision.main, revision.sub);
+            let position = self
                 .revisions
-                .binary_search_by_key(&(revision.main, revision.sub), |r| (r.main, r.sub))
+                .binary_search_by_key(&wanted, |record| (record.main, record.sub))
                 .map_err(|_| BackendError::Missing(revision))?;
-            return Ok(self.revisions[at].value.clone());
+            return Ok(self.revisions[position].value.clone());
         }
+
         match self.log.read(revision.main, revision.sub).map_err(BackendError::Log)? {
             Some((value, _)) => Ok(value),
             None => Err(BackendError::Missing(revision)),
@@ -157,7 +163,9 @@ impl<R: Reader> Values for Backend<R> {
         if self.is_unappended(revision) {
             return self.read(revision).map(Some);
         }
-        let read = self.log.try_read((revision.main, revision.sub), &mut { usize::MAX });
+
+        let mut bytes_left = usize::MAX;
+        let read = self.log.try_read((revision.main, revision.sub), &mut bytes_left);
         match read.map_err(BackendError::Log)? {
             Err(ReadOutcome::Missing(_)) => Err(BackendError::Missing(revision)),
             read => Ok(read.ok()),
@@ -181,6 +189,7 @@ impl<R: Reader> Values for Backend<R> {
                 None => Ok(()),
             };
         }
+
         for revision in revisions {
             out.push(self.read(*revision)?);
         }
@@ -213,7 +222,9 @@ impl<R: Reader> Values for Backend<R> {
             to_main,
             &mut |main, sub, tombstone, value| visit(Revision::new(main, sub), tombstone, value),
         );
-        Ok(blocked_at.map_err(BackendError::Log)?.map(|(main, sub)| Revision::new(main, sub)))
+        let blocked_at = blocked_at.map_err(BackendError::Log)?;
+
+        Ok(blocked_at.map(|(main, sub)| Revision::new(main, sub)))
     }
 }
 

@@ -20,8 +20,8 @@ use crate::background::log_memory::LogRetention;
 use crate::background::reclaim::SpaceReclaimer;
 use crate::calls::HashQueue;
 use crate::calls::quota::{is_overshoot_half_used, is_quota_used_up};
-use crate::chunked_reads::ChunkedReads;
 use crate::config::Config;
+use crate::large_reads::LargeReads;
 use crate::log::Log;
 use crate::log::writes::{BulkPart, WriteQueues};
 use crate::peers::catch_up::WalCatchUp;
@@ -67,6 +67,7 @@ impl BackgroundTasks {
     pub(crate) fn on_state_replaced<R: Reader>(&mut self, log: &RevisionLog<R>, scanned: u64) {
         assert!(!self.checkpoints.is_writing, "a checkpoint of the old state is in flight");
         assert!(!self.collector.is_writing, "a step of the old state's collector is in flight");
+
         let applied = Index(log.applied_index());
         let appended = log.appended_bytes();
         self.checkpoints.on_state_replaced(applied, appended);
@@ -76,12 +77,14 @@ impl BackgroundTasks {
 
     /// Runs a turn's background work: purging, spare segments, checkpoints, garbage collection, and
     /// trimming the in-memory log.
+    #[allow(clippy::too_many_arguments)]
     pub(crate) fn step<R: Reader>(
         &mut self,
         turn: &mut Turn,
         log: &mut Log,
         state: &mut State<R>,
-        (catch_up, disk): (&WalCatchUp, &mut DiskMonitor),
+        catch_up: &WalCatchUp,
+        disk: &mut DiskMonitor,
         exports: &Exports,
         received: &mut ReceivedDatabases,
     ) {
@@ -89,12 +92,14 @@ impl BackgroundTasks {
             return;
         }
         received.remove_left(log);
+
         // A rewrite of the WAL needs the entries after its checkpoint. Until that is taken, which
         // may take long, trimming goes on.
         let has_checkpoint = self.checkpoints.is_writing || self.checkpoints.to_record.is_some();
         if !(log.work.rewrites_wal && has_checkpoint) {
             self.log_memory.trim(turn, log, state);
         }
+
         if !log.work.can_run_background_tasks(turn) {
             return;
         }
@@ -113,16 +118,19 @@ impl BackgroundTasks {
             log.work.is_preparing_spare = true;
             log.work.next_bulk.end_part(BulkPart::Prepared);
         }
+
+        let is_saving = self.checkpoints.is_writing;
         let is_removing = state.store.is_compacting() && !self.may_compaction_yield(state);
-        let in_progress = (self.checkpoints.is_writing, is_removing);
-        if self.reclaim.step(turn, &mut log.work, state, in_progress, is_short) {
+        if self.reclaim.step(turn, &mut log.work, state, is_saving, is_removing, is_short) {
             self.collector.has_more = true;
         }
+
         self.step_checkpoint(turn, log, state);
         // Deletions need the spare segment the next time that the disk is full.
         if self.collect_garbage(turn, &mut log.work, state, exports) {
             disk.on_space_freed();
         }
+
         received.remove_stale(&mut log.work, state.applied);
     }
 
@@ -133,6 +141,7 @@ impl BackgroundTasks {
         if checkpoints.is_writing {
             return;
         }
+
         if images.is_busy() {
             // A garbage collection step in flight may be its last, and then no checkpoint is
             // possible yet.
@@ -146,6 +155,7 @@ impl BackgroundTasks {
             }
             return;
         }
+
         let is_wanted = self.reclaim.wants_checkpoint()
             || checkpoints.is_wanted
             || images.wants_checkpoint(turn, state)
@@ -154,6 +164,7 @@ impl BackgroundTasks {
         if !checkpoints.is_saving && !is_due() {
             return;
         }
+
         if checkpoints.step_live_files(turn, &mut log.work, &mut state.backend) {
             return;
         }
@@ -224,17 +235,21 @@ impl BackgroundTasks {
         state: &State<R>,
         exports: &Exports,
     ) -> Option<Time> {
-        let can_run = work.can_run_background_tasks(turn);
-        self.collector.due(turn, self.are_other_tasks_idle(state, exports)).filter(|_| can_run)
+        if !work.can_run_background_tasks(turn) {
+            return None;
+        }
+        self.collector.due(turn, self.are_other_tasks_idle(state, exports))
     }
 
-    /// Neither an operator nor the space that the member needs waits for a slow client.
+    /// Limits how long a compaction waits for readers. Neither an operator nor the space that the
+    /// member needs waits for a slow client.
     pub(crate) fn limit_wait_for_readers<R: Reader>(
         &mut self,
         turn: &mut Turn,
         state: &State<R>,
         disk: &DiskMonitor,
-        (chunked_reads, watchers): (&mut ChunkedReads, &Watchers),
+        large_reads: &mut LargeReads,
+        watchers: &Watchers,
     ) {
         if self.compaction.is_held()
             && self.compaction.urgent_until < state.store.compacted()
@@ -242,12 +257,14 @@ impl BackgroundTasks {
                 || (self.compaction.is_held_too_long(turn) && is_space_short(turn, state, disk)))
         {
             self.compaction.urgent_until = state.store.compacted();
-            chunked_reads.abandon_below(state.store.compacted());
+            large_reads.abandon_below(state.store.compacted());
             let text = "aborting unread responses, because the space of their revisions is needed";
             turn.warn(text, vec![("compact-revision", state.store.compacted().to_string())]);
         }
-        let is_held = state.store.next_compaction().is_some_and(|at| {
-            chunked_reads.reads_below(at, turn.now) || self.waits_for_watchers(turn, watchers, at)
+
+        let is_held = state.store.next_compaction().is_some_and(|revision| {
+            large_reads.reads_below(revision, turn.now)
+                || self.waits_for_watchers(turn, watchers, revision)
         });
         if self.compaction.release_callers(turn, is_held) {
             self.reclaim.postpone(turn);
@@ -256,7 +273,7 @@ impl BackgroundTasks {
 
     /// When the next compaction step may run. `None` if there is none or it is blocked.
     ///
-    /// Hashes, long ranges and index images read history, so the revisions that they still need
+    /// Hashes, large ranges and index images read history, so the revisions that they still need
     /// must not be removed. The `.live` files that were written for a checkpoint would have to be
     /// rewritten.
     pub(crate) fn next_compaction_step_at<R: Reader>(
@@ -265,17 +282,21 @@ impl BackgroundTasks {
         state: &State<R>,
         exports: &Exports,
         hashes: &HashQueue,
-        (chunked_reads, watchers): (&ChunkedReads, &Watchers),
+        large_reads: &LargeReads,
+        watchers: &Watchers,
     ) -> Option<Time> {
         let revision = state.store.next_compaction()?;
+
         let are_others_idle = !self.images.is_busy() && !self.checkpoints.is_saving;
         let is_read = hashes.reads_below(revision)
-            || chunked_reads.reads_below(revision, turn.now)
+            || large_reads.reads_below(revision, turn.now)
             || self.waits_for_watchers(turn, watchers, revision);
+
         // The collector cannot take its turn during an export.
         let may_yield = self.may_compaction_yield(state) && !exports.is_busy();
         let must_yield = may_yield && self.reclaim.is_overdue(turn, state);
         let can_run = !turn.is_failed && are_others_idle && !is_read && !must_yield;
+
         let is_urgent = revision < state.store.compacted()
             || is_quota_used_up(turn, state, 0)
             || self.reclaim.is_disk_tight(turn, state);
@@ -291,9 +312,9 @@ impl BackgroundTasks {
     }
 }
 
-/// The WAL is purged in a turn's background work rather than when segments are released, because
-/// operations emitted there are submitted in the same turn. Installing a snapshot discards
-/// unsubmitted operations.
+/// Removes the WAL segments beyond `kept_segments`. This is part of a turn's background work,
+/// because operations that are emitted there are submitted in the same turn. Installing a snapshot
+/// discards unsubmitted operations.
 fn purge_wal(log: &mut Log, kept_segments: usize) {
     let emitted = log.work.next_bulk.ops().len();
     log.wal.purge(kept_segments, log.work.next_bulk.ops());

@@ -34,10 +34,10 @@ use crate::backend::Backend;
 use crate::background::BackgroundTasks;
 use crate::background::index_images::IndexImages;
 use crate::calls::Calls;
-use crate::chunked_reads::ChunkedReads;
 use crate::config::Config;
 use crate::error::boot::BootError;
 use crate::input::NodeEvent;
+use crate::large_reads::LargeReads;
 use crate::leases::calls::Leases;
 use crate::log::Log;
 use crate::log::writes::WriteQueues;
@@ -52,8 +52,9 @@ use crate::peers::outbox::Outbox;
 use crate::reads::ReadQueue;
 use crate::reconfiguration::Membership;
 use crate::snapshot::Snapshots;
-use crate::snapshot::import::{DatabaseSummary, execute_ops};
+use crate::snapshot::import::execute_ops;
 use crate::snapshot::received::ReceivedDatabases;
+use crate::snapshot::validation::DatabaseSummary;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::{Node, Reader, Time};
@@ -108,6 +109,7 @@ impl<R: Reader> Inspection<R> {
         let survey = survey::survey(&reader, config)?;
         let plan = plan::decide(&survey.findings, config.force_new_cluster)
             .map_err(|refusal| refusal::explain(refusal, config))?;
+
         let members = match (&survey.store, &survey.log) {
             (Some((_, restored)), _)
                 if matches!(plan, BootPlan::Resume { source: StateSource::Store, .. }) =>
@@ -119,9 +121,14 @@ impl<R: Reader> Inspection<R> {
             }
             (_, None) => Members::default(),
         };
-        let log = survey.log.as_ref().filter(|_| plan == BootPlan::Fetch);
-        let missing_state = log
-            .map(|log| refusal::missing_state(&survey.findings.states, log.start().index, config));
+
+        let missing_state = match &survey.log {
+            Some(log) if plan == BootPlan::Fetch => {
+                Some(refusal::missing_state(&survey.findings.states, log.start().index, config))
+            }
+            _ => None,
+        };
+
         Ok(Inspection { reader, plan, survey, members, missing_state })
     }
 
@@ -133,7 +140,7 @@ impl<R: Reader> Inspection<R> {
         matches!(state, Ok(Found::Intact { fit: WalFit::Continues(_), .. }))
     }
 
-    /// Ids of the member and of its cluster. `None`: this is its first start.
+    /// Ids of the member and of its cluster. `None` at the first start.
     pub fn ids(&self) -> Option<(u64, u64)> {
         self.survey.log.as_ref().map(|log| (log.owner.member, log.owner.cluster))
     }
@@ -143,7 +150,7 @@ impl<R: Reader> Inspection<R> {
         &self.members
     }
 
-    /// The term and the index of the last entry in the log. `None`: this is the first start.
+    /// The term and the index of the last entry in the log. `None` at the first start.
     pub fn last_entry(&self) -> Option<(u64, u64)> {
         let log = self.survey.log.as_ref()?;
 
@@ -155,8 +162,8 @@ impl<R: Reader> Inspection<R> {
         self.survey.log.as_ref()?.origin()
     }
 
-    /// The revision of the store, without the entries that are only in the WAL. `None`: there is no
-    /// intact store yet.
+    /// The revision of the store, without the entries that are only in the WAL. `None` if there is
+    /// no intact store yet.
     pub fn revision(&self) -> Option<i64> {
         self.survey.store.as_ref().map(|(_, restored)| restored.store.current())
     }
@@ -200,6 +207,7 @@ impl<R: Reader> Inspection<R> {
         if let Some(reason) = self.missing_state {
             return Err(BootError(format!("{reason}; {REMEDY}")));
         }
+
         let Inspection { reader, plan, survey, .. } = self;
         let mut files = BootFiles { disk, reader: &reader, config: &config, notes: Vec::new() };
         let (store, identity) = match plan {
@@ -207,20 +215,21 @@ impl<R: Reader> Inspection<R> {
             _ => resume(&mut files, &plan, survey)?,
         };
         let notes = files.notes;
+
         let owner = StoreIdentity::new(identity.id, identity.cluster_id, identity.wal.mark());
         let committed = identity.raft.storage().hard_state().commit;
         let mut work = WriteQueues::new(identity.saved, committed, owner);
+
+        // Bring the identity file up to date. On a full disk, a later bulk batch does that.
+        let on_disk = StoreIdentity::read(disk, &config.rev_dir)?;
         let mut ops = Vec::new();
-        work.update_identity(
-            &config.rev_dir,
-            StoreIdentity::read(disk, &config.rev_dir)?,
-            &mut ops,
-        );
+        work.update_identity(&config.rev_dir, on_disk, &mut ops);
         match ops.iter().try_for_each(|op| disk.execute(op)) {
             Err(DiskError::NoSpace { .. }) => work.recreate_identity(),
             other => other?,
         }
-        Ok(Node::assemble(config, store, reader, (identity, work), notes, now))
+
+        Ok(Node::assemble(config, store, reader, identity, work, notes, now))
     }
 }
 
@@ -229,12 +238,16 @@ fn bootstrap<D: Disk, R: Reader>(
 ) -> Result<(Store<R>, Identity), BootError> {
     files.prepare(false)?;
     let db = files.config.etcd_database_file();
-    // Both are empty, if they exist: a first start was interrupted.
+
+    // The store and the database are empty if they exist: a first start was interrupted.
     let store = files.open_or_create()?;
     let is_there = files.disk.len(&db)?.is_some();
     let database = if is_there { Found::Damaged("it is empty".to_owned()) } else { Found::Absent };
-    files.finish(&CandidateStates { database, ..CandidateStates::default() }, &store.0)?;
-    Ok((store, create_identity(files.disk, files.config)?))
+    let (revisions, _) = &store;
+    files.finish(&CandidateStates { database, ..CandidateStates::default() }, revisions)?;
+
+    let identity = create_identity(files.disk, files.config)?;
+    Ok((store, identity))
 }
 
 fn resume<D: Disk, R: Reader>(
@@ -242,6 +255,8 @@ fn resume<D: Disk, R: Reader>(
     plan: &BootPlan,
     survey: Survey<R>,
 ) -> Result<(Store<R>, Identity), BootError> {
+    assert!(*plan != BootPlan::Fetch, "a member without a state is resumed");
+
     let reader = files.reader;
     let config = files.config;
     let Survey { findings, log, store, fetched, .. } = survey;
@@ -250,6 +265,8 @@ fn resume<D: Disk, R: Reader>(
     let base = log.start().index;
     let is_restored = log.origin() == Some(LogOrigin::Restore);
     let checkpoint = Checkpoint::read(log.snapshot.as_ref());
+
+    // An older state needs the WAL from an older snapshot on.
     let source = match *plan {
         BootPlan::Resume { source, start } if start != log.start() => {
             log = LogOnDisk::read(reader, config, start.index)?;
@@ -258,7 +275,8 @@ fn resume<D: Disk, R: Reader>(
         BootPlan::Resume { source, .. } => source,
         _ => StateSource::Fetched,
     };
-    // This can still refuse a database, so it comes before the first write.
+
+    // The membership check can still refuse a database, so it comes before the first write.
     let (database, recorded) = match (source, &states.database) {
         (StateSource::Database, Found::Intact { index, .. }) => (
             Some(config.etcd_database_file()),
@@ -280,10 +298,13 @@ fn resume<D: Disk, R: Reader>(
     let received = files.disk.len(&config.received_database_file(base))?;
     files.prepare(received.is_some() || states.store == Found::Unfinished)?;
     let mut wal = open_wal(files, log, checkpoint)?;
-    if let Some(fetched) = fetched.filter(|_| *plan == BootPlan::SkipToFetched) {
+    if let Some(fetched) = fetched
+        && *plan == BootPlan::SkipToFetched
+    {
         skip_to(files, &mut wal, &fetched)?;
     }
-    let store = match (store, database) {
+
+    let (revisions, restored) = match (store, database) {
         (Some((store, restored)), _) if source == StateSource::Store => {
             (files.open(store)?, restored)
         }
@@ -296,20 +317,28 @@ fn resume<D: Disk, R: Reader>(
             }
         }
     };
+
     // A store that was rebuilt from the WAL has no checkpoint for a while. What it has applied may
     // be only in the page cache, and a power loss then needs the older segments again.
-    if store.0.durable_index() < wal.start.index {
+    if revisions.durable_index() < wal.start.index {
         wal.wal.hold_all();
     }
-    let applied = store.0.applied_index();
-    let text = recovery_note(source, applied < base);
-    files.notes.extend(text.map(|text| (text, vec![("applied-index", applied.to_string())])));
-    let retired = files.finish(states, &store.0)?;
-    if let Some(file) = retired.filter(|_| is_restored && source == StateSource::Database) {
+
+    let applied = revisions.applied_index();
+    if let Some(text) = recovery_note(source, applied < base) {
+        files.notes.push((text, vec![("applied-index", applied.to_string())]));
+    }
+
+    let retired = files.finish(states, &revisions)?;
+    if let Some(file) = retired
+        && is_restored
+        && source == StateSource::Database
+    {
         files.remove_restored_database(file)?;
     }
-    let identity = restart(files.disk, config, wal, (applied, &store.1.members), &mut files.notes)?;
-    Ok((store, identity))
+
+    let identity = restart(files.disk, config, wal, applied, &restored.members, &mut files.notes)?;
+    Ok(((revisions, restored), identity))
 }
 
 /// What the operator should know about the source of the state.
@@ -332,6 +361,7 @@ fn open_wal<D: Disk, R: Reader>(
     let owner = log.owner;
     let start = log.start();
     let (wal, replay) = Wal::open_inspected(files.disk, log.wal, files.config.wal_options())?;
+
     if let Some(repair) = &replay.repaired {
         let fields = vec![
             ("file", repair.file.to_string()),
@@ -356,17 +386,20 @@ fn skip_to<D: Disk, R: Reader>(
     let saved = open.replay.state.unwrap_or_default();
     let vote = if term > saved.term { 0 } else { saved.vote };
     let state = WalHardState { term: saved.term.max(term), vote, commit: index };
+
     let snapshot = Snapshot {
         data: members.v2_store_json(cluster_version.as_deref()).into(),
         index: Index(index),
         term: Term(term),
         conf_state: members.conf_state(),
     };
+
     let name = SnapName { term, index };
     let mut ops = Vec::new();
     snap_file::save(&files.config.snap_dir, name, &codec::encode_snapshot(&snapshot), &mut ops);
     let conf_state = codec::encode_conf_state(&snapshot.conf_state);
     open.wal.skip_to(&WalSnapshot { index, term, conf_state }, state, &mut ops);
+
     open.start = WalPosition { index, term };
     open.replay.state = Some(state);
     open.replay.entries.clear();
@@ -388,14 +421,17 @@ impl<R: Reader> Node<R> {
 
     fn assemble(
         config: Config,
-        (log, restored): Store<R>,
+        store: Store<R>,
         reader: R,
-        (identity, work): (Identity, WriteQueues),
+        identity: Identity,
+        work: WriteQueues,
         notes: Vec<Note>,
         now: Time,
     ) -> Node<R> {
         assert!(config.tick_ms > 0, "invalid tick interval of {} ms", config.tick_ms);
         assert!(config.compact_records > 0, "compact_records must be positive");
+
+        let (log, restored) = store;
         let scanned_bytes = restored.scanned_bytes;
         let image = restored.image;
         let image_refused = restored.image_refused.clone();
@@ -405,6 +441,7 @@ impl<R: Reader> Node<R> {
         let backend = Backend::new(log, reader);
         let committed = raft.committed();
         let images = IndexImages::new(scanned_bytes, image);
+
         let mut node = Node {
             peer_filter: PeerFilter::new(&raft),
             catch_up: WalCatchUp::new(raft.last_index()),
@@ -415,7 +452,7 @@ impl<R: Reader> Node<R> {
             calls: Calls::default(),
             leases: Leases::new(now),
             reads: ReadQueue::default(),
-            chunked_reads: ChunkedReads::default(),
+            large_reads: LargeReads::default(),
             watchers: config.watchers(),
             membership: Membership::new(&config, now, evidence),
             outbox: Outbox::default(),
@@ -425,8 +462,10 @@ impl<R: Reader> Node<R> {
             turn: Turn::new(config, id, now),
             has_pending_ready: false,
         };
+
         node.state.log_id = log_id;
         node.tasks.checkpoints.is_wanted = wants_checkpoint;
+
         let Node { turn, log, state, liveness, .. } = &mut node;
         state.skip_finished_compaction();
         turn.emit(NodeEvent::MembersChanged);
@@ -437,6 +476,7 @@ impl<R: Reader> Node<R> {
             let fields = vec![("error", reason)];
             turn.warn("index image not used; the index comes from the log", fields);
         }
+
         turn.info(
             "key index is ready",
             vec![
@@ -445,6 +485,7 @@ impl<R: Reader> Node<R> {
                 ("scanned-bytes", scanned_bytes.to_string()),
             ],
         );
+
         if turn.config.tick_advance && log.raft.conf_state().voters.len() == 1 {
             let election_ticks = turn.config.election_ticks;
             turn.info(

@@ -58,7 +58,7 @@ pub enum CommandError {
 impl std::fmt::Display for CommandError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            CommandError::Malformed(why) => write!(f, "not a raft request: {why}"),
+            CommandError::Malformed(reason) => write!(f, "not a raft request: {reason}"),
             CommandError::Empty => f.write_str("raft request without content"),
         }
     }
@@ -66,6 +66,7 @@ impl std::fmt::Display for CommandError {
 
 impl std::error::Error for CommandError {}
 
+/// The field number of the header in etcd's `InternalRaftRequest`.
 const HEADER: u32 = 100;
 
 /// The operation names in etcd's metrics.
@@ -115,18 +116,22 @@ impl Command {
     pub fn encode(&self, header: &CommandHeader) -> Bytes {
         let (field, len) = self.field_and_len();
         let mut out = Vec::with_capacity(len + header.username.len() + 48);
+
         if field < HEADER {
             self.put_body(field, len, &mut out);
         }
-        let mut w = crate::encoding::wire::Writer::default();
-        w.uint(1, header.id);
-        w.bytes(2, header.username.as_bytes());
-        w.uint(3, header.auth_revision);
-        put_field(HEADER, w.len(), &mut out);
-        out.extend_from_slice(&w.finish());
+
+        let mut writer = crate::encoding::wire::Writer::default();
+        writer.uint(1, header.id);
+        writer.bytes(2, header.username.as_bytes());
+        writer.uint(3, header.auth_revision);
+        put_field(HEADER, writer.len(), &mut out);
+        out.extend_from_slice(&writer.finish());
+
         if field > HEADER {
             self.put_body(field, len, &mut out);
         }
+
         Bytes::from(out)
     }
 
@@ -135,6 +140,7 @@ impl Command {
         let mut command = None;
         let mut old_id = 0;
         let malformed = |error: prost::DecodeError| CommandError::Malformed(error.to_string());
+
         while data.has_remaining() {
             let (field, wire) = decode_key(&mut data).map_err(malformed)?;
             if (field, wire) == (1, WireType::Varint) {
@@ -145,22 +151,22 @@ impl Command {
                 skip_field(wire, field, &mut data, DecodeContext::default()).map_err(malformed)?;
                 continue;
             }
+
             let len = decode_varint(&mut data).map_err(malformed)?;
             if len > data.remaining() as u64 {
                 return Err(CommandError::Malformed("length beyond the end".into()));
             }
             let body = data.split_to(len as usize);
             if field == HEADER {
-                let got = pb::RequestHeader::decode(body).map_err(malformed)?;
-                header = CommandHeader {
-                    id: got.id,
-                    username: got.username,
-                    auth_revision: got.auth_revision,
-                };
-            } else if let Some(got) = Command::decode_body(field, body).map_err(malformed)? {
-                command = Some(got);
+                let pb::RequestHeader { id, username, auth_revision, .. } =
+                    pb::RequestHeader::decode(body).map_err(malformed)?;
+                header = CommandHeader { id, username, auth_revision };
+            } else if let Some(decoded) = Command::decode_body(field, body).map_err(malformed)? {
+                command = Some(decoded);
             }
         }
+
+        // An id in field 1, outside the header, takes precedence.
         if old_id != 0 {
             header.id = old_id;
         }
@@ -191,19 +197,19 @@ impl Command {
 
     fn field_and_len(&self) -> (u32, usize) {
         match self {
-            Command::Range(m) => (3, m.encoded_len()),
-            Command::Put(m) => (4, m.encoded_len()),
-            Command::DeleteRange(m) => (5, m.encoded_len()),
-            Command::Txn(m) => (6, m.encoded_len()),
-            Command::Compaction(m) => (7, m.encoded_len()),
-            Command::LeaseGrant(m) => (8, m.encoded_len()),
-            Command::LeaseRevoke(m) => (9, m.encoded_len()),
-            Command::Alarm(m) => (10, m.encoded_len()),
-            Command::LeaseCheckpoint(m) => (11, m.encoded_len()),
-            Command::Auth(m) => (m.call() as u32, m.encoded_len()),
-            Command::ClusterVersionSet(m) => (1300, m.encoded_len()),
-            Command::ClusterMemberAttrSet(m) => (1301, m.encoded_len()),
-            Command::DowngradeInfoSet(m) => (1302, m.encoded_len()),
+            Command::Range(request) => (3, request.encoded_len()),
+            Command::Put(request) => (4, request.encoded_len()),
+            Command::DeleteRange(request) => (5, request.encoded_len()),
+            Command::Txn(request) => (6, request.encoded_len()),
+            Command::Compaction(request) => (7, request.encoded_len()),
+            Command::LeaseGrant(request) => (8, request.encoded_len()),
+            Command::LeaseRevoke(request) => (9, request.encoded_len()),
+            Command::Alarm(request) => (10, request.encoded_len()),
+            Command::LeaseCheckpoint(request) => (11, request.encoded_len()),
+            Command::Auth(request) => (request.call() as u32, request.encoded_len()),
+            Command::ClusterVersionSet(request) => (1300, request.encoded_len()),
+            Command::ClusterMemberAttrSet(request) => (1301, request.encoded_len()),
+            Command::DowngradeInfoSet(request) => (1302, request.encoded_len()),
             Command::DowngradeVersionTest => (9900, 0),
         }
     }
@@ -212,19 +218,19 @@ impl Command {
         put_field(field, len, out);
         let before = out.len();
         match self {
-            Command::Range(m) => m.encode_raw(out),
-            Command::Put(m) => m.encode_raw(out),
-            Command::DeleteRange(m) => m.encode_raw(out),
-            Command::Txn(m) => m.encode_raw(out),
-            Command::Compaction(m) => m.encode_raw(out),
-            Command::LeaseGrant(m) => m.encode_raw(out),
-            Command::LeaseRevoke(m) => m.encode_raw(out),
-            Command::Alarm(m) => m.encode_raw(out),
-            Command::LeaseCheckpoint(m) => m.encode_raw(out),
-            Command::ClusterVersionSet(m) => m.encode_raw(out),
-            Command::ClusterMemberAttrSet(m) => m.encode_raw(out),
-            Command::DowngradeInfoSet(m) => m.encode_raw(out),
-            Command::Auth(m) => m.encode_raw(out),
+            Command::Range(request) => request.encode_raw(out),
+            Command::Put(request) => request.encode_raw(out),
+            Command::DeleteRange(request) => request.encode_raw(out),
+            Command::Txn(request) => request.encode_raw(out),
+            Command::Compaction(request) => request.encode_raw(out),
+            Command::LeaseGrant(request) => request.encode_raw(out),
+            Command::LeaseRevoke(request) => request.encode_raw(out),
+            Command::Alarm(request) => request.encode_raw(out),
+            Command::LeaseCheckpoint(request) => request.encode_raw(out),
+            Command::ClusterVersionSet(request) => request.encode_raw(out),
+            Command::ClusterMemberAttrSet(request) => request.encode_raw(out),
+            Command::DowngradeInfoSet(request) => request.encode_raw(out),
+            Command::Auth(request) => request.encode_raw(out),
             Command::DowngradeVersionTest => {}
         }
         debug_assert_eq!(out.len() - before, len, "the length of a request");
@@ -286,6 +292,7 @@ mod tests {
                 },
             ),
         ];
+
         for (command, message) in cases {
             let bytes = command.encode(&header);
             assert_eq!(bytes, message.encode_to_vec());
@@ -296,7 +303,7 @@ mod tests {
     #[test]
     fn invalid_command_is_rejected() {
         assert_eq!(Command::decode(Bytes::new()), Err(CommandError::Empty));
-        let cut = Bytes::from_static(&[0x22, 0x7f, 0x0a]);
-        assert!(matches!(Command::decode(cut), Err(CommandError::Malformed(_))));
+        let truncated = Bytes::from_static(&[0x22, 0x7f, 0x0a]);
+        assert!(matches!(Command::decode(truncated), Err(CommandError::Malformed(_))));
     }
 }

@@ -15,7 +15,8 @@ norn_alias::reexport! { Piece = crate::RangeStep }
 #[deprecated(note = "use `HostEvent`")]
 pub use crate::TurnEvent as Moment;
 
-norn_alias::ty! { RangePieces = ChunkedRange }
+norn_alias::ty! { RangePieces = LargeRange }
+norn_alias::ty! { ChunkedRange = LargeRange }
 norn_alias::reexport! { Token = crate::CallId }
 norn_alias::reexport! { Readers = crate::ReaderGuards }
 norn_alias::function! { index_of_image = decode_index_image(image: &[u8]) -> Option<norn_mvcc::KeyIndex> }
@@ -38,9 +39,13 @@ mod methods {
     norn_alias::method! { for<R: Reader> Node<R>: revisions = revision_counts(self: &Self) -> (u64, u64) }
     norn_alias::method! { for<R: Reader> Node<R>: exports = export_count(self: &Self) -> usize }
     norn_alias::method! { for<R: Reader> Node<R>: is_taking_snapshot = is_installing_snapshot(self: &Self) -> bool }
-    norn_alias::method! { for<R: Reader> Node<R>: hand_out_long_ranges = enable_chunked_ranges(self: &mut Self) }
+    norn_alias::method! { for<R: Reader> Node<R>: hand_out_long_ranges = enable_large_ranges(self: &mut Self) }
+    norn_alias::method! { for<R: Reader> Node<R>: enable_chunked_ranges = enable_large_ranges(self: &mut Self) }
+    norn_alias::method! { for<R: Reader> Node<R>: long_read_count = large_read_count(self: &Self) -> usize }
+    norn_alias::method! { for<D: norn_storage::disk::Disk, R: Reader> crate::Host<D, R>: streaming = for_large_reads(node: Node<R>, disk: D) -> Self }
+    norn_alias::method! { for<D: norn_storage::disk::Disk, R: Reader> crate::Host<D, R>: with_long_ranges = with_large_ranges(self: Self) -> Self }
     norn_alias::method! { for<R: Reader> Node<R>: ranges_over = finished_ranges(self: &Self) -> &[crate::CallId] }
-    norn_alias::method! { crate::ChunkedRange: let_go = free_incrementally(self: &mut Self) -> bool }
+    norn_alias::method! { crate::LargeRange: let_go = free_incrementally(self: &mut Self) -> bool }
     norn_alias::method! { for<D: norn_storage::disk::Disk, R: Reader> crate::Host<D, R>: installed_by = with_installer(self: Self, install: fn(&mut Node<R>, &mut D)) -> Self }
     norn_alias::method! { crate::Lessor: has_run_out = is_expired(self: &Self, id: i64, now: crate::Time) -> bool }
     norn_alias::method! { ShortRange: read = decode(body: bytes::Bytes) -> Option<Self> }

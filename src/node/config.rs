@@ -13,8 +13,8 @@ use crate::watch::watchers::Watchers;
 
 /// Tick interval of an offline member: so long that no election timeout and no lease expires.
 const OFFLINE_TICK_MS: u64 = 1 << 40;
-/// Minimum lease TTL of an offline member, in seconds: that of the default election timeout. One
-/// derived from its own timeout would be stored, and would last for centuries.
+/// Minimum lease TTL of an offline member, in seconds, as with the default election timeout. A
+/// minimum derived from the member's own timeout would be stored, and would last for centuries.
 const OFFLINE_LEASE_TTL_MIN: i64 = 2;
 
 #[derive(Clone, Debug, norn_words::Codec)]
@@ -44,7 +44,7 @@ pub struct Config {
     pub pre_vote: bool,
     pub strict_reconfig_check: bool,
     pub learners_max: usize,
-    /// Limit on the size of the database. 0: 2 GiB. Below 0: no limit.
+    /// Limit on the size of the database. 0 means 2 GiB, and a negative value means no limit.
     pub quota_bytes: i64,
     pub request_bytes_max: usize,
     pub txn_ops_max: usize,
@@ -202,6 +202,7 @@ impl Config {
         if self.is_offline() {
             return OFFLINE_LEASE_TTL_MIN;
         }
+
         let ticks = u64::from(self.election_ticks) * 3 / 2;
         (ticks * self.tick_ms).div_ceil(1000).cast_signed()
     }

@@ -7,7 +7,7 @@ use norn_storage::{Completion, Disk, FileName};
 
 use crate::ids::{CallId, StreamId};
 use crate::input::{NodeEvent, NodeInput, NodeOutput};
-use crate::{ChunkedRange, Error, ExportPart, Node, Reader, Time, WatchOutput, WatchPart};
+use crate::{Error, ExportPart, LargeRange, Node, Reader, Time, WatchOutput, WatchPart};
 
 /// Receives a node's output other than disk writes. No method may block.
 pub trait Ports {
@@ -16,8 +16,8 @@ pub trait Ports {
     fn send(&mut self, messages: Vec<Message>);
     fn reply(&mut self, call_id: CallId, result: Result<Bytes, Error>);
     /// Delivers a response whose key-value pairs must be read between turns. Only called after
-    /// [`Host::with_long_ranges`].
-    fn range(&mut self, id: CallId, _chunks: ChunkedRange) {
+    /// [`Host::with_large_ranges`].
+    fn range(&mut self, id: CallId, _chunks: LargeRange) {
         panic!("the host has asked for {id:?} in chunks, and does not implement `range`");
     }
     /// The next response of a watch stream.
@@ -38,7 +38,9 @@ pub trait Ports {
     /// Called with the events of a turn that are needed to replay or compare it.
     #[allow(deprecated)]
     fn observe(&mut self, event: HostEvent<'_>) {
-        crate::TurnEvent::of_disk(event).into_iter().for_each(|event| self.witness(event));
+        if let Some(event) = crate::TurnEvent::of_disk(event) {
+            self.witness(event);
+        }
     }
     #[doc(hidden)]
     #[deprecated(note = "use `observe`")]
@@ -58,6 +60,7 @@ pub enum HostEvent<'a> {
     Output(&'a NodeOutput),
 }
 
+/// Owns a node and its disk, and runs the node's turns.
 pub struct Host<D, R> {
     pub(crate) node: Node<R>,
     pub(crate) disk: D,
@@ -72,8 +75,8 @@ impl<D: Disk, R: Reader> Host<D, R> {
 
     /// A host as the server runs it. Large responses come in pieces, so its ports must implement
     /// [`Ports::range`] and [`Ports::watch_part`].
-    pub fn streaming(node: Node<R>, disk: D) -> Host<D, R> {
-        Host::new(node, disk).with_long_ranges().with_watch_parts()
+    pub fn for_large_reads(node: Node<R>, disk: D) -> Host<D, R> {
+        Host::new(node, disk).with_large_ranges().with_watch_parts()
     }
 
     /// Sets the function that calls [`Node::install`]. It may do so on another thread.
@@ -85,15 +88,15 @@ impl<D: Disk, R: Reader> Host<D, R> {
 
     /// Passes large responses, and those that miss the page cache, to [`Ports::range`].
     #[must_use]
-    pub fn with_long_ranges(mut self) -> Host<D, R> {
-        self.node.enable_chunked_ranges();
+    pub fn with_large_ranges(mut self) -> Host<D, R> {
+        self.node.enable_large_ranges();
         self
     }
 
     /// Passes large watch responses to [`Ports::watch_part`], at the pace of their clients.
     #[must_use]
     pub fn with_watch_parts(mut self) -> Host<D, R> {
-        self.node.watchers.enable_streaming();
+        self.node.watchers.enable_parts();
         self
     }
 
@@ -139,7 +142,7 @@ pub fn run_turn<D: Disk, R: Reader>(
     })
 }
 
-/// `observe` shows each output to the ports before it is processed.
+/// The loop of a turn. `observe` shows each output to the ports before it is processed.
 pub(crate) fn drive<D: Disk, R: Reader, P: Ports>(
     node: &mut Node<R>,
     disk: &mut D,
@@ -153,6 +156,7 @@ pub(crate) fn drive<D: Disk, R: Reader, P: Ports>(
     for input in inputs {
         node.step_input(now, input);
     }
+
     loop {
         while let Some(completion) = disk.poll() {
             ports.disk_done();
@@ -160,12 +164,14 @@ pub(crate) fn drive<D: Disk, R: Reader, P: Ports>(
             node.step_input(now, NodeInput::DiskCompleted(completion));
         }
         ports.observe(HostEvent::DiskPolled);
+
         if let Some((ready, ticket)) = node.poll_ready() {
             let ready = observe(ports, ready);
-            // The disk first: the sooner a sync starts, the sooner it ends.
+            // Submit to the disk first: the sooner a sync starts, the sooner it ends.
             for batch in ready.disk {
                 disk.submit(batch);
             }
+
             if !ready.messages.is_empty() {
                 ports.send(ready.messages);
             }
@@ -187,6 +193,7 @@ pub(crate) fn drive<D: Disk, R: Reader, P: Ports>(
             for event in ready.events {
                 ports.event(event);
             }
+
             node.advance(ticket);
         } else if node.wants_install() {
             install(node, disk);

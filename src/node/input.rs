@@ -5,53 +5,12 @@ use norn_raft::{LogLine, Message, NodeId};
 use norn_storage::revlog::SegmentList;
 use norn_storage::{Completion, DiskBatch, FileName};
 
-use crate::auth::{AuthCall, Credentials};
-use crate::chunked_range::ChunkedRange;
+use crate::auth::Credentials;
 use crate::ids::{CallId, StreamId};
+use crate::large_reads::LargeRange;
+use crate::method::Method;
 use crate::watch::part::WatchOutput;
 use crate::{Error, KeyLimit, Time};
-
-/// The unary methods that a node serves. Requests and responses are encoded messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
-pub enum Method {
-    Range,
-    Put,
-    DeleteRange,
-    Txn,
-    Compact,
-    LeaseGrant,
-    LeaseRevoke,
-    /// A request of the keepalive stream.
-    LeaseKeepAlive,
-    LeaseTimeToLive,
-    LeaseLeases,
-    MemberAdd,
-    MemberRemove,
-    MemberUpdate,
-    MemberList,
-    MemberPromote,
-    Alarm,
-    Status,
-    Defragment,
-    Hash,
-    HashKv,
-    MoveLeader,
-    /// An auth call. The message has the form used in the log, so passwords are already hashed.
-    Auth(AuthCall),
-    /// A linearizable read of a user's password hash, by name. The reply is the hash, followed by
-    /// the auth revision in eight bytes.
-    Password,
-    /// Only authenticates the caller.
-    Identify,
-    /// Checks whether the caller may read a range, which is then read elsewhere.
-    MayRead,
-    Downgrade,
-    /// Only waits for a confirmed read index. For health checks.
-    Barrier,
-    /// Writes the state as a bbolt file; the reply is its name. For Maintenance.Snapshot. With the
-    /// body [`EXPORT_IN_PARTS`](crate::EXPORT_IN_PARTS), the host gets its bytes in parts instead.
-    Export,
-}
 
 /// Something that has happened to a node.
 #[derive(Clone, Debug, norn_words::Codec)]
@@ -96,8 +55,8 @@ pub enum NodeInput {
     /// The connections to and from the peer broke, and a new one failed: its process has probably
     /// ended. If it is the leader, an election starts at once.
     ///
-    /// The evidence may be wrong. But it must only be reported for a peer that confirms its
-    /// leadership before it renews leases, which etcd does not.
+    /// The evidence may be wrong. So the host must only report a peer that confirms its leadership
+    /// before it renews leases, which etcd does not.
     PeerDown {
         peer: u64,
     },
@@ -214,9 +173,9 @@ pub struct NodeOutput {
     pub disk: Vec<DiskBatch>,
     pub messages: Vec<Message>,
     pub replies: Vec<(CallId, Result<Bytes, Error>)>,
-    /// Responses that are read between turns. Empty unless [`crate::Node::enable_chunked_ranges`]
+    /// Responses that are read between turns. Empty unless [`crate::Node::enable_large_ranges`]
     /// was called.
-    pub ranges: Vec<(CallId, ChunkedRange)>,
+    pub ranges: Vec<(CallId, LargeRange)>,
     /// Watch responses, in order per stream.
     pub watch: Vec<(StreamId, WatchOutput)>,
     /// Parts of exported databases, in order per file.
@@ -295,7 +254,7 @@ pub enum ExportPart {
     /// The next bytes. The host reports each of these parts with
     /// [`NodeInput::ExportRead`].
     Data(Vec<Bytes>),
-    /// The remaining bytes go to the file, at their offsets, and are there up to this one.
+    /// The remaining bytes go to the file, at their offsets. They are there up to this offset.
     InFile(u64),
     /// No more parts will come.
     Failed(Error),

@@ -15,13 +15,13 @@ pub struct KeyLimit {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ParseKeyLimitError {
-    /// It lacks the pattern or the `=`.
+    /// The text lacks the pattern or the `=`.
     Malformed,
     /// The limit is not a whole number.
     NotACount,
     /// A `*` is not followed by `/`.
     OpenWildcard,
-    /// It looks like several limits, with a semicolon or a space between them.
+    /// The text looks like several limits, with a semicolon or a space between them.
     WrongSeparator,
 }
 
@@ -67,7 +67,7 @@ impl FromStr for KeyLimit {
 
 /// Whether a text begins with a number that a semicolon or a space ends.
 fn begins_with_whole_count(text: &str) -> bool {
-    let first_word = text.trim_start().split_once(|c: char| c == ';' || c.is_whitespace());
+    let first_word = text.trim_start().split_once(|next: char| next == ';' || next.is_whitespace());
 
     first_word.is_some_and(|(word, _)| word.parse::<u64>().is_ok())
 }

@@ -10,44 +10,87 @@
 //!                             └──── advance(ticket)
 //! ```
 //!
-//! A member of its own, on a simulated disk and clock, serves a put:
+//! A member of its own, on a simulated disk and clock, serves a put and a get. It runs as in the
+//! server, with [`Host::for_large_reads`]: a turn reads only small responses, and the host reads
+//! the large ones between turns, so that they delay no other request.
 //!
 //! ```
+//! use std::collections::BTreeMap;
+//!
 //! use bytes::Bytes;
-//! use norn_node::{CallId, Config, Credentials, Error, Host, Method, Node, NodeEvent, NodeInput};
-//! use norn_node::{Ports, StreamId, Time};
-//! use norn_proto::etcdserverpb::{PutRequest, PutResponse};
-//! use prost::Message as _;
+//! use norn_node::{CallId, Config, Credentials, Error, Host, LargeRange, Method, Node, NodeEvent};
+//! use norn_node::{NodeInput, Ports, RangeStep, StreamId, Time, WatchPart};
+//! use norn_proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
+//! use prost::Message;
 //!
 //! #[derive(Default)]
-//! struct Replies(Vec<Result<Bytes, Error>>);
+//! struct Responses {
+//!     complete: BTreeMap<CallId, Result<Bytes, Error>>,
+//!     large: BTreeMap<CallId, LargeRange>,
+//! }
 //!
-//! impl Ports for Replies {
-//!     fn reply(&mut self, _: CallId, result: Result<Bytes, Error>) {
-//!         self.0.push(result);
+//! impl Ports for Responses {
+//!     fn reply(&mut self, id: CallId, result: Result<Bytes, Error>) {
+//!         self.complete.insert(id, result);
 //!     }
+//!
+//!     fn range(&mut self, id: CallId, range: LargeRange) {
+//!         self.large.insert(id, range);
+//!     }
+//!
 //!     // This member has no peers, no watchers and no operator.
 //!     fn send(&mut self, _: Vec<norn_raft::Message>) {}
 //!     fn watch(&mut self, _: StreamId, _: Bytes) {}
+//!     fn watch_part(&mut self, _: StreamId, _: WatchPart) {}
 //!     fn event(&mut self, _: NodeEvent) {}
 //! }
 //!
-//! let (mut disk, mut now) = (norn_storage::MemDisk::new(), Time::from_ms(1));
-//! let (reader, config) = (disk.clone(), Config::new("a", "http://localhost:2380"));
-//! let node = Node::open(&mut disk, reader, config, now)?;
-//! let (mut host, mut replies) = (Host::new(node, disk), Replies::default());
-//! // Each turn returns the time of the next.
-//! while !host.node().raft().is_leader() {
-//!     now = host.run_turn(now, [], &mut replies);
+//! fn call(id: CallId, method: Method, request: &impl Message) -> NodeInput {
+//!     let body = request.encode_to_vec().into();
+//!     NodeInput::Call { id, method, body, credentials: Credentials::None }
 //! }
 //!
-//! let put = PutRequest { key: "greeting".into(), value: "hello".into(), ..Default::default() };
-//! let (body, credentials) = (put.encode_to_vec().into(), Credentials::None);
-//! let mut call = Some(NodeInput::Call { id: CallId(1), method: Method::Put, body, credentials });
-//! while replies.0.is_empty() {
-//!     now = host.run_turn(now, call.take(), &mut replies);
+//! let mut disk = norn_storage::MemDisk::new();
+//! let reader = disk.clone();
+//! let config = Config::new("a", "http://localhost:2380");
+//! let mut now = Time::from_ms(1);
+//! let node = Node::open(&mut disk, reader, config, now)?;
+//!
+//! // Each turn returns the time of the next.
+//! let mut host = Host::for_large_reads(node, disk);
+//! let mut responses = Responses::default();
+//! while !host.node().is_leader() {
+//!     now = host.run_turn(now, [], &mut responses);
 //! }
-//! assert_eq!(PutResponse::decode(replies.0.remove(0)?)?.header.unwrap().revision, 2);
+//!
+//! // The response to a put is small, so it comes complete.
+//! let value = Bytes::from(vec![7; 1 << 20]);
+//! let put = PutRequest { key: "k".into(), value: value.clone(), ..Default::default() };
+//! let mut input = Some(call(CallId(1), Method::Put, &put));
+//! while responses.complete.is_empty() {
+//!     now = host.run_turn(now, input.take(), &mut responses);
+//! }
+//! let reply = responses.complete.remove(&CallId(1)).unwrap()?;
+//! assert_eq!(PutResponse::decode(reply)?.header.unwrap().revision, 2);
+//!
+//! // The value is too large for a turn, so the get yields a reader.
+//! let get = RangeRequest { key: "k".into(), ..Default::default() };
+//! let mut input = Some(call(CallId(2), Method::Range, &get));
+//! while responses.large.is_empty() {
+//!     now = host.run_turn(now, input.take(), &mut responses);
+//! }
+//!
+//! // A server runs turns between these steps, and sends each chunk to its client.
+//! let mut range = responses.large.remove(&CallId(2)).unwrap();
+//! let mut reply = Vec::new();
+//! loop {
+//!     match range.next(host.node())? {
+//!         RangeStep::Later | RangeStep::Length(_) => {}
+//!         RangeStep::Bytes(chunk) => reply.extend_from_slice(&chunk),
+//!         RangeStep::Over => break,
+//!     }
+//! }
+//! assert_eq!(RangeResponse::decode(&reply[..])?.kvs[0].value, value);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
@@ -72,8 +115,6 @@ mod backend;
 mod background;
 mod boot;
 mod calls;
-mod chunked_range;
-mod chunked_reads;
 mod command;
 mod compat;
 mod config;
@@ -83,9 +124,11 @@ mod host;
 mod ids;
 mod input;
 mod key_limit;
+mod large_reads;
 mod leases;
 mod log;
 mod members;
+mod method;
 mod node;
 mod peers;
 mod reads;
@@ -101,9 +144,6 @@ pub use auth::{AuthCall, AuthRequest, Credentials};
 pub use backend::BackendError;
 pub use boot::{Inspection, RepairSource};
 pub use calls::key_limits::PrefixUsage;
-pub use chunked_range::stream::{RangeStream, StreamStep};
-pub use chunked_range::{ChunkedRange, RangeStep};
-pub use chunked_reads::ReaderGuards;
 pub use command::{Command, CommandError, CommandHeader, OPS};
 pub use config::layout::LINEAGE_FILE;
 pub use config::limits::Limits;
@@ -114,11 +154,13 @@ pub use error::{Code, Error};
 pub use host::{Host, HostEvent, Ports, run_turn};
 pub use ids::{CallId, StreamId};
 pub use input::{
-    EXPORT_IN_PARTS, ExportPart, JoinRequest, Method, NodeEvent, NodeInput, NodeOutput, Severity,
+    EXPORT_IN_PARTS, ExportPart, JoinRequest, NodeEvent, NodeInput, NodeOutput, Severity,
 };
 pub use key_limit::{KeyLimit, ParseKeyLimitError};
+pub use large_reads::{LargeRange, RangeStep, RangeStream, ReaderGuards, StreamStep};
 pub use members::generated_id::{generate_member_id, is_generated_member_id};
 pub use members::{ChangeContext, Member, Members, cluster_id, is_peer_url, quorum};
+pub use method::Method;
 pub use node::resource_usage::ResourceUsage;
 pub use node::{Node, ShortRange, Ticket};
 pub use peers::filter::LogOrigin;

@@ -33,16 +33,20 @@ impl Log {
         }
     }
 
-    /// Steps raft with a peer's message. One that claims to come from this member or its storage
-    /// threads is dropped, because raft would trust it. Only a forwarded request may return to its
-    /// origin.
+    /// Steps raft with a peer's message. A message that claims to come from this member or its
+    /// storage threads is dropped, because raft would trust it. Only a forwarded request may return
+    /// to its origin.
     pub(crate) fn step_peer(&mut self, turn: &mut Turn, message: Message) {
         use MessageKind::{Prop, ReadIndex, TransferLeader};
+
         let is_forwarded = matches!(message.kind, Prop | ReadIndex | TransferLeader);
         let is_own = message.from == self.raft.id() && !is_forwarded;
         if is_own || message.from.is_local_thread() {
-            return turn.log_drop(DropReason::FalseSender, &message);
+            turn.log_drop(DropReason::FalseSender, &message);
+            return;
         }
+
+        // Raft consumes the message, so keep what the log line needs.
         let head = Message { from: message.from, ..Message::new(message.kind, message.to) };
         match self.raft.step(message) {
             Ok(()) => {}
@@ -54,7 +58,10 @@ impl Log {
     }
 
     fn fail_on(&self, turn: &mut Turn, violation: &SafetyViolation) {
-        turn.has_lost_entries |= matches!(violation, SafetyViolation::Lost { .. });
+        if matches!(violation, SafetyViolation::Lost { .. }) {
+            turn.has_lost_entries = true;
+        }
+
         turn.fail(&format!(
             "{violation}: a member has voted after losing its data, or data was copied from \
              another time. What was acknowledged may be missing on one side, so keep the files of \
@@ -67,6 +74,7 @@ impl Log {
     pub(crate) fn on_checkpoint_recorded(&mut self, turn: &mut Turn, checkpoint: &WalSnapshot) {
         let committed = self.raft.committed().0;
         assert!(checkpoint.index <= committed, "{checkpoint:?}, and {committed} is committed");
+
         turn.info("saved snapshot to disk", vec![("snapshot-index", checkpoint.index.to_string())]);
         self.wal.release_to(checkpoint.index);
     }

@@ -71,6 +71,7 @@ impl Member {
         added_unix_seconds: Option<u64>,
     ) -> Member {
         peer_urls.sort();
+
         let mut hash = Sha1::new();
         for url in &peer_urls {
             hash.update(url);
@@ -79,6 +80,7 @@ impl Member {
         if let Some(seconds) = added_unix_seconds {
             hash.update(seconds.to_string());
         }
+
         let id = id_from_digest(&hash.finalize());
         Member { id, peer_urls, name: name.to_owned(), ..Member::default() }
     }
@@ -153,7 +155,10 @@ pub struct Members {
 
 impl Members {
     pub fn new(members: impl IntoIterator<Item = Member>, removed: BTreeSet<u64>) -> Members {
-        Members { members: members.into_iter().map(|m| (m.id, m)).collect(), removed }
+        Members {
+            members: members.into_iter().map(|member| (member.id, member)).collect(),
+            removed,
+        }
     }
 
     /// See `State::rows`.
@@ -162,7 +167,9 @@ impl Members {
         for (key, member) in members {
             add(format!("member {key:x}"), format!("{member:?}"));
         }
-        removed.iter().for_each(|id| add(format!("removed member {id:x}"), String::new()));
+        for id in removed {
+            add(format!("removed member {id:x}"), String::new());
+        }
     }
 
     /// Members in ascending order of their ids.
@@ -191,13 +198,14 @@ impl Members {
     }
 
     pub fn voters(&self) -> impl Iterator<Item = &Member> {
-        self.members.values().filter(|m| !m.is_learner)
+        self.members.values().filter(|member| !member.is_learner)
     }
 
     pub fn conf_state(&self) -> ConfState {
-        let ids = |learner: bool| {
-            let members = self.members.values().filter(move |m| m.is_learner == learner);
-            members.map(|m| NodeId(m.id)).collect()
+        let ids = |is_learner: bool| {
+            let members =
+                self.members.values().filter(move |member| member.is_learner == is_learner);
+            members.map(|member| NodeId(member.id)).collect()
         };
         ConfState { voters: ids(false), learners: ids(true), ..ConfState::default() }
     }
@@ -213,11 +221,13 @@ impl Members {
         if self.removed.contains(&id) {
             return Err(Error::MemberNotFound);
         }
-        let used = |by: Option<u64>| {
-            let others = self.members.values().filter(|m| Some(m.id) != by);
-            let mut urls = others.flat_map(|m| &m.peer_urls);
+
+        let is_url_taken = |except: Option<u64>| {
+            let others = self.members.values().filter(|member| Some(member.id) != except);
+            let mut urls = others.flat_map(|member| &member.peer_urls);
             urls.any(|url| change.member.peer_urls.contains(url))
         };
+
         match kind {
             ConfChangeKind::AddNode if change.is_promote => match self.members.get(&id) {
                 None => Err(Error::MemberNotFound),
@@ -228,10 +238,11 @@ impl Members {
                 if self.members.contains_key(&id) {
                     return Err(Error::MemberExists);
                 }
-                if used(None) {
+                if is_url_taken(None) {
                     return Err(Error::PeerUrlExists);
                 }
-                let learners = self.members.values().filter(|m| m.is_learner).count();
+
+                let learners = self.members.values().filter(|member| member.is_learner).count();
                 if change.member.is_learner && learners >= learners_max {
                     return Err(Error::TooManyLearners);
                 }
@@ -250,7 +261,7 @@ impl Members {
                 if !self.members.contains_key(&id) {
                     return Err(Error::MemberNotFound);
                 }
-                if used(Some(id)) {
+                if is_url_taken(Some(id)) {
                     return Err(Error::PeerUrlExists);
                 }
                 Ok(())
@@ -287,10 +298,11 @@ impl Members {
                 member.peer_urls.clone_from(&change.member.peer_urls);
             }
         }
+
         self.members.get(&id)
     }
 
-    /// Sets what a member has published about itself. `None`: there is no such member.
+    /// Sets what a member has published about itself. `None` if there is no such member.
     pub fn set_attributes(
         &mut self,
         id: u64,
@@ -304,7 +316,7 @@ impl Members {
     }
 
     fn started_voters(&self) -> usize {
-        self.voters().filter(|m| m.is_started()).count()
+        self.voters().filter(|member| member.is_started()).count()
     }
 
     /// Whether a voter may be added without losing the quorum at once. For strict checks.
@@ -316,8 +328,8 @@ impl Members {
 
     /// Whether a quorum of started voters remains without this voter. For strict checks.
     pub fn can_remove_voter(&self, id: u64) -> bool {
-        let left: Vec<&Member> = self.voters().filter(|m| m.id != id).collect();
-        let started = left.iter().filter(|m| m.is_started()).count();
+        let left: Vec<&Member> = self.voters().filter(|member| member.id != id).collect();
+        let started = left.iter().filter(|member| member.is_started()).count();
         !left.is_empty() && started >= quorum(left.len())
     }
 
@@ -342,6 +354,7 @@ impl Members {
                 "ExpireTime": "0001-01-01T00:00:00Z", "Value": "", "Children": children,
             })
         };
+
         let mut members = serde_json::Map::new();
         for member in self.members.values() {
             let path = format!("/0/members/{:x}", member.id);
@@ -351,6 +364,7 @@ impl Members {
                 raft.insert("isLearner".into(), true.into());
             }
             let raft = serde_json::Value::Object(raft).to_string();
+
             let mut children = serde_json::Map::new();
             children.insert("raftAttributes".into(), leaf(format!("{path}/raftAttributes"), raft));
             if !member.client_urls.is_empty() {
@@ -364,17 +378,20 @@ impl Members {
             }
             members.insert(format!("{:x}", member.id), dir(path, children));
         }
+
         let mut removed = serde_json::Map::new();
         for id in &self.removed {
             let path = format!("/0/removed_members/{id:x}");
             removed.insert(format!("{id:x}"), leaf(path, String::new()));
         }
+
         let mut cluster = serde_json::Map::new();
         cluster.insert("members".into(), dir("/0/members".into(), members));
         cluster.insert("removed_members".into(), dir("/0/removed_members".into(), removed));
         if let Some(version) = cluster_version {
             cluster.insert("version".into(), leaf("/0/version".into(), version.into()));
         }
+
         let mut root = serde_json::Map::new();
         root.insert("0".into(), dir("/0".into(), cluster));
         root.insert("1".into(), dir("/1".into(), serde_json::Map::new()));
@@ -396,10 +413,9 @@ pub fn is_peer_url(url: &str) -> bool {
     let Some((scheme, rest)) = url.split_once("://") else { return false };
     match scheme {
         "unix" | "unixs" => !rest.is_empty(),
-        "http" | "https" => match rest.rsplit_once(':') {
-            Some((_, port)) => port.parse::<u16>().is_ok(),
-            None => false,
-        },
+        "http" | "https" => {
+            rest.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
+        }
         _ => false,
     }
 }
@@ -421,12 +437,14 @@ mod tests {
             Member::new("", vec!["http://b:1".into(), "http://a:1".into()], "t", Some(5));
         member.id = 7;
         assert_eq!(member.to_json(), r#"{"id":7,"peerURLs":["http://a:1","http://b:1"]}"#);
+
         member.is_learner = true;
         member.name = "n<1>".into();
         let json = member.to_json();
         let want = r#"{"id":7,"peerURLs":["http://a:1","http://b:1"],"isLearner":true,"name":"n\u003c1\u003e"}"#;
         assert_eq!(json, want);
         assert_eq!(Member::from_json(json.as_bytes()).unwrap(), member);
+
         let promote: ChangeContext =
             serde_json::from_str(r#"{"id":9,"peerURLs":null,"isPromote":true}"#).unwrap();
         assert!(promote.is_promote && promote.member.peer_urls.is_empty());
@@ -441,17 +459,21 @@ mod tests {
         let with = |member: &Member| ChangeContext { member: member.clone(), is_promote: false };
         let promote = ChangeContext { is_promote: true, ..ChangeContext::default() };
         let add = ConfChangeKind::AddNode;
+
         assert_eq!(members.check(add, a.id, &with(&a), 1), Err(Error::MemberExists));
         assert_eq!(members.check(add, 99, &with(&a), 1), Err(Error::PeerUrlExists));
         assert_eq!(members.check(add, a.id, &promote, 1), Err(Error::MemberNotLearner));
         assert_eq!(members.check(add, 99, &promote, 1), Err(Error::MemberNotFound));
+
         let mut c = Member::new("c", vec!["http://c:1".into()], "t", None);
         c.is_learner = true;
         let learner = ConfChangeKind::AddLearnerNode;
         assert_eq!(members.check(learner, c.id, &with(&c), 1), Err(Error::TooManyLearners));
+
         assert_eq!(members.check(add, b.id, &promote, 1), Ok(()));
         members.apply(add, b.id, &promote);
         assert_eq!(members.conf_state().voters.len(), 2);
+
         members.apply(ConfChangeKind::RemoveNode, b.id, &ChangeContext::default());
         assert_eq!(members.check(add, b.id, &with(&b), 1), Err(Error::MemberNotFound));
     }
@@ -462,9 +484,11 @@ mod tests {
             |name: &str, port: u16| Member::new(name, vec![format!("http://h:{port}")], "t", None);
         let one = Members::new([named("a", 1)], BTreeSet::new());
         assert!(one.can_add_voter() && !one.can_remove_voter(named("a", 1).id));
+
         let half = Members::new([named("a", 1), named("", 2)], BTreeSet::new());
         assert!(!half.can_add_voter());
         assert!(half.can_remove_voter(named("", 2).id));
+
         let full = Members::new([named("a", 1), named("b", 2)], BTreeSet::new());
         assert!(full.can_add_voter() && full.can_promote());
     }

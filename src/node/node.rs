@@ -6,11 +6,11 @@
 mod apply_entries;
 mod between_turns;
 mod cancellation;
-mod chunked_reads;
 mod dispatch_calls;
 mod image;
 mod inspect;
 mod install_snapshot;
+mod large_reads;
 mod repair;
 pub(crate) mod resource_usage;
 
@@ -21,9 +21,9 @@ use norn_storage::Completion;
 
 use crate::background::{BackgroundTasks, collector};
 use crate::calls::quota::{disarm_no_space, raise_no_space};
-use crate::calls::{Calls, bind_to_term, has_room_for, watches};
-use crate::chunked_reads::ChunkedReads;
+use crate::calls::{Calls, EndedCall, bind_to_term, has_room_for, watches};
 use crate::input::{NodeEvent, NodeInput, NodeOutput};
+use crate::large_reads::LargeReads;
 use crate::leases::calls::Leases;
 use crate::log::Log;
 use crate::log::writes::{BulkPart, WriteOutcome};
@@ -56,7 +56,7 @@ pub struct Node<R> {
     pub(crate) calls: Calls,
     pub(crate) leases: Leases,
     pub(crate) reads: ReadQueue,
-    pub(crate) chunked_reads: ChunkedReads,
+    pub(crate) large_reads: LargeReads,
     pub(crate) watchers: Watchers,
     pub(crate) membership: Membership,
     pub(crate) outbox: Outbox,
@@ -70,7 +70,7 @@ pub struct Node<R> {
 /// One bounded step of a background task.
 type Step<R> = fn(&mut Node<R>);
 
-/// Proof that a [`NodeOutput`] was taken. The host returns it after processing that.
+/// Proof that a [`NodeOutput`] was taken. The host returns it after processing the output.
 #[must_use]
 #[derive(Debug)]
 pub struct Ticket(());
@@ -82,21 +82,25 @@ impl<R: Reader> Node<R> {
         if self.turn.is_failed {
             return;
         }
+
         self.turn.record_input(now, &input);
+
         let Node { turn, log, state, liveness, watchers, .. } = self;
         match input {
             NodeInput::Wake => {
                 self.outbox.begin_turn();
-                self.chunked_reads.begin_turn(liveness.next_tick <= turn.now);
+                self.large_reads.begin_turn(liveness.next_tick <= turn.now);
                 state.backend.log.clear_miss();
                 watchers.has_stepped = false;
-                self.retry_cold_calls();
+                self.retry_prefetch_waits();
             }
             NodeInput::Call { id, method, body, credentials } => {
                 self.handle_call(id, method, body, credentials);
             }
             NodeInput::Cancel { id } => self.cancel_call(id),
-            NodeInput::DeadlineExceeded { id } => self.calls.ended.push((id, true)),
+            NodeInput::DeadlineExceeded { id } => {
+                self.calls.ended.push(EndedCall { call_id: id, wants_reply: true });
+            }
             NodeInput::Message(message) => self.handle_peer_message(message),
             NodeInput::PeerDown { peer } => {
                 let is_last = self.health.campaigns_last();
@@ -111,32 +115,34 @@ impl<R: Reader> Node<R> {
                     turn.fail(&reason);
                 }
             }
-            NodeInput::PeerUnreachable { peer: id } => {
-                self.outbox.drop_queue(NodeId(id));
-                log.raft.report_unreachable(NodeId(id));
+            NodeInput::PeerUnreachable { peer } => {
+                self.outbox.drop_queue(NodeId(peer));
+                log.raft.report_unreachable(NodeId(peer));
             }
-            NodeInput::PeerActive { peer: id, is_active: active } => {
-                liveness.set_peer_active(turn.now, NodeId(id), active);
-                self.snapshots.exports.on_connection_changed(NodeId(id));
-                if active {
+            NodeInput::PeerActive { peer, is_active } => {
+                liveness.set_peer_active(turn.now, NodeId(peer), is_active);
+                self.snapshots.exports.on_connection_changed(NodeId(peer));
+                if is_active {
                     liveness.advance_ticks(turn, &mut log.raft, 2);
                 }
             }
-            NodeInput::PeerVersion { peer: id, version } => {
-                liveness.peers.entry(NodeId(id)).or_default().version = version;
+            NodeInput::PeerVersion { peer, version } => {
+                liveness.peers.entry(NodeId(peer)).or_default().version = version;
             }
             NodeInput::PeerRunsNorn { peer, runs_norn } => {
                 liveness.peers.entry(NodeId(peer)).or_default().runs_norn = Some(runs_norn);
             }
-            NodeInput::SnapshotSent { peer: to, is_ok: ok } => {
-                self.snapshots.exports.on_transfer_ended(NodeId(to), turn.now, ok);
-                log.raft.report_snapshot(NodeId(to), ok);
+            NodeInput::SnapshotSent { peer, is_ok } => {
+                self.snapshots.exports.on_transfer_ended(NodeId(peer), turn.now, is_ok);
+                log.raft.report_snapshot(NodeId(peer), is_ok);
             }
             NodeInput::SnapshotReceived { mut message, file } => {
                 let is_admitted = self.peer_filter.admits(turn, &log.raft, state, &message);
+                // The field held the stamp of the sender's log, which raft must not see.
                 message.vote = NodeId::NONE;
+
                 let reader = state.backend.reader();
-                self.snapshots.received.receive(turn, log, reader, (message, file), is_admitted);
+                self.snapshots.received.receive(turn, log, reader, message, file, is_admitted);
             }
             NodeInput::SetKeyLimits(limits) => self.calls.key_limits.set(limits),
             NodeInput::PeerAcceptsSegments { peer, accepts } => {
@@ -148,9 +154,9 @@ impl<R: Reader> Node<R> {
                 self.snapshots.exports.on_done(turn.now, &mut log.work, &file);
             }
             NodeInput::DiskCompleted(completion) => self.handle_disk_completion(completion),
-            NodeInput::WatchOpen { stream, credentials: by } => {
+            NodeInput::WatchOpen { stream, credentials } => {
                 let jitter = (turn.config.seed ^ stream.0.wrapping_mul(0x9e37_79b9)) % 1000;
-                watchers.open(stream, by, turn.now, jitter);
+                watchers.open(stream, credentials, turn.now, jitter);
             }
             NodeInput::WatchRequest { stream, body } => {
                 watches::handle_watch_request(turn, &mut log.work, state, watchers, stream, &body);
@@ -180,20 +186,25 @@ impl<R: Reader> Node<R> {
     /// none, the host waits for input until [`Node::deadline`].
     pub fn poll_ready(&mut self) -> Option<(NodeOutput, Ticket)> {
         assert!(!self.has_pending_ready, "a second output while one is pending: advance first");
+
         if !self.turn.is_failed {
             self.take_turn();
         }
+
         self.turn.out.watch.extend(self.watchers.take_outputs());
         if self.turn.out.is_empty() {
             return None;
         }
+
         self.has_pending_ready = true;
         let mut ready = std::mem::take(&mut self.turn.out);
         assert!(ready.disk.len() <= 2, "{} batches for two queues", ready.disk.len());
+
         for message in &mut ready.messages {
             self.state.log_id.stamp(&self.log.raft, message);
         }
         ready.deadline = self.deadline();
+
         Some((ready, Ticket(())))
     }
 
@@ -201,6 +212,7 @@ impl<R: Reader> Node<R> {
     pub fn advance(&mut self, ticket: Ticket) {
         let Ticket(()) = ticket;
         assert!(self.has_pending_ready, "advance without an output");
+
         self.has_pending_ready = false;
     }
 
@@ -210,27 +222,36 @@ impl<R: Reader> Node<R> {
             self.act_on_health();
             self.health.report_now(&mut self.turn, &self.log, self.state.applied);
         }
+
         self.tick();
+
         self.retry_early_calls();
         self.finish_ended_calls();
         self.campaign_if_sole_voter();
         self.failover.campaign(&self.turn, &mut self.log.raft, &self.liveness);
         self.propose();
+
         self.apply_committed();
+
         self.catch_up.step(&mut self.turn, &mut self.log, self.state.backend.reader());
+
+        // Completing an append without a write gives raft more to do, so repeat until it is idle.
         loop {
             self.request_read_index();
-            let mut is_idle_pass = true;
+
+            let mut made_progress = false;
             while self.log.raft.has_ready() {
-                is_idle_pass = false;
+                made_progress = true;
                 let ready = self.log.raft.ready();
                 self.handle_ready(ready);
             }
-            is_idle_pass &= !self.log.write(&mut self.turn, &mut self.tasks.checkpoints.to_record);
-            if is_idle_pass || self.turn.is_failed {
+            made_progress |= self.log.write(&mut self.turn, &mut self.tasks.checkpoints.to_record);
+
+            if !made_progress || self.turn.is_failed {
                 break;
             }
         }
+
         // A failed node may have half-applied an entry, which no client may see. A failed read also
         // ends the turn.
         if !self.turn.is_failed {
@@ -239,15 +260,18 @@ impl<R: Reader> Node<R> {
         if self.turn.is_failed {
             return;
         }
+
         self.health.disk.time_writes(&self.turn, &self.log.raft);
         self.outbox.flush_due(&mut self.turn, &self.log.raft, &self.state.members);
         let database_bytes = self.state.backend.log.size_in_use();
         self.catch_up.update_retention(&self.turn, &mut self.log, database_bytes);
+
         self.run_background_tasks();
         self.state.commit(&self.turn, &mut self.log.work);
         for part in self.log.work.flush_bulk(&mut self.turn) {
             self.complete_bulk_part(part);
         }
+
         self.assert_index_order();
         self.assert_state_consistent();
     }
@@ -257,19 +281,24 @@ impl<R: Reader> Node<R> {
         if !self.liveness.tick(&mut self.turn, &mut self.log.raft, &self.state.members) {
             return;
         }
+
         self.health.tick(&mut self.turn, &self.log, &self.state);
         self.act_on_health();
+
         let Node { turn, log, state, liveness, calls, membership, .. } = self;
         let proposals = &mut calls.proposals;
         proposals.expire(turn, &log.raft, liveness, state);
         self.reads.expire(turn);
+
         // Renewals may be waiting for the disk.
         if self.health.disk.blocked_ticks() <= 1 {
             self.leases.expire(turn, &log.raft, state, liveness, proposals);
         }
         state.auth.tick(turn.now);
+
         membership.check_versions(turn, &log.raft, state, liveness, proposals);
         membership.check_downgrade(turn, &log.raft, state, liveness, proposals);
+
         self.tasks.compactor.propose(turn, &log.raft, state, proposals);
         self.watchers.tick(turn.now, &state.header());
         calls.transfers.expire(turn);
@@ -279,6 +308,7 @@ impl<R: Reader> Node<R> {
     /// Carries out the decisions of the health model.
     fn act_on_health(&mut self) {
         let Node { turn, log, state, liveness, health, .. } = self;
+
         if let Some(member) = health.assess(turn, log, state, liveness) {
             let cause = AlarmCause { is_disk_full: true };
             raise_no_space(turn, state, &mut self.calls.proposals, member, cause);
@@ -286,12 +316,14 @@ impl<R: Reader> Node<R> {
         if let Some(member) = health.alarm_to_disarm(turn, log, state, liveness) {
             disarm_no_space(turn, state, &mut self.calls.proposals, member);
         }
+
         if let Some(fault) = health.resign_if_unfit(turn, log, liveness) {
             self.failover.on_resigning(turn, fault);
         }
         if health.campaigns_last() {
             failover::campaign_last(turn, &mut log.raft);
         }
+
         // Writes keep waiting: they may still succeed, and clients cannot retry them.
         if !health.serves_clients(turn) {
             for call_id in self.reads.take_confirmed() {
@@ -304,12 +336,14 @@ impl<R: Reader> Node<R> {
     fn campaign_if_sole_voter(&mut self) {
         let Node { log: Log { raft, .. }, state, .. } = self;
         let is_idle = raft.role() == Role::Follower && raft.leader().is_none();
-        if is_idle && raft.committed() == state.applied {
-            let mut voters = state.members.voters();
-            let is_own = voters.next().is_some_and(|member| member.node_id() == state.id);
-            if is_own && voters.next().is_none() {
-                raft.campaign();
-            }
+        if !is_idle || raft.committed() != state.applied {
+            return;
+        }
+
+        let mut voters = state.members.voters();
+        let is_first_voter = voters.next().is_some_and(|member| member.node_id() == state.id);
+        if is_first_voter && voters.next().is_none() {
+            raft.campaign();
         }
     }
 
@@ -340,12 +374,13 @@ impl<R: Reader> Node<R> {
 
     /// Requests a read index if reads are waiting for one.
     ///
-    /// After a stall, it requests one even without a read. Proposals and lease expiry wait for it,
-    /// and in an idle cluster nothing else would start it.
+    /// After a stall, a read index is requested even without a read. Proposals and lease expiry
+    /// wait for it, and in an idle cluster nothing else would request it.
     fn request_read_index(&mut self) {
         let Node { turn, log, liveness, calls, .. } = self;
         let is_needed = liveness.stall_barrier.is_some() || calls.awaiting_token.needs_read_index();
         let must_confirm_leader = is_needed && log.has_leader();
+
         self.reads.request_read_index(turn, &mut log.raft, must_confirm_leader);
     }
 
@@ -356,22 +391,29 @@ impl<R: Reader> Node<R> {
         if let Some(soft) = ready.soft_state {
             self.on_leader_changed(soft.leader, soft.role);
         }
-        for state in ready.read_states {
-            let id = state.context.first_chunk().map_or(0, |id| u64::from_be_bytes(*id));
-            self.liveness.on_read_index_confirmed(id);
-            self.calls.awaiting_token.on_read_index_confirmed(&mut self.turn, id, state.index);
-            self.reads.confirm_round(&state.context, state.index);
+
+        for read_state in ready.read_states {
+            let context = &read_state.context;
+            let round_id = context.first_chunk().map_or(0, |id| u64::from_be_bytes(*id));
+            let index = read_state.index;
+
+            self.liveness.on_read_index_confirmed(round_id);
+            self.calls.awaiting_token.on_read_index_confirmed(&mut self.turn, round_id, index);
+            self.reads.confirm_round(context, index);
         }
+
         // A candidate's vote for itself must be durable before it requests other votes. Otherwise
         // it could win a term, forget that in a crash, and lead the same term again with different
         // entries.
         let is_vote = |message: &mut Message| message.kind == MessageKind::Vote;
         let mut votes: Vec<Message> = ready.messages.extract_if(.., is_vote).collect();
         votes.retain(|message| !self.state.members.is_removed(message.to.0));
+
         for mut message in ready.messages {
             let Node { turn, log, state, outbox, .. } = self;
             match message.kind {
                 MessageKind::StorageAppend => {
+                    // The responses of an append are released once it is durable.
                     message.responses.append(&mut votes);
                     outbox.record_append(&message);
                     outbox.acks.filter(log.raft.id(), &mut message.responses);
@@ -403,6 +445,7 @@ impl<R: Reader> Node<R> {
                 _ => outbox.send(turn, &log.raft, message),
             }
         }
+
         debug_assert!(votes.is_empty(), "a candidate's term is new, so it must be written");
     }
 
@@ -412,12 +455,12 @@ impl<R: Reader> Node<R> {
             self.outbox.on_leadership_lost();
             self.leases.on_leadership_lost(turn, state, &mut calls.proposals);
         }
-        if !self.liveness.update_leader(turn, leader, role) {
+
+        let has_changed = self.liveness.update_leader(turn, leader, role);
+        if !has_changed || leader.is_none() {
             return;
         }
-        if leader.is_none() {
-            return;
-        }
+
         if self.failover.on_leader_known(turn, leader, self.log.raft.term()) {
             for call_id in self.reads.abort_round() {
                 turn.reply(call_id, Err(Error::LeaderChanged));
@@ -425,6 +468,7 @@ impl<R: Reader> Node<R> {
         } else {
             self.reads.retry_now();
         }
+
         calls.transfers.leader_changed(turn, leader);
     }
 
@@ -434,8 +478,11 @@ impl<R: Reader> Node<R> {
         if !self.peer_filter.admits(turn, &log.raft, state, &message) {
             return;
         }
+
+        // The `vote` field holds the stamp of the sender's log, which raft must not see.
         let kind = message.kind;
         let stamp = std::mem::take(&mut message.vote);
+
         // The peer may reach this member in ways that do not count as a connection.
         if liveness.peers.contains_key(&message.from)
             || state.members.member(message.from.0).is_some()
@@ -444,16 +491,20 @@ impl<R: Reader> Node<R> {
             peer.is_lost = false;
             peer.heard_at = Some(turn.now);
         }
+
         self.failover.observe(turn, &mut log.raft, &message);
         let is_out_of_space = self.health.observe(turn, &message);
         self.outbox.observe(turn.now, &message);
         self.catch_up.observe(&log.raft, &message);
         turn.journal.observe(turn.now, turn.config.election_ms(), log.raft.last_index(), &message);
+
         let is_backlog_full = log.is_apply_backlog_full(turn, state.applied);
         if message.kind == MessageKind::App && !message.entries.is_empty() && is_backlog_full {
             // The leader pauses and probes again, as after a lost message.
-            return turn.log_drop(DropReason::ApplyBacklog, &message);
+            turn.log_drop(DropReason::ApplyBacklog, &message);
+            return;
         }
+
         // A proposal must not be dropped, because no member retransmits it.
         let must_wait = || {
             is_backlog_full
@@ -461,10 +512,13 @@ impl<R: Reader> Node<R> {
                 || !has_room_for(&log.raft, payload_bytes(&message))
         };
         if message.kind == MessageKind::Prop && must_wait() {
-            return self.calls.forwarded.enqueue(turn, message);
+            self.calls.forwarded.enqueue(turn, message);
+            return;
         }
+
         self.outbox.acks.observe(&log.raft, &message);
         log.step_peer(turn, message);
+
         if state.log_id.update(&log.raft) && state.log_id.conflicts(&log.raft, kind, stamp) {
             stop_after_mixing_logs(turn, &log.raft);
         } else if is_out_of_space {
@@ -486,7 +540,9 @@ impl<R: Reader> Node<R> {
                 snapshots.received.complete_appends(turn, log, appends);
             }
             Some(WriteOutcome::Bulk(parts)) => {
-                parts.into_iter().for_each(|part| self.complete_bulk_part(part));
+                for part in parts {
+                    self.complete_bulk_part(part);
+                }
             }
             Some(WriteOutcome::DiskFull { has_freed_spare }) => {
                 self.handle_full_disk(has_freed_spare);
@@ -497,10 +553,13 @@ impl<R: Reader> Node<R> {
         }
     }
 
-    /// The spare WAL segment, the collector's copy and an export give way, and the disk lacks space
-    /// only if a write fails without them.
+    /// Frees space after a write has failed for lack of it. The spare WAL segment, the collector's
+    /// copy and an export are given up first. The disk only counts as full if a write fails without
+    /// them.
     fn handle_full_disk(&mut self, has_freed_spare: bool) {
         let Node { turn, log, state, snapshots, health, tasks, .. } = self;
+
+        // The WAL frees what it can.
         let store = &state.backend.log;
         let has_garbage = store.size_in_use() < store.size_on_disk() / 4 * 3;
         let can_reclaim =
@@ -510,10 +569,14 @@ impl<R: Reader> Node<R> {
         let has_freed_wal = can_reclaim && !has_retried && log.release_wal_space(turn, is_copying);
         let has_freed_retained = log.release_retained_segments(turn);
         let has_freed_spare = has_freed_spare || has_freed_wal || has_freed_retained;
+
+        // Next, the garbage collector gives up its copy.
         if collector::give_way(turn, &mut log.work, state, has_freed_spare) {
             health.disk.on_no_space_for_copy(turn);
-            return self.act_on_health();
+            self.act_on_health();
+            return;
         }
+
         let exports = &mut snapshots.exports;
         let lacked_space = health.disk.lacks_space(turn);
         let is_exporting = exports.is_writing();
@@ -522,8 +585,10 @@ impl<R: Reader> Node<R> {
         } else if lacked_space || !is_exporting {
             health.disk.on_no_space(turn);
         }
+
+        // Last, the exports are retried or abandoned.
         if !lacked_space && exports.retry_for_member() {
-            // It may be needed for a quorum, so it gets the space of the spare WAL segment.
+            // A quorum may need that member, so its export gets the space of the spare WAL segment.
             health.disk.on_no_space_for_copy(turn);
         } else if lacked_space || is_exporting {
             for member in exports.on_no_space(turn, &mut log.work) {
@@ -531,6 +596,7 @@ impl<R: Reader> Node<R> {
                 health.on_export_failed(turn);
             }
         }
+
         self.act_on_health();
     }
 
@@ -562,6 +628,7 @@ impl<R: Reader> Node<R> {
     /// Runs one bounded step of each background task, stopping if one fails.
     fn run_background_tasks(&mut self) {
         self.state.commit(&self.turn, &mut self.log.work);
+
         let steps: [(&str, Step<R>); 7] = [
             ("watch", Self::catch_up_watchers),
             ("hash", |node| node.calls.hashes.step(&mut node.turn, &node.state)),
@@ -577,10 +644,19 @@ impl<R: Reader> Node<R> {
                 snapshots.step_replacement(turn, &mut log.work, state.backend.reader());
             }),
             ("upkeep", |Node { turn, log, state, catch_up, health, snapshots, tasks, .. }| {
-                let disk = (&*catch_up, &mut health.disk);
-                tasks.step(turn, log, state, disk, &snapshots.exports, &mut snapshots.received);
+                let disk = &mut health.disk;
+                tasks.step(
+                    turn,
+                    log,
+                    state,
+                    catch_up,
+                    disk,
+                    &snapshots.exports,
+                    &mut snapshots.received,
+                );
             }),
         ];
+
         for (task, step) in steps {
             if self.may_run(task) {
                 step(self);
@@ -599,9 +675,12 @@ impl<R: Reader> Node<R> {
         let is_due = watchers
             .catch_up_due(turn.now, turn.has_recent_requests())
             .is_some_and(|due| due <= turn.now);
-        if !(is_due || watchers.has_parts()) || std::mem::replace(&mut watchers.has_stepped, true) {
+        let has_work = is_due || watchers.has_parts();
+        if !has_work || watchers.has_stepped {
             return;
         }
+        watchers.has_stepped = true;
+
         let header = state.header();
         let State { store, backend, .. } = &*state;
         let mut stepped = Ok(false);
@@ -609,22 +688,24 @@ impl<R: Reader> Node<R> {
             watchers.caught_up_at = turn.now;
             stepped = watchers.catch_up(&header, store, backend);
         }
+
         if let Err(error) = stepped.and_then(|_| watchers.step_backlogs(&header, store, backend)) {
             turn.fail(&error.to_string());
         }
     }
 
     fn next_compaction_step_at(&self) -> Option<Time> {
-        let Node { turn, state, calls, tasks, .. } = self;
-        let readers = (&self.chunked_reads, &self.watchers);
-        tasks.next_compaction_step_at(turn, state, &self.snapshots.exports, &calls.hashes, readers)
+        let Node { turn, state, calls, large_reads, watchers, snapshots, tasks, .. } = self;
+        let exports = &snapshots.exports;
+
+        tasks.next_compaction_step_at(turn, state, exports, &calls.hashes, large_reads, watchers)
     }
 
     /// Removes compacted revisions.
     fn compact(&mut self) {
-        let readers = (&mut self.chunked_reads, &self.watchers);
-        let disk = &self.health.disk;
-        self.tasks.limit_wait_for_readers(&mut self.turn, &self.state, disk, readers);
+        let Node { turn, state, health, large_reads, watchers, tasks, .. } = self;
+        tasks.limit_wait_for_readers(turn, state, &health.disk, large_reads, watchers);
+
         if self.next_compaction_step_at().is_some_and(|due| due <= self.turn.now) {
             let Node { turn, log, state, tasks, .. } = self;
             tasks.compaction.step(turn, &mut log.work, state);
@@ -634,11 +715,14 @@ impl<R: Reader> Node<R> {
     /// Time when the node must be stepped again, even without other input.
     pub fn deadline(&self) -> Time {
         let Node { turn, log: log @ Log { raft, work, .. }, state, snapshots, tasks, .. } = self;
+
         let has_more = (self.watchers.has_parts() && self.may_run("watch"))
             || tasks.images.can_verify(state)
             || tasks.log_memory.has_more_to_trim(log);
+
         // After a page cache miss, the host starts a turn as soon as the prefetch is complete.
         let retry_at = turn.now + u64::from(state.backend.log.has_missed());
+
         let background = [
             (has_more && !turn.is_failed).then_some(turn.now),
             self.watchers
@@ -653,14 +737,17 @@ impl<R: Reader> Node<R> {
             tasks.checkpoints.saving_due(turn, work),
             tasks.collector_due(turn, work, state, &snapshots.exports),
         ];
-        let background = background.into_iter().flatten().min().map(|at| at.max(retry_at));
+        let background = background.into_iter().flatten().min().map(|due| due.max(retry_at));
+
+        // Work for clients and peers does not wait for a prefetch.
         let can_propose = self.calls.proposals.can_flush(raft) && self.liveness.can_propose(raft);
         let can_forward = self.can_propose_forwarded();
+
         let due = [
             background,
             (can_propose && !turn.is_failed).then_some(turn.now),
             (can_forward && !turn.is_failed).then_some(turn.now),
-            self.calls.cold.due(turn.now),
+            self.calls.prefetch.due(turn.now),
             self.outbox.due(turn, raft),
             self.catch_up.due(turn, raft),
             self.failover.due(turn),
@@ -674,18 +761,22 @@ impl<R: Reader> Node<R> {
         let compacted_index = self.log.raft.storage().first_index().prev();
         let applied = self.state.applied;
         let committed = self.log.raft.committed();
-        let known = self.log.raft.applied();
+        let raft_applied = self.log.raft.applied();
         let last = self.log.raft.last_index();
         let durable = Index(self.log.work.durable_commit());
         let checkpoint = self.tasks.checkpoints.index();
-        let is_behind = self.log.work.install.is_some();
+        let is_installing = self.log.work.install.is_some();
+
         assert!(
-            compacted_index <= applied || is_behind,
+            compacted_index <= applied || is_installing,
             "forgot entry {compacted_index}, and applied only {applied}"
         );
         assert!(checkpoint <= applied, "checkpoint of {checkpoint}, and applied only {applied}");
         assert!(applied <= committed, "applied entry {applied} of {committed} committed ones");
-        assert!(known <= applied, "raft's applied index {known} is ahead of the state's {applied}");
+        assert!(
+            raft_applied <= applied,
+            "raft's applied index {raft_applied} is ahead of the state's {applied}"
+        );
         assert!(committed <= last, "committed entry {committed} of {last}");
         assert!(durable <= committed, "recorded {durable} of {committed} committed entries");
     }
@@ -695,17 +786,21 @@ impl<R: Reader> Node<R> {
         let State { applied, backend, store, lessor, members, .. } = &self.state;
         let saved = backend.log.applied_index();
         let last = backend.log.last_main();
+
         assert!(saved == applied.0, "the revision log has entry {saved}, and {applied} is applied");
+
         let current = store.current();
         assert!(last <= current, "the revision log has revision {last}, the index {current}");
+
         let raft = &self.log.raft;
         let leads = raft.is_leader();
         assert!(leads || !lessor.is_primary(), "a former leader still runs lease timers");
+
         // Raft knows the members of a snapshot, and the initial members, before they are applied.
         if *applied == raft.committed() {
             let voters = &raft.membership().voters.incoming;
-            let known = members.voters();
-            let are_equal = known.map(Member::node_id).eq(voters.iter().copied());
+            let applied_voters = members.voters().map(Member::node_id);
+            let are_equal = applied_voters.eq(voters.iter().copied());
             assert!(are_equal, "{voters:?} vote in raft, and not in {members:?}");
         }
     }

@@ -22,6 +22,9 @@ const RETRY_MS: u64 = 500;
 /// this way.
 const APPLY_WAIT_MS: u64 = 1_000;
 
+/// Age of an unconfirmed read from which the metrics count a read index as slow.
+const SLOW_READ_MS: u64 = 1_000;
+
 /// A pending read. `kind` is what it does when released.
 #[derive(Clone, Debug, norn_words::Codec)]
 pub(crate) struct PendingRead {
@@ -49,6 +52,7 @@ struct ReadIndexRound {
 
 #[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct ReadQueue {
+    /// Reads that wait for the next round.
     waiting: Vec<PendingRead>,
     round: Option<ReadIndexRound>,
     /// Reads that are confirmed, by the index that must be applied first.
@@ -68,8 +72,8 @@ impl ReadQueue {
         self.waiting.push(read);
     }
 
-    /// Whether to request a round: a new one, or a retry of the current one. `is_needed` forces a
-    /// new one even without a read. The caller must then register a new context with
+    /// Whether to request a new round, or to retry the current one. `is_needed` forces a new round
+    /// even without a read. The caller must then register a new context with
     /// [`ReadQueue::register_request`].
     pub(crate) fn wants_round(&self, now: Time, is_needed: bool) -> bool {
         match &self.round {
@@ -111,8 +115,7 @@ impl ReadQueue {
     }
 
     pub(crate) fn confirm_round(&mut self, context: &Bytes, index: Index) {
-        if self.round.as_ref().is_some_and(|round| round.contexts.contains(context)) {
-            let round = self.round.take().expect("checked above");
+        if let Some(round) = self.round.take_if(|round| round.contexts.contains(context)) {
             self.confirmed.entry(index).or_default().extend(round.reads);
         }
     }
@@ -141,14 +144,15 @@ impl ReadQueue {
         let is_late = |read: &mut PendingRead| now.since(read.started) >= APPLY_WAIT_MS;
         let late = self.awaiting_apply.values_mut().flat_map(|reads| reads.extract_if(.., is_late));
         let late = late.map(|read| read.call_id).collect();
+
         self.awaiting_apply.retain(|_, reads| !reads.is_empty());
         late
     }
 
     /// Abandons the current round, whose result can no longer be trusted. Returns its calls.
     pub(crate) fn abort_round(&mut self) -> Vec<CallId> {
-        let round = self.round.take();
-        round.into_iter().flat_map(|round| round.reads).map(|read| read.call_id).collect()
+        let Some(round) = self.round.take() else { return Vec::new() };
+        round.reads.into_iter().map(|read| read.call_id).collect()
     }
 
     /// Removes and returns the calls whose read index is confirmed, but not applied.
@@ -183,8 +187,8 @@ impl ReadQueue {
         round.chain(&self.waiting).map(|read| read.started).min()
     }
 
-    /// Requests a read index from the leader if a round is due. `is_needed` forces one even without
-    /// a read.
+    /// Requests a read index from the leader if a round is due. `is_needed` forces a round even
+    /// without a read.
     pub(crate) fn request_read_index(
         &mut self,
         turn: &mut Turn,
@@ -194,12 +198,14 @@ impl ReadQueue {
         if !self.wants_round(turn.now, is_needed) {
             return;
         }
+
         if self.is_round_late(turn.now) {
             turn.warn(
                 "waiting for ReadIndex response took too long, retrying",
                 vec![("retry-timeout", format!("{RETRY_MS}ms"))],
             );
         }
+
         let context = Bytes::copy_from_slice(&turn.ids.next().to_be_bytes());
         self.register_request(context.clone(), turn.now);
         raft.read_index(context);
@@ -211,10 +217,12 @@ impl ReadQueue {
             turn.counters.read_indexes_failed += 1;
             turn.reply(call_id, Err(Error::Timeout));
         }
+
         for call_id in self.take_apply_timeouts(turn.now) {
             turn.reply(call_id, Err(Error::TimeoutWaitAppliedIndex));
         }
-        if self.oldest_start_time().is_some_and(|started| turn.now.since(started) > 1_000) {
+
+        if self.oldest_start_time().is_some_and(|started| turn.now.since(started) > SLOW_READ_MS) {
             turn.counters.read_indexes_slow += 1;
         }
     }

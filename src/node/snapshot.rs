@@ -10,6 +10,7 @@ pub(crate) mod import;
 pub(crate) mod received;
 pub(crate) mod replace;
 pub(crate) mod segments;
+pub(crate) mod validation;
 
 use crate::snapshot::export::Exports;
 use crate::snapshot::received::ReceivedDatabases;

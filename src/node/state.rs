@@ -38,7 +38,7 @@ pub(crate) struct State<R> {
     pub(crate) alarms: Alarms,
     pub(crate) applied: Index,
     pub(crate) applied_term: Term,
-    /// Version of the cluster, as `X.Y.0`. `None`: not decided yet.
+    /// Version of the cluster, as `X.Y.0`. `None` until it is decided.
     pub(crate) cluster_version: Option<String>,
     /// The commit index at startup. Entries up to it are replayed, and no client waits for them.
     pub(crate) replay_until: Index,
@@ -110,9 +110,11 @@ impl<R: Reader> State<R> {
 
     /// Appends everything applied so far to the revision log as one batch.
     pub(crate) fn commit(&mut self, turn: &Turn, work: &mut WriteQueues) {
-        if !std::mem::take(&mut work.has_applied) || turn.is_failed {
+        let has_applied = std::mem::take(&mut work.has_applied);
+        if !has_applied || turn.is_failed {
             return;
         }
+
         let index = self.applied.0;
         let term = self.applied_term.0;
         work.next_bulk.add_applied(|ops| self.backend.commit(index, term, ops));

@@ -12,7 +12,7 @@ impl Time {
         Time { ms }
     }
 
-    /// Milliseconds from `earlier` to here; 0 if that is later.
+    /// Milliseconds from `earlier` to this time. 0 if `earlier` is later.
     pub fn since(self, earlier: Time) -> u64 {
         self.ms.saturating_sub(earlier.ms)
     }

@@ -23,8 +23,8 @@ use crate::turn::request_ids::RequestIds;
 use crate::turn::request_rate::RequestRate;
 use crate::{Error, Time};
 
-/// Time without requests after which clients count as idle. The time since the last step would not
-/// do: clients that all wait for responses send nothing, and no request can arrive within a turn.
+/// Time without requests after which clients count as idle. The time since the last step is not
+/// enough: clients that wait for responses send nothing, and no request can arrive within a turn.
 const CLIENT_IDLE_MS: u64 = 100;
 
 /// The current turn. Every subsystem reads the configuration and time from it, and adds its output.
@@ -67,7 +67,9 @@ impl Turn {
     /// Records the time of an input, and whether it is client activity.
     pub(crate) fn record_input(&mut self, now: Time, input: &NodeInput) {
         self.now = self.now.max(now);
-        if let requests @ 1.. = count_requests(input) {
+
+        let requests = count_requests(input);
+        if requests > 0 {
             self.last_request_at = self.now;
             self.request_rate.record(self.now, requests as u64);
         }
@@ -107,13 +109,15 @@ impl Turn {
     /// Logs that a peer's message is dropped.
     pub(crate) fn log_drop(&mut self, reason: DropReason, message: &Message) {
         let Some(count) = self.drops.count(reason, self.now) else { return };
+
         let fields = vec![
             ("reason", reason.text().to_owned()),
             ("remote-peer-id", message.from.to_string()),
             ("message-type", format!("{:?}", message.kind)),
             ("count", count.to_string()),
         ];
-        // Every bootstrap has a few of these.
+
+        // Every bootstrap drops a few messages from peers that have not confirmed it yet.
         let level = if reason == DropReason::Unconfirmed { Severity::Info } else { Severity::Warn };
         self.emit(NodeEvent::Log { level, text: "dropped a message from a peer", fields });
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use norn_node::{
-    CallId, ChunkedRange, Config, Credentials, Error, Host, Member, Method, Node, NodeEvent,
+    CallId, Config, Credentials, Error, Host, LargeRange, Member, Method, Node, NodeEvent,
     NodeInput, Ports, RangeStep, Start, StreamId, Time,
 };
 use norn_proto::etcdserverpb as pb;
@@ -30,7 +30,7 @@ const SNAPSHOT_COUNT: u64 = 10_000;
 #[derive(Default)]
 struct Sink {
     replies: u64,
-    ranges: Vec<ChunkedRange>,
+    ranges: Vec<LargeRange>,
 }
 
 impl Ports for Sink {
@@ -41,7 +41,7 @@ impl Ports for Sink {
         self.replies += 1;
     }
 
-    fn range(&mut self, _: CallId, range: ChunkedRange) {
+    fn range(&mut self, _: CallId, range: LargeRange) {
         self.ranges.push(range);
     }
 
@@ -72,7 +72,7 @@ impl SingleNode {
         let now = Time::from_ms(1);
         let node = Node::open(&mut disk, reader, config, now).expect("an empty disk");
         let mut single = SingleNode {
-            host: Host::streaming(node, disk),
+            host: Host::for_large_reads(node, disk),
             sink: Sink::default(),
             now,
             call_id: 0,

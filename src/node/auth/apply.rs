@@ -15,13 +15,13 @@ const NON_ADMIN_CALLS: [AuthCall; 4] =
     [AuthCall::Authenticate, AuthCall::Status, AuthCall::UserGet, AuthCall::RoleGet];
 
 impl AuthStore {
-    /// Applies an auth request. `w` already holds the response header. `applied` is the index of
-    /// the entry.
+    /// Applies an auth request. `writer` already holds the response header. `applied` is the index
+    /// of the entry.
     pub(crate) fn apply(
         &mut self,
         caller: &Caller,
         request: &AuthRequest,
-        mut w: Writer,
+        mut writer: Writer,
         applied: Index,
         now: Time,
         ttl_ms: u64,
@@ -30,46 +30,48 @@ impl AuthStore {
         if !NON_ADMIN_CALLS.contains(&request.call()) {
             self.check_root(caller)?;
         }
+
         match request {
             AuthRequest::Enable(_) => self.enable()?,
             AuthRequest::Disable(_) => self.disable(),
             AuthRequest::Status(_) => {
-                w.bool(2, self.is_enabled());
-                w.uint(3, self.revision());
+                writer.bool(2, self.is_enabled());
+                writer.uint(3, self.revision());
             }
-            AuthRequest::Authenticate(r) => {
+            AuthRequest::Authenticate(request) => {
                 // The token gets the index before this entry, as in etcd.
-                let token = self.authenticate(r, applied.prev(), now, ttl_ms)?;
-                w.bytes(2, token.as_bytes());
+                let token = self.authenticate(request, applied.prev(), now, ttl_ms)?;
+                writer.bytes(2, token.as_bytes());
             }
-            AuthRequest::UserAdd(r) => self.add_user(r)?,
-            AuthRequest::UserDelete(r) => self.delete_user(&r.name)?,
-            AuthRequest::UserChangePassword(r) => self.change_password(r)?,
-            AuthRequest::UserGrantRole(r) => self.grant_role(r)?,
-            AuthRequest::UserRevokeRole(r) => self.revoke_role(r)?,
-            AuthRequest::UserGet(r) => {
-                if r.name != caller.name {
+            AuthRequest::UserAdd(request) => self.add_user(request)?,
+            AuthRequest::UserDelete(request) => self.delete_user(&request.name)?,
+            AuthRequest::UserChangePassword(request) => self.change_password(request)?,
+            AuthRequest::UserGrantRole(request) => self.grant_role(request)?,
+            AuthRequest::UserRevokeRole(request) => self.revoke_role(request)?,
+            AuthRequest::UserGet(request) => {
+                if request.name != caller.name {
                     self.check_root(caller)?;
                 }
-                put_names(&mut w, self.user_roles(&r.name)?);
+                put_names(&mut writer, self.user_roles(&request.name)?);
             }
-            AuthRequest::UserList(_) => put_names(&mut w, self.users()),
-            AuthRequest::RoleList(_) => put_names(&mut w, self.roles()),
-            AuthRequest::RoleAdd(r) => self.add_role(&r.name)?,
-            AuthRequest::RoleDelete(r) => self.delete_role(&r.role)?,
-            AuthRequest::RoleGet(r) => {
-                let holds = |roles: &[String]| roles.contains(&r.role);
+            AuthRequest::UserList(_) => put_names(&mut writer, self.users()),
+            AuthRequest::RoleList(_) => put_names(&mut writer, self.roles()),
+            AuthRequest::RoleAdd(request) => self.add_role(&request.name)?,
+            AuthRequest::RoleDelete(request) => self.delete_role(&request.role)?,
+            AuthRequest::RoleGet(request) => {
+                let holds = |roles: &[String]| roles.contains(&request.role);
                 if !self.user_roles(&caller.name).is_ok_and(holds) {
                     self.check_root(caller)?;
                 }
-                for permission in self.permissions(&r.role)? {
-                    put_permission(&mut w, &permission);
+                for permission in self.permissions(&request.role)? {
+                    put_permission(&mut writer, &permission);
                 }
             }
-            AuthRequest::RoleGrantPermission(r) => self.grant_permission(r)?,
-            AuthRequest::RoleRevokePermission(r) => self.revoke_permission(r)?,
+            AuthRequest::RoleGrantPermission(request) => self.grant_permission(request)?,
+            AuthRequest::RoleRevokePermission(request) => self.revoke_permission(request)?,
         }
-        Ok(w.finish())
+
+        Ok(writer.finish())
     }
 }
 
@@ -80,29 +82,30 @@ pub(crate) fn log_line(
 ) -> Option<(&'static str, Vec<(&'static str, String)>)> {
     let of_user = |name: &String| ("user-name", name.clone());
     let of_role = |name: &String| ("role-name", name.clone());
+
     Some(match request {
         AuthRequest::Enable(_) => ("enabled authentication", vec![]),
         AuthRequest::Disable(_) => ("disabled authentication", vec![]),
-        AuthRequest::UserAdd(r) => ("added a user", vec![of_user(&r.name)]),
-        AuthRequest::UserDelete(r) => ("deleted a user", vec![of_user(&r.name)]),
-        AuthRequest::UserChangePassword(r) => {
-            ("changed a password of a user", vec![of_user(&r.name)])
+        AuthRequest::UserAdd(request) => ("added a user", vec![of_user(&request.name)]),
+        AuthRequest::UserDelete(request) => ("deleted a user", vec![of_user(&request.name)]),
+        AuthRequest::UserChangePassword(request) => {
+            ("changed a password of a user", vec![of_user(&request.name)])
         }
-        AuthRequest::UserGrantRole(r) => (
+        AuthRequest::UserGrantRole(request) => (
             "granted a role to a user",
-            vec![of_user(&r.user), ("added-role-name", r.role.clone())],
+            vec![of_user(&request.user), ("added-role-name", request.role.clone())],
         ),
-        AuthRequest::UserRevokeRole(r) => (
+        AuthRequest::UserRevokeRole(request) => (
             "revoked a role from a user",
-            vec![of_user(&r.name), ("revoked-role-name", r.role.clone())],
+            vec![of_user(&request.name), ("revoked-role-name", request.role.clone())],
         ),
-        AuthRequest::RoleAdd(r) => ("created a role", vec![of_role(&r.name)]),
-        AuthRequest::RoleDelete(r) => ("deleted a role", vec![of_role(&r.role)]),
-        AuthRequest::RoleGrantPermission(r) => {
-            ("granted/updated a permission to a user", vec![of_role(&r.name)])
+        AuthRequest::RoleAdd(request) => ("created a role", vec![of_role(&request.name)]),
+        AuthRequest::RoleDelete(request) => ("deleted a role", vec![of_role(&request.role)]),
+        AuthRequest::RoleGrantPermission(request) => {
+            ("granted/updated a permission to a user", vec![of_role(&request.name)])
         }
-        AuthRequest::RoleRevokePermission(r) => {
-            ("revoked a permission on range", vec![of_role(&r.role)])
+        AuthRequest::RoleRevokePermission(request) => {
+            ("revoked a permission on range", vec![of_role(&request.role)])
         }
         AuthRequest::Status(_)
         | AuthRequest::Authenticate(_)
@@ -113,14 +116,14 @@ pub(crate) fn log_line(
     })
 }
 
-fn put_names<'a>(w: &mut Writer, names: impl IntoIterator<Item = &'a String>) {
+fn put_names<'a>(writer: &mut Writer, names: impl IntoIterator<Item = &'a String>) {
     for name in names {
-        w.message(2, name.as_bytes());
+        writer.message(2, name.as_bytes());
     }
 }
 
-fn put_permission(w: &mut Writer, permission: &authpb::Permission) {
-    w.message(2, &permission.encode_to_vec());
+fn put_permission(writer: &mut Writer, permission: &authpb::Permission) {
+    writer.message(2, &permission.encode_to_vec());
 }
 
 impl Caller {

@@ -20,6 +20,7 @@ impl MergedPermissions {
     pub(super) fn new<'a>(permissions: impl Iterator<Item = &'a Permission>) -> MergedPermissions {
         let mut read = Vec::new();
         let mut write = Vec::new();
+
         for permission in permissions {
             let span = span(&KeyRange::new(permission.key.clone(), permission.range_end.clone()));
             let kind = permission.perm_type();
@@ -30,6 +31,7 @@ impl MergedPermissions {
                 write.push(span);
             }
         }
+
         MergedPermissions { read: merge_spans(read), write: merge_spans(write) }
     }
 
@@ -40,10 +42,11 @@ impl MergedPermissions {
             Access::Write => &self.write,
         };
         let (start, end) = span(range);
+
         // Spans are disjoint and not adjacent, so a range is granted only if a single span contains
         // it.
         let before = spans.partition_point(|(from, _)| *from <= start);
-        let Some((_, to)) = before.checked_sub(1).map(|i| &spans[i]) else { return false };
+        let Some((_, to)) = spans[..before].last() else { return false };
         match (to, end) {
             (None, _) => true,
             (Some(_), None) => false,
@@ -65,20 +68,23 @@ fn span(range: &KeyRange) -> Span {
 
 fn merge_spans(mut spans: Vec<Span>) -> Vec<Span> {
     spans.sort();
-    let mut all: Vec<Span> = Vec::new();
+    let mut merged: Vec<Span> = Vec::new();
+
     for (from, to) in spans {
-        match all.last_mut() {
+        match merged.last_mut() {
             Some((_, None)) => break,
             Some((_, Some(end))) if from <= *end => match to {
                 Some(to) => *end = to.max(std::mem::take(end)),
-                None => all.last_mut().expect("matched above").1 = None,
+                None => merged.last_mut().expect("matched above").1 = None,
             },
-            _ => all.push((from, to)),
+            _ => merged.push((from, to)),
         }
     }
-    let are_apart = |a: &Span, b: &Span| a.1.as_ref().is_some_and(|end| *end < b.0);
-    assert!(all.is_sorted_by(are_apart), "spans touch: {all:?}");
-    all
+
+    let are_apart =
+        |(_, end): &Span, (next_start, _): &Span| end.as_ref().is_some_and(|end| end < next_start);
+    assert!(merged.is_sorted_by(are_apart), "spans touch: {merged:?}");
+    merged
 }
 
 #[cfg(test)]
@@ -106,6 +112,7 @@ mod tests {
         ];
         let granted = MergedPermissions::new(all.iter());
         let has = |access, key, end| granted.allows(access, &KeyRange::new(bytes(key), bytes(end)));
+
         assert!(has(Access::Read, "b", "e"), "spans two permissions");
         assert!(has(Access::Read, "a", "f") && !has(Access::Read, "a", "f\0"));
         assert!(has(Access::Read, "k", "") && !has(Access::Read, "k", "l"));
@@ -123,7 +130,7 @@ mod tests {
             start in 0u8..12,
             len in 1u8..8,
         ) {
-            let letter = |n: u8| Bytes::copy_from_slice(&[b'a' + n]);
+            let letter = |offset: u8| Bytes::copy_from_slice(&[b'a' + offset]);
             let permissions: Vec<Permission> = given
                 .iter()
                 .map(|(from, len)| Permission {
@@ -132,8 +139,10 @@ mod tests {
                     range_end: letter(from + len),
                 })
                 .collect();
+
             let granted = MergedPermissions::new(permissions.iter());
-            let naive = |n: u8| given.iter().any(|(from, len)| (*from..from + len).contains(&n));
+            let naive =
+                |offset: u8| given.iter().any(|(from, len)| (*from..from + len).contains(&offset));
             let range = KeyRange::Between(letter(start), letter(start + len));
             prop_assert_eq!(
                 granted.allows(Access::Read, &range),

@@ -46,13 +46,13 @@ macro_rules! requests {
 
             pub(crate) fn encoded_len(&self) -> usize {
                 match self {
-                    $(AuthRequest::$name(m) => m.encoded_len(),)*
+                    $(AuthRequest::$name(request) => request.encoded_len(),)*
                 }
             }
 
             pub(crate) fn encode_raw(&self, out: &mut Vec<u8>) {
                 match self {
-                    $(AuthRequest::$name(m) => m.encode_raw(out),)*
+                    $(AuthRequest::$name(request) => request.encode_raw(out),)*
                 }
             }
         }

@@ -59,6 +59,7 @@ impl AuthStore {
             permission_cache: BTreeMap::new(),
             rows: Vec::new(),
         };
+
         for user in users {
             let user = User::decode(user).map_err(|error| format!("stored user: {error}"))?;
             auth.users.insert(name_to_string(&user.name), user);
@@ -67,6 +68,7 @@ impl AuthStore {
             let role = Role::decode(role).map_err(|error| format!("stored role: {error}"))?;
             auth.roles.insert(name_to_string(&role.name), role);
         }
+
         Ok(auth)
     }
 
@@ -94,14 +96,18 @@ impl AuthStore {
         // Tokens expire on each member by itself, and `rows` is empty between two entries.
         let AuthStore { is_enabled, revision, users, roles, permission_cache, tokens: _, rows: _ } =
             self;
+
         add("authentication".into(), format!("{is_enabled} at revision {revision}"));
+
+        // A user's only option says that it has no password, which its row shows as `None`.
         for (key, user @ User { name, password, roles, options: _ }) in users {
-            let password = Some(password).filter(|_| !has_no_password(user));
+            let password = if has_no_password(user) { None } else { Some(password) };
             add(format!("user {key}"), format!("{name:?}, {password:?}, {roles:?}"));
         }
         for (key, Role { name, key_permission }) in roles {
             add(format!("role {key}"), format!("{name:?}, {key_permission:?}"));
         }
+
         for (name, cached) in permission_cache {
             let held = users.get(name).into_iter().flat_map(|user| &user.roles);
             let permissions =
@@ -128,20 +134,22 @@ impl AuthStore {
     /// Takes over the tokens of `before`, the store that a snapshot replaced. Snapshots contain no
     /// tokens, and clients' tokens must stay valid, unless the snapshot has changed the password.
     pub(crate) fn take_tokens(&mut self, before: &mut AuthStore) {
-        if self.is_enabled {
-            self.tokens = std::mem::take(&mut before.tokens);
-            self.tokens.retain_users(|name| {
-                let users = self.users.get(name).zip(before.users.get(name));
-                users.is_some_and(|(now, before)| now.password == before.password)
-            });
+        if !self.is_enabled {
+            return;
         }
+
+        self.tokens = std::mem::take(&mut before.tokens);
+        self.tokens.retain_users(|name| match (self.users.get(name), before.users.get(name)) {
+            (Some(new), Some(old)) => new.password == old.password,
+            _ => false,
+        });
     }
 
     pub(crate) fn tokens(&self) -> &SimpleTokens {
         &self.tokens
     }
 
-    /// Sets the tokens after [`Auth::read`], which reads none.
+    /// Sets the tokens after [`AuthStore::read`], which reads none.
     pub(crate) fn resume_tokens(&mut self, tokens: SimpleTokens) {
         self.tokens = tokens;
     }
@@ -180,10 +188,12 @@ impl AuthStore {
         if caller.revision < self.revision {
             return Err(Error::AuthOldRevision);
         }
+
         let user = self.users.get(&caller.name).ok_or(Error::PermissionDenied)?;
         if has_role(user, ROOT) {
             return Ok(());
         }
+
         let granted = self.permission_cache.entry(caller.name.clone()).or_insert_with(|| {
             let roles = user.roles.iter().filter_map(|role| self.roles.get(role));
             MergedPermissions::new(roles.flat_map(|role| &role.key_permission))
@@ -214,6 +224,7 @@ impl AuthStore {
         if !has_role(root, ROOT) {
             return Err(Error::RootRoleNotExist);
         }
+
         self.is_enabled = true;
         self.set(Table::Auth, ENABLED, vec![1]);
         Ok(())
@@ -243,10 +254,12 @@ impl AuthStore {
         if ttl_ms == 0 || self.users.get(&request.name).is_none_or(has_no_password) {
             return Err(Error::AuthFailed);
         }
+
         // A member that uses JWTs requests no simple token.
         if request.simple_token.is_empty() {
             return Ok(String::new());
         }
+
         let token = format!("{}.{index}", request.simple_token);
         if !self.tokens.add(token.clone(), &request.name, now, ttl_ms) {
             return Err(Error::TooManyRequests);
@@ -254,21 +267,23 @@ impl AuthStore {
         Ok(token)
     }
 
-    pub(crate) fn add_user(&mut self, r: &pb::AuthUserAddRequest) -> Result<(), Error> {
-        if r.name.is_empty() {
+    pub(crate) fn add_user(&mut self, request: &pb::AuthUserAddRequest) -> Result<(), Error> {
+        if request.name.is_empty() {
             return Err(Error::UserEmpty);
         }
-        if self.users.contains_key(&r.name) {
+        if self.users.contains_key(&request.name) {
             return Err(Error::UserAlreadyExist);
         }
-        let options = r.options.unwrap_or_default();
+
+        let options = request.options.unwrap_or_default();
         let password = if options.no_password {
             Bytes::new()
         } else {
-            decode_password_hash(&r.hashed_password)?
+            decode_password_hash(&request.hashed_password)?
         };
+
         self.put_user(User {
-            name: r.name.clone().into(),
+            name: request.name.clone().into(),
             password,
             roles: Vec::new(),
             options: Some(options),
@@ -281,6 +296,7 @@ impl AuthStore {
         if self.is_enabled && name == ROOT {
             return Err(Error::InvalidAuthMgmt);
         }
+
         self.users.remove(name).ok_or(Error::UserNotFound)?;
         self.rows.push((Table::AuthUsers, name.to_owned().into(), None));
         self.tokens.revoke_user_tokens(name);
@@ -290,45 +306,56 @@ impl AuthStore {
 
     pub(crate) fn change_password(
         &mut self,
-        r: &pb::AuthUserChangePasswordRequest,
+        request: &pb::AuthUserChangePasswordRequest,
     ) -> Result<(), Error> {
-        let user = self.users.get(&r.name).ok_or(Error::UserNotFound)?;
+        let user = self.users.get(&request.name).ok_or(Error::UserNotFound)?;
+
         let password = if has_no_password(user) {
             Bytes::new()
         } else {
-            decode_password_hash(&r.hashed_password)?
+            decode_password_hash(&request.hashed_password)?
         };
+
         self.put_user(User { password, ..user.clone() });
-        self.tokens.revoke_user_tokens(&r.name);
+        self.tokens.revoke_user_tokens(&request.name);
         self.bump_revision();
         Ok(())
     }
 
-    pub(crate) fn grant_role(&mut self, r: &pb::AuthUserGrantRoleRequest) -> Result<(), Error> {
-        let user = self.users.get(&r.user).ok_or(Error::UserNotFound)?;
-        if r.role != ROOT && !self.roles.contains_key(&r.role) {
+    pub(crate) fn grant_role(
+        &mut self,
+        request: &pb::AuthUserGrantRoleRequest,
+    ) -> Result<(), Error> {
+        let user = self.users.get(&request.user).ok_or(Error::UserNotFound)?;
+        if request.role != ROOT && !self.roles.contains_key(&request.role) {
             return Err(Error::RoleNotFound);
         }
+
         // The roles of a user are sorted.
-        if let Err(at) = user.roles.binary_search(&r.role) {
+        if let Err(position) = user.roles.binary_search(&request.role) {
             let mut user = user.clone();
-            user.roles.insert(at, r.role.clone());
+            user.roles.insert(position, request.role.clone());
             self.put_user(user);
             self.bump_revision();
         }
         Ok(())
     }
 
-    pub(crate) fn revoke_role(&mut self, r: &pb::AuthUserRevokeRoleRequest) -> Result<(), Error> {
-        if self.is_enabled && r.name == ROOT && r.role == ROOT {
+    pub(crate) fn revoke_role(
+        &mut self,
+        request: &pb::AuthUserRevokeRoleRequest,
+    ) -> Result<(), Error> {
+        if self.is_enabled && request.name == ROOT && request.role == ROOT {
             return Err(Error::InvalidAuthMgmt);
         }
-        let user = self.users.get(&r.name).ok_or(Error::UserNotFound)?;
+
+        let user = self.users.get(&request.name).ok_or(Error::UserNotFound)?;
         let mut user = user.clone();
-        user.roles.retain(|role| *role != r.role);
-        if user.roles.len() == self.users[&r.name].roles.len() {
+        user.roles.retain(|role| *role != request.role);
+        if user.roles.len() == self.users[&request.name].roles.len() {
             return Err(Error::RoleNotGranted);
         }
+
         self.put_user(user);
         self.bump_revision();
         Ok(())
@@ -364,6 +391,7 @@ impl AuthStore {
         if self.roles.contains_key(name) {
             return Err(Error::RoleAlreadyExist);
         }
+
         self.put_role(Role { name: name.to_owned().into(), key_permission: Vec::new() });
         self.bump_revision();
         Ok(())
@@ -373,43 +401,51 @@ impl AuthStore {
         if self.is_enabled && name == ROOT {
             return Err(Error::InvalidAuthMgmt);
         }
+
         self.roles.remove(name).ok_or(Error::RoleNotFound)?;
         self.rows.push((Table::AuthRoles, name.to_owned().into(), None));
+
+        // The users who held the role lose it.
         let holders: Vec<User> =
             self.users.values().filter(|user| has_role(user, name)).cloned().collect();
         for mut user in holders {
             user.roles.retain(|role| role != name);
             self.put_user(user);
         }
+
         self.bump_revision();
         Ok(())
     }
 
     pub(crate) fn grant_permission(
         &mut self,
-        r: &pb::AuthRoleGrantPermissionRequest,
+        request: &pb::AuthRoleGrantPermissionRequest,
     ) -> Result<(), Error> {
-        let permission = r.perm.clone().ok_or(Error::PermissionNotGiven)?;
+        let permission = request.perm.clone().ok_or(Error::PermissionNotGiven)?;
+
         let key = &permission.key;
         let end = &permission.range_end;
         let is_range = end.is_empty() || end[..] == [0] || end > key;
         if key.is_empty() || !is_range {
             return Err(Error::InvalidAuthMgmt);
         }
-        let mut role = self.roles.get(&r.name).ok_or(Error::RoleNotFound)?.clone();
-        let all = &mut role.key_permission;
+
+        let mut role = self.roles.get(&request.name).ok_or(Error::RoleNotFound)?.clone();
+        let permissions = &mut role.key_permission;
         // As in etcd, only the first permission with this key is considered.
-        let at = all.partition_point(|other| other.key < *key);
+        let position = permissions.partition_point(|other| other.key < *key);
         let is_same = |other: &&mut Permission| other.key == *key && other.range_end == *end;
-        match all.get_mut(at).filter(is_same) {
+        match permissions.get_mut(position).filter(is_same) {
             Some(other) => other.perm_type = permission.perm_type,
             None => {
-                // Copies the keys: slices would keep the buffer of the whole entry batch alive.
-                let [key, range_end] = [key, end].map(|bytes| Bytes::copy_from_slice(bytes));
-                all.push(Permission { key, range_end, ..permission });
-                all.sort_by(|a, b| a.key.cmp(&b.key));
+                // Copy the keys: slices would keep the buffer of the whole entry batch alive.
+                let key = Bytes::copy_from_slice(key);
+                let range_end = Bytes::copy_from_slice(end);
+                permissions.push(Permission { key, range_end, ..permission });
+                permissions.sort_by(|left, right| left.key.cmp(&right.key));
             }
         }
+
         self.put_role(role);
         self.bump_revision();
         Ok(())
@@ -417,15 +453,17 @@ impl AuthStore {
 
     pub(crate) fn revoke_permission(
         &mut self,
-        r: &pb::AuthRoleRevokePermissionRequest,
+        request: &pb::AuthRoleRevokePermissionRequest,
     ) -> Result<(), Error> {
-        let mut role = self.roles.get(&r.role).ok_or(Error::RoleNotFound)?.clone();
+        let mut role = self.roles.get(&request.role).ok_or(Error::RoleNotFound)?.clone();
+
         let before = role.key_permission.len();
         role.key_permission
-            .retain(|other| (&other.key, &other.range_end) != (&r.key, &r.range_end));
+            .retain(|other| (&other.key, &other.range_end) != (&request.key, &request.range_end));
         if role.key_permission.len() == before {
             return Err(Error::PermissionNotGranted);
         }
+
         self.put_role(role);
         self.bump_revision();
         Ok(())

@@ -24,10 +24,12 @@ pub(crate) struct SimpleTokens {
 }
 
 impl SimpleTokens {
+    /// Adds a token. Returns false if there are too many.
     pub(super) fn add(&mut self, token: String, user: &str, now: Time, ttl_ms: u64) -> bool {
         if self.all.len() >= TOKENS_MAX {
             return false;
         }
+
         let other =
             self.all.insert(token, TokenInfo { user: user.to_owned(), expires_at: now + ttl_ms });
         assert!(other.is_none(), "two entries of the log give the same token: {user}, {other:?}");
@@ -50,8 +52,8 @@ impl SimpleTokens {
         self.all.retain(|_, token| token.user != user);
     }
 
-    pub(super) fn retain_users(&mut self, is_there: impl Fn(&str) -> bool) {
-        self.all.retain(|_, token| is_there(&token.user));
+    pub(super) fn retain_users(&mut self, is_kept: impl Fn(&str) -> bool) {
+        self.all.retain(|_, token| is_kept(&token.user));
     }
 
     pub(super) fn remove_expired(&mut self, now: Time) {

@@ -28,7 +28,7 @@ impl ReadLimits {
 /// Why values were not read, although nothing is wrong with them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unread {
-    /// They are being prefetched.
+    /// The values are being prefetched.
     WouldBlock,
     TooLarge,
 }
@@ -57,6 +57,7 @@ impl Unread {
     }
 }
 
+/// The backend's values, read within [`ReadLimits`].
 pub(crate) struct LimitedValues<'a, R> {
     backend: &'a Backend<R>,
     bytes_left: Cell<usize>,
@@ -90,6 +91,7 @@ impl<R: Reader> Values for LimitedValues<'_, R> {
         if self.may_block {
             return self.backend.read(revision).map_err(LimitedError::Backend);
         }
+
         let mut left = self.bytes_left.get();
         let value = if self.backend.is_unappended(revision) {
             let value = self.backend.read(revision).map_err(LimitedError::Backend)?;
@@ -99,6 +101,7 @@ impl<R: Reader> Values for LimitedValues<'_, R> {
             let read = self.backend.log.try_read((revision.main, revision.sub), &mut left);
             read.map_err(log_error)?.map_err(to_error)?
         };
+
         self.bytes_left.set(left);
         Ok(value)
     }
@@ -107,12 +110,15 @@ impl<R: Reader> Values for LimitedValues<'_, R> {
         if self.may_block {
             return self.backend.read_all(revisions, out).map_err(LimitedError::Backend);
         }
-        if revisions.len() == 1 || revisions.iter().any(|at| self.backend.is_unappended(*at)) {
+
+        let is_unappended = |revision: &Revision| self.backend.is_unappended(*revision);
+        if revisions.len() == 1 || revisions.iter().any(is_unappended) {
             for revision in revisions {
                 out.push(self.read(*revision)?);
             }
             return Ok(());
         }
+
         let mut left = self.bytes_left.get();
         let pairs = revisions.iter().map(|revision| (revision.main, revision.sub));
         match self.backend.log.try_read_all(pairs, out, &mut left).map_err(log_error)? {

@@ -55,6 +55,7 @@ impl AutoCompactor {
         if now < self.next_check {
             return None;
         }
+
         let target = match self.mode {
             AutoCompaction::Off => return None,
             AutoCompaction::Revision { retention } => {
@@ -66,6 +67,7 @@ impl AutoCompactor {
                 let sample_ms = (interval_ms / SAMPLES_PER_INTERVAL).max(1);
                 self.next_check = now + sample_ms;
                 let window = retention_ms / sample_ms + 1;
+
                 let last = self.samples.back().copied();
                 assert!(last <= Some(current), "revision {current} follows {last:?}");
                 let oldest = self.samples.front().copied();
@@ -73,12 +75,14 @@ impl AutoCompactor {
                 if self.samples.len() as u64 > window {
                     self.samples.pop_front();
                 }
+
                 if now.since(self.last_success) < self.interval_ms {
                     return None;
                 }
                 oldest?
             }
         };
+
         (is_leader && target > 0 && target != self.last_target).then_some(target)
     }
 
@@ -102,8 +106,10 @@ impl AutoCompactor {
         let is_leader = raft.is_leader();
         let Some(target) = self.due_revision(turn.now, current, is_leader) else { return };
         assert!(target <= current, "compaction at {target}, and {current} is current");
+
         self.record_proposed(target, turn.now);
         turn.info("starting auto compaction", vec![("revision", target.to_string())]);
+
         let request = pb::CompactionRequest { revision: target, physical: false };
         proposals.propose_internal(turn, &state.auth, &Command::Compaction(request));
     }
@@ -119,6 +125,7 @@ mod tests {
         let mode = AutoCompaction::Periodic { retention_ms: period };
         let mut compactor = AutoCompactor::new(mode, Time::from_ms(0));
         let mut compacted = Vec::new();
+
         for minute in 0..=30 {
             let now = Time::from_ms(minute * 60_000);
             if let Some(target) = compactor.due_revision(now, minute.cast_signed() + 100, true) {
@@ -126,6 +133,7 @@ mod tests {
                 compacted.push((minute, target));
             }
         }
+
         // The window holds one sample more than a period, as in etcd.
         assert_eq!(compacted, [(10, 100), (20, 109), (30, 119)]);
     }
@@ -135,6 +143,7 @@ mod tests {
         let mode = AutoCompaction::Revision { retention: 10 };
         let mut compactor = AutoCompactor::new(mode, Time::from_ms(0));
         let at = |minutes: u64| Time::from_ms(minutes * 60_000);
+
         assert_eq!(compactor.due_revision(at(4), 100, true), None);
         assert_eq!(compactor.due_revision(at(5), 100, true), Some(90));
         compactor.record_proposed(90, at(5));

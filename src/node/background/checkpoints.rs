@@ -30,8 +30,8 @@ const COMPACTING_BYTES_PER_REVISION: u64 = 80;
 /// Number of revisions from which that rule applies. The `.live` files of fewer are written
 /// quickly.
 const MANY_REVISIONS: Knob<u64> = Knob::new(50_000, 10..=200);
-/// A checkpoint follows the compactions that have removed that many revisions, and one for this
-/// many live ones. A start repeats the removal of fewer in a fraction of its own time.
+/// A checkpoint follows compactions that have removed [`MANY_REVISIONS`], and one revision for this
+/// many live ones. If they removed fewer, a start repeats that in a fraction of its own time.
 const LIVE_PER_REMOVED_REVISION: u64 = 8;
 
 #[derive(Debug, Default, norn_words::Codec)]
@@ -47,14 +47,14 @@ pub(crate) struct Checkpoints {
     /// one step per turn.
     pub(crate) is_saving: bool,
     pacer: Pacer,
-    /// Whether a checkpoint is needed however little was applied, as to replace a corrupt file.
+    /// Whether a checkpoint is needed however little was applied, such as for a repair.
     pub(crate) is_wanted: bool,
     /// A durable checkpoint that is to be recorded in the WAL with the next write.
     pub(crate) to_record: Option<WalSnapshot>,
 }
 
 impl Checkpoints {
-    /// `index`: the applied index that is durable in the revision log.
+    /// `index` is the applied index that is durable in the revision log.
     pub(crate) fn new(index: Index) -> Checkpoints {
         Checkpoints { index, ..Checkpoints::default() }
     }
@@ -83,6 +83,7 @@ impl Checkpoints {
         let log = &state.backend.log;
         assert!(log.appended_bytes() >= self.appended, "fewer than {} bytes", self.appended);
         let appended = log.appended_bytes() - self.appended;
+
         // A compaction marks records dead in all segments, and pauses while a checkpoint rewrites
         // their `.live` files. With a checkpoint every second, a large compaction would barely
         // progress.
@@ -94,22 +95,20 @@ impl Checkpoints {
                 return false;
             }
         }
+
         let entries = state.applied.since(self.index);
         let count = turn.config.snapshot_count;
         let has_interval_passed =
             turn.now.since(self.taken_at) >= turn.config.checkpoint_interval_ms;
         let is_worth_it = has_interval_passed && appended >= log.checkpoint_bytes();
-        let is_own_slot = || {
-            self.has_reached_slot(
-                raft,
-                state.applied,
-                count.saturating_mul(CHECKPOINT_DELAY_FACTOR),
-            )
-        };
+        let slot_period = count.saturating_mul(CHECKPOINT_DELAY_FACTOR);
+        let is_own_slot = || self.has_reached_slot(raft, state.applied, slot_period);
+
         let removed_min =
             MANY_REVISIONS.get().max(log.live_revisions() / LIVE_PER_REMOVED_REVISION);
         let has_removed_much =
             !state.store.is_compacting() && log.dead_records_since_checkpoint() >= removed_min;
+
         let is_due = is_wanted
             || (has_interval_passed && has_removed_much)
             || (appended >= CHECKPOINT_BYTES.get() && entries > 0)
@@ -134,6 +133,7 @@ impl Checkpoints {
     ) -> bool {
         assert!(!self.is_writing, "the checkpoint of {} is not durable yet", self.index);
         self.is_saving = backend.log.has_outdated_live_files();
+
         if self.is_saving && self.pacer.due(turn, turn.config.work_pause_ms) <= turn.now {
             self.pacer.record_step(turn.now);
             let step_bytes = turn.config.image_step_bytes;
@@ -149,8 +149,9 @@ impl Checkpoints {
         let voters = &raft.conf_state().voters;
         let rank = voters.iter().position(|id| *id == raft.id()).unwrap_or(0);
         let phase = period / voters.len().max(1) as u64 * rank as u64;
-        let turn = |index: Index| index.0.saturating_add(phase) / period.max(1);
-        turn(applied) > turn(self.index)
+        let period_of = |index: Index| index.0.saturating_add(phase) / period.max(1);
+
+        period_of(applied) > period_of(self.index)
     }
 
     /// Takes a checkpoint. Returns `false` if that is not possible now.
@@ -164,21 +165,25 @@ impl Checkpoints {
         state.commit(turn, work);
         let mut ops = Vec::new();
         let Some(ticket) = state.backend.log.checkpoint(&mut ops) else { return false };
+
         let conf_state = state.members.conf_state();
         let index = state.applied;
         let term = state.applied_term;
         assert!(index >= self.index, "checkpoint of {index} after that of {}", self.index);
         let saved = state.backend.log.applied_index();
         assert!(saved == index.0, "a checkpoint of {index} has the entries up to {saved}");
+
         let body = codec::encode_snapshot(&state.snapshot(conf_state.clone()));
         let name = SnapName { term: term.0, index: index.0 };
         snap_file::save(&turn.config.snap_dir, name, &body, &mut ops);
         work.next_bulk.ops().append(&mut ops);
+
         self.is_writing = true;
         self.is_wanted = false;
         self.index = index;
         self.appended = state.backend.log.appended_bytes();
         self.taken_at = turn.now;
+
         let conf_state = codec::encode_conf_state(&conf_state);
         let snapshot = WalSnapshot { index: index.0, term: term.0, conf_state };
         work.next_bulk.end_part(BulkPart::Checkpoint { ticket, snapshot });

@@ -41,7 +41,10 @@ impl GarbageCollector {
 
     /// Records a write that has lacked space. Returns whether the current copy has had its retry.
     pub(crate) fn on_no_space(&mut self, is_copying: bool) -> bool {
-        std::mem::replace(&mut self.has_lacked_space, is_copying) && is_copying
+        let has_retried = self.has_lacked_space && is_copying;
+        self.has_lacked_space = is_copying;
+
+        has_retried
     }
 
     /// Runs one step if it is due. Returns whether there was nothing to collect.
@@ -56,7 +59,11 @@ impl GarbageCollector {
         if self.is_writing || !is_exclusive || due > turn.now {
             return false;
         }
-        self.has_lacked_space &= state.backend.log.is_gc_copying();
+
+        if !state.backend.log.is_gc_copying() {
+            self.has_lacked_space = false;
+        }
+
         let progress = state.backend.log.collect_garbage(COLLECT_BYTES.get(), work.next_bulk.ops());
         let is_idle = matches!(progress, Ok(GcProgress::Idle));
         match progress {
@@ -68,6 +75,7 @@ impl GarbageCollector {
             Ok(GcProgress::Idle | GcProgress::Waiting) => {}
             Err(error) => turn.fail(&format!("revision log: {error}")),
         }
+
         self.has_more = self.is_writing;
         is_idle
     }
@@ -85,7 +93,8 @@ pub(crate) fn give_way<R: Reader>(
     if has_freed_spare {
         return log.is_gc_copying();
     }
-    let is_aborted = work.failed_bulk_ops().is_some_and(|left| log.abort_gc_copy(left));
+
+    let is_aborted = work.failed_bulk_ops().is_some_and(|remaining| log.abort_gc_copy(remaining));
     if is_aborted {
         let fields = vec![("dir", turn.config.rev_dir.to_string())];
         turn.warn("no space to rewrite a segment; trying smaller ones", fields);

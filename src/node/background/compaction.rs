@@ -37,9 +37,17 @@ pub(crate) struct CompactionTask {
     is_back_to_back: bool,
     /// Compactions up to this revision wait for no watcher, because their space is needed.
     pub(super) urgent_until: i64,
-    /// Calls waiting for a physical compaction: revision, call id and reply.
+    /// Calls waiting for a physical compaction.
     #[codec(skip)]
-    waiting: Vec<(i64, CallId, Result<Bytes, Error>)>,
+    waiting: Vec<HeldReply>,
+}
+
+/// The reply to a physical compaction, until the revisions before `revision` are removed.
+#[derive(Debug)]
+struct HeldReply {
+    revision: i64,
+    call_id: CallId,
+    reply: Result<Bytes, Error>,
 }
 
 impl CompactionTask {
@@ -50,27 +58,34 @@ impl CompactionTask {
         call_id: CallId,
         reply: Result<Bytes, Error>,
     ) {
-        self.waiting.push((revision, call_id, reply));
+        self.waiting.push(HeldReply { revision, call_id, reply });
     }
 
     pub(crate) fn callers(&self) -> impl ExactSizeIterator<Item = CallId> + '_ {
-        self.waiting.iter().map(|(_, call_id, _)| *call_id)
+        self.waiting.iter().map(|held| held.call_id)
     }
 
     pub(crate) fn cancel(&mut self, call_id: CallId) {
-        self.waiting.retain(|(_, other, _)| *other != call_id);
+        self.waiting.retain(|held| held.call_id != call_id);
     }
 
     /// Responds to the calls that wait, if a client's response has held the compaction back for too
     /// long. Returns whether it has.
     pub(super) fn release_callers(&mut self, turn: &mut Turn, is_held: bool) -> bool {
-        self.held_since = self.held_since.or(Some(turn.now)).filter(|_| is_held);
-        let is_late = self.is_held_too_long(turn);
-        for (_, call_id, reply) in self.waiting.extract_if(.., |_| is_late) {
-            turn.warn(POSTPONED, Vec::new());
-            turn.reply(call_id, reply);
+        if is_held {
+            self.held_since.get_or_insert(turn.now);
+        } else {
+            self.held_since = None;
         }
-        is_late
+        if !self.is_held_too_long(turn) {
+            return false;
+        }
+
+        for held in self.waiting.drain(..) {
+            turn.warn(POSTPONED, Vec::new());
+            turn.reply(held.call_id, held.reply);
+        }
+        true
     }
 
     pub(super) fn is_held(&self) -> bool {
@@ -81,14 +96,14 @@ impl CompactionTask {
         self.held_since.is_some_and(|since| turn.now.since(since) >= HELD_MS_MAX)
     }
 
-    /// Whether a compaction has removed some of its revisions. One that waits has not begun.
+    /// Whether a compaction has removed some of its revisions. One that only waits has not begun.
     pub(super) fn has_begun<R: Reader>(&self, state: &State<R>) -> bool {
         self.started.is_some() && state.store.is_compacting()
     }
 
-    /// Whether space may be reclaimed before the next compaction. That copies records which it
-    /// would remove, so it is only for a queue that does not drain or a round that `is_reclaiming`
-    /// already, and never under NOSPACE.
+    /// Whether space may be reclaimed before the next compaction. Reclaiming copies records that
+    /// the compaction would remove. So it is only allowed if the queue of compactions does not
+    /// drain or a round `is_reclaiming` already, and never under NOSPACE.
     pub(super) fn may_yield<R: Reader>(&self, state: &State<R>, is_reclaiming: bool) -> bool {
         (self.is_back_to_back || is_reclaiming)
             && !self.has_begun(state)
@@ -98,14 +113,12 @@ impl CompactionTask {
     /// When the next step may run. `is_urgent` is true if another compaction is queued, or the
     /// quota or the disk has little space.
     pub(super) fn due(&self, turn: &Turn, is_urgent: bool) -> Time {
-        let is_late = is_urgent
-            || self
-                .started
-                .is_some_and(|(since, _)| turn.now.since(since) >= SPEED_UP_AFTER_MS.get());
-        self.pace.due(
-            turn,
-            turn.config.compact_pause_ms.div_ceil(if is_late { PAUSE_DIVISOR } else { 1 }),
-        )
+        let has_run_long = || {
+            self.started.is_some_and(|(since, _)| turn.now.since(since) >= SPEED_UP_AFTER_MS.get())
+        };
+        let divisor = if is_urgent || has_run_long() { PAUSE_DIVISOR } else { 1 };
+
+        self.pace.due(turn, turn.config.compact_pause_ms.div_ceil(divisor))
     }
 
     /// Removes the next revisions.
@@ -115,12 +128,18 @@ impl CompactionTask {
         work: &mut WriteQueues,
         state: &mut State<R>,
     ) {
+        debug_assert!(state.store.next_compaction().is_some(), "a step without a compaction");
+
         self.pace.record_step(turn.now);
         self.started.get_or_insert((turn.now, turn.counters.keys_compacted));
+
         let State { store, backend, .. } = state;
         let mut dead = Vec::new();
-        let step = store.compact_step(backend, turn.config.compact_records, &mut |r| dead.push(r));
+        let step = store.compact_step(backend, turn.config.compact_records, &mut |revision| {
+            dead.push(revision);
+        });
         turn.counters.keys_compacted += dead.len() as u64;
+
         let compacted = store.compacted();
         for revision in dead {
             assert!(
@@ -129,6 +148,7 @@ impl CompactionTask {
             );
             backend.log.mark_dead(revision.main, revision.sub);
         }
+
         match step {
             Ok(CompactProgress::Finished(main)) => {
                 work.has_applied = true;
@@ -143,14 +163,16 @@ impl CompactionTask {
     fn finish<R: Reader>(&mut self, turn: &mut Turn, state: &mut State<R>, main: i64) {
         let compacted = state.store.compacted();
         assert!(main <= compacted, "removed what is before {main}, and {compacted} can be read");
+
         let (key, len) = norn_mvcc::Revision::new(main, 0).to_bytes(false);
         let finished = Bytes::from_static(b"finishedCompactRev");
         state.backend.set(Table::Meta, finished, key[..len].to_vec());
         turn.counters.compactions += 1;
         self.is_back_to_back = main < compacted;
+
         let (since, keys) = self.started.take().unwrap_or((turn.now, 0));
         assert!(keys <= turn.counters.keys_compacted, "{keys} keys were compacted before");
-        let (all, used) = state.db_bytes();
+        let (on_disk, in_use) = state.db_bytes();
         let hash = state.store.compaction_hash(main).map_or(0, |hash| hash.hash);
         turn.info(
             "finished scheduled compaction",
@@ -159,15 +181,16 @@ impl CompactionTask {
                 ("took", format!("{}ms", turn.now.since(since))),
                 ("number-of-keys-compacted", (turn.counters.keys_compacted - keys).to_string()),
                 ("hash", hash.to_string()),
-                ("current-db-size-bytes", all.to_string()),
-                ("current-db-size-in-use-bytes", used.to_string()),
+                ("current-db-size-bytes", on_disk.to_string()),
+                ("current-db-size-in-use-bytes", in_use.to_string()),
             ],
         );
-        for (wanted, call_id, reply) in std::mem::take(&mut self.waiting) {
-            if wanted <= main {
-                turn.reply(call_id, reply);
+
+        for held in std::mem::take(&mut self.waiting) {
+            if held.revision <= main {
+                turn.reply(held.call_id, held.reply);
             } else {
-                self.waiting.push((wanted, call_id, reply));
+                self.waiting.push(held);
             }
         }
     }

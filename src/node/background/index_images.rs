@@ -23,7 +23,7 @@ use crate::{Error, Reader, Time};
 
 /// Bytes of history verified per turn. A slow disk delivers them in a millisecond.
 const VERIFY_BYTES: Knob<usize> = Knob::new(256 << 10, 200..=4_000);
-/// The same limit in records, where each kibibyte counts as another.
+/// The same limit in records. Each kibibyte of a record counts as one more record.
 const VERIFY_RECORDS: Knob<usize> = Knob::new(512, 2..=40);
 /// An image is rewritten after this many times its size was appended, so that images are a small
 /// share of all writes.
@@ -82,7 +82,8 @@ impl IndexImages {
         self.scanned_bytes = log_bytes;
     }
 
-    /// A running compaction would keep invalidating the digests that the verification computes.
+    /// Whether history can be verified now. A running compaction would keep invalidating the
+    /// digests that the verification computes.
     pub(crate) fn can_verify<R: Reader>(&self, state: &State<R>) -> bool {
         self.unverified.is_some() && !state.store.is_compacting()
     }
@@ -125,8 +126,10 @@ impl IndexImages {
     /// operator should learn of it soon after the restart, not from a client that happens to read
     /// it.
     pub(crate) fn verify<R: Reader>(&mut self, turn: &mut Turn, state: &mut State<R>) {
-        let can_verify = self.can_verify(state);
-        let Some((from, to_main)) = self.unverified.take_if(|_| can_verify) else { return };
+        if !self.can_verify(state) {
+            return;
+        }
+        let (from, to_main) = self.unverified.take().expect("there is history to verify");
         let State { store, backend, .. } = state;
 
         // Reading the compacted records also spares the next compaction a pass over them.
@@ -154,10 +157,12 @@ impl IndexImages {
     ) {
         assert!(self.job.is_none(), "a second image begins: {:?}", self.job);
         state.commit(turn, work);
+
         let log = &state.backend.log;
         let ops = work.next_bulk.ops();
         let mut writer = log.begin_index(ops);
         writer.write(Bytes::from_static(&[VERSION]), ops);
+
         let encoder = IndexEncoder::new(state.store.current());
         let appended_at = log.appended_bytes();
         let part = ImageSection::Index { encoder, bytes: 0 };
@@ -182,15 +187,15 @@ impl IndexImages {
         if self.due(turn, work).is_none_or(|due| due > turn.now) {
             return false;
         }
-        let Some(job) = self.job.as_mut().filter(|job| !job.is_writing) else {
-            return false;
-        };
+        let job = self.job.as_mut().expect("a step is only due for a job");
         self.pace.record_step(turn.now);
+
         let step_bytes_max = turn.config.image_step_bytes;
         let image_bytes =
             usize::try_from(state.backend.log.last_index_bytes()).unwrap_or(usize::MAX);
         let step_bytes =
             (image_bytes / TARGET_STEPS.get()).clamp(step_bytes_max.div_ceil(4), step_bytes_max);
+
         let mut out = Vec::with_capacity(step_bytes + (4 << 10));
         match &mut job.part {
             ImageSection::Index { encoder, bytes } => {
@@ -210,6 +215,7 @@ impl IndexImages {
             }
             ImageSection::Complete => return true,
         }
+
         job.is_writing = true;
         job.writer.write(out.into(), work.next_bulk.ops());
         work.next_bulk.end_part(BulkPart::ImageStep);
@@ -223,6 +229,7 @@ impl IndexImages {
         assert!(matches!(job.part, ImageSection::Complete), "an image ends in {:?}", job.part);
         assert!(!job.is_writing, "an image is finished before its last chunk is on disk");
         backend.log.finish_index(job.writer, work.next_bulk.ops());
+
         let begun = job.appended_at;
         let before = self.appended_at;
         assert!(begun >= before, "an image of {begun} appended bytes replaces one of {before}");

@@ -47,10 +47,12 @@ impl LogRetention {
         let to = self.trim_to;
         let applied = state.applied;
         assert!(to <= applied, "entries up to {to} are to be trimmed, and {applied} is applied");
-        // Trims at least twice as many entries as were applied, or the in-memory log would grow.
+
+        // Trim at least twice as many entries as were applied, or the in-memory log would grow.
         let trimmed_at = std::mem::replace(&mut self.trimmed_at, state.applied);
         let newly_applied = state.applied.since(trimmed_at);
         let count = TRIM_ENTRIES_PER_TURN.max(2 * newly_applied);
+
         let storage = log.raft.storage_mut();
         let base = storage.first_index().prev();
         if self.trim_to > base {
@@ -69,6 +71,7 @@ impl LogRetention {
         let applied = state.applied;
         let before = self.decided_at;
         assert!(before <= applied, "entry {applied} is the last applied one after {before}");
+
         let is_kept = applied.since(before) <= turn.config.memory_entries;
         let has_peers = state.members.iter().nth(1).is_some();
         let divisor = if has_peers { 1 } else { SOLE_MEMBER_DIVISOR };
@@ -79,32 +82,38 @@ impl LogRetention {
         if (is_kept && !is_full && !drops_first) || applied > log.raft.storage().last_index() {
             return;
         }
+
+        // Keep the most that any rule asks for, unless the log is full.
         let mut keep_from =
             if is_kept { Index::ZERO } else { applied.minus(turn.config.catch_up_entries) };
         if has_peers {
             let megabytes = (state.backend.log.size_in_use() >> 20) / DATABASE_TO_LOG_RATIO;
             let worth = (megabytes << 20).min(usual_max / 2);
             if worth > 0 {
-                keep_from =
-                    log.raft.storage().compaction_index_for_bytes(applied, worth).min(keep_from);
+                let by_bytes = log.raft.storage().compaction_index_for_bytes(applied, worth);
+                keep_from = keep_from.min(by_bytes);
             }
         }
+
         if is_full {
             // The log is cut to half of its limit, so that not every entry cuts it again.
-            keep_from = log
-                .raft
-                .storage()
-                .compaction_index_for_bytes(applied, usual_max / 2)
-                .max(keep_from);
+            let by_bytes = log.raft.storage().compaction_index_for_bytes(applied, usual_max / 2);
+            keep_from = keep_from.max(by_bytes);
         }
+
         if !is_kept || is_full {
             self.decided_at = applied;
         }
+
         let storage = log.raft.storage_mut();
         // An error means only that this was done before.
         let _ = storage.create_snapshot(applied, state.members.conf_state(), Bytes::new());
+
         assert!(keep_from <= applied, "entries to {keep_from} go, and {applied} is applied");
-        self.trim_to = keep_from.max(self.trim_to).max(Index(drops_first.into()));
+        self.trim_to = self.trim_to.max(keep_from);
+        if drops_first {
+            self.trim_to = self.trim_to.max(Index(1));
+        }
     }
 }
 

@@ -83,7 +83,7 @@ impl SpaceReclaimer {
         self.capacity = Some(state.backend.log.size_on_disk().saturating_add(bytes));
     }
 
-    /// Whether more is dead than is free beside the copy of one segment. The collector needs space
+    /// Whether more is dead than is free after the copy of one segment. The collector needs space
     /// before it frees any, so a round must not wait until the disk is full.
     pub(super) fn is_disk_tight<R: Reader>(&self, turn: &Turn, state: &State<R>) -> bool {
         let log = &state.backend.log;
@@ -107,6 +107,7 @@ impl SpaceReclaimer {
         call_id: CallId,
     ) {
         turn.info("defragmenting", size_log_fields(turn, state));
+
         // The operator may have freed space.
         state.backend.log.lift_gc_limit();
         self.callers.push((call_id, state.store.compacted()));
@@ -136,7 +137,8 @@ impl SpaceReclaimer {
         turn: &Turn,
         work: &mut WriteQueues,
         state: &mut State<R>,
-        (is_saving, is_removing): (bool, bool),
+        is_saving: bool,
+        is_removing: bool,
         is_short: bool,
     ) -> bool {
         match self.stage {
@@ -145,8 +147,11 @@ impl SpaceReclaimer {
             {
                 self.dead_record_count = Some(state.backend.log.dead_record_count());
                 self.served = self.ready_count(state);
-                self.is_postponed &= state.store.is_compacting();
+                if !state.store.is_compacting() {
+                    self.is_postponed = false;
+                }
                 self.stage = ReclaimStage::Saving { is_taken: false };
+
                 // An empty batch begins the new segment, so that the one before it can be
                 // collected.
                 state.backend.log.roll_segment();
@@ -164,7 +169,7 @@ impl SpaceReclaimer {
     }
 
     /// Ends the round, because the collector found nothing more to do. Returns `false` if there was
-    /// none, or if a copy did not fit on the disk.
+    /// no round, or if a copy did not fit on the disk.
     pub(super) fn on_collector_idle<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -173,9 +178,11 @@ impl SpaceReclaimer {
         if self.stage != ReclaimStage::Collecting {
             return false;
         }
+
         self.stage = ReclaimStage::Idle;
         let is_complete = !state.backend.log.is_gc_short_of_space();
         state.backend.log.set_aggressive_gc(false);
+
         let served = std::mem::take(&mut self.served);
         assert!(served <= self.callers.len(), "{served} of {} callers", self.callers.len());
         let result = if is_complete { Ok(Bytes::new()) } else { Err(no_space_error(turn)) };
@@ -184,6 +191,7 @@ impl SpaceReclaimer {
             Ok(_) => turn.info("finished defragmenting directory", size_log_fields(turn, state)),
             Err(error) => turn.warn("failed to defragment", vec![("error", error.to_string())]),
         }
+
         for (call_id, _) in self.callers.drain(..served) {
             turn.reply(call_id, result.clone());
         }
@@ -195,10 +203,12 @@ impl SpaceReclaimer {
         if self.ready_count(state) > 0 {
             return true;
         }
+
         let log = &state.backend.log;
         let quota = turn.config.quota();
         let dead_max = quota.map_or(log.size_in_use(), |quota| quota / OVERDUE_QUOTA_DIVISOR);
         let has_work = self.is_running() || self.dead_record_count != Some(log.dead_record_count());
+
         // On a tight disk, a round after each compaction would let their queue grow.
         let is_last = state.store.next_compaction() == Some(state.store.compacted());
         let is_tight = (self.is_running() || is_last) && self.is_disk_tight(turn, state);
@@ -219,17 +229,19 @@ impl SpaceReclaimer {
         {
             return true;
         }
+
         let log = &state.backend.log;
         let dead = log.dead_bytes();
-        let all = log.size_on_disk();
+        let on_disk = log.size_on_disk();
         if self.dead_record_count == Some(log.dead_record_count()) || dead < DEAD_BYTES_MIN.get() {
             return false;
         }
+
         // A busy server reclaims space through its own writes, and with fewer files.
         let is_tight = is_short
             || self.is_disk_tight(turn, state)
-            || turn.config.quota().is_some_and(|quota| all > quota / 4 * 3);
-        is_tight || (dead > all / 2 && !turn.has_recent_requests())
+            || turn.config.quota().is_some_and(|quota| on_disk > quota / 4 * 3);
+        is_tight || (dead > on_disk / 2 && !turn.has_recent_requests())
     }
 }
 
@@ -243,10 +255,10 @@ fn no_space_error(turn: &Turn) -> Error {
 }
 
 fn size_log_fields<R: Reader>(turn: &Turn, state: &State<R>) -> Vec<(&'static str, String)> {
-    let (all, used) = state.db_bytes();
+    let (on_disk, in_use) = state.db_bytes();
     vec![
         ("path", turn.config.rev_dir.to_string()),
-        ("current-db-size-bytes", all.to_string()),
-        ("current-db-size-in-use-bytes", used.to_string()),
+        ("current-db-size-bytes", on_disk.to_string()),
+        ("current-db-size-in-use-bytes", in_use.to_string()),
     ]
 }

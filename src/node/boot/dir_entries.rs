@@ -5,7 +5,7 @@ use norn_storage::{DiskError, DiskRead, FileName, identity, placeholder, revlog}
 
 use crate::config::Config;
 use crate::config::layout::{
-    IMPORTED_MARKER, LINEAGE_FILE, TAKEN_OVER_DB_PREFIX, UNUSED_DB_PREFIX,
+    EXPORT_PREFIX, IMPORTED_MARKER, LINEAGE_FILE, TAKEN_OVER_DB_PREFIX, UNUSED_DB_PREFIX,
 };
 
 /// Maximum number of names in one log line. An operator needs examples, not the whole directory.
@@ -43,15 +43,18 @@ pub(super) fn find_misplaced(
     if let Some(name) = list(disk, &db)?.first() {
         return Ok(Some(db.join(name)));
     }
+
     if has_wal {
         return Ok(None);
     }
+
     let root = FileName::new("");
     let member = config.rev_dir.parent();
-    let places = [root.clone(), member.join(member.base()), FileName::new(format!("{member}.new"))];
-    for place in places.iter().filter(|place| **place != member) {
+    let candidates =
+        [root.clone(), member.join(member.base()), FileName::new(format!("{member}.new"))];
+    for dir in candidates.iter().filter(|dir| **dir != member) {
         for name in ["rev/checkpoint", "snap/db"] {
-            let file = place.join(name);
+            let file = dir.join(name);
             if is_directory(disk, &file.parent()).unwrap_or(false) && disk.len(&file)?.is_some() {
                 return Ok(Some(file));
             }
@@ -67,20 +70,31 @@ pub(super) fn find_member_file(
 ) -> Result<Option<FileName>, DiskError> {
     let identity = config.rev_dir.join(identity::FILE);
     let db = config.etcd_database_file();
-    let mut files = Vec::new();
-    files.extend(disk.len(&identity)?.map(|_| identity));
-    files.extend(is_directory(disk, &db)?.then_some(db));
+    let mut found = Vec::new();
+
+    if disk.len(&identity)?.is_some() {
+        found.push(identity);
+    }
+    if is_directory(disk, &db)? {
+        found.push(db);
+    }
+
     let is_snapshot = |name: &&String| {
         SnapName::parse(name).is_some()
             || name.ends_with(".snap.db")
             || name.starts_with(TAKEN_OVER_DB_PREFIX)
     };
-    let snap_dir = &config.snap_dir;
-    files.extend(disk.list(snap_dir)?.iter().find(is_snapshot).map(|name| snap_dir.join(name)));
-    for dir in config.next_and_old_dirs() {
-        files.extend(list(disk, &dir)?.first().map(|_| dir.clone()));
+    if let Some(name) = disk.list(&config.snap_dir)?.iter().find(is_snapshot) {
+        found.push(config.snap_dir.join(name));
     }
-    Ok(files.into_iter().next())
+
+    for dir in config.next_and_old_dirs() {
+        if !list(disk, &dir)?.is_empty() {
+            found.push(dir);
+        }
+    }
+
+    Ok(found.into_iter().next())
 }
 
 /// Whether the store was imported from `snap/db`. Up to version 0.2.0, only the renamed database
@@ -96,17 +110,11 @@ pub(super) fn was_imported(disk: &impl DiskRead, config: &Config) -> Result<bool
 
 /// Whether a file in the snapshot directory is a temporary file of Norn or etcd.
 pub(super) fn is_temporary(name: &str) -> bool {
+    const OWN_PREFIXES: [&str; 5] =
+        [EXPORT_PREFIX, "tmp-received-", "partial-received-", "tmp-placeholder", "db.tmp.norn-"];
+
     let is_etcds = name.strip_prefix("tmp").is_some_and(|rest| rest.parse::<u64>().is_ok());
-    is_etcds
-        || [
-            crate::config::layout::EXPORT_PREFIX,
-            "tmp-received-",
-            "partial-received-",
-            "tmp-placeholder",
-            "db.tmp.norn-",
-        ]
-        .iter()
-        .any(|own| name.starts_with(own))
+    is_etcds || OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// Lists entries that neither Norn nor etcd wrote. Startup logs them and leaves them alone.
@@ -121,6 +129,7 @@ pub(super) fn find_unknown(
         unknown.extend(others.map(|name| dir.join(name)));
         Ok::<(), DiskError>(())
     };
+
     let Config { wal_dir, snap_dir, rev_dir, .. } = config;
     let ends = |name: &str, endings: &[&str]| endings.iter().any(|end| name.ends_with(end));
     let own =
@@ -130,6 +139,7 @@ pub(super) fn find_unknown(
         let names = list(disk, &FileName::new(name).join(snap_dir.as_str()));
         names.is_ok_and(|names| !names.is_empty())
     };
+
     collect(&FileName::new(""), &|name| {
         !ends(name, &[".db", ".snap", ".wal"]) && !has_member(name)
     })?;
@@ -147,6 +157,7 @@ pub(super) fn find_unknown(
             || name.starts_with(UNUSED_DB_PREFIX);
         is_database || ends(name, &[".snap", ".snap.db", ".broken"])
     })?;
+
     unknown.truncate(UNKNOWN_LISTED_MAX);
     Ok(unknown)
 }

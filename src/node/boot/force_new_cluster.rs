@@ -28,7 +28,7 @@ impl Survivor<'_> {
     /// Durably removes every other member. Does nothing if this member is already the only one.
     ///
     /// All entries count as committed: this member cannot know which of the last ones were
-    /// acknowledged, and none of these may be lost.
+    /// acknowledged, and no acknowledged entry may be lost.
     pub(super) fn force_new_cluster<D: Disk>(
         mut self,
         disk: &mut D,
@@ -38,9 +38,11 @@ impl Survivor<'_> {
         // The new entries get a new term, so that a returning member cannot mistake its old entries
         // for them.
         let term = self.state.term + 1;
-        let changed = self.drop_own_removal(term);
+        let first_changed = self.drop_own_removal(term);
         let last = self.entries.last().map_or(0, |entry| entry.index.0);
         let commit = self.state.commit.max(last);
+
+        // Bring the members up to date with the entries that are not applied yet.
         for entry in self.entries.iter().filter(|entry| entry.kind == EntryKind::ConfChange) {
             if (self.applied + 1..=commit).contains(&entry.index.0) {
                 // The node will apply the entry in the same way.
@@ -49,27 +51,32 @@ impl Survivor<'_> {
                 })?;
             }
         }
+
         let changes = self.conf_changes(config);
         // The last entries may already remove the other members. Committing them normally would
         // need those members.
         let is_settled = commit == self.state.commit;
-        if changes.is_empty() && is_settled && changed.is_none() {
+        if changes.is_empty() && is_settled && first_changed.is_none() {
             return Ok((self.state, Vec::new()));
         }
-        let first = changed.unwrap_or(self.entries.len());
+
+        // Append the changes, and write them together with the entries that were rewritten.
+        let first = first_changed.unwrap_or(self.entries.len());
         self.entries.extend(changes.iter().zip(commit + 1..).map(|(change, index)| Entry {
             kind: EntryKind::ConfChange,
             term: Term(term),
             index: Index(index),
             data: codec::encode_conf_change(change),
         }));
-        let new = &self.entries[first..];
+
+        let rewritten = &self.entries[first..];
         let state = WalHardState { term, vote: 0, commit: commit + changes.len() as u64 };
-        let records: Vec<WalEntry> = new.iter().map(wal_entry).collect();
+        let records: Vec<WalEntry> = rewritten.iter().map(wal_entry).collect();
         let mut ops = Vec::new();
         let save = Save { entries: &records, state: Some(state), snapshot: None, sync: true };
         wal.append(&save, &mut ops);
         ops.iter().try_for_each(|op| disk.execute(op))?;
+
         let fields = vec![
             ("local-member-id", format!("{:x}", self.id)),
             ("commit-index", commit.to_string()),
@@ -90,6 +97,7 @@ impl Survivor<'_> {
                     change.kind == ConfChangeKind::RemoveNode && change.node_id.0 == id
                 })
         };
+
         let first = self.entries.iter().position(removes)?;
         for entry in &mut self.entries[first..] {
             if removes(entry) {
@@ -119,10 +127,12 @@ impl Survivor<'_> {
             };
             changes.push(conf_change(ConfChangeKind::AddNode, self.id, context.to_json().into()));
         }
+
         let others = self.members.iter().filter(|member| member.id != self.id);
-        changes.extend(
-            others.map(|member| conf_change(ConfChangeKind::RemoveNode, member.id, Bytes::new())),
-        );
+        for member in others {
+            changes.push(conf_change(ConfChangeKind::RemoveNode, member.id, Bytes::new()));
+        }
+
         changes
     }
 }

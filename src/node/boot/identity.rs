@@ -41,33 +41,26 @@ pub(super) fn create_identity<D: Disk>(
 ) -> Result<Identity, BootError> {
     let (id, cluster_id, peers) = match &config.start {
         Start::New { members, .. } => {
-            let own = members.iter().find(|m| m.name == config.name).ok_or_else(|| {
-                let name = &config.name;
-                BootError(format!(
-                    "couldn't find local name \"{name}\" in the initial cluster configuration"
-                ))
-            })?;
-            let mut members = members.clone();
-            members.sort_by_key(|m| m.id);
-            let peers = members
-                .iter()
-                .map(|m| {
-                    // Initial members are recorded with their names. A member that joins later has
-                    // none until it publishes it.
-                    let initial = Member { name: m.name.clone(), ..m.clone() };
-                    Peer { id: NodeId(m.id), context: initial.to_json().into() }
-                })
-                .collect();
-            (own.id, cluster_id(members.iter().map(|m| m.id)), peers)
+            let own =
+                members.iter().find(|member| member.name == config.name).ok_or_else(|| {
+                    let name = &config.name;
+                    BootError(format!(
+                        "couldn't find local name \"{name}\" in the initial cluster configuration"
+                    ))
+                })?;
+
+            (own.id, cluster_id(members.iter().map(|member| member.id)), bootstrap_peers(members))
         }
         Start::Join { cluster_id, member_id, .. } => (*member_id, *cluster_id, Vec::new()),
     };
+
     let metadata = wal_metadata(id, cluster_id);
     let wal = Wal::create(disk, config.wal_dir.clone(), metadata, config.wal_options())?;
     let mut raft = new_raft(config, id, Index::ZERO, MemStorage::new())?;
     if !peers.is_empty() {
         raft.bootstrap(peers).map_err(|error| BootError(error.to_string()))?;
     }
+
     let evidence = match &config.start {
         Start::Join { members, .. } => LearnerEvidence::at_join(members),
         _ => LearnerEvidence::default(),
@@ -75,6 +68,18 @@ pub(super) fn create_identity<D: Disk>(
     let log_id = LogId::default();
     let saved = WalHardState::default();
     Ok(Identity { id, cluster_id, log_id, raft, wal, saved, evidence, wants_checkpoint: false })
+}
+
+/// The initial members as raft's peers, in order of their ids. They are recorded with their names.
+/// A member that joins later has no name until it publishes one.
+fn bootstrap_peers(members: &[Member]) -> Vec<Peer> {
+    let mut members = members.to_vec();
+    members.sort_by_key(|member| member.id);
+
+    members
+        .iter()
+        .map(|member| Peer { id: NodeId(member.id), context: member.to_json().into() })
+        .collect()
 }
 
 /// A WAL that was opened, with its content after the snapshot `start`.
@@ -93,7 +98,8 @@ pub(super) fn restart<D: Disk>(
     disk: &mut D,
     config: &Config,
     open: OpenWal,
-    (applied, members): (u64, &Members),
+    applied: u64,
+    members: &Members,
     notes: &mut Vec<Note>,
 ) -> Result<Identity, BootError> {
     let OpenWal { owner, start, mut wal, replay, checkpoint } = open;
@@ -105,26 +111,33 @@ pub(super) fn restart<D: Disk>(
         (start.index..=last).contains(&applied),
         "entry {applied} is not in {start:?}..={last}"
     );
-    // A commit index alone is not synced, so the revision log may have applied more.
+
     // The first write has the hard state after its entries. Without a term, that write was torn,
     // and no other member has seen these entries.
     let is_unused = start.index == 0 && saved.term == 0 && applied == 0;
     if is_unused {
         entries.clear();
     }
+
+    // A commit index alone is not synced, so the revision log may have applied more.
     let mut commit = saved.commit.max(applied).max(start.index).max(proven_commit(&entries));
+
     let evidence = gather_evidence(&entries, checkpoint.as_ref());
     if config.force_new_cluster && !is_unused {
-        let members = members.clone();
-        let state = WalHardState { commit, ..saved };
-        let entries = &mut entries;
-        let evidence = &evidence;
-        let survivor = Survivor { id, members, applied, state, entries, evidence };
+        let survivor = Survivor {
+            id,
+            members: members.clone(),
+            applied,
+            state: WalHardState { commit, ..saved },
+            entries: &mut entries,
+            evidence: &evidence,
+        };
         let (state, forced) = survivor.force_new_cluster(disk, &mut wal, config)?;
         saved = state;
         commit = state.commit;
         notes.extend(forced);
     }
+
     let wants_checkpoint = evidence.is_incomplete(&entries) && !config.is_offline();
     let vote = NodeId(saved.vote);
     let hard_state = HardState { term: Term(saved.term), vote, commit: Index(commit) };
@@ -137,28 +150,25 @@ pub(super) fn restart<D: Disk>(
     };
     let storage = MemStorage::recovered(snapshot, hard_state, entries);
     let mut raft = new_raft(config, id, Index(applied), storage)?;
+
     // A member that joined is not an initial member, whatever its flags say at the next start: it
-    // waits for the leader. So does one whose flags now describe another cluster.
+    // waits for the leader. So does a member whose flags describe another cluster by now.
     if is_unused
         && let Start::New { members, .. } = &config.start
         && members.iter().any(|member| member.id == id)
         && crate::members::cluster_id(members.iter().map(|member| member.id)) == cluster_id
     {
-        // Recreates all bootstrap entries. With only some of them, the member would know too few
+        // Recreate all bootstrap entries. With only some of them, the member would know too few
         // peers to ever learn the rest.
-        let mut members = members.clone();
-        members.sort_by_key(|m| m.id);
-        let peers = members
-            .iter()
-            .map(|m| Peer { id: NodeId(m.id), context: m.to_json().into() })
-            .collect();
-        raft.bootstrap(peers).map_err(|error| BootError(error.to_string()))?;
+        raft.bootstrap(bootstrap_peers(members)).map_err(|error| BootError(error.to_string()))?;
     }
+
     // A start does not depend on this file, so an unreadable one only leaves the log ID unknown.
     let file = SnapName { term: start.term, index: start.index }.file(&config.snap_dir);
     let data = read_snapshot(disk, &file).ok().flatten().unwrap_or_default().data;
     let mut log_id = LogId::from_snapshot_data(&data);
     log_id.update(&raft);
+
     Ok(Identity { id, cluster_id, log_id, raft, wal, saved, evidence, wants_checkpoint })
 }
 
@@ -235,6 +245,7 @@ mod tests {
         };
         let normal = EntryKind::Normal;
         let change = EntryKind::ConfChange;
+
         assert_eq!(proven_commit(&log(&[])), 0);
         assert_eq!(proven_commit(&log(&[normal, change, normal])), 0);
         assert_eq!(proven_commit(&log(&[change, normal, change, normal])), 5);

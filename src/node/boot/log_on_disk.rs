@@ -17,7 +17,7 @@ use crate::peers::filter::LogOrigin;
 /// The WAL, read from one of its snapshots onwards.
 pub(super) struct LogOnDisk {
     pub(super) owner: Owner,
-    /// `None`: the beginning of the log.
+    /// The snapshot from which the log was read. `None` for the beginning of the log.
     pub(super) snapshot: Option<WalSnapshot>,
     pub(super) wal: InspectedWal,
 }
@@ -32,6 +32,7 @@ impl LogOnDisk {
         let snapshot = Wal::newest_snapshot_up_to(reader, &config.wal_dir, index)?;
         let start = snapshot.as_ref().map_or_else(WalPosition::default, position);
         let wal = InspectedWal::read(reader, &config.wal_dir, start)?;
+
         let owner =
             identity::parse_metadata(&wal.replay().metadata).ok_or_else(|| WalError::Corrupt {
                 file: config.wal_dir.clone(),
@@ -65,8 +66,8 @@ impl LogOnDisk {
 
     /// Term of an entry after the start.
     pub(super) fn term_at(&self, index: u64) -> Option<u64> {
-        let at = usize::try_from(index.checked_sub(self.start().index + 1)?).ok()?;
-        self.wal.replay().entries.get(at).map(|entry| entry.term)
+        let offset = usize::try_from(index.checked_sub(self.start().index + 1)?).ok()?;
+        self.wal.replay().entries.get(offset).map(|entry| entry.term)
     }
 
     /// The empty state as a candidate, for a member that Norn has run.
@@ -96,10 +97,11 @@ impl LogOnDisk {
             let checkpoint = Checkpoint::read(self.snapshot.as_ref());
             let verified =
                 replay_check::verify(members.clone(), Index(index), &entries, checkpoint.as_ref());
-            if let Err(BootError(why)) = verified {
-                return Ok(CandidateState::Damaged(why));
+            if let Err(BootError(reason)) = verified {
+                return Ok(CandidateState::Damaged(reason));
             }
         }
+
         Ok(CandidateState::Intact { index, fit })
     }
 
@@ -118,18 +120,22 @@ impl LogOnDisk {
         if index >= base {
             return Ok(WalFit::Continues(self.start()));
         }
+
         let older = match LogOnDisk::read(reader, config, index) {
             Ok(older) => older,
             Err(WalError::Disk(error)) => return Err(inaccessible(&error)),
             Err(_) => return Ok(WalFit::TooOld),
         };
+
         // Replaying entries reaches every checkpoint. It does not reach a snapshot sent by a
         // leader, or a restored database, whose snapshot is in term 1, before any leader.
-        let is_checkpoint =
-            |at: &WalPosition| at.term > 1 && older.term_at(at.index) == Some(at.term);
-        let mut crossed =
-            older.wal.later_snapshots().iter().filter(|at| (index + 1..=base).contains(&at.index));
+        let is_checkpoint = |snapshot: &WalPosition| {
+            snapshot.term > BOOTSTRAP_TERM.0 && older.term_at(snapshot.index) == Some(snapshot.term)
+        };
+        let later = older.wal.later_snapshots().iter();
+        let mut crossed = later.filter(|snapshot| (index + 1..=base).contains(&snapshot.index));
         let is_continuous = older.last_index() >= base && crossed.all(is_checkpoint);
+
         Ok(if is_continuous { WalFit::Continues(older.start()) } else { WalFit::TooOld })
     }
 }

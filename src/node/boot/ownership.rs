@@ -10,7 +10,7 @@ use crate::Reader;
 use crate::config::Config;
 use crate::error::boot::BootError;
 use crate::log::BOOTSTRAP_TERM;
-use crate::snapshot::import::DatabaseSummary;
+use crate::snapshot::validation::DatabaseSummary;
 
 /// The revision log beside the database. With one, Norn may have run past the database.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -21,6 +21,7 @@ pub(super) enum StoreFinding {
     Intact,
 }
 
+/// Whether the database belongs to the member of this WAL.
 pub(super) fn is_own<R: Reader>(
     reader: &R,
     config: &Config,
@@ -32,7 +33,8 @@ pub(super) fn is_own<R: Reader>(
     let start = log.start();
     let members = &database.members;
     let knows = |id| members.member(id).is_some() || members.is_removed(id);
-    // etcd commits its database before it records a snapshot, unless a leader has sent that one.
+
+    // etcd commits its database before it records a snapshot, unless a leader sent the snapshot.
     if database.index < start.index {
         let has_received = reader.len(&config.received_database_file(start.index))?.is_some();
         if has_received || store == StoreFinding::Absent {
@@ -48,14 +50,16 @@ pub(super) fn is_own<R: Reader>(
         Some(restore) => restore.conf_state.voters.contains(&NodeId(id)),
         None => members.is_empty() || knows(id),
     };
-    // Only a restore leaves keys in the initial term. Any other WAL than the one that it has
-    // written would apply old entries to them.
+
+    // Only a restore leaves keys in the initial term. Any WAL other than the one that the restore
+    // wrote would apply old entries to them.
     if database.revisions > 0 && (restore.is_some() || database.term == BOOTSTRAP_TERM.0) {
         let is_restored_wal = start.term == BOOTSTRAP_TERM.0
             && (restore.is_none() || reader.len(&snap_file(start.term, start.index))?.is_some());
         let is_replayed = log.last_index() > database.index && store != StoreFinding::Intact;
         return Ok(is_member && (is_restored_wal || !is_replayed));
     }
+
     if is_member {
         return Ok(true);
     }

@@ -19,7 +19,7 @@ pub(super) struct Findings {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum WalFinding {
-    /// There is no segment. `evidence`: a file that only a member with a WAL writes.
+    /// There is no segment. `evidence` is a file that only a member with a WAL writes.
     Absent { evidence: Option<FileName> },
     /// A required record is corrupt. The message names the file and offset.
     Damaged(String),
@@ -29,7 +29,7 @@ pub(super) enum WalFinding {
     OfOtherMember { wal: Owner, store: Owner },
     /// The WAL lacks a record that was synced when the store was last written.
     Shortened(WalMark),
-    /// `base`: index of its newest snapshot. `last`: index of its last entry.
+    /// `base` is the index of the newest snapshot, and `last` that of the last entry.
     Intact { base: u64, last: u64 },
 }
 
@@ -67,7 +67,7 @@ pub(super) enum CandidateState {
     Damaged(String),
     /// A database whose cluster does not have this member, or that was written with another WAL.
     Foreign,
-    /// `index`: the last entry that it has applied.
+    /// `index` is the last entry that the state has applied.
     Intact { index: u64, fit: WalFit },
 }
 
@@ -117,12 +117,13 @@ pub(super) enum BootRefusal {
     OnlyWal,
 }
 
-/// Decides how a member starts. `is_forced`: the operator has given `--force-new-cluster`.
+/// Decides how a member starts. `is_forced` is true with `--force-new-cluster`.
 pub(super) fn decide(findings: &Findings, is_forced: bool) -> Result<BootPlan, BootRefusal> {
     let Findings { wal, misplaced, states } = findings;
     if let Some(file) = misplaced {
         return Err(BootRefusal::Misplaced(file.clone()));
     }
+
     match wal.clone() {
         WalFinding::Absent { evidence: Some(evidence) } => Err(BootRefusal::NoWal { evidence }),
         WalFinding::Absent { evidence: None } => Ok(BootPlan::Bootstrap),
@@ -141,6 +142,7 @@ fn choose_state(
     is_forced: bool,
 ) -> Result<BootPlan, BootRefusal> {
     let CandidateStates { store, database, received, fetched, empty, is_data_dir_used } = states;
+
     // The WAL is written before the state, so a state that is ahead of it proves that acknowledged
     // entries were lost.
     for (source, state) in [(StateSource::Store, store), (StateSource::Database, database)] {
@@ -151,11 +153,13 @@ fn choose_state(
     if *database == CandidateState::Foreign {
         return Err(BootRefusal::ForeignDatabase);
     }
+
     let is_current = matches!(*store, CandidateState::Intact { index, .. } if index >= base);
-    let skips = matches!(fetched, CandidateState::Intact { fit: WalFit::Ahead, .. });
-    if skips && !is_current && !is_forced {
+    let can_skip = matches!(fetched, CandidateState::Intact { fit: WalFit::Ahead, .. });
+    if can_skip && !is_current && !is_forced {
         return Ok(BootPlan::SkipToFetched);
     }
+
     let mut candidates = vec![(StateSource::Store, store), (StateSource::Database, database)];
     if !is_current {
         candidates.extend([(StateSource::Received, received), (StateSource::Fetched, fetched)]);
@@ -167,7 +171,9 @@ fn choose_state(
         }
         _ => None,
     });
-    // Picks the newest state. On a tie the first wins, because the store needs no import.
+
+    // Pick the newest state. On a tie the first wins, because the store needs no import.
+    // `max_by_key` returns the last of equal elements, hence the reversal.
     match usable.rev().max_by_key(|(index, ..)| *index) {
         Some((_, source, start)) => Ok(BootPlan::Resume { source, start }),
         None if *is_data_dir_used => Ok(BootPlan::Fetch),
@@ -198,6 +204,7 @@ mod tests {
             continued(15),
             CandidateState::Intact { index: 30, fit: WalFit::Ahead },
         ];
+
         let pick = |number: usize, digit: u32| {
             kinds[number / kinds.len().pow(digit) % kinds.len()].clone()
         };
@@ -229,6 +236,7 @@ mod tests {
             WalFinding::LostEntries,
             WalFinding::Shortened(WalMark::default()),
         ];
+
         for states in combinations() {
             assert!(wals.iter().all(|wal| plan_for(wal.clone(), &states).is_err()), "{states:?}");
         }
@@ -243,6 +251,7 @@ mod tests {
                 assert!(is_ahead(&states.store) || is_ahead(&states.database), "{states:?}");
                 continue;
             };
+
             let usable = |state: &CandidateState| match *state {
                 CandidateState::Intact { index, fit: WalFit::Continues(_) } => Some(index),
                 _ => None,

@@ -10,6 +10,7 @@ pub(super) fn explain(refusal: BootRefusal, config: &Config) -> BootError {
     let Config { wal_dir: wal, rev_dir: rev, .. } = config;
     let db = config.etcd_database_file();
     let check = "Check --data-dir and --wal-dir and that their disks are mounted, and put back files that were moved";
+
     let describe =
         |owner: Owner| format!("member {:x} of cluster {:x}", owner.member, owner.cluster);
     BootError(match refusal {
@@ -74,6 +75,7 @@ pub(super) fn missing_state(states: &CandidateStates, base: u64, config: &Config
         (config.received_database_file(base), &states.received),
         (config.fetched_database_file(), &states.fetched),
     ];
+
     let unverified = matches!(states.empty, CandidateState::Damaged(_));
     let files =
         files.into_iter().chain(unverified.then(|| (config.wal_dir.clone(), &states.empty)));
@@ -86,5 +88,6 @@ pub(super) fn missing_state(states: &CandidateStates, base: u64, config: &Config
         CandidateState::Absent | CandidateState::Unfinished if file == config.rev_dir => Some(format!("{file} is missing")),
         _ => None,
     });
+
     problems.collect::<Vec<_>>().join(", and ")
 }

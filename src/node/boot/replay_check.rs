@@ -50,6 +50,7 @@ pub(super) fn verify(
         if entry.kind == EntryKind::ConfChange {
             replay_change(entry, &mut members, |change| evidence.limit(entry.index, change))?;
         }
+
         if let Some(checkpoint) = checkpoint.filter(|checkpoint| checkpoint.index == entry.index) {
             let mut recorded = checkpoint.members.clone();
             let replayed = members.conf_state();
@@ -64,5 +65,6 @@ pub(super) fn verify(
             }
         }
     }
+
     Ok(())
 }

@@ -34,12 +34,13 @@ pub(super) struct BootFiles<'a, D, R> {
 pub(super) type Store<R> = (RevisionLog<R>, RestoredState);
 
 impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
-    /// Creates the directories, and removes unfinished files. `is_installing`: a crash has
-    /// interrupted the installation of a snapshot, so `rev.next` and `rev.old` are its leftovers.
-    /// Otherwise they may be an operator's copies.
+    /// Creates the directories, and removes unfinished files. `is_installing` is true if a crash
+    /// has interrupted the installation of a snapshot, so that `rev.next` and `rev.old` are its
+    /// leftovers. Otherwise they may be an operator's copies.
     pub(super) fn prepare(&mut self, is_installing: bool) -> Result<(), BootError> {
         let config = self.config;
         make_dir(self.disk, &config.snap_dir)?;
+
         if is_installing {
             clear_leftovers(self.disk, config)?;
         }
@@ -48,6 +49,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
                 self.quarantine_unneeded(&dir, "no snapshot is being installed")?;
             }
         }
+
         for name in self.disk.list(&config.snap_dir)? {
             let file = config.snap_dir.join(&name);
             if dir_entries::is_temporary(&name) {
@@ -59,12 +61,14 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
                 self.quarantine_unneeded(&file, &error.to_string())?;
             }
         }
+
         let identity = config.rev_dir.join(identity::FILE);
         if self.disk.len(&identity)?.is_some()
             && Identity::read(self.disk, &config.rev_dir)?.is_none()
         {
             self.quarantine_unneeded(&identity, "it is damaged")?;
         }
+
         Ok(())
     }
 
@@ -88,6 +92,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
     pub(super) fn open(&mut self, store: InspectedLog<R>) -> Result<RevisionLog<R>, BootError> {
         let cut = store.recovered().cut.clone();
         let (log, kept) = store.open(self.disk, Some(&self.config.quarantine_dir()))?;
+
         if let Some(cut) = cut {
             let fields = vec![
                 ("file", cut.file.to_string()),
@@ -97,8 +102,10 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
             let text = "truncated the revision log after its last intact batch; the write-ahead log has these entries";
             self.notes.push((text, fields));
         }
-        self.notes
-            .extend(kept.iter().map(|to| ("moved to quarantine", vec![("to", to.to_string())])));
+        for to in kept {
+            self.notes.push(("moved to quarantine", vec![("to", to.to_string())]));
+        }
+
         Ok(log)
     }
 
@@ -109,6 +116,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
         let Some(store) = InspectedLog::read(self.disk, self.reader.clone(), dir, options)? else {
             return self.create();
         };
+
         let restored = RestoredState::scan(store.log(), self.config)?;
         Ok((self.open(store)?, restored))
     }
@@ -117,6 +125,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
     pub(super) fn create(&mut self) -> Result<Store<R>, BootError> {
         let rev_dir = &self.config.rev_dir;
         make_dir(self.disk, rev_dir)?;
+
         let options = self.config.revlog_options();
         let salt = self.config.revlog_salt();
         let log =
@@ -135,9 +144,10 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
         if self.disk.list(&dir)?.is_empty() {
             return Ok(());
         }
+
         match store {
             CandidateState::Damaged(what) => self.quarantine(&dir, what)?,
-            // The leader's snapshot supersedes it, and the disk may not have space for both.
+            // The leader's snapshot supersedes the store, and the disk may not have space for both.
             CandidateState::Intact { .. } if source == StateSource::Received => {
                 remove_store(self.disk, self.config)?;
             }
@@ -145,10 +155,8 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
                 remove_store(self.disk, self.config)?;
             }
             CandidateState::Intact { index, .. } => {
-                self.quarantine(
-                    &dir,
-                    &format!("it ends at entry {index}; a newer state replaces it"),
-                )?;
+                let reason = format!("it ends at entry {index}; a newer state replaces it");
+                self.quarantine(&dir, &reason)?;
             }
             CandidateState::Absent | CandidateState::Foreign => {
                 self.quarantine(&dir, "it has no checkpoint")?;
@@ -187,22 +195,29 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
             CandidateState::Absent | CandidateState::Unfinished | CandidateState::Foreign => {}
         }
         self.mark_import()?;
+
         // A database has no checksums for its values. If it stayed, it could be imported later,
         // when both it and the store are corrupt.
         let mut obsolete = vec![config.fetched_database_file(), config.verify_marker()];
         let mut received = config.received_databases(self.disk)?;
-        if let Some(newest) = received.last_entry().filter(|it| *it.key() > store.durable_index()) {
-            // It stays, because a corrupt WAL may have lost its record.
+        if let Some(newest) = received.last_entry()
+            && *newest.key() > store.durable_index()
+        {
+            // This database stays, because a corrupt WAL may have lost its record.
             newest.remove();
         }
         obsolete.extend(received.into_values());
-        obsolete.extend(config.force_new_cluster.then(|| config.lost_entries_marker()));
+        if config.force_new_cluster {
+            obsolete.push(config.lost_entries_marker());
+        }
+
         for file in obsolete {
             if self.disk.len(&file)?.is_some() {
                 let dir = file.parent();
                 execute_ops(self.disk, &[DiskOp::Remove { file }, DiskOp::SyncDir { dir }])?;
             }
         }
+
         // This is informational only. The data directory itself need not be readable.
         let unknown = dir_entries::find_unknown(self.disk, config).unwrap_or_default();
         if !unknown.is_empty() {
@@ -233,6 +248,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
         if self.disk.len(&file)?.is_some() || !dir_entries::was_imported(self.disk, self.config)? {
             return Ok(());
         }
+
         let ops = [
             DiskOp::Create { file: file.clone() },
             DiskOp::Sync { file: file.clone() },
@@ -248,20 +264,24 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
     /// Renames `snap/db`, which has applied the entry `index`. Otherwise a backup script that
     /// copies this file would forever save the data as of the takeover.
     fn retire_database(&mut self, index: u64, applied: u64) -> Result<FileName, BootError> {
-        let (prefix, text) = match index >= applied {
-            true => (TAKEN_OVER_DB_PREFIX, IMPORTED_NOTE),
-            false => (
+        let (prefix, text) = if index >= applied {
+            (TAKEN_OVER_DB_PREFIX, IMPORTED_NOTE)
+        } else {
+            (
                 UNUSED_DB_PREFIX,
                 "this database is older than the member's data, and is NOT used; to go back to a backup, run nornutl snapshot restore",
-            ),
+            )
         };
+
         let from = self.config.etcd_database_file();
         let dir = self.config.snap_dir.clone();
         let names = self.disk.list(&dir)?;
         let name = format!("{prefix}{index}");
-        let mut choices = std::iter::once(name.clone()).chain((2..).map(|n| format!("{name}.{n}")));
-        let to = dir
-            .join(&choices.find(|name| !names.contains(name)).expect("the iterator is infinite"));
+        let mut choices = std::iter::once(name.clone()).chain((2..).map(|i| format!("{name}.{i}")));
+        let free_name =
+            choices.find(|name| !names.contains(name)).expect("the iterator is infinite");
+        let to = dir.join(&free_name);
+
         self.notes.push((text, vec![("from", from.to_string()), ("to", to.to_string())]));
         execute_ops(
             self.disk,

@@ -16,8 +16,9 @@ use super::refusal::inaccessible;
 use crate::Reader;
 use crate::config::Config;
 use crate::error::boot::BootError;
-use crate::snapshot::import::{self, DatabaseSummary};
+use crate::snapshot::import;
 use crate::snapshot::segments::ReceivedSegments;
+use crate::snapshot::validation::DatabaseSummary;
 use crate::state::restored::RestoredState;
 
 /// The findings, and the data read for them, kept to avoid reading it again.
@@ -43,12 +44,15 @@ pub(super) fn survey<R: Reader>(reader: &R, config: &Config) -> Result<Survey<R>
         other => other?,
     };
     dir_entries::check_access(reader, config).map_err(|error| inaccessible(&error))?;
-    let misplaced =
-        dir_entries::find_misplaced(reader, config, has_wal).map_err(|e| inaccessible(&e))?;
-    let (wal, log) = match has_wal {
-        true => read_wal(reader, config).map_err(|error| inaccessible(&error))?,
-        false => (WalFinding::Absent { evidence: evidence_of_wal(reader, config)? }, None),
+    let misplaced = dir_entries::find_misplaced(reader, config, has_wal)
+        .map_err(|error| inaccessible(&error))?;
+
+    let (wal, log) = if has_wal {
+        read_wal(reader, config).map_err(|error| inaccessible(&error))?
+    } else {
+        (WalFinding::Absent { evidence: evidence_of_wal(reader, config)? }, None)
     };
+
     let findings = Findings { wal, misplaced, states: CandidateStates::default() };
     let mut survey = Survey { findings, log: None, store: None, fetched: None, is_suspect: false };
     if let Some(log) = log {
@@ -69,6 +73,7 @@ fn read_wal<R: Reader>(
         WalError::Disk(error) => Err(error),
         error => Ok((WalFinding::Damaged(error.to_string()), None)),
     };
+
     if reader.len(&config.lost_entries_marker())?.is_some() && !config.force_new_cluster {
         return Ok((WalFinding::LostEntries, None));
     }
@@ -76,6 +81,8 @@ fn read_wal<R: Reader>(
         Ok(log) => log,
         Err(error) => return damaged(error),
     };
+
+    // The store's identity file names its member, and a record that the WAL had synced.
     if let Some(identity) = Identity::read(reader, &config.rev_dir)? {
         let store = Owner { member: identity.member_id, cluster: identity.cluster_id };
         if store != log.owner {
@@ -89,18 +96,15 @@ fn read_wal<R: Reader>(
             Err(error) => return damaged(error),
         }
     }
+
     Ok((WalFinding::Intact { base: log.start().index, last: log.last_index() }, Some(log)))
 }
 
 /// Finds a file that shows that a member has run here. The empty store or empty etcd database of a
 /// first start that was interrupted before it had a WAL does not count.
 fn evidence_of_wal<R: Reader>(reader: &R, config: &Config) -> Result<Option<FileName>, BootError> {
-    match InspectedLog::read(
-        reader,
-        reader.clone(),
-        config.rev_dir.clone(),
-        config.revlog_options(),
-    ) {
+    let dir = config.rev_dir.clone();
+    match InspectedLog::read(reader, reader.clone(), dir, config.revlog_options()) {
         Err(RevLogError::Disk(error)) if !error.is_media_error() => {
             return Err(inaccessible(&error));
         }
@@ -108,14 +112,17 @@ fn evidence_of_wal<R: Reader>(reader: &R, config: &Config) -> Result<Option<File
         Ok(Some(store)) if store.log().applied_index() == 0 && !has_content(&store) => {}
         Ok(Some(_)) | Err(_) => return Ok(Some(config.rev_dir.clone())),
     }
-    if let Some(file) =
-        dir_entries::find_member_file(reader, config).map_err(|e| inaccessible(&e))?
-    {
+
+    let member_file =
+        dir_entries::find_member_file(reader, config).map_err(|error| inaccessible(&error))?;
+    if let Some(file) = member_file {
         return Ok(Some(file));
     }
+
     let db = config.etcd_database_file();
     let is_empty = reader.len(&db)?.is_none_or(|len| len == 0)
-        || import::check(reader, &db).is_ok_and(|db| db.index == 0 && db.revisions == 0);
+        || import::check(reader, &db)
+            .is_ok_and(|summary| summary.index == 0 && summary.revisions == 0);
     Ok((!is_empty).then_some(db))
 }
 
@@ -134,15 +141,19 @@ impl<R: Reader> Survey<R> {
         self.is_suspect = reader.len(&config.verify_marker())?.is_some()
             || reader.len(&config.fetched_database_file())?.is_some();
         let store = self.read_store(reader, config, log)?;
+
         let db = config.etcd_database_file();
         let has_placeholder = dir_entries::is_directory(reader, &db)?
-            || placeholder::is_placeholder(reader, &db).or_else(|e| media_error_as(false, &e))?;
+            || placeholder::is_placeholder(reader, &db)
+                .or_else(|error| media_error_as(false, &error))?;
         let has_store_files = !reader.list(&config.rev_dir)?.is_empty();
         // A crash may have come between the quarantine of the store and its rebuild.
         let suffix = format!("-{}", config.rev_dir.base());
         let quarantined = reader.list(&config.quarantine_dir()).unwrap_or_default();
         let had_store = has_store_files || quarantined.iter().any(|name| name.ends_with(&suffix));
-        let database = match read_database(reader, &db).filter(|_| !has_placeholder) {
+
+        let database = match read_database(reader, &db) {
+            _ if has_placeholder => CandidateState::Absent,
             None => CandidateState::Absent,
             Some(Err(damage)) => CandidateState::Damaged(damage),
             Some(Ok(summary)) => {
@@ -152,12 +163,14 @@ impl<R: Reader> Survey<R> {
                     _ if had_store => StoreFinding::Unusable,
                     _ => StoreFinding::Absent,
                 };
-                match ownership::is_own(reader, config, log, &summary, store)? {
-                    true => CandidateState::Intact { index, fit: log.fit(reader, config, index)? },
-                    false => CandidateState::Foreign,
+                if ownership::is_own(reader, config, log, &summary, store)? {
+                    CandidateState::Intact { index, fit: log.fit(reader, config, index)? }
+                } else {
+                    CandidateState::Foreign
                 }
             }
         };
+
         let mut states = CandidateStates {
             is_data_dir_used: has_placeholder
                 || has_store_files
@@ -166,6 +179,8 @@ impl<R: Reader> Survey<R> {
             database,
             ..CandidateStates::default()
         };
+
+        // The other candidates only matter if the store has not reached the WAL's newest snapshot.
         if !matches!(store, CandidateState::Intact { index, .. } if index >= base) {
             states.received = match read_received(reader, config, base) {
                 None => CandidateState::Absent,
@@ -179,6 +194,7 @@ impl<R: Reader> Survey<R> {
                 states.empty = log.empty_state(reader, config)?;
             }
         }
+
         self.findings.states = CandidateStates { store, ..states };
         Ok(())
     }
@@ -193,6 +209,7 @@ impl<R: Reader> Survey<R> {
             RevLogError::Disk(error) if !error.is_media_error() => Err(inaccessible(&error)),
             error => Ok(CandidateState::Damaged(ScrubError::from(error).to_string())),
         };
+
         let dir = config.rev_dir.clone();
         let options = config.revlog_options();
         let store = match InspectedLog::read(reader, reader.clone(), dir, options) {
@@ -200,27 +217,39 @@ impl<R: Reader> Survey<R> {
             Ok(None) => return Ok(CandidateState::Absent),
             Err(error) => return damaged(error),
         };
+
         let index = store.log().applied_index();
         let is_unfinished =
             index == 0 && has_content(&store) && store.has_batches_after_checkpoint();
         if is_unfinished {
             return Ok(CandidateState::Unfinished);
         }
+
         let restored = match RestoredState::read(&store, config) {
             Ok(restored) => restored,
-            Err(error) => return store.log().damage().cloned().map_or(Err(error), damaged),
+            Err(error) => {
+                return match store.log().damage() {
+                    Some(damage) => damaged(damage.clone()),
+                    None => Err(error),
+                };
+            }
         };
-        // With an index image, the older revisions were not read.
-        if let Some(image) = restored.image.filter(|_| self.is_suspect)
+
+        // With an index image, the older revisions were not read. A suspect store is read in full.
+        if let Some(image) = restored.image
+            && self.is_suspect
             && let Err(error) =
                 store.log().scan((0, 0), image, &mut |_, _, _, _| ControlFlow::Continue(()))
         {
             return damaged(error);
         }
-        let state = match index < log.start().index {
-            true => log.rebuild_from(reader, config, index, &restored.members)?,
-            false => CandidateState::Intact { index, fit: log.fit(reader, config, index)? },
+
+        let state = if index < log.start().index {
+            log.rebuild_from(reader, config, index, &restored.members)?
+        } else {
+            CandidateState::Intact { index, fit: log.fit(reader, config, index)? }
         };
+
         self.store = Some((store, restored));
         Ok(state)
     }
@@ -238,6 +267,7 @@ impl<R: Reader> Survey<R> {
         };
         let DatabaseSummary { index, term, .. } = summary;
         self.fetched = Some(summary);
+
         // Past its commit index, this log may contain entries of a deposed leader.
         let commit = log.wal.replay().state.map_or(0, |state| state.commit);
         let diverges = index > commit && log.term_at(index) != Some(term);
@@ -246,11 +276,12 @@ impl<R: Reader> Survey<R> {
     }
 }
 
+/// Returns `value` for a media error, which means damage. Any other error refuses the start.
 fn media_error_as<T>(value: T, error: &DiskError) -> Result<T, BootError> {
     if error.is_media_error() { Ok(value) } else { Err(inaccessible(error)) }
 }
 
-/// Checks a whole database. `None`: there is no such file. The error names the file.
+/// Checks a whole database. `None` if there is no such file. The error names the file.
 fn read_database<R: Reader>(
     reader: &R,
     file: &FileName,

@@ -19,16 +19,17 @@ pub(super) fn read_recorded_membership<D: DiskRead>(
     applied: u64,
 ) -> Result<RecordedMembership, BootError> {
     let mut snapshot = Snapshot::default();
-    if let Some(at) = log.snapshot.as_ref().filter(|at| at.index > 0) {
-        let name = SnapName { term: at.term, index: at.index };
+    if let Some(record) = log.snapshot.as_ref().filter(|record| record.index > 0) {
+        let name = SnapName { term: record.term, index: record.index };
         snapshot = read_snapshot(disk, &name.file(&config.snap_dir))?.unwrap_or_default();
-        snapshot.index = Index(at.index);
-        snapshot.term = Term(at.term);
+        snapshot.index = Index(record.index);
+        snapshot.term = Term(record.term);
         if snapshot.conf_state.voters.is_empty() {
-            snapshot.conf_state = codec::decode_conf_state(at.conf_state.clone())
+            snapshot.conf_state = codec::decode_conf_state(record.conf_state.clone())
                 .map_err(|error| BootError(format!("write-ahead log snapshot record: {error}")))?;
         }
     }
+
     let entries = &log.wal.replay().entries;
     let count = entries.partition_point(|entry| entry.index <= applied);
     Ok(RecordedMembership { snapshot, entries: decode_entries(&entries[..count])? })

@@ -41,12 +41,17 @@ impl<R: Reader> Inspection<R> {
     ) -> Result<(), BootError> {
         let mut segments = disk.list(&config.wal_dir)?;
         segments.retain(|name| name.ends_with(".wal"));
-        let ([segment], true) = (&segments[..], self.is_unused()) else { return Ok(()) };
+        let [segment] = &segments[..] else { return Ok(()) };
+        if !self.is_unused() {
+            return Ok(());
+        }
+
         for dir in [&config.rev_dir, &config.snap_dir] {
             if !disk.list(dir)?.is_empty() {
                 quarantine::move_into(disk, &config.quarantine_dir(), dir)?;
             }
         }
+
         let from = config.wal_dir.join(segment);
         let mut ops = Vec::new();
         let to = quarantine::reserve_wal_copy(disk, &from, &mut ops)?;

@@ -9,7 +9,7 @@ use norn_raft::Index;
 
 use crate::auth::{Credentials, log_index};
 use crate::ids::CallId;
-use crate::input::Method;
+use crate::method::Method;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::{Error, Reader, Time};
@@ -43,28 +43,26 @@ impl CallsAwaitingToken {
         method: Method,
         body: &Bytes,
     ) -> Result<bool, Error> {
-        let Credentials::Token(text) = &turn.credentials else { return Ok(false) };
-        let Some(index) = log_index(text).filter(|index| *index > state.applied) else {
+        let Credentials::Token(token) = &turn.credentials else { return Ok(false) };
+        let Some(index) = log_index(token).filter(|index| *index > state.applied) else {
             return Ok(false);
         };
         if !state.auth.is_enabled() {
             return Ok(false);
         }
+
         if self.waiting.len() >= turn.config.limits.held_proposals {
             return Err(Error::TooManyRequests);
         }
-        let deadline = turn.now + turn.config.request_timeout_ms();
-        let body = body.clone();
-        let credentials = turn.credentials.clone();
-        let unconfirmed_since = Some(turn.ids.next());
+
         self.waiting.push(CallAwaitingToken {
             call_id,
             method,
-            body,
-            credentials,
+            body: body.clone(),
+            credentials: turn.credentials.clone(),
             index,
-            deadline,
-            unconfirmed_since,
+            deadline: turn.now + turn.config.request_timeout_ms(),
+            unconfirmed_since: Some(turn.ids.next()),
         });
         Ok(true)
     }
@@ -87,8 +85,8 @@ impl CallsAwaitingToken {
 
     /// Removes and returns the calls whose entry is applied or whose deadline has passed.
     pub(crate) fn take_due(&mut self, now: Time, applied: Index) -> Vec<CallAwaitingToken> {
-        let due = |call: &mut CallAwaitingToken| call.index <= applied || call.deadline <= now;
-        self.waiting.extract_if(.., due).collect()
+        let is_due = |call: &mut CallAwaitingToken| call.index <= applied || call.deadline <= now;
+        self.waiting.extract_if(.., is_due).collect()
     }
 
     pub(crate) fn cancel(&mut self, call_id: CallId) {

@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 
-use norn_raft::{Message, RawNode};
+use norn_raft::{Message, MessageKind, RawNode};
 
 use super::proposals::{PROPOSAL_BYTES, has_room_for};
 use crate::Time;
@@ -15,7 +15,7 @@ use crate::peers::outbox::payload_bytes;
 use crate::turn::Turn;
 use crate::turn::dropped::DropReason;
 
-/// The queue holds as many payload bytes as may be uncommitted, and at least these; further
+/// The queue holds as many payload bytes as may be uncommitted, and at least this many. Further
 /// proposals are dropped. No member forwards that much during a leadership transfer.
 const CAPACITY_BYTES_MIN: u64 = 16 * PROPOSAL_BYTES.production() as u64;
 
@@ -28,11 +28,15 @@ pub(crate) struct ForwardedProposals {
 
 impl ForwardedProposals {
     pub(crate) fn enqueue(&mut self, turn: &mut Turn, message: Message) {
+        debug_assert_eq!(message.kind, MessageKind::Prop, "only proposals are queued");
+
         let bytes = payload_bytes(&message);
         let capacity = turn.config.limits.uncommitted_bytes.max(CAPACITY_BYTES_MIN);
         if self.bytes + bytes > capacity {
-            return turn.log_drop(DropReason::ProposalBacklog, &message);
+            turn.log_drop(DropReason::ProposalBacklog, &message);
+            return;
         }
+
         self.bytes += bytes;
         self.waiting.push_back((turn.now, message));
     }
@@ -42,7 +46,7 @@ impl ForwardedProposals {
         self.waiting.front().is_some_and(|(_, message)| has_room_for(raft, payload_bytes(message)))
     }
 
-    /// Removes and returns the oldest proposal, if raft has room for it. Those older than two
+    /// Removes and returns the oldest proposal, if raft has room for it. Proposals older than two
     /// election timeouts are dropped, since their callers may have given up.
     pub(crate) fn pop(&mut self, turn: &mut Turn, raft: &RawNode) -> Option<Message> {
         let timeout = 2 * turn.config.election_ms();
@@ -50,6 +54,7 @@ impl ForwardedProposals {
         while self.can_pop(raft) {
             let (since, message) = self.waiting.pop_front()?;
             self.bytes -= payload_bytes(&message);
+            debug_assert!(self.bytes == 0 || !self.waiting.is_empty(), "bytes without a proposal");
 
             if turn.now.since(since) <= timeout {
                 return Some(message);

@@ -85,11 +85,12 @@ impl HashQueue {
         call_id: CallId,
         body: Bytes,
     ) -> Result<Dispatch, Error> {
-        let r: pb::HashKvRequest = decode(body)?;
-        if let Ok(known) = state.store.hash(r.revision).map_err(Error::from_infallible)? {
+        let request: pb::HashKvRequest = decode(body)?;
+        if let Ok(known) = state.store.hash(request.revision).map_err(Error::from_infallible)? {
             return Ok(Dispatch::Respond(hash_kv_reply(&state.header(), &known)));
         }
-        self.enqueue(call_id, HashTarget::At(r.revision))
+
+        self.enqueue(call_id, HashTarget::At(request.revision))
     }
 
     /// Handles a Hash call.
@@ -117,6 +118,7 @@ impl HashQueue {
         let Some(mut running) = self.running.take().or_else(|| self.start_next(turn, state)) else {
             return;
         };
+
         let records = turn.config.compact_records.min(RECORDS_MAX.get());
         let header = &running.header;
         let reply = match &mut running.scan {
@@ -129,12 +131,10 @@ impl HashQueue {
                 hash.map(|hash| hash.map(|hash| hash_kv_reply(header, &hash))).map_err(Error::from)
             }
         };
-        let Some(result) = reply.transpose() else {
-            self.running = Some(running);
-            return;
-        };
-        match result {
-            Ok(reply) => turn.reply(running.call_id, Ok(reply)),
+
+        match reply {
+            Ok(None) => self.running = Some(running),
+            Ok(Some(reply)) => turn.reply(running.call_id, Ok(reply)),
             Err(error) => turn.fail_call(running.call_id, error),
         }
     }
@@ -142,12 +142,15 @@ impl HashQueue {
     /// Starts the next hash that must be computed. Earlier calls whose hash is already known get
     /// their response.
     fn start_next<R: Reader>(&mut self, turn: &mut Turn, state: &State<R>) -> Option<RunningHash> {
+        debug_assert!(self.running.is_none(), "two hashes run at once");
+
         while let Some((call_id, target)) = self.waiting.pop_front() {
             let header = state.header();
             let HashTarget::At(revision) = target else {
                 let scan = Scan::All(StateHash::begin(&state.backend, state.store.current()));
                 return Some(RunningHash { call_id, target, header, scan });
             };
+
             match state.store.hash(revision).map_err(Error::from_infallible) {
                 Ok(Err(scan)) => {
                     return Some(RunningHash { call_id, target, header, scan: Scan::At(scan) });
@@ -161,17 +164,17 @@ impl HashQueue {
 }
 
 fn hash_reply(header: &Header, hash: u32) -> Bytes {
-    let mut w = Writer::default();
-    w.header(header);
-    w.uint(2, u64::from(hash));
-    w.finish()
+    let mut writer = Writer::default();
+    writer.header(header);
+    writer.uint(2, u64::from(hash));
+    writer.finish()
 }
 
 fn hash_kv_reply(header: &Header, hash: &KvHash) -> Bytes {
-    let mut w = Writer::default();
-    w.header(header);
-    w.uint(2, u64::from(hash.hash));
-    w.int(3, hash.compact_revision);
-    w.int(4, hash.hash_revision);
-    w.finish()
+    let mut writer = Writer::default();
+    writer.header(header);
+    writer.uint(2, u64::from(hash.hash));
+    writer.int(3, hash.compact_revision);
+    writer.int(4, hash.hash_revision);
+    writer.finish()
 }

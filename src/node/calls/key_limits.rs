@@ -65,7 +65,9 @@ impl KeyLimits {
         for key in keys {
             let limits = self.limits_of(key);
             if !limits.is_empty() && index.live(key).is_none() {
-                limits.into_iter().for_each(|limit| *created.entry(limit).or_default() += 1);
+                for limit in limits {
+                    *created.entry(limit).or_default() += 1;
+                }
             }
         }
 

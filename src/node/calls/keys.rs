@@ -4,15 +4,14 @@ use bytes::Bytes;
 use norn_mvcc::TxnRequest;
 use norn_proto::etcdserverpb as pb;
 
-use super::Calls;
-use super::cold::{put_would_block, txn_would_block};
 use super::key_limits::KeyLimits;
 use super::quota::check_quota;
-use crate::chunked_reads::ChunkedReads;
+use super::{Calls, responses};
 use crate::command::Command;
 use crate::command::cost::{put_cost, txn_cost};
 use crate::encoding::convert::{self, decode};
 use crate::ids::CallId;
+use crate::large_reads::{LargeReads, put_would_block, txn_would_block};
 use crate::state::State;
 use crate::turn::Turn;
 use crate::turn::dispatch::{Dispatch, ReadKind};
@@ -21,17 +20,18 @@ use crate::{Error, Reader};
 pub(crate) fn range<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
-    chunked_reads: &mut ChunkedReads,
+    large_reads: &mut LargeReads,
     call_id: CallId,
     body: Bytes,
 ) -> Result<Dispatch, Error> {
-    let r: pb::RangeRequest = decode(body)?;
-    let request = convert::range_request(&r)?;
-    if !r.serializable {
+    let message: pb::RangeRequest = decode(body)?;
+    let request = convert::range_request(&message)?;
+    if !message.serializable {
         return Ok(Dispatch::ReadIndex(ReadKind::Range(request)));
     }
+
     state.check_range(turn, &request.range)?;
-    chunked_reads.serve_range(turn, &state.view(), call_id, &request)
+    responses::serve_range(turn, &state.view(), large_reads, call_id, &request)
 }
 
 pub(crate) fn put<R: Reader>(
@@ -40,58 +40,65 @@ pub(crate) fn put<R: Reader>(
     calls: &mut Calls,
     body: Bytes,
 ) -> Result<Dispatch, Error> {
-    let r: pb::PutRequest = decode(body.clone())?;
-    check_quota(turn, state, &mut calls.proposals, put_cost(&r))?;
-    let request = convert::put_request(&r);
+    let message: pb::PutRequest = decode(body.clone())?;
+    check_quota(turn, state, &mut calls.proposals, put_cost(&message))?;
+
+    let request = convert::put_request(&message);
     request.check()?;
-    if put_would_block(state, &r)? {
+    if put_would_block(&state.view(), &message)? {
         return Ok(Dispatch::WouldBlock(body));
     }
 
     // With either flag, a put fails unless its key exists.
-    let created_key = Some(&request.key).filter(|_| !r.ignore_value && !r.ignore_lease);
+    let can_create = !message.ignore_value && !message.ignore_lease;
+    let created_key = can_create.then_some(&request.key);
     if let Err(exceeded) = calls.key_limits.check(state.store.index(), created_key) {
-        // The error tells something about the keys, so the permissions come first.
+        // The error reveals something about the keys, so the permissions come first.
         let caller = state.caller(turn)?;
         state.check_put(&caller, &request)?;
         return Err(calls.key_limits.reject(turn, &exceeded));
     }
-    Ok(Dispatch::Propose(Command::Put(r)))
+
+    Ok(Dispatch::Propose(Command::Put(message)))
 }
 
 pub(crate) fn delete(body: Bytes) -> Result<Dispatch, Error> {
-    let r: pb::DeleteRangeRequest = decode(body)?;
-    if r.key.is_empty() {
+    let message: pb::DeleteRangeRequest = decode(body)?;
+    if message.key.is_empty() {
         return Err(Error::EmptyKey);
     }
-    Ok(Dispatch::Propose(Command::DeleteRange(r)))
+
+    Ok(Dispatch::Propose(Command::DeleteRange(message)))
 }
 
 pub(crate) fn txn<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
     calls: &mut Calls,
-    chunked_reads: &mut ChunkedReads,
+    large_reads: &mut LargeReads,
     call_id: CallId,
     body: Bytes,
 ) -> Result<Dispatch, Error> {
-    let r: pb::TxnRequest = decode(body.clone())?;
-    check_quota(turn, state, &mut calls.proposals, txn_cost(&r))?;
-    let request = convert::txn_request(&r)?;
+    let message: pb::TxnRequest = decode(body.clone())?;
+    check_quota(turn, state, &mut calls.proposals, txn_cost(&message))?;
+
+    let request = convert::txn_request(&message)?;
     norn_mvcc::check_txn(&request, turn.config.txn_ops_max)?;
-    if txn_would_block(state, &r)? {
+    if txn_would_block(&state.view(), &message)? {
         return Ok(Dispatch::WouldBlock(body));
     }
+
     if !request.is_read_only() {
-        check_key_limits(turn, state, &mut calls.key_limits, &r, &request)?;
-        return Ok(Dispatch::Propose(Command::Txn(r)));
+        check_key_limits(turn, state, &mut calls.key_limits, &message, &request)?;
+        return Ok(Dispatch::Propose(Command::Txn(message)));
     }
-    if !is_serializable(&r) {
+    if !is_serializable(&message) {
         return Ok(Dispatch::ReadIndex(ReadKind::Txn(request)));
     }
+
     let caller = state.caller(turn)?;
     state.check_txn(&caller, &request)?;
-    chunked_reads.serve_txn(turn, &state.view(), call_id, &request)
+    responses::serve_txn(turn, &state.view(), large_reads, call_id, &request)
 }
 
 /// Checks the puts that a transaction would run in the present state. A conditional update of a key
@@ -107,7 +114,7 @@ fn check_key_limits<R: Reader>(
         return Ok(());
     }
 
-    // Comparisons can be expensive, and the error tells something about the keys.
+    // Comparisons can be expensive, and the error reveals something about the keys.
     let caller = state.caller(turn)?;
     state.check_txn(&caller, request)?;
 
@@ -132,8 +139,8 @@ fn all_put_keys(txn: &pb::TxnRequest) -> Vec<&Bytes> {
 
 /// Whether every range of a transaction may be served from local state. Also true for a transaction
 /// without operations.
-fn is_serializable(r: &pb::TxnRequest) -> bool {
-    r.success.iter().chain(&r.failure).all(|op| match &op.request {
+fn is_serializable(txn: &pb::TxnRequest) -> bool {
+    txn.success.iter().chain(&txn.failure).all(|op| match &op.request {
         Some(pb::request_op::Request::RequestRange(range)) => range.serializable,
         _ => false,
     })

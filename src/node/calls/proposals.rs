@@ -27,8 +27,8 @@ pub(crate) const PROPOSAL_BYTES: Knob<usize> = Knob::new(1 << 20, 100..=4_000);
 const RETAINED_BYTES_MAX: usize = 16 << 20;
 
 /// Stamps this member's own forwarded requests with the current term. Raft, in etcd too, drops a
-/// message of an earlier term, so a deposed leader cannot pass them on to its successor. Membership
-/// changes are never retried, and stay unbound.
+/// message of an earlier term, so a deposed leader cannot pass the requests on to its successor.
+/// Membership changes are never retried, and stay unbound.
 pub(crate) fn bind_to_term(proposal: &mut Message, raft: &RawNode) {
     let is_request = proposal.entries.iter().all(|entry| entry.kind == EntryKind::Normal);
     if proposal.from == raft.id() && proposal.to == raft.leader() && is_request {
@@ -37,7 +37,7 @@ pub(crate) fn bind_to_term(proposal: &mut Message, raft: &RawNode) {
 }
 
 /// Whether raft accepts a proposal of this many bytes, as far as its limit on uncommitted bytes is
-/// concerned. Only a leader has any.
+/// concerned. Only a leader has uncommitted bytes.
 pub(crate) fn has_room_for(raft: &RawNode, bytes: u64) -> bool {
     let uncommitted = raft.uncommitted_bytes();
     let limit = raft.config().uncommitted_bytes_max;
@@ -111,6 +111,7 @@ impl Proposals {
         self.held.retain(|(id, _)| {
             let caller = pending.get(id).and_then(|proposal| proposal.call_id);
             let Some(caller) = caller.filter(|caller| predicate(*caller)) else { return true };
+
             pending.remove(id);
             callers.push(caller);
             false
@@ -122,9 +123,9 @@ impl Proposals {
     pub(crate) fn remove_queued_internal(&mut self, predicate: impl Fn(&Command) -> bool) {
         let pending = &mut self.pending;
         self.held.retain(|(id, data)| {
-            let is_own = pending.get(id).is_some_and(|proposal| proposal.call_id.is_none());
-            let command = is_own.then(|| Command::decode(data.clone()).ok()).flatten();
-            let is_dropped = command.is_some_and(|(_, command)| predicate(&command));
+            let is_internal = pending.get(id).is_some_and(|proposal| proposal.call_id.is_none());
+            let is_dropped = is_internal
+                && Command::decode(data.clone()).is_ok_and(|(_, command)| predicate(&command));
             if is_dropped {
                 pending.remove(id);
             }
@@ -165,6 +166,7 @@ impl Proposals {
         if self.held.len() >= turn.config.limits.held_proposals {
             return Err(Error::TooManyRequests);
         }
+
         // A client that is authenticating has no user yet.
         let is_authenticate = matches!(command, Command::Auth(AuthRequest::Authenticate(_)));
         let caller = if is_authenticate { Caller::default() } else { state.caller(turn)? };
@@ -173,8 +175,9 @@ impl Proposals {
         if data.len() > turn.config.request_bytes_max {
             return Err(Error::RequestTooLarge);
         }
+
         turn.journal.record_proposal(call_id, id);
-        let is_physical = matches!(command, Command::Compaction(r) if r.physical);
+        let is_physical = matches!(command, Command::Compaction(request) if request.physical);
         let proposal = Proposal::new(Some(call_id), turn.now, is_physical);
         self.enqueue(turn, id, data, proposal);
         Ok(())
@@ -199,10 +202,9 @@ impl Proposals {
         fields: &[u8],
     ) -> u64 {
         let id = turn.ids.next();
-        let caller = match auth.is_enabled() {
-            true => Caller::root(auth.revision()),
-            false => Caller::default(),
-        };
+        let caller =
+            if auth.is_enabled() { Caller::root(auth.revision()) } else { Caller::default() };
+
         let data = [&command.encode(&CommandHeader::new(id, caller)), fields].concat();
         let proposal = Proposal::new(None, turn.now, false);
         self.enqueue(turn, id, data.into(), proposal);
@@ -215,8 +217,10 @@ impl Proposals {
         assert!(other.is_none(), "request id {id:x} is taken by {other:?}");
         let last = self.deadlines.back().map(|(last, _)| *last);
         assert!(last <= Some(deadline), "deadline {deadline:?} after {last:?}");
+
         self.deadlines.push_back((deadline, id));
         self.held.push((id, data));
+
         let held = self.queued_count();
         let pending = self.len();
         let deadlines = self.deadlines.len();
@@ -232,12 +236,17 @@ impl Proposals {
     /// Submits queued proposals to raft, which must be accepting proposals. Those for which it has
     /// no room stay queued, where they still count against their clients' memory.
     pub(crate) fn flush(&mut self, turn: &mut Turn, raft: &mut RawNode) {
-        let all = std::mem::take(&mut self.held);
+        let queued = std::mem::take(&mut self.held);
         let has_leader = !raft.leader().is_none();
-        assert!(has_leader, "{} proposals are submitted to raft, which would drop them", all.len());
-        let mut rest = all.into_iter().peekable();
+        assert!(
+            has_leader,
+            "{} proposals are submitted to raft, which would drop them",
+            queued.len()
+        );
+        let mut rest = queued.into_iter().peekable();
 
         while rest.peek().is_some_and(|(_, data)| has_room_for(raft, data.len() as u64)) {
+            // Fill one message. Its first proposal may exceed the size limit.
             let mut ids = Vec::new();
             let mut batch = Vec::new();
             let mut bytes = 0;
@@ -251,6 +260,7 @@ impl Proposals {
                 ids.push(id);
                 batch.push(data);
             }
+
             assert!(
                 bytes <= PROPOSAL_BYTES.get() || ids.len() == 1,
                 "{bytes} bytes in one message"
@@ -265,10 +275,15 @@ impl Proposals {
         self.held.extend(rest);
     }
 
+    /// Notes that a proposal was submitted in `term`, and keeps its request for a retry.
     fn record_submitted(&mut self, id: u64, term: Term, data: &Bytes) {
         let Some(proposal) = self.pending.get_mut(&id) else { return };
+        debug_assert!(proposal.term.is_none(), "request {id:x} is submitted twice");
+        debug_assert!(proposal.retained.is_none(), "the retained bytes of {id:x} count twice");
+
         proposal.term = Some(term);
         self.oldest_term.get_or_insert(term);
+
         // An internal proposal, such as the revocation of an expired lease, may be wrong under
         // another leader.
         if proposal.call_id.is_some() && self.retained_bytes + data.len() <= RETAINED_BYTES_MAX {
@@ -282,6 +297,7 @@ impl Proposals {
         if self.oldest_term.is_none_or(|oldest| oldest >= term) {
             return;
         }
+
         let capacity = turn.config.limits.held_proposals.saturating_sub(self.held.len());
         let mut retried = Vec::new();
         let mut failed = Vec::new();
@@ -289,17 +305,23 @@ impl Proposals {
             if proposal.term.take_if(|submitted| *submitted < term).is_none() {
                 continue;
             }
+
             let data = proposal.retained.take();
             self.retained_bytes -= data.as_ref().map_or(0, Bytes::len);
-            match data.filter(|_| proposal.call_id.is_some() && retried.len() < capacity) {
-                Some(data) => retried.push((*id, data)),
-                None => failed.push(*id),
+
+            let can_retry = proposal.call_id.is_some() && retried.len() < capacity;
+            match data {
+                Some(data) if can_retry => retried.push((*id, data)),
+                _ => failed.push(*id),
             }
         }
+
+        // The retried proposals are older than the queued ones, so they go first.
         self.held.splice(..0, retried);
         for id in failed {
             self.fail(turn, id, Error::TimeoutDueToLeaderFail);
         }
+
         self.oldest_term = self.pending.values().filter_map(|proposal| proposal.term).min();
     }
 
@@ -329,6 +351,7 @@ impl Proposals {
         liveness: &PeerLiveness,
         state: &State<R>,
     ) {
+        // Pop the deadlines that have passed, and those of proposals that have ended.
         let mut late = Vec::new();
         while let Some((deadline, id)) = self.deadlines.front().copied() {
             let waits = deadline > turn.now;
@@ -336,18 +359,23 @@ impl Proposals {
             if waits && is_known {
                 break;
             }
+
             self.deadlines.pop_front();
-            late.extend(is_known.then_some(id));
+            if is_known {
+                late.push(id);
+            }
         }
         if late.is_empty() {
             return;
         }
+
         // A proposal that was never submitted to a leader has definitely not been applied, and now
         // never will be.
         late.sort_unstable();
         let is_late = |(id, _): &mut (u64, Bytes)| late.binary_search(id).is_ok();
         let mut held: Vec<u64> = self.held.extract_if(.., is_late).map(|(id, _)| id).collect();
         held.sort_unstable();
+
         for id in late {
             let Some(proposal) = self.pending.get(&id) else { continue };
             let error = if held.binary_search(&id).is_ok() {

@@ -29,10 +29,8 @@ pub(crate) fn check_quota_at_apply<R: Reader>(
     proposals: &mut Proposals,
     cost: u64,
 ) -> Result<(), Error> {
-    match state.applied <= state.replay_until {
-        true => Ok(()),
-        false => check_quota(turn, state, proposals, cost),
-    }
+    let is_replay = state.applied <= state.replay_until;
+    if is_replay { Ok(()) } else { check_quota(turn, state, proposals, cost) }
 }
 
 /// Rejects a request that exceeds the quota, and raises the NOSPACE alarm.
@@ -45,14 +43,17 @@ pub(crate) fn check_quota<R: Reader>(
     if cost == 0 || fits_quota(turn, state, cost) {
         return Ok(());
     }
+
     raise_no_space(turn, state, proposals, state.id, AlarmCause { is_disk_full: false });
     Err(Error::NoSpace)
 }
 
 /// Whether the store has reached its quota, unless a compaction removes something.
 pub(crate) fn is_quota_used_up<R: Reader>(turn: &Turn, state: &State<R>, cost: u64) -> bool {
-    let (all, used) = state.db_bytes();
-    turn.config.quota().is_some_and(|quota| all.min(used + UNUSED_BYTES_MAX) + cost >= quota)
+    let Some(quota) = turn.config.quota() else { return false };
+    let (on_disk, in_use) = state.db_bytes();
+
+    on_disk.min(in_use + UNUSED_BYTES_MAX) + cost >= quota
 }
 
 /// Whether a compaction must stop waiting for readers, in order to end before writes are refused.
@@ -61,8 +62,8 @@ pub(crate) fn is_overshoot_half_used<R: Reader>(turn: &Turn, state: &State<R>) -
     turn.config.quota().is_some_and(|quota| state.backend.log.size_in_use() >= halfway(quota))
 }
 
-/// A compaction may have waited for a reader, where etcd's would have ended. So no alarm is raised
-/// before its result is known.
+/// Whether a request of this cost may run. A compaction may have waited for a reader, where etcd's
+/// would have ended, so no alarm is raised before the compaction's result is known.
 fn fits_quota<R: Reader>(turn: &Turn, state: &State<R>, cost: u64) -> bool {
     let Some(quota) = turn.config.quota() else { return true };
     let log = &state.backend.log;
@@ -83,6 +84,7 @@ pub(crate) fn raise_no_space<R: Reader>(
     if is_alarm_proposed(state, proposals) || state.alarms.out_of_space().any(|id| id == member) {
         return;
     }
+
     turn.warn(
         "database space exceeded; raising alarm",
         vec![("local-member-id", state.id.to_string()), ("member-id", member.to_string())],
@@ -97,18 +99,13 @@ pub(crate) fn disarm_no_space<R: Reader>(
     proposals: &mut Proposals,
     member: NodeId,
 ) {
-    if !is_alarm_proposed(state, proposals) {
-        let fields = vec![("member-id", member.to_string())];
-        turn.info("a quorum has disk space again; disarming alarm", fields);
-        propose_alarm(
-            turn,
-            state,
-            proposals,
-            member,
-            AlarmAction::Deactivate,
-            AlarmCause::default(),
-        );
+    if is_alarm_proposed(state, proposals) {
+        return;
     }
+
+    let fields = vec![("member-id", member.to_string())];
+    turn.info("a quorum has disk space again; disarming alarm", fields);
+    propose_alarm(turn, state, proposals, member, AlarmAction::Deactivate, AlarmCause::default());
 }
 
 fn is_alarm_proposed<R: Reader>(state: &State<R>, proposals: &Proposals) -> bool {
@@ -128,11 +125,8 @@ fn propose_alarm<R: Reader>(
         member_id: member.0,
         alarm: pb::AlarmType::Nospace.into(),
     };
-    let id = proposals.propose_extended(
-        turn,
-        &state.auth,
-        &Command::Alarm(request),
-        &cause.encode_to_vec(),
-    );
+    let command = Command::Alarm(request);
+
+    let id = proposals.propose_extended(turn, &state.auth, &command, &cause.encode_to_vec());
     state.alarms.proposed = Some(id);
 }

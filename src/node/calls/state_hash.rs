@@ -19,7 +19,7 @@ const TABLES_BEFORE_KEYS: [Table; 5] =
 const TABLES_AFTER_KEYS: [Table; 3] = [Table::Members, Table::MembersRemoved, Table::Meta];
 const SKIPPED_META_KEYS: [&[u8]; 4] =
     [b"term", b"consistent_index", b"storageVersion", ORIGINAL_VERSION_KEY.as_bytes()];
-/// Every this many bytes of a record count as one more record against the budget of a step.
+/// A record counts once more against the budget of a step for each this many bytes.
 const BYTES_PER_WORK_UNIT: Knob<usize> = Knob::new(1 << 10, 16..=128);
 
 /// An incremental hash of the state as of its start. No history may be removed until it is done.
@@ -31,8 +31,8 @@ pub(super) struct StateHash {
     /// Rows of the leases. They are hashed after the keys, from `next_lease` on.
     leases: Rows,
     next_lease: Option<Bytes>,
-    /// Checksum and length of the tables after the leases. They are hashed first, because they may
-    /// change while the others are read.
+    /// Checksum and length of the tables after the leases. They are hashed at the start, because
+    /// they may change while the keys are read.
     suffix: (u32, usize),
 }
 
@@ -58,21 +58,23 @@ impl StateHash {
         if self.next_lease.is_some() {
             return Ok(self.hash_leases(records_max));
         }
-        let mut seen = 0;
+
+        let mut work_done = 0;
         let mut next = None;
         let blocked_at = backend
             .try_scan(self.next, self.to_main, &mut |revision, tombstone, record| {
-                if seen >= records_max {
+                if work_done >= records_max {
                     next = Some(revision);
                     return ControlFlow::Break(());
                 }
-                seen += 1 + record.len() / BYTES_PER_WORK_UNIT.get();
+                work_done += 1 + record.len() / BYTES_PER_WORK_UNIT.get();
                 let (key, len) = revision.to_bytes(tombstone);
                 self.crc = crc32c::crc32c_append(self.crc, &key[..len]);
                 self.crc = crc32c::crc32c_append(self.crc, record);
                 ControlFlow::Continue(())
             })
             .map_err(|error| Error::Storage(error.to_string()))?;
+
         if let Some(next) = next.or(blocked_at) {
             assert!(
                 next > self.next || blocked_at.is_some(),
@@ -82,6 +84,8 @@ impl StateHash {
             self.next = next;
             return Ok(None);
         }
+
+        // The keys are complete, and the next steps hash the leases.
         self.crc = crc32c::crc32c_append(self.crc, bucket_name(Table::Lease).as_bytes());
         self.next_lease = Some(Bytes::new());
         Ok(None)
@@ -90,14 +94,17 @@ impl StateHash {
     fn hash_leases(&mut self, records_max: usize) -> Option<u32> {
         let mut rows = self.leases.iter_from(self.next_lease.as_deref().unwrap_or_default());
         for (key, value) in rows.by_ref().take(records_max) {
-            self.crc = crc32c::crc32c_append(crc32c::crc32c_append(self.crc, &key), &value);
+            self.crc = crc32c::crc32c_append(self.crc, &key);
+            self.crc = crc32c::crc32c_append(self.crc, &value);
         }
+
         if let Some((key, _)) = rows.next() {
             let from = &self.next_lease;
             assert!(Some(&key) > from.as_ref(), "a step from lease {from:?} ends at {key:?}");
             self.next_lease = Some(key);
             return None;
         }
+
         let (suffix, len) = self.suffix;
         Some(crc32c::crc32c_combine(self.crc, suffix, len))
     }
@@ -106,9 +113,14 @@ impl StateHash {
 /// Checksum of each table that depends only on the log. The keys are excluded, because each member
 /// removes compacted revisions at its own pace. So is `meta`, which records that progress.
 pub(crate) fn table_checksums<R: Reader>(backend: &Backend<R>) -> Vec<(&'static str, u32)> {
-    let all =
-        TABLES_BEFORE_KEYS.into_iter().chain([Table::Lease, Table::Members, Table::MembersRemoved]);
-    all.map(|table| (bucket_name(table), hash_tables(backend, &[table]).0)).collect()
+    TABLES_BEFORE_KEYS
+        .into_iter()
+        .chain([Table::Lease, Table::Members, Table::MembersRemoved])
+        .map(|table| {
+            let (crc, _) = hash_tables(backend, &[table]);
+            (bucket_name(table), crc)
+        })
+        .collect()
 }
 
 /// Checksum of the tables, and the number of bytes that went into it.
@@ -119,6 +131,7 @@ fn hash_tables<R: Reader>(backend: &Backend<R>, tables: &[Table]) -> (u32, usize
         crc = crc32c::crc32c_append(crc, bytes);
         len += bytes.len();
     };
+
     for table in tables {
         add(bucket_name(*table).as_bytes());
         for (key, value) in backend.log.table(*table).iter() {
@@ -128,6 +141,7 @@ fn hash_tables<R: Reader>(backend: &Backend<R>, tables: &[Table]) -> (u32, usize
                 add(if *table == Table::Alarm { &[] } else { &value });
             }
         }
+
         // A member that received a database has this row from the start, which must not affect the
         // hash.
         let (key, first) = FIRST_REVISION;
@@ -136,5 +150,6 @@ fn hash_tables<R: Reader>(backend: &Backend<R>, tables: &[Table]) -> (u32, usize
             add(first);
         }
     }
+
     (crc, len)
 }

@@ -17,6 +17,7 @@ pub(crate) fn status<R: Reader>(turn: &Turn, log: &Log, state: &State<R>) -> Byt
     if !log.has_leader() {
         errors.push(Error::NoLeader.to_string());
     }
+
     // Alarms are formatted as protobuf text, which omits zero values.
     for (member, kind) in &state.alarms.raised {
         let mut fields = Vec::new();
@@ -30,6 +31,7 @@ pub(crate) fn status<R: Reader>(turn: &Turn, log: &Log, state: &State<R>) -> Byt
         }
         errors.push(fields.join(" "));
     }
+
     let quota = effective_quota(turn.config.quota_bytes);
     let downgrade = state.downgrade_target();
     let header = state.header();

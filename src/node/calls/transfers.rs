@@ -11,10 +11,17 @@ use crate::turn::Turn;
 use crate::turn::dispatch::Dispatch;
 use crate::{Error, Time};
 
-/// Calls that wait for a transfer: call id, transferee and deadline.
+/// The calls that wait for a transfer.
 #[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct LeaderTransfers {
-    waiting: Vec<(CallId, u64, Time)>,
+    waiting: Vec<PendingTransfer>,
+}
+
+#[derive(Debug, norn_words::Codec)]
+struct PendingTransfer {
+    call_id: CallId,
+    transferee: u64,
+    deadline: Time,
 }
 
 impl LeaderTransfers {
@@ -26,42 +33,46 @@ impl LeaderTransfers {
         call_id: CallId,
         body: Bytes,
     ) -> Result<Dispatch, Error> {
-        let r: pb::MoveLeaderRequest = decode(body)?;
+        let request: pb::MoveLeaderRequest = decode(body)?;
+        let transferee = request.target_id;
+
         if !raft.is_leader() {
             return Err(Error::NotLeader);
         }
-        if members.member(r.target_id).is_none_or(|m| m.is_learner) {
+
+        if members.member(transferee).is_none_or(|member| member.is_learner) {
             return Err(Error::BadLeaderTransferee);
         }
-        if r.target_id == raft.id().0 {
+        if transferee == raft.id().0 {
             return Ok(Dispatch::Respond(Bytes::new()));
         }
-        raft.transfer_leader(NodeId(r.target_id));
+
+        raft.transfer_leader(NodeId(transferee));
         let deadline = turn.now + turn.config.request_timeout_ms();
-        self.waiting.push((call_id, r.target_id, deadline));
+        self.waiting.push(PendingTransfer { call_id, transferee, deadline });
         Ok(Dispatch::Deferred)
     }
 
     /// Responds to the calls that requested this leader.
     pub(crate) fn leader_changed(&mut self, turn: &mut Turn, leader: NodeId) {
-        for (call_id, _, _) in self.waiting.extract_if(.., |(_, wanted, _)| *wanted == leader.0) {
+        for transfer in self.waiting.extract_if(.., |transfer| transfer.transferee == leader.0) {
             // MoveLeader's response has no header.
-            turn.reply(call_id, Ok(Bytes::new()));
+            turn.reply(transfer.call_id, Ok(Bytes::new()));
         }
     }
 
     pub(crate) fn expire(&mut self, turn: &mut Turn) {
         let now = turn.now;
-        for (call_id, _, _) in self.waiting.extract_if(.., |(_, _, deadline)| *deadline <= now) {
-            turn.reply(call_id, Err(Error::TransferTimeout));
+        for transfer in self.waiting.extract_if(.., |transfer| transfer.deadline <= now) {
+            turn.reply(transfer.call_id, Err(Error::TransferTimeout));
         }
     }
 
     pub(crate) fn callers(&self) -> impl Iterator<Item = CallId> + '_ {
-        self.waiting.iter().map(|(call_id, _, _)| *call_id)
+        self.waiting.iter().map(|transfer| transfer.call_id)
     }
 
     pub(crate) fn cancel(&mut self, call_id: CallId) {
-        self.waiting.retain(|(other, _, _)| *other != call_id);
+        self.waiting.retain(|transfer| transfer.call_id != call_id);
     }
 }

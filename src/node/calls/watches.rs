@@ -22,17 +22,22 @@ pub(crate) fn handle_watch_request<R: Reader>(
     body: &Bytes,
 ) {
     let Ok(request) = pb::WatchRequest::decode(body.clone()) else { return };
+
     // The watcher reads history from the revision log, so everything applied must be there: the
     // header must not be ahead of it.
     state.commit(turn, work);
+
     let header = state.header();
+
     match request.request_union {
-        Some(RequestUnion::CreateRequest(r)) => {
-            let allowed =
-                check_watch_permission(turn, state, watchers.stream_credentials(stream), &r);
-            watchers.create(stream, &r, allowed.err(), &header);
+        Some(RequestUnion::CreateRequest(create)) => {
+            let credentials = watchers.stream_credentials(stream);
+            let permission = check_watch_permission(turn, state, credentials, &create);
+            watchers.create(stream, &create, permission.err(), &header);
         }
-        Some(RequestUnion::CancelRequest(r)) => watchers.cancel(stream, r.watch_id, &header),
+        Some(RequestUnion::CancelRequest(cancel)) => {
+            watchers.cancel(stream, cancel.watch_id, &header);
+        }
         Some(RequestUnion::ProgressRequest(_)) => watchers.request_progress(stream, &header),
         None => {}
     }
@@ -42,11 +47,12 @@ fn check_watch_permission<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
     credentials: Credentials,
-    r: &pb::WatchCreateRequest,
+    request: &pb::WatchCreateRequest,
 ) -> Result<(), Error> {
     if !state.auth.is_enabled() {
         return Ok(());
     }
+
     turn.credentials = credentials;
-    state.check_range(turn, &watched_range(r))
+    state.check_range(turn, &watched_range(request))
 }

@@ -46,6 +46,7 @@ impl V2Request {
         if data.first() != Some(&ID_KEY) {
             return None;
         }
+
         let [method, path, value] = text_fields(data.clone()).ok()?;
         let is_method = !method.is_empty() && method.bytes().all(|byte| byte.is_ascii_uppercase());
         is_method.then(|| V2Request::classify(&method, path, &value))
@@ -58,13 +59,15 @@ impl V2Request {
         if path == "/0/version" {
             return V2Request::ClusterVersion(value.to_owned());
         }
+
         let member = path
             .strip_prefix("/0/members/")
             .and_then(|rest| u64::from_str_radix(rest.strip_suffix("/attributes")?, 16).ok());
-        match member.map(|member| (member, serde_json::from_str(value))) {
-            None => V2Request::Key(path),
-            Some((member, Ok(attributes))) => V2Request::Attributes { member, attributes },
-            Some((_, Err(error))) => V2Request::Malformed(format!("{path}: {error}")),
+        let Some(member) = member else { return V2Request::Key(path) };
+
+        match serde_json::from_str(value) {
+            Ok(attributes) => V2Request::Attributes { member, attributes },
+            Err(error) => V2Request::Malformed(format!("{path}: {error}")),
         }
     }
 }
@@ -103,6 +106,7 @@ mod tests {
             out.extend([key, u8::try_from(text.len()).unwrap()]);
             out.extend(text.as_bytes());
         }
+
         out.extend([0x28, 0, 0x32, 0, 0x38, 0, 0x48, 0, 0x50, 0, 0x58, 0, 0x60, 0, 0x68, 0]);
         out.extend([0x70, 0, 0x78, 0, 0x80, 1, 0]);
         out.into()
@@ -114,6 +118,7 @@ mod tests {
         let value = r#"{"name":"n1","clientURLs":["http://a:1"]}"#;
         let attributes =
             Attributes { name: "n1".into(), client_urls: Some(vec!["http://a:1".into()]) };
+
         assert_eq!(
             read("PUT", "/0/members/8e9e05c52164694d/attributes", value),
             V2Request::Attributes { member: 0x8e9e_05c5_2164_694d, attributes }
@@ -122,6 +127,7 @@ mod tests {
         for method in ["SYNC", "QGET", "GET", "DELETE"] {
             assert_eq!(read(method, "", ""), V2Request::NoOp, "{method}");
         }
+
         assert_eq!(read("PUT", "/1/a", "b"), V2Request::Key("/1/a".into()));
         assert_eq!(read("POST", "/1/queue", "b"), V2Request::Key("/1/queue".into()));
         let bad = read("PUT", "/0/members/1/attributes", "{");
@@ -132,6 +138,7 @@ mod tests {
     fn v3_requests_are_not_parsed_as_v2() {
         let put =
             pb::PutRequest { key: "PUT".into(), value: "/0/version".into(), ..Default::default() };
+
         for id in [0, 8, u64::MAX] {
             let header = CommandHeader { id, ..Default::default() };
             let commands = [

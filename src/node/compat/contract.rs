@@ -7,7 +7,7 @@ use norn_raft::{Message, MessageKind, NodeId};
 use norn_storage::{Completion, Disk, DiskBatch, FileName};
 
 use crate::{
-    CallId, ChunkedRange, Credentials, Error, Host, HostEvent, Method, Node, NodeEvent, NodeInput,
+    CallId, Credentials, Error, Host, HostEvent, LargeRange, Method, Node, NodeEvent, NodeInput,
     NodeOutput, Ports, Reader, StreamId, Ticket, Time, WatchOutput, WatchPart, Watchers,
 };
 
@@ -42,7 +42,7 @@ pub struct Ready {
     pub disk: Vec<DiskBatch>,
     pub messages: Vec<Message>,
     pub replies: Vec<(CallId, Result<Bytes, Error>)>,
-    pub ranges: Vec<(CallId, ChunkedRange)>,
+    pub ranges: Vec<(CallId, LargeRange)>,
     pub watch: Vec<(StreamId, Bytes)>,
     pub events: Vec<NodeEvent>,
     pub deadline: Time,
@@ -209,6 +209,7 @@ impl WatchPart {
         if output.first().is_none_or(|tag| *tag > PREVIEW) {
             return Err(output);
         }
+
         Ok(match output.get_u8() {
             FIRST => WatchPart::First { length: output.get_u64(), bytes: output },
             PREVIEW => WatchPart::Preview { length: output.get_u64(), bytes: output },

@@ -7,7 +7,7 @@ use norn_storage::{DiskError, DiskRead, FileName};
 
 use crate::config::Config;
 
-/// Prefix of the name that an etcd database gets when it was taken over.
+/// Prefix of the name that an etcd database gets once it has been taken over.
 pub(crate) const TAKEN_OVER_DB_PREFIX: &str = "old-etcd-db-at-entry-";
 /// Prefix of the name that a database gets when the store is newer.
 pub(crate) const UNUSED_DB_PREFIX: &str = "unused-db-at-entry-";
@@ -44,14 +44,17 @@ impl Config {
         self.snap_dir.join(&format!("{index:016x}.snap.db"))
     }
 
-    /// The files of that kind that exist, by their index.
+    /// The received databases that exist, by the index of their snapshot.
     pub(crate) fn received_databases(
         &self,
         disk: &impl DiskRead,
     ) -> Result<BTreeMap<u64, FileName>, DiskError> {
-        let index = |name: &String| u64::from_str_radix(name.strip_suffix(".snap.db")?, 16).ok();
+        let parse_index =
+            |name: &String| u64::from_str_radix(name.strip_suffix(".snap.db")?, 16).ok();
         let names = disk.list(&self.snap_dir)?;
-        Ok(names.iter().filter_map(index).map(|at| (at, self.received_database_file(at))).collect())
+
+        let indexes = names.iter().filter_map(parse_index);
+        Ok(indexes.map(|index| (index, self.received_database_file(index))).collect())
     }
 
     /// Directories of the next store while a snapshot is installed, and of the previous one.
@@ -65,7 +68,7 @@ impl Config {
     }
 
     /// A marker that a replay of the whole WAL may not yield the member's data: etcd can be started
-    /// on a database without a WAL. It is in the WAL directory, because it must outlive the store.
+    /// on a database without a WAL. The marker is in the WAL directory, to outlive the store.
     pub(crate) fn imported_marker(&self) -> FileName {
         self.wal_dir.join(IMPORTED_MARKER)
     }

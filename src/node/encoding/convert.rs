@@ -10,17 +10,18 @@ use prost::Message;
 use crate::Error;
 use crate::encoding::wire::{Header, LengthPrefixFn, Writer, field_bytes};
 
-pub(crate) fn range_request(r: &pb::RangeRequest) -> Result<mvcc::RangeRequest, Error> {
-    if r.key.is_empty() {
+pub(crate) fn range_request(message: &pb::RangeRequest) -> Result<mvcc::RangeRequest, Error> {
+    if message.key.is_empty() {
         return Err(Error::EmptyKey);
     }
-    let sort_order = match pb::range_request::SortOrder::try_from(r.sort_order) {
+
+    let sort_order = match pb::range_request::SortOrder::try_from(message.sort_order) {
         Ok(pb::range_request::SortOrder::None) => mvcc::SortOrder::None,
         Ok(pb::range_request::SortOrder::Ascend) => mvcc::SortOrder::Ascend,
         Ok(pb::range_request::SortOrder::Descend) => mvcc::SortOrder::Descend,
         Err(_) => return Err(Error::InvalidSortOption),
     };
-    let sort_target = match pb::range_request::SortTarget::try_from(r.sort_target) {
+    let sort_target = match pb::range_request::SortTarget::try_from(message.sort_target) {
         Ok(pb::range_request::SortTarget::Key) => mvcc::SortTarget::Key,
         Ok(pb::range_request::SortTarget::Version) => mvcc::SortTarget::Version,
         Ok(pb::range_request::SortTarget::Create) => mvcc::SortTarget::Create,
@@ -28,34 +29,38 @@ pub(crate) fn range_request(r: &pb::RangeRequest) -> Result<mvcc::RangeRequest, 
         Ok(pb::range_request::SortTarget::Value) => mvcc::SortTarget::Value,
         Err(_) => return Err(Error::InvalidSortOption),
     };
+
     Ok(mvcc::RangeRequest {
-        range: mvcc::KeyRange::new(r.key.clone(), r.range_end.clone()),
-        revision: r.revision,
-        limit: r.limit,
+        range: mvcc::KeyRange::new(message.key.clone(), message.range_end.clone()),
+        revision: message.revision,
+        limit: message.limit,
         sort_order,
         sort_target,
-        keys_only: r.keys_only,
-        count_only: r.count_only,
-        mod_revision: mvcc::Bounds { min: r.min_mod_revision, max: r.max_mod_revision },
-        create_revision: mvcc::Bounds { min: r.min_create_revision, max: r.max_create_revision },
+        keys_only: message.keys_only,
+        count_only: message.count_only,
+        mod_revision: mvcc::Bounds { min: message.min_mod_revision, max: message.max_mod_revision },
+        create_revision: mvcc::Bounds {
+            min: message.min_create_revision,
+            max: message.max_create_revision,
+        },
     })
 }
 
-pub(crate) fn put_request(r: &pb::PutRequest) -> mvcc::PutRequest {
+pub(crate) fn put_request(message: &pb::PutRequest) -> mvcc::PutRequest {
     mvcc::PutRequest {
-        key: r.key.clone(),
-        value: r.value.clone(),
-        lease: r.lease,
-        prev_kv: r.prev_kv,
-        ignore_value: r.ignore_value,
-        ignore_lease: r.ignore_lease,
+        key: message.key.clone(),
+        value: message.value.clone(),
+        lease: message.lease,
+        prev_kv: message.prev_kv,
+        ignore_value: message.ignore_value,
+        ignore_lease: message.ignore_lease,
     }
 }
 
-pub(crate) fn delete_request(r: &pb::DeleteRangeRequest) -> mvcc::DeleteRequest {
+pub(crate) fn delete_request(message: &pb::DeleteRangeRequest) -> mvcc::DeleteRequest {
     mvcc::DeleteRequest {
-        range: mvcc::KeyRange::new(r.key.clone(), r.range_end.clone()),
-        prev_kv: r.prev_kv,
+        range: mvcc::KeyRange::new(message.key.clone(), message.range_end.clone()),
+        prev_kv: message.prev_kv,
     }
 }
 
@@ -63,78 +68,80 @@ pub(crate) fn delete_request(r: &pb::DeleteRangeRequest) -> mvcc::DeleteRequest 
 /// into them. etcd's limit on operations allows at most 128 levels.
 pub(crate) const TXN_DEPTH_MAX: usize = 128;
 
-pub(crate) fn txn_request(r: &pb::TxnRequest) -> Result<mvcc::TxnRequest, Error> {
-    txn_at_depth(r, 0)
+pub(crate) fn txn_request(message: &pb::TxnRequest) -> Result<mvcc::TxnRequest, Error> {
+    txn_at_depth(message, 0)
 }
 
-fn txn_at_depth(r: &pb::TxnRequest, depth: usize) -> Result<mvcc::TxnRequest, Error> {
+fn txn_at_depth(message: &pb::TxnRequest, depth: usize) -> Result<mvcc::TxnRequest, Error> {
     if depth > TXN_DEPTH_MAX {
         return Err(Error::TooManyOps);
     }
-    let ops = |ops: &[pb::RequestOp]| -> Result<Vec<mvcc::Op>, Error> {
-        ops.iter()
-            .map(|op| {
-                Ok(match &op.request {
-                    None => mvcc::Op::Bad(mvcc::CheckError::KeyNotFound),
-                    // An invalid range is reported in operation order, so that an earlier error
-                    // takes precedence.
-                    Some(OpRequest::RequestRange(r)) => match range_request(r) {
-                        Ok(range) => mvcc::Op::Range(range),
-                        Err(Error::InvalidSortOption) => {
-                            mvcc::Op::Bad(mvcc::CheckError::InvalidSortOption)
-                        }
-                        Err(_) => mvcc::Op::Bad(mvcc::CheckError::EmptyKey),
-                    },
-                    Some(OpRequest::RequestPut(r)) => mvcc::Op::Put(put_request(r)),
-                    Some(OpRequest::RequestDeleteRange(r)) => mvcc::Op::Delete(delete_request(r)),
-                    Some(OpRequest::RequestTxn(r)) => mvcc::Op::Txn(txn_at_depth(r, depth + 1)?),
-                })
-            })
-            .collect()
+
+    let convert_branch = |ops: &[pb::RequestOp]| -> Result<Vec<mvcc::Op>, Error> {
+        ops.iter().map(|op| op_at_depth(op, depth)).collect()
     };
     Ok(mvcc::TxnRequest {
-        compare: r.compare.iter().map(compare).collect(),
-        success: ops(&r.success)?,
-        failure: ops(&r.failure)?,
+        compare: message.compare.iter().map(compare).collect(),
+        success: convert_branch(&message.success)?,
+        failure: convert_branch(&message.failure)?,
     })
 }
 
-fn compare(c: &pb::Compare) -> mvcc::Compare {
+/// Converts an operation of a transaction that is nested `depth` levels deep.
+fn op_at_depth(op: &pb::RequestOp, depth: usize) -> Result<mvcc::Op, Error> {
+    Ok(match &op.request {
+        None => mvcc::Op::Bad(mvcc::CheckError::KeyNotFound),
+        // An invalid range is reported in operation order, so that an earlier error takes
+        // precedence.
+        Some(OpRequest::RequestRange(range)) => match range_request(range) {
+            Ok(range) => mvcc::Op::Range(range),
+            Err(Error::InvalidSortOption) => mvcc::Op::Bad(mvcc::CheckError::InvalidSortOption),
+            Err(_) => mvcc::Op::Bad(mvcc::CheckError::EmptyKey),
+        },
+        Some(OpRequest::RequestPut(put)) => mvcc::Op::Put(put_request(put)),
+        Some(OpRequest::RequestDeleteRange(delete)) => mvcc::Op::Delete(delete_request(delete)),
+        Some(OpRequest::RequestTxn(txn)) => mvcc::Op::Txn(txn_at_depth(txn, depth + 1)?),
+    })
+}
+
+fn compare(message: &pb::Compare) -> mvcc::Compare {
     use pb::compare::{CompareResult, CompareTarget, TargetUnion};
-    let op = match CompareResult::try_from(c.result) {
+
+    let op = match CompareResult::try_from(message.result) {
         Ok(CompareResult::Equal) => mvcc::CompareOp::Equal,
         Ok(CompareResult::Greater) => mvcc::CompareOp::Greater,
         Ok(CompareResult::Less) => mvcc::CompareOp::Less,
         Ok(CompareResult::NotEqual) => mvcc::CompareOp::NotEqual,
         Err(_) => mvcc::CompareOp::Unknown,
     };
+
     // Only the union member that matches the target is read. Any other counts as absent.
-    let union = &c.target_union;
-    let number = |pick: fn(&TargetUnion) -> Option<i64>| union.as_ref().and_then(pick).unwrap_or(0);
-    let target = match CompareTarget::try_from(c.target) {
-        Ok(CompareTarget::Version) => mvcc::CompareTarget::Version(number(|u| match u {
-            TargetUnion::Version(n) => Some(*n),
-            _ => None,
-        })),
-        Ok(CompareTarget::Create) => mvcc::CompareTarget::Create(number(|u| match u {
-            TargetUnion::CreateRevision(n) => Some(*n),
-            _ => None,
-        })),
-        Ok(CompareTarget::Mod) => mvcc::CompareTarget::Mod(number(|u| match u {
-            TargetUnion::ModRevision(n) => Some(*n),
-            _ => None,
-        })),
-        Ok(CompareTarget::Lease) => mvcc::CompareTarget::Lease(number(|u| match u {
-            TargetUnion::Lease(n) => Some(*n),
-            _ => None,
-        })),
-        Ok(CompareTarget::Value) => mvcc::CompareTarget::Value(match union {
-            Some(TargetUnion::Value(value)) => value.clone(),
-            _ => Bytes::new(),
-        }),
-        Err(_) => mvcc::CompareTarget::Unknown,
+    let target = match (CompareTarget::try_from(message.target), &message.target_union) {
+        (Ok(CompareTarget::Version), Some(TargetUnion::Version(version))) => {
+            mvcc::CompareTarget::Version(*version)
+        }
+        (Ok(CompareTarget::Version), _) => mvcc::CompareTarget::Version(0),
+        (Ok(CompareTarget::Create), Some(TargetUnion::CreateRevision(revision))) => {
+            mvcc::CompareTarget::Create(*revision)
+        }
+        (Ok(CompareTarget::Create), _) => mvcc::CompareTarget::Create(0),
+        (Ok(CompareTarget::Mod), Some(TargetUnion::ModRevision(revision))) => {
+            mvcc::CompareTarget::Mod(*revision)
+        }
+        (Ok(CompareTarget::Mod), _) => mvcc::CompareTarget::Mod(0),
+        (Ok(CompareTarget::Lease), Some(TargetUnion::Lease(lease))) => {
+            mvcc::CompareTarget::Lease(*lease)
+        }
+        (Ok(CompareTarget::Lease), _) => mvcc::CompareTarget::Lease(0),
+        (Ok(CompareTarget::Value), Some(TargetUnion::Value(value))) => {
+            mvcc::CompareTarget::Value(value.clone())
+        }
+        (Ok(CompareTarget::Value), _) => mvcc::CompareTarget::Value(Bytes::new()),
+        (Err(_), _) => mvcc::CompareTarget::Unknown,
     };
-    mvcc::Compare { range: mvcc::KeyRange::new(c.key.clone(), c.range_end.clone()), op, target }
+
+    let range = mvcc::KeyRange::new(message.key.clone(), message.range_end.clone());
+    mvcc::Compare { range, op, target }
 }
 
 impl From<mvcc::CheckError> for Error {
@@ -185,37 +192,39 @@ pub(crate) fn revision_only_header(revision: i64) -> Header {
 
 pub(crate) fn range_reply(header: &Header, result: &mvcc::RangeResult) -> Bytes {
     let bytes: usize = result.kvs.iter().map(|kv| kv.len() + 8).sum();
-    let mut w = Writer::with_capacity(bytes + 64);
-    write_range_response(&mut w, header, result);
-    w.finish()
+    let mut writer = Writer::with_capacity(bytes + 64);
+    write_range_response(&mut writer, header, result);
+    writer.finish()
 }
 
 /// Writes the fields that follow the keys of a `RangeResponse`.
-pub(crate) fn write_range_suffix(w: &mut Writer, more: bool, count: i64) {
-    w.bool(3, more);
-    w.int(4, count);
+pub(crate) fn write_range_suffix(writer: &mut Writer, more: bool, count: i64) {
+    writer.bool(3, more);
+    writer.int(4, count);
 }
 
-fn write_range_response(w: &mut Writer, header: &Header, result: &mvcc::RangeResult) {
-    w.header(header);
+fn write_range_response(writer: &mut Writer, header: &Header, result: &mvcc::RangeResult) {
+    writer.header(header);
     for kv in &result.kvs {
-        w.message(2, kv);
+        writer.message(2, kv);
     }
-    write_range_suffix(w, result.more, result.count);
+    write_range_suffix(writer, result.more, result.count);
 }
 
 /// A chunk of a RangeStream, except the last: only keys and values, one message deeper than in a
 /// `RangeResponse`.
 pub(crate) fn range_chunk(kvs: &[Bytes], head: Option<LengthPrefixFn>) -> Bytes {
     let bytes = kvs.iter().map(|kv| field_bytes(kv.len() as u64)).sum();
-    let mut w = Writer::with_prefix(head, field_bytes(bytes) as usize);
-    let before = w.len();
-    w.begin_message(1, bytes);
+    let mut writer = Writer::with_prefix(head, field_bytes(bytes) as usize);
+    let before = writer.len();
+
+    writer.begin_message(1, bytes);
     for kv in kvs {
-        w.message(2, kv);
+        writer.message(2, kv);
     }
-    debug_assert_eq!((w.len() - before) as u64, field_bytes(bytes), "the length of a chunk");
-    w.finish()
+
+    debug_assert_eq!((writer.len() - before) as u64, field_bytes(bytes), "the length of a chunk");
+    writer.finish()
 }
 
 pub(crate) fn range_last_chunk(
@@ -224,69 +233,78 @@ pub(crate) fn range_last_chunk(
     head: Option<LengthPrefixFn>,
 ) -> Bytes {
     let inner = range_reply(header, result);
-    let mut w = Writer::with_prefix(head, field_bytes(inner.len() as u64) as usize);
-    w.message(1, &inner);
-    w.finish()
+    let mut writer = Writer::with_prefix(head, field_bytes(inner.len() as u64) as usize);
+    writer.message(1, &inner);
+    writer.finish()
 }
 
 pub(crate) fn put_reply(header: &Header, result: &mvcc::PutResult) -> Bytes {
     let prev = result.prev_kv.as_ref().map_or(0, Bytes::len);
-    let mut w = Writer::with_capacity(prev + 64);
-    write_put_response(&mut w, header, result);
-    w.finish()
+    let mut writer = Writer::with_capacity(prev + 64);
+    write_put_response(&mut writer, header, result);
+    writer.finish()
 }
 
-fn write_put_response(w: &mut Writer, header: &Header, result: &mvcc::PutResult) {
-    w.header(header);
+fn write_put_response(writer: &mut Writer, header: &Header, result: &mvcc::PutResult) {
+    writer.header(header);
     if let Some(prev) = &result.prev_kv {
-        w.message(2, prev);
+        writer.message(2, prev);
     }
 }
 
 pub(crate) fn delete_reply(header: &Header, result: &mvcc::DeleteResult) -> Bytes {
-    let mut w = Writer::with_capacity(64);
-    write_delete_response(&mut w, header, result);
-    w.finish()
+    let mut writer = Writer::with_capacity(64);
+    write_delete_response(&mut writer, header, result);
+    writer.finish()
 }
 
-fn write_delete_response(w: &mut Writer, header: &Header, result: &mvcc::DeleteResult) {
-    w.header(header);
-    w.int(2, result.deleted);
+fn write_delete_response(writer: &mut Writer, header: &Header, result: &mvcc::DeleteResult) {
+    writer.header(header);
+    writer.int(2, result.deleted);
     for kv in &result.prev_kvs {
-        w.message(3, kv);
+        writer.message(3, kv);
     }
 }
 
 pub(crate) fn txn_reply(header: &Header, result: &mvcc::TxnResult) -> Bytes {
-    let mut w = Writer::with_capacity(64 + 64 * result.responses.len());
-    write_txn_response(&mut w, header, result);
-    w.finish()
+    let mut writer = Writer::with_capacity(64 + 64 * result.responses.len());
+    write_txn_response(&mut writer, header, result);
+    writer.finish()
 }
 
 /// Encodes the fields of a `TxnResponse` that precede its responses.
 pub(crate) fn txn_prefix(header: &Header, succeeded: bool) -> Bytes {
-    let mut w = Writer::default();
-    w.header(header);
-    w.bool(2, succeeded);
-    w.finish()
+    let mut writer = Writer::default();
+    writer.header(header);
+    writer.bool(2, succeeded);
+    writer.finish()
 }
 
-fn write_txn_response(w: &mut Writer, header: &Header, result: &mvcc::TxnResult) {
-    w.header(header);
-    w.bool(2, result.succeeded);
+fn write_txn_response(writer: &mut Writer, header: &Header, result: &mvcc::TxnResult) {
+    writer.header(header);
+    writer.bool(2, result.succeeded);
+
     for response in &result.responses {
-        w.nested(3, |w| match response {
-            mvcc::OpResult::Range(r) => {
-                w.nested(1, |w| write_range_response(w, &revision_only_header(r.revision), r));
+        writer.nested(3, |writer| match response {
+            mvcc::OpResult::Range(range) => {
+                writer.nested(1, |writer| {
+                    write_range_response(writer, &revision_only_header(range.revision), range);
+                });
             }
-            mvcc::OpResult::Put(r) => {
-                w.nested(2, |w| write_put_response(w, &revision_only_header(r.revision), r));
+            mvcc::OpResult::Put(put) => {
+                writer.nested(2, |writer| {
+                    write_put_response(writer, &revision_only_header(put.revision), put);
+                });
             }
-            mvcc::OpResult::Delete(r) => {
-                w.nested(3, |w| write_delete_response(w, &revision_only_header(r.revision), r));
+            mvcc::OpResult::Delete(delete) => {
+                writer.nested(3, |writer| {
+                    write_delete_response(writer, &revision_only_header(delete.revision), delete);
+                });
             }
-            mvcc::OpResult::Txn(r) => {
-                w.nested(4, |w| write_txn_response(w, &revision_only_header(0), r));
+            mvcc::OpResult::Txn(nested) => {
+                writer.nested(4, |writer| {
+                    write_txn_response(writer, &revision_only_header(0), nested);
+                });
             }
         });
     }
@@ -294,9 +312,9 @@ fn write_txn_response(w: &mut Writer, header: &Header, result: &mvcc::TxnResult)
 
 /// A reply that has only a header.
 pub(crate) fn header_reply(header: &Header) -> Bytes {
-    let mut w = Writer::with_capacity(48);
-    w.header(header);
-    w.finish()
+    let mut writer = Writer::with_capacity(48);
+    writer.header(header);
+    writer.finish()
 }
 
 pub(crate) fn decode<M: Message + Default>(body: Bytes) -> Result<M, Error> {

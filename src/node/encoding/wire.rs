@@ -22,6 +22,10 @@ pub(crate) fn field_bytes(message: u64) -> u64 {
 /// responses.
 const HEADER_CAPACITY: usize = 64;
 
+// Protobuf's wire types.
+const VARINT: u8 = 0;
+const LENGTH_DELIMITED: u8 = 2;
+
 /// Builds the transport's prefix for a message of this length.
 pub(crate) type LengthPrefixFn = fn(usize) -> [u8; 5];
 
@@ -64,7 +68,7 @@ impl Writer {
     /// Writes a number. 0 is left out, as in proto3.
     pub fn uint(&mut self, field: u32, value: u64) {
         if value != 0 {
-            self.tag(field, 0);
+            self.tag(field, VARINT);
             self.varint(value);
         }
     }
@@ -86,14 +90,14 @@ impl Writer {
 
     /// Writes an encoded message, even an empty one, which marks the field as present.
     pub fn message(&mut self, field: u32, encoded: &[u8]) {
-        self.tag(field, 2);
+        self.tag(field, LENGTH_DELIMITED);
         self.varint(encoded.len() as u64);
         self.out.extend_from_slice(encoded);
     }
 
     /// Writes the tag and length of a message that the caller writes next.
     pub fn begin_message(&mut self, field: u32, bytes: u64) {
-        self.tag(field, 2);
+        self.tag(field, LENGTH_DELIMITED);
         self.varint(bytes);
     }
 
@@ -105,35 +109,38 @@ impl Writer {
     /// Writes a nested message in place. Its length is written afterwards, and only messages of 128
     /// bytes and more are moved for that.
     pub fn nested(&mut self, field: u32, build: impl FnOnce(&mut Writer)) {
-        self.tag(field, 2);
-        let at = self.out.len();
+        self.tag(field, LENGTH_DELIMITED);
+        let len_offset = self.out.len();
         self.out.push(0);
         build(self);
-        let len = self.out.len() - at - 1;
+
+        let len = self.out.len() - len_offset - 1;
         if len < 0x80 {
-            self.out[at] = len as u8;
+            self.out[len_offset] = len as u8;
             return;
         }
+
         let mut prefix = Vec::with_capacity(10);
         put_varint(&mut prefix, len as u64);
-        self.out.splice(at..=at, prefix);
+        self.out.splice(len_offset..=len_offset, prefix);
     }
 
     pub fn header(&mut self, header: &Header) {
         self.out.reserve(HEADER_CAPACITY);
         let before = self.len();
-        self.nested(1, |w| {
-            w.uint(1, header.cluster_id);
-            w.uint(2, header.member_id);
-            w.int(3, header.revision);
-            w.uint(4, header.raft_term);
+        self.nested(1, |writer| {
+            writer.uint(1, header.cluster_id);
+            writer.uint(2, header.member_id);
+            writer.int(3, header.revision);
+            writer.uint(4, header.raft_term);
         });
+
         let bytes = self.len() - before;
         debug_assert!(bytes <= HEADER_CAPACITY, "a header of {bytes} bytes");
     }
 
-    fn tag(&mut self, field: u32, kind: u8) {
-        self.varint(u64::from(field) << 3 | u64::from(kind));
+    fn tag(&mut self, field: u32, wire_type: u8) {
+        self.varint(u64::from(field) << 3 | u64::from(wire_type));
     }
 
     fn varint(&mut self, value: u64) {
@@ -154,36 +161,38 @@ mod tests {
 
     #[test]
     fn writer_output_matches_prost() {
-        for n in [0, 1, 200, 40_000] {
+        for len in [0, 1, 200, 40_000] {
             let header = pb::ResponseHeader {
                 cluster_id: u64::MAX,
                 member_id: 7,
                 revision: -3,
-                raft_term: n as u64,
+                raft_term: len as u64,
             };
             let kv = norn_proto::mvccpb::KeyValue {
                 key: vec![b'k'; 3].into(),
-                value: vec![b'v'; n].into(),
+                value: vec![b'v'; len].into(),
                 ..Default::default()
             };
             let want = pb::RangeResponse {
                 header: Some(header),
                 kvs: vec![kv.clone(), kv.clone()],
                 more: true,
-                count: n as i64,
+                count: len as i64,
             };
-            let mut w = Writer::default();
-            w.header(&Header {
+
+            let mut writer = Writer::default();
+            writer.header(&Header {
                 cluster_id: u64::MAX,
                 member_id: 7,
                 revision: -3,
-                raft_term: n as u64,
+                raft_term: len as u64,
             });
-            w.message(2, &kv.encode_to_vec());
-            w.message(2, &kv.encode_to_vec());
-            w.bool(3, true);
-            w.int(4, n as i64);
-            assert_eq!(w.finish(), want.encode_to_vec());
+            writer.message(2, &kv.encode_to_vec());
+            writer.message(2, &kv.encode_to_vec());
+            writer.bool(3, true);
+            writer.int(4, len as i64);
+
+            assert_eq!(writer.finish(), want.encode_to_vec());
         }
     }
 }

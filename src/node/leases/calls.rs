@@ -71,18 +71,20 @@ impl Leases {
         if !state.lessor.is_primary() || !leads || !is_due {
             return;
         }
+
         self.next_scan = turn.now + LEASE_SCAN_MS;
         for id in state.lessor.take_expired(turn.now, turn.config.request_timeout_ms()) {
             let revoke = Command::LeaseRevoke(pb::LeaseRevokeRequest { id });
             proposals.propose_internal(turn, &state.auth, &revoke);
         }
-        // Raft may have dropped the first proposal.
-        for id in self.waits.iter().filter(|(_, call_ids)| !call_ids.is_empty()).map(|(id, _)| *id)
-        {
-            if state.lessor.is_resetting(id.0) {
-                propose_reset(turn, state, proposals, id);
+
+        // Propose again the resets for which renewals wait, in case raft has dropped them.
+        for (id, call_ids) in &self.waits {
+            if !call_ids.is_empty() && state.lessor.is_resetting(id.0) {
+                propose_reset(turn, state, proposals, *id);
             }
         }
+
         if !turn.config.lease_checkpoint {
             return;
         }
@@ -108,12 +110,14 @@ impl Leases {
         proposals.remove_queued_internal(|command| {
             matches!(command, Command::LeaseRevoke(_) | Command::LeaseCheckpoint(_))
         });
+
         if !state.lessor.is_primary() {
             let count = self.waiting_count();
             let leads = state.lessor.is_primary();
             assert!(leads || count == 0, "{count} renewals wait for a member that does not lead");
             return;
         }
+
         state.lessor.demote();
         let waits = std::mem::take(&mut self.waits);
         for call_id in waits.into_values().flatten() {
@@ -128,15 +132,17 @@ pub(crate) fn grant<R: Reader>(
     proposals: &mut Proposals,
     body: Bytes,
 ) -> Result<Dispatch, Error> {
-    let mut r: pb::LeaseGrantRequest = decode(body)?;
+    let mut request: pb::LeaseGrantRequest = decode(body)?;
     check_quota(turn, state, proposals, LEASE_COST)?;
-    if r.id == 0 {
-        // Positive, so that it prints the same everywhere.
-        r.id = (turn.ids.next() & (i64::MAX as u64)).cast_signed();
+
+    if request.id == 0 {
+        // The id is positive, so that it prints the same everywhere.
+        request.id = (turn.ids.next() & (i64::MAX as u64)).cast_signed();
     }
+
     // The caller is told this TTL, so it must also hold under a leader with a lower minimum.
-    r.ttl = r.ttl.max(turn.config.lease_ttl_min());
-    Ok(Dispatch::Propose(Command::LeaseGrant(r)))
+    request.ttl = request.ttl.max(turn.config.lease_ttl_min());
+    Ok(Dispatch::Propose(Command::LeaseGrant(request)))
 }
 
 pub(crate) fn keep_alive<R: Reader>(
@@ -147,18 +153,21 @@ pub(crate) fn keep_alive<R: Reader>(
     proposals: &mut Proposals,
     body: Bytes,
 ) -> Result<Dispatch, Error> {
-    let r: pb::LeaseKeepAliveRequest = decode(body)?;
+    let request: pb::LeaseKeepAliveRequest = decode(body)?;
+    let id = LeaseId(request.id);
     let caller = state.caller(turn)?;
-    state.check_lease(&caller, Access::Write, LeaseId(r.id))?;
+    state.check_lease(&caller, Access::Write, id)?;
+
     // Members with faster disks may apply entries and respond before the leader does, so the lease
     // may already be revoked.
     if raft.is_leader() && raft.committed() > state.applied {
         // The lease must not expire while its renewal waits. The response comes from a second
         // renewal, after the wait.
-        let _ = extend(turn, state, proposals, LeaseId(r.id));
-        return Ok(Dispatch::WaitApplied(ReadKind::LeaseRenewApplied(LeaseId(r.id))));
+        let _ = extend(turn, state, proposals, id);
+        return Ok(Dispatch::WaitApplied(ReadKind::LeaseRenewApplied(id)));
     }
-    renew(turn, raft, state, liveness, proposals, LeaseId(r.id), true)
+
+    renew(turn, raft, state, liveness, proposals, id, true)
 }
 
 /// Renews a lease.
@@ -178,6 +187,7 @@ pub(crate) fn renew<R: Reader>(
     if !raft.is_leader() {
         return Err(Error::NotPrimaryLessor);
     }
+
     let is_recent = !may_wait || liveness.confirmation.is_recent(turn);
     let is_confirmed_leader =
         is_recent && liveness.stall_barrier.is_none() && !liveness.was_stalled(turn);
@@ -187,6 +197,7 @@ pub(crate) fn renew<R: Reader>(
         liveness.confirmation.request(turn);
         return Ok(Dispatch::ReadIndex(ReadKind::LeaseRenew(id)));
     }
+
     let header = state.header();
     let ttl = match extend(turn, state, proposals, id) {
         Ok(ttl) => {
@@ -210,6 +221,7 @@ pub(crate) fn renew<R: Reader>(
         Err(RenewError::NotPrimary) => return Err(Error::NotPrimaryLessor),
         Err(RenewError::Expired) => return Ok(Dispatch::HoldRenewal(id)),
     };
+
     Ok(Dispatch::Respond(keep_alive_reply(&header, id, ttl)))
 }
 
@@ -220,8 +232,8 @@ fn extend<R: Reader>(
     proposals: &mut Proposals,
     id: LeaseId,
 ) -> Result<i64, RenewError> {
-    let (ttl, checkpointed) = state.lessor.renew(id.0, turn.now)?;
-    if checkpointed {
+    let (ttl, has_checkpoint) = state.lessor.renew(id.0, turn.now)?;
+    if has_checkpoint {
         propose_reset(turn, state, proposals, id);
     }
     Ok(ttl)
@@ -249,10 +261,12 @@ pub(crate) fn time_to_live<R: Reader>(
     let request: pb::LeaseTimeToLiveRequest = decode(body)?;
     let id = LeaseId(request.id);
     let keys = request.keys;
+
     if keys {
         let caller = state.caller(turn)?;
         state.check_lease(&caller, Access::Read, id)?;
     }
+
     if !state.lessor.is_primary() {
         return Err(Error::NotPrimaryLessor);
     }
@@ -271,22 +285,23 @@ pub(crate) fn time_left<R: Reader>(
     if !state.lessor.is_primary() {
         return Err(Error::LeaderChanged);
     }
-    let mut w = Writer::default();
-    w.header(&state.header());
-    w.int(2, id);
+
+    let mut writer = Writer::default();
+    writer.header(&state.header());
+    writer.int(2, id);
     match state.lessor.time_left(id, turn.now) {
         Some(time) => {
-            w.int(3, time.remaining);
-            w.int(4, time.granted);
+            writer.int(3, time.remaining);
+            writer.int(4, time.granted);
             if keys {
                 for key in state.lessor.keys_of(id).into_iter().flatten() {
-                    w.message(5, key);
+                    writer.message(5, key);
                 }
             }
         }
-        None => w.int(3, -1),
+        None => writer.int(3, -1),
     }
-    Ok(Dispatch::Respond(w.finish()))
+    Ok(Dispatch::Respond(writer.finish()))
 }
 
 /// Lists all leases.
@@ -300,18 +315,19 @@ pub(crate) fn list<R: Reader>(
     for id in state.lessor.ids() {
         state.check_lease(&caller, Access::Read, LeaseId(id))?;
     }
-    let mut w = Writer::default();
-    w.header(&state.header());
+
+    let mut writer = Writer::default();
+    writer.header(&state.header());
     for id in state.lessor.ids() {
-        w.nested(2, |w| w.int(1, id));
+        writer.nested(2, |writer| writer.int(1, id));
     }
-    Ok(Dispatch::Respond(w.finish()))
+    Ok(Dispatch::Respond(writer.finish()))
 }
 
 pub(crate) fn keep_alive_reply(header: &Header, id: LeaseId, ttl: i64) -> Bytes {
-    let mut w = Writer::default();
-    w.header(header);
-    w.int(2, id.0);
-    w.int(3, ttl);
-    w.finish()
+    let mut writer = Writer::default();
+    writer.header(header);
+    writer.int(2, id.0);
+    writer.int(3, ttl);
+    writer.finish()
 }

@@ -25,28 +25,31 @@ pub(crate) fn grant<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
     proposals: &mut Proposals,
-    r: &pb::LeaseGrantRequest,
+    request: &pb::LeaseGrantRequest,
 ) -> Result<Bytes, Error> {
-    let fits = check_quota_at_apply(turn, state, proposals, LEASE_COST);
-    if r.id == 0 {
+    let quota = check_quota_at_apply(turn, state, proposals, LEASE_COST);
+    if request.id == 0 {
         return Err(Error::LeaseNotFound);
     }
-    if r.ttl > TTL_MAX {
+    if request.ttl > TTL_MAX {
         return Err(Error::LeaseTtlTooLarge);
     }
-    if state.lessor.contains(r.id) {
+    if state.lessor.contains(request.id) {
         return Err(Error::LeaseExists);
     }
-    let ttl = state.lessor.grant(r.id, r.ttl, turn.now);
+
+    let ttl = state.lessor.grant(request.id, request.ttl, turn.now);
     turn.counters.lease_granted(ttl);
-    // The timer is at least this member's minimum. That depends on its flags, so it is not stored.
-    store_lease(&mut state.backend, LeaseId(r.id), r.ttl, 0);
-    fits?;
-    let mut w = Writer::default();
-    w.header(&state.header());
-    w.int(2, r.id);
-    w.int(3, ttl);
-    Ok(w.finish())
+    // The timer runs for at least this member's minimum TTL. The minimum depends on the member's
+    // flags, so the requested TTL is stored.
+    store_lease(&mut state.backend, LeaseId(request.id), request.ttl, 0);
+
+    quota?;
+    let mut writer = Writer::default();
+    writer.header(&state.header());
+    writer.int(2, request.id);
+    writer.int(3, ttl);
+    Ok(writer.finish())
 }
 
 impl Leases {
@@ -60,12 +63,16 @@ impl Leases {
     ) -> Result<Bytes, Error> {
         let Some(keys) = state.lessor.keys_of(id.0) else { return Err(Error::LeaseNotFound) };
         let keys: Vec<Bytes> = keys.cloned().collect();
+
         turn.counters.leases_revoked += 1;
         // As in etcd, only the leader counts, and each lease once, however often its revocation was
         // proposed.
-        turn.counters.leases_expired += u64::from(state.lessor.is_expired(id.0, turn.now));
+        if state.lessor.is_expired(id.0, turn.now) {
+            turn.counters.leases_expired += 1;
+        }
         turn.counters.add(&OpCounts::deletes(keys.len()));
         turn.journal.record_lease_keys(&keys);
+
         let count = keys.len();
         let mut txn = state.store.write();
         for key in keys {
@@ -74,8 +81,10 @@ impl Leases {
         let changes = txn.finish();
         assert_eq!(changes.len(), count, "keys deleted with {id:?}");
         record_changes(state, watchers, &changes)?;
+
         state.lessor.remove(id.0);
         state.backend.unset(Table::Lease, id.0.to_be_bytes().to_vec());
+
         let header = state.header();
         for call_id in self.waits.remove(&id).unwrap_or_default() {
             turn.reply(call_id, Ok(keep_alive_reply(&header, id, 0)));
@@ -88,23 +97,26 @@ impl Leases {
         &mut self,
         turn: &mut Turn,
         state: &mut State<R>,
-        r: &pb::LeaseCheckpointRequest,
+        request: &pb::LeaseCheckpointRequest,
     ) -> Bytes {
         let header = state.header();
-        for &pb::LeaseCheckpoint { id, remaining_ttl } in &r.checkpoints {
+        for &pb::LeaseCheckpoint { id, remaining_ttl } in &request.checkpoints {
             let was_resetting = state.lessor.is_resetting(id);
             let Some((ttl, remaining)) = state.lessor.checkpoint(id, remaining_ttl, turn.now)
             else {
                 continue;
             };
+
             let granted = stored_ttl(&state.backend, LeaseId(id)).unwrap_or(ttl);
             store_lease(&mut state.backend, LeaseId(id), granted, remaining);
+
             if was_resetting && remaining == 0 && !state.lessor.is_expired(id, turn.now) {
                 for call_id in self.waits.remove(&LeaseId(id)).unwrap_or_default() {
                     turn.reply(call_id, Ok(keep_alive_reply(&header, LeaseId(id), ttl)));
                 }
             }
         }
+
         convert::header_reply(&header)
     }
 }

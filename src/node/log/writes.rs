@@ -38,11 +38,13 @@ use crate::{Error, Time};
 pub(crate) const RETRY_MS: u64 = 500;
 /// Bytes of applied changes that trigger a bulk batch before the next tick. No client waits for
 /// these changes, since the write-ahead log has them, and a small write costs as much as a large
-/// one. Until then they are read from memory.
+/// write. Until they are written, they are read from memory.
 const BULK_BYTES_MIN: Knob<usize> = Knob::new(256 << 10, 200..=4_000);
 
+/// The writes that are in flight on the two queues, and those that wait for their turn.
 #[derive(Debug, norn_words::Codec)]
 pub(crate) struct WriteQueues {
+    /// The id of the last batch that was submitted.
     next_batch: u64,
     /// Raft append messages not yet submitted to the disk.
     pub(crate) appends: VecDeque<Message>,
@@ -53,7 +55,7 @@ pub(crate) struct WriteQueues {
     pub(crate) next_bulk: PendingBulkBatch,
     /// Whether a spare WAL segment is being preallocated.
     pub(crate) is_preparing_spare: bool,
-    /// raft's hard state as the WAL has it, synced or not.
+    /// Raft's hard state as the WAL has it, synced or not.
     pub(crate) saved: WalHardState,
     /// The newest commit index synced since startup, which a restart will recover. 0 if there is
     /// none.
@@ -125,6 +127,7 @@ impl PendingBulkBatch {
         let before = self.ops.len();
         let id = append(&mut self.ops);
         assert!(self.ops.len() > before, "{id:?} writes nothing, and would be forgotten at once");
+
         self.bytes += self.ops[before..].iter().map(DiskOp::data_len).sum::<usize>();
         self.end_part(BulkPart::Appended(id));
     }
@@ -133,9 +136,11 @@ impl PendingBulkBatch {
     /// returns its parts. No background task may be waiting for any of them.
     pub(crate) fn discard(&mut self, wal_dir: &FileName) -> Vec<BulkPart> {
         use BulkPart::{Checkpoint, Collected, Prepared};
+
         let is_unneeded = |file: &FileName| file.is_temporary() || file.parent() == *wal_dir;
         self.ops.retain(|op| matches!(op, DiskOp::Remove { file } if is_unneeded(file)));
         self.bytes = 0;
+
         let parts = std::mem::take(&mut self.parts);
         let is_awaited = |part| matches!(part, &Checkpoint { .. } | Collected(_) | Prepared);
         assert!(!parts.iter().any(is_awaited), "a background task would wait forever: {parts:?}");
@@ -151,25 +156,31 @@ impl PendingBulkBatch {
     }
 }
 
+/// An applied membership change whose commit index is not synced yet.
 #[derive(Debug)]
 struct PendingConfChange {
     index: Index,
     reply: Option<(CallId, Result<Bytes, Error>)>,
 }
 
+/// A WAL write that is in flight, or waits for its retry.
 #[derive(Debug, norn_words::Codec)]
 struct LogWrite {
     batch: DiskBatch,
     is_synced: bool,
+    /// Raft's messages that complete with this write.
     appends: Vec<Message>,
+    /// The checkpoint that this write records.
     recorded: Option<WalSnapshot>,
     state: Option<WalHardState>,
     /// The last record of the batch.
     mark: WalMark,
+    /// When to retry, after a failure on a full disk. `None` while the batch is in flight.
     retry_at: Option<Time>,
     has_lacked_space: bool,
 }
 
+/// A bulk batch that is in flight, or waits for its retry.
 #[derive(Debug, norn_words::Codec)]
 struct BulkWrite {
     batch: DiskBatch,
@@ -228,8 +239,8 @@ impl PendingInstall {
 }
 
 impl WriteQueues {
-    /// Starts from the WAL's hard state. The start may have found a higher commit index,
-    /// `committed`, since that is not synced on its own. The WAL must have that index before it
+    /// Starts from the WAL's hard state. Startup may have found a higher commit index, `committed`,
+    /// because a commit index is not synced on its own. The WAL must have that index before it
     /// records a snapshot, because a snapshot past the commit index is ignored.
     pub(crate) fn new(saved: WalHardState, committed: Index, identity: Identity) -> WriteQueues {
         WriteQueues {
@@ -279,10 +290,10 @@ impl WriteQueues {
         self.identity_on_disk = None;
     }
 
-    /// Whether the identity file in `dir` is complete. After an emitted write, it is not yet.
+    /// Whether the identity file in `dir` is complete, which it is not while it is being created.
     pub(crate) fn has_identity_file(&self, dir: &FileName) -> bool {
-        // Only a creation syncs the file. A batch that waits for space has lost the operations
-        // that ran, so look for the one after the write.
+        // Only a creation syncs the file. A batch that waits for space no longer has the operations
+        // that ran, so look for the sync, which is after the write.
         let sync = DiskOp::Sync { file: dir.join(identity::FILE) };
         let is_being_created = self.bulk.iter().any(|write| write.batch.ops.contains(&sync));
         self.identity_on_disk.is_some() && !is_being_created
@@ -300,11 +311,16 @@ fn rewind_failed_batch(ops: &mut Vec<DiskOp>, ran: usize) {
         ops.drain(..ran);
         return;
     };
+
+    // Find the first of the consecutive writes to this file.
     let file = file.clone();
-    let of_file = |op: &DiskOp| matches!(op, DiskOp::Write { file: name, .. } if *name == file);
-    let from = ops[..ran].iter().rposition(|op| !of_file(op)).map_or(0, |before| before + 1);
-    let DiskOp::Write { offset: len, .. } = ops[from] else { unreachable!("all of these write") };
-    ops.splice(..from, [DiskOp::SetLen { file: file.clone(), len }, DiskOp::Sync { file }]);
+    let writes_file = |op: &DiskOp| matches!(op, DiskOp::Write { file: name, .. } if *name == file);
+    let first = ops[..ran].iter().rposition(|op| !writes_file(op)).map_or(0, |before| before + 1);
+    let DiskOp::Write { offset: len, .. } = ops[first] else {
+        unreachable!("the operations from `first` to `ran` are writes")
+    };
+
+    ops.splice(..first, [DiskOp::SetLen { file: file.clone(), len }, DiskOp::Sync { file }]);
 }
 
 impl Log {
@@ -312,73 +328,87 @@ impl Log {
     /// write to record. Returns true if raft's messages completed without a write, in which case
     /// raft may have more to do.
     pub(crate) fn write(&mut self, turn: &mut Turn, to_record: &mut Option<WalSnapshot>) -> bool {
-        let (is_installing, is_ready) =
-            self.work.install.as_ref().map_or((false, false), |install| (true, install.is_ready));
+        let is_installing = self.work.install.is_some();
+        let is_install_ready = self.work.install.as_ref().is_some_and(|install| install.is_ready);
         // Snapshots are installed one at a time.
         let must_wait = is_installing && self.work.appends.front().is_some_and(carries_snapshot);
-        if self.work.log.is_some() || is_ready || must_wait {
+        if self.work.log.is_some() || is_install_ready || must_wait {
             return false;
         }
+
         let last_change = self.work.changes.back().map(|change| change.index);
         if self.work.appends.is_empty() && to_record.is_none() && last_change.is_none() {
             return false;
         }
+
         let AppendBatch { appends, entries, state, snapshot, mut ops } =
             self.work.take_append_batch(&turn.config.snap_dir);
         let is_second = snapshot.is_some() && is_installing;
         assert!(!is_second, "{snapshot:?} arrives while another one is being installed");
-        let saved = self.work.saved;
-        let voted = state.is_some_and(|s| (s.term, s.vote) != (saved.term, saved.vote));
+
         // A received snapshot supersedes a checkpoint that is not recorded yet. Recording it after
         // the snapshot would send the next start back to before the gap.
         let is_outdated = snapshot.is_some() || is_installing;
         let recorded = to_record.take().filter(|_| !is_outdated);
         let record = snapshot.or_else(|| recorded.clone());
-        if entries.is_empty() && !voted && record.is_none() && last_change.is_none() {
+
+        // A new commit index alone is not worth a write.
+        let saved = self.work.saved;
+        let has_voted = state.is_some_and(|new| (new.term, new.vote) != (saved.term, saved.vote));
+        if entries.is_empty() && !has_voted && record.is_none() && last_change.is_none() {
             self.work.unsaved = state.or(self.work.unsaved);
             for append in appends {
                 self.complete_append(turn, append);
             }
             return true;
         }
-        // The unsaved state is older. Written later, it would lower the commit index, and the next
-        // start would ignore newer snapshots.
+
+        // The unsaved state is older than this write. If it were written later, it would lower the
+        // commit index, and the next start would ignore newer snapshots.
         let mut state = state.or(self.work.unsaved);
         self.work.unsaved = None;
         if let Some(index) = last_change {
+            // A membership change is only acknowledged once its commit index is synced.
             let known = state.unwrap_or(saved);
             state = Some(WalHardState { commit: known.commit.max(index.0), ..known });
         }
+
         if let Some(state) = state {
-            let falls = state.term < saved.term || state.commit < saved.commit;
-            assert!(!falls, "{state:?} is written after {saved:?}");
+            let goes_back = state.term < saved.term || state.commit < saved.commit;
+            assert!(!goes_back, "{state:?} is written after {saved:?}");
         }
         if let Some(record) = &record {
             // The next start ignores a snapshot past the commit index.
             let commit = state.unwrap_or(saved).commit;
             assert!(record.index <= commit, "{record:?} is recorded, and {commit} is committed");
         }
-        let is_rewritten = recorded.as_ref().is_some_and(|at| self.rewrite_wal(turn, at, &mut ops));
-        let record = record.filter(|_| !is_rewritten);
+
+        // A rewrite records the checkpoint by itself.
+        let is_rewritten = match &recorded {
+            Some(checkpoint) => self.rewrite_wal(turn, checkpoint, &mut ops),
+            None => false,
+        };
+        let record = if is_rewritten { None } else { record };
+
         let save = Save { entries: &[], state, snapshot: record, sync: true };
         let entries = entries.iter().map(|Entry { kind, term, index, data }| {
             UnencodedEntry::new(*kind as u8, term.0, index.0, data)
         });
         self.wal.append_unencoded(&save, entries, &mut ops);
+
         let batch = self.work.new_batch(DiskQueue::Log, ops);
         turn.out.disk.push(batch.clone());
-        let is_synced = true;
-        let mark = self.wal.mark();
         self.work.log = Some(LogWrite {
             batch,
-            is_synced,
+            is_synced: true,
             appends,
             recorded,
             state,
-            mark,
+            mark: self.wal.mark(),
             retry_at: None,
             has_lacked_space: false,
         });
+
         false
     }
 
@@ -393,21 +423,26 @@ impl Log {
         if !self.work.rewrites_wal {
             return false;
         }
+
         let storage = self.raft.storage();
         let from = Index(checkpoint.index).next();
         let to = storage.last_index().next();
-        // A checkpoint started before the corruption was found may be too old. Another one follows.
+        // A checkpoint that started before the corruption was found may be too old. Another
+        // checkpoint follows.
         let Ok(entries) = storage.entries(from, to, u64::MAX) else { return false };
         let entries: Vec<WalEntry> = entries.iter().map(wal_entry).collect();
         let saved = self.work.saved;
         let state = WalHardState { commit: saved.commit.max(checkpoint.index), ..saved };
+
         // A power loss may leave the old tail beside the new segment. A scrub would take a torn
         // record at its end for corruption.
         if self.wal.mark() != self.work.identity.synced {
             self.wal.append(&Save { entries: &[], state: None, snapshot: None, sync: true }, ops);
         }
+
         self.wal.rewrite(checkpoint, &entries, state, ops);
         self.work.rewrites_wal = false;
+
         let fields = vec![
             ("snapshot-index", checkpoint.index.to_string()),
             ("entries", entries.len().to_string()),
@@ -420,15 +455,18 @@ impl Log {
     pub(crate) fn flush_deferred(&mut self, turn: &mut Turn) {
         self.retry_writes(turn);
         self.work.next_bulk.is_due = true;
+
         if self.work.log.is_some() || !self.work.appends.is_empty() {
             return;
         }
+        // With no other write in flight or due, the commit index gets a write of its own.
         let Some(state) = self.work.unsaved.take() else { return };
         let saved = self.work.saved;
         if state == saved {
             return;
         }
         assert!(saved.commit < state.commit, "{state:?} is written after {saved:?}");
+
         let mut ops = Vec::new();
         let save = Save { entries: &[], state: Some(state), snapshot: None, sync: false };
         self.wal.append(&save, &mut ops);
@@ -442,6 +480,8 @@ impl Log {
         ops: Vec<DiskOp>,
         state: Option<WalHardState>,
     ) {
+        assert!(self.work.log.is_none(), "two WAL batches in flight");
+
         let batch = self.work.new_batch(DiskQueue::Log, ops);
         turn.out.disk.push(batch.clone());
         self.work.log = Some(LogWrite {
@@ -488,11 +528,14 @@ impl Log {
                     "no space for the write-ahead log; waiting for free space",
                     vec![("file", file.to_string())],
                 );
+
                 rewind_failed_batch(&mut write.batch.ops, ran);
                 write.retry_at = Some(turn.now + RETRY_MS);
                 write.has_lacked_space = true;
                 self.work.log = Some(write);
-                // A step of the preallocation that is in flight is about to fail, or to end.
+
+                // The spare segment's space is also about to be free if a step of its preallocation
+                // is in flight: that step is about to fail, or to end.
                 let has_freed_spare = self.work.is_preparing_spare
                     || self.remove_spare_segment()
                     || self.work.is_removing();
@@ -505,6 +548,7 @@ impl Log {
                 return None;
             }
         }
+
         if write.is_synced {
             self.work.identity.synced = write.mark;
         }
@@ -517,12 +561,14 @@ impl Log {
                 self.work.release_durable_changes(turn, Index(state.commit));
             }
         }
+
         Some(WriteOutcome::Log { recorded: write.recorded, appends: write.appends })
     }
 
     /// Completes a raft append message that is durable or needed no write.
     pub(crate) fn complete_append(&mut self, turn: &mut Turn, append: Message) {
         assert!(append.kind == MessageKind::StorageAppend, "not for the disk: {append:?}");
+
         let storage = self.raft.storage_mut();
         if !append.entries.is_empty() {
             storage.append(append.entries);
@@ -534,6 +580,7 @@ impl Log {
                 commit: append.commit,
             });
         }
+
         for response in append.responses {
             if response.to != self.raft.id() {
                 turn.out.messages.push(response);
@@ -564,10 +611,15 @@ impl Log {
                     "no space for a background write; waiting for free space",
                     vec![("file", file.to_string())],
                 );
+
                 write.batch.ops.drain(..ran);
+                // Give up the preallocation of the spare segment, to get its space.
                 let had_spare = write.parts.iter().any(|part| matches!(part, BulkPart::Prepared));
                 write.parts.retain(|part| !matches!(part, BulkPart::Prepared));
-                self.work.is_preparing_spare &= !had_spare;
+                if had_spare {
+                    self.work.is_preparing_spare = false;
+                }
+
                 let has_freed_spare = self.release_spare_segment(&mut write.batch.ops);
                 write.retry_at = Some(turn.now + RETRY_MS);
                 self.work.bulk = Some(write);
@@ -602,29 +654,32 @@ fn carries_snapshot(append: &Message) -> bool {
 impl WriteQueues {
     /// Takes the messages for the next write: a snapshot alone, or all up to the next snapshot.
     fn take_append_batch(&mut self, snap_dir: &FileName) -> AppendBatch {
-        let mut gathered = AppendBatch {
+        let mut batch = AppendBatch {
             appends: Vec::new(),
             entries: Vec::new(),
             state: None,
             snapshot: None,
             ops: Vec::new(),
         };
+
         while let Some(append) = self.appends.front() {
             let is_snapshot = carries_snapshot(append);
-            if is_snapshot && (self.install.is_some() || !gathered.appends.is_empty()) {
+            if is_snapshot && (self.install.is_some() || !batch.appends.is_empty()) {
                 break;
             }
+
             let append = self.appends.pop_front().expect("checked above");
-            gathered.add(&append, snap_dir);
-            gathered.appends.push(append);
+            batch.add(&append, snap_dir);
+            batch.appends.push(append);
             if is_snapshot {
                 break;
             }
         }
-        let count = gathered.appends.len();
-        let snapshot = &gathered.snapshot;
+
+        let count = batch.appends.len();
+        let snapshot = &batch.snapshot;
         assert!(snapshot.is_none() || count == 1, "{snapshot:?} with {count} messages");
-        gathered
+        batch
     }
 }
 
@@ -633,22 +688,27 @@ impl AppendBatch {
         for entry in &append.entries {
             // A new leader may have replaced what was queued and not written yet.
             let index = entry.index;
-            self.entries.truncate(self.entries.partition_point(|e| e.index < index));
+            self.entries.truncate(self.entries.partition_point(|queued| queued.index < index));
+
             let last = self.entries.last().map_or(index.prev(), |last| last.index);
             assert_eq!(index, last.next(), "entries without a gap");
             self.entries.push(entry.clone());
         }
+
         if append.term.0 != 0 {
-            let term = append.term.0;
-            let vote = append.vote.0;
-            let commit = append.commit.0;
-            self.state = Some(WalHardState { term, vote, commit });
+            self.state = Some(WalHardState {
+                term: append.term.0,
+                vote: append.vote.0,
+                commit: append.commit.0,
+            });
         }
-        if let Some(received) = append.snapshot.as_ref().filter(|s| !s.is_empty()) {
+
+        if let Some(received) = append.snapshot.as_ref().filter(|snapshot| !snapshot.is_empty()) {
             let index = received.index.0;
             let term = received.term.0;
             let conf_state = codec::encode_conf_state(&received.conf_state);
             self.snapshot = Some(WalSnapshot { index, term, conf_state });
+
             let body = codec::encode_snapshot(received);
             snap_file::save(snap_dir, SnapName { term, index }, &body, &mut self.ops);
         }
@@ -670,6 +730,7 @@ impl WriteQueues {
     ) {
         let last = self.changes.back().map(|change| change.index);
         assert!(last < Some(index), "change {index} is applied after change {last:?}");
+
         self.changes.push_back(PendingConfChange { index, reply });
     }
 
@@ -698,16 +759,19 @@ impl WriteQueues {
         if self.bulk.is_some() || turn.is_failed || self.install.is_some() {
             return Vec::new();
         }
+
         if self.next_bulk.is_due {
             let mut ops = std::mem::take(&mut self.next_bulk.ops);
             self.update_identity(&turn.config.rev_dir, self.identity_on_disk, &mut ops);
             self.next_bulk.ops = ops;
         }
+
         if self.next_bulk.ops.is_empty() {
             let bytes = self.next_bulk.bytes;
             assert!(bytes == 0, "{bytes} bytes without an operation that writes them");
             return std::mem::take(&mut self.next_bulk.parts);
         }
+
         if self.next_bulk.is_due(turn.config.limits.unwritten_bytes) {
             let PendingBulkBatch { ops, parts, .. } = std::mem::take(&mut self.next_bulk);
             self.submit_bulk(turn, ops, parts);

@@ -13,7 +13,9 @@ const CHECKSUM_MASK: u64 = (1 << 24) - 1;
 /// Makes a member ID from random bits.
 pub fn generate_member_id(random: u64) -> u64 {
     let high = random & !CHECKSUM_MASK;
-    high | id_from_digest(&Sha1::digest(high.to_be_bytes())) & CHECKSUM_MASK
+    let checksum = id_from_digest(&Sha1::digest(high.to_be_bytes())) & CHECKSUM_MASK;
+
+    high | checksum
 }
 
 /// Whether the ID comes from [`generate_member_id`].

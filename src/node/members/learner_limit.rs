@@ -43,7 +43,7 @@ pub(crate) fn limit_in_entry(change: &ConfChange) -> Option<usize> {
 pub(crate) struct LearnerEvidence {
     /// IDs that have been learners.
     accepted: BTreeSet<u64>,
-    /// IDs that an entry adds as voters. That they were members proves nothing.
+    /// IDs that an entry adds as voters. Their membership does not show that they were learners.
     added_as_voters: BTreeSet<u64>,
     /// The voters when this member joined. It has not received their entries yet.
     voters_at_join: BTreeSet<u64>,
@@ -56,7 +56,11 @@ impl LearnerEvidence {
     pub(crate) fn at_join(members: &[Member]) -> LearnerEvidence {
         LearnerEvidence {
             accepted: members.iter().map(|member| member.id).collect(),
-            voters_at_join: members.iter().filter(|m| !m.is_learner).map(|m| m.id).collect(),
+            voters_at_join: members
+                .iter()
+                .filter(|member| !member.is_learner)
+                .map(|member| member.id)
+                .collect(),
             ..LearnerEvidence::default()
         }
     }
@@ -64,7 +68,8 @@ impl LearnerEvidence {
     /// Whether an entry that adds `id` as a voter promotes it. [`Self::at_join`] has then accepted
     /// a learner that the others rejected, before they added a voter with the same ID.
     pub(crate) fn promotes(&self, members: &Members, id: u64) -> bool {
-        self.voters_at_join.contains(&id) && members.member(id).is_some_and(|m| m.is_learner)
+        self.voters_at_join.contains(&id)
+            && members.member(id).is_some_and(|member| member.is_learner)
     }
 
     pub(crate) fn from_entries(entries: &[Entry]) -> LearnerEvidence {
@@ -72,21 +77,27 @@ impl LearnerEvidence {
             let changes = entries.iter().filter(|entry| entry.kind == EntryKind::ConfChange);
             changes.filter_map(|entry| codec::decode_conf_change(entry.data.clone()).ok())
         };
-        // This saves decoding every request.
+        // If every change carries its limit, no evidence is needed, and no request is decoded.
         if changes().all(|change| limit_in_entry(&change).is_some()) {
             return LearnerEvidence::default();
         }
+
         let mut evidence = LearnerEvidence::default();
         for change in changes().filter(|change| change.kind == ConfChangeKind::AddNode) {
-            match ChangeContext::read(&change.context).is_ok_and(|context| context.is_promote) {
-                true => evidence.accepted.insert(change.node_id.0),
-                false => evidence.added_as_voters.insert(change.node_id.0),
-            };
+            if ChangeContext::read(&change.context).is_ok_and(|context| context.is_promote) {
+                evidence.accepted.insert(change.node_id.0);
+            } else {
+                evidence.added_as_voters.insert(change.node_id.0);
+            }
         }
+
+        // An ID was a member if another change names it, or if it has published its attributes.
         let changed = changes().filter(|change| change.kind != ConfChangeKind::AddLearnerNode);
         let requests = entries.iter().filter(|entry| entry.kind == EntryKind::Normal);
-        let started = requests.filter_map(|entry| Some(published_attributes(&entry.data)?.0));
+        let started =
+            requests.filter_map(|entry| published_attributes(&entry.data)).map(|(id, ..)| id);
         evidence.add_members(changed.map(|change| change.node_id.0).chain(started));
+
         evidence
     }
 
@@ -105,7 +116,7 @@ impl LearnerEvidence {
         self.accepted.extend(ids.filter(|id| !self.added_as_voters.contains(id)));
     }
 
-    /// Whether the outcome of one of these entries is on no record but the store.
+    /// Whether only the store records the outcome of one of these entries.
     pub(crate) fn is_incomplete(&self, entries: &[Entry]) -> bool {
         entries.iter().filter(|entry| entry.kind == EntryKind::ConfChange).any(|entry| {
             let change = codec::decode_conf_change(entry.data.clone());
@@ -116,8 +127,14 @@ impl LearnerEvidence {
     /// A limit that gives the change in the entry `index` the outcome that it has on the other
     /// members. `None` if no record shows that outcome.
     pub(crate) fn limit(&self, index: Index, change: &ConfChange) -> Option<usize> {
-        limit_in_entry(change)
-            .or_else(|| self.accepted.contains(&change.node_id.0).then_some(usize::MAX))
-            .or_else(|| (index <= self.complete_until).then_some(0))
+        if let Some(limit) = limit_in_entry(change) {
+            Some(limit)
+        } else if self.accepted.contains(&change.node_id.0) {
+            Some(usize::MAX)
+        } else if index <= self.complete_until {
+            Some(0)
+        } else {
+            None
+        }
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use norn_raft::{ConfChange, Entry, EntryKind, NodeId, Snapshot, codec};
+use norn_raft::{ConfChange, Entry, EntryKind, Snapshot, codec};
 use norn_storage::revlog::{Table, TableRecord};
 
 use crate::command::published_attributes;
@@ -44,6 +44,7 @@ impl RecordedMembership {
         let stored = stored_members(tables)?;
         let Some(members) = self.members(applied, &stored)? else { return Ok(Vec::new()) };
         let notes = differences(&stored, &members);
+
         let removed = |members: &Members| members.removed().collect::<BTreeSet<u64>>();
         if !members.iter().eq(stored.iter()) || removed(&members) != removed(&stored) {
             tables.retain(|row| !matches!(row.table, Table::Members | Table::MembersRemoved));
@@ -52,10 +53,15 @@ impl RecordedMembership {
                 key: format!("{id:x}").into(),
                 value: Some(value),
             };
-            tables.extend(members.iter().map(|m| row(Table::Members, m.id, m.to_json().into())));
+            tables.extend(
+                members
+                    .iter()
+                    .map(|member| row(Table::Members, member.id, member.to_json().into())),
+            );
             let removed = members.removed();
             tables.extend(removed.map(|id| row(Table::MembersRemoved, id, "removed".into())));
         }
+
         Ok(notes)
     }
 
@@ -67,9 +73,12 @@ impl RecordedMembership {
     /// The members after the entry `applied`. `None` if the log does not determine them.
     fn members(&self, applied: u64, stored: &Members) -> Result<Option<Members>, BootError> {
         let Some(mut members) = self.members_of_snapshot(stored)? else { return Ok(None) };
+
         let mut evidence = LearnerEvidence::from_entries(&self.entries);
-        evidence.add_learners(stored.iter().filter(|m| m.is_learner).map(|m| m.id));
+        evidence
+            .add_learners(stored.iter().filter(|member| member.is_learner).map(|member| member.id));
         evidence.add_members(stored.iter().map(|member| member.id).chain(stored.removed()));
+
         for entry in self.entries.iter().take_while(|entry| entry.index.0 <= applied) {
             // A learner that even the database lacks was rejected, unless it was the only one:
             // the database may be wrong.
@@ -81,16 +90,20 @@ impl RecordedMembership {
                 EntryKind::ConfChangeV2 => return Ok(None),
             }
         }
+
         // Names that were never published are only in the database.
         let complete = members.iter().map(|member| {
-            let stored = stored.member(member.id).filter(|_| !member.is_started());
-            let own = stored.unwrap_or(member);
+            let own = match stored.member(member.id) {
+                Some(stored) if !member.is_started() => stored,
+                _ => member,
+            };
             Member {
                 name: own.name.clone(),
                 client_urls: own.client_urls.clone(),
                 ..member.clone()
             }
         });
+
         let removed = stored.removed().filter(|id| members.member(*id).is_none());
         let removed = members.removed().chain(removed).collect();
         Ok(Some(Members::new(complete.collect::<Vec<_>>(), removed)))
@@ -101,29 +114,33 @@ impl RecordedMembership {
         if self.snapshot.is_empty() {
             return Ok((!self.entries.is_empty()).then(Members::default));
         }
-        let tree = match data.is_empty() {
-            true => V2Store::default(),
-            false => V2Store::read(data)
-                .map_err(|error| BootError(format!("snapshot of entry {index}: {error}")))?,
+
+        let tree = if data.is_empty() {
+            V2Store::default()
+        } else {
+            V2Store::read(data)
+                .map_err(|error| BootError(format!("snapshot of entry {index}: {error}")))?
         };
         if let Some(key) = tree.user_key {
             return Err(BootError(v2_key_error(&key)));
         }
+
         if conf_state.voters.is_empty() {
             return Ok(None);
         }
-        let ids =
-            |ids: &[NodeId], learns| ids.iter().map(move |id| (id.0, learns)).collect::<Vec<_>>();
+
+        // Raft knows the ids and roles, and the tree or the database has the rest.
+        let voters = conf_state.voters.iter().map(|id| (id.0, false));
+        let learners = conf_state.learners.iter().map(|id| (id.0, true));
         let mut members = Vec::new();
         let mut unknown = Vec::new();
-        for (id, is_learner) in
-            [ids(&conf_state.voters, false), ids(&conf_state.learners, true)].concat()
-        {
+        for (id, is_learner) in voters.chain(learners) {
             match tree.members.member(id).or_else(|| stored.member(id)) {
                 Some(member) => members.push(Member { is_learner, ..member.clone() }),
                 None => unknown.push(format!("{id:x}")),
             }
         }
+
         if !unknown.is_empty() {
             let known: Vec<String> =
                 stored.iter().map(|member| format!("{:x}", member.id)).collect();
@@ -135,6 +152,7 @@ impl RecordedMembership {
                 known.join(", ")
             )));
         }
+
         Ok(Some(Members::new(members, tree.members.removed().collect())))
     }
 }
@@ -158,10 +176,15 @@ pub(crate) fn stored_members(tables: &[TableRecord]) -> Result<Members, BootErro
                     .map_err(|error| BootError(format!("stored member: {error}")))?;
                 members.insert(member.id, member);
             }
-            (Table::MembersRemoved, Some(_)) => removed.extend(id()),
+            (Table::MembersRemoved, Some(_)) => {
+                if let Some(id) = id() {
+                    removed.insert(id);
+                }
+            }
             _ => {}
         }
     }
+
     Ok(Members::new(members.into_values(), removed))
 }
 
@@ -186,14 +209,18 @@ pub(crate) fn replay_change(
     members: &mut Members,
     learner_limit: impl FnOnce(&ConfChange) -> Option<usize>,
 ) -> Result<(), BootError> {
-    let at = |error: String| BootError(format!("write-ahead log entry {}: {error}", entry.index));
-    let change =
-        codec::decode_conf_change(entry.data.clone()).map_err(|error| at(error.to_string()))?;
+    let in_entry =
+        |error: String| BootError(format!("write-ahead log entry {}: {error}", entry.index));
+    let change = codec::decode_conf_change(entry.data.clone())
+        .map_err(|error| in_entry(error.to_string()))?;
     let context = ChangeContext::read(&change.context)
-        .map_err(|error| at(format!("member JSON: {error}")))?;
+        .map_err(|error| in_entry(format!("member JSON: {error}")))?;
+
     let id = change.node_id.0;
-    let limit = learner_limit(&change)
-        .ok_or_else(|| at(format!("no record shows whether the learner {id:x} was accepted")))?;
+    let limit = learner_limit(&change).ok_or_else(|| {
+        in_entry(format!("no record shows whether the learner {id:x} was accepted"))
+    })?;
+
     if members.check(change.kind, id, &context, limit).is_ok() {
         members.apply(change.kind, id, &context);
     }
@@ -205,6 +232,7 @@ pub(crate) fn replay_change(
 /// them at startup.
 fn differences(stored: &Members, members: &Members) -> Vec<Note> {
     let ids: BTreeSet<u64> = stored.iter().chain(members.iter()).map(|member| member.id).collect();
+
     let describe = |member: Option<&Member>| match member {
         Some(member) => {
             let role = if member.is_learner { "learner" } else { "voter" };
@@ -212,15 +240,17 @@ fn differences(stored: &Members, members: &Members) -> Vec<Note> {
         }
         None => "no member".to_owned(),
     };
+
     let note = |id: u64| {
         let database = describe(stored.member(id));
         let log = describe(members.member(id));
-        let is_new = database != log;
+        let differs = database != log;
         let fields = vec![("member-id", format!("{id:x}")), ("database", database), ("log", log)];
-        is_new.then_some((
+        differs.then_some((
             "the database has a stale member record; correcting it from the log",
             fields,
         ))
     };
+
     ids.into_iter().filter_map(note).collect()
 }

@@ -21,7 +21,7 @@ struct TreeNode {
     path: String,
     #[serde(rename = "Value", default)]
     value: String,
-    /// Children of a directory. `None`: the node has a value.
+    /// Children of a directory. `None` if the node has a value.
     #[serde(rename = "Children", default)]
     children: Option<BTreeMap<String, TreeNode>>,
 }
@@ -68,7 +68,8 @@ impl V2Store {
         let Some(cluster) = tree.root.child("0") else {
             return Ok(V2Store { user_key, ..V2Store::default() });
         };
-        let id = |text: &str| {
+
+        let parse_id = |text: &str| {
             u64::from_str_radix(text, 16).map_err(|error| format!("member {text:?}: {error}"))
         };
         let mut members = Vec::new();
@@ -77,14 +78,15 @@ impl V2Store {
                 .ok_or_else(|| format!("member {name} has no raftAttributes"))?;
             let own: Attributes = parse_leaf(node, "attributes")?.unwrap_or_default();
             members.push(Member {
-                id: id(name)?,
+                id: parse_id(name)?,
                 peer_urls: raft.peer_urls.unwrap_or_default(),
                 is_learner: raft.is_learner,
                 name: own.name,
                 client_urls: own.client_urls.unwrap_or_default(),
             });
         }
-        let removed = cluster.entries("removed_members").map(|(name, _)| id(name));
+
+        let removed = cluster.entries("removed_members").map(|(name, _)| parse_id(name));
         let removed: BTreeSet<u64> = removed.collect::<Result<_, String>>()?;
         Ok(V2Store { members: Members::new(members, removed), user_key })
     }
@@ -101,11 +103,12 @@ mod tests {
 
     #[test]
     fn v2_store_json_round_trips() {
-        let mut a = Member::new("a", vec!["http://a:1".into()], "t", None);
-        a.client_urls = vec!["http://a:2".into()];
-        let mut b = Member::new("", vec!["http://b:1".into()], "t", None);
-        b.is_learner = true;
-        let members = Members::new([a, b], BTreeSet::from([7, u64::MAX]));
+        let mut voter = Member::new("a", vec!["http://a:1".into()], "t", None);
+        voter.client_urls = vec!["http://a:2".into()];
+        let mut learner = Member::new("", vec!["http://b:1".into()], "t", None);
+        learner.is_learner = true;
+        let members = Members::new([voter, learner], BTreeSet::from([7, u64::MAX]));
+
         let json = members.v2_store_json(Some("3.5.0"));
         assert_eq!(V2Store::read(json.as_bytes()), Ok(V2Store { members, user_key: None }));
     }
@@ -118,6 +121,7 @@ mod tests {
             )
         };
         let read = |below: &str| V2Store::read(tree(below).as_bytes()).unwrap().user_key;
+
         assert_eq!(read("{}"), None);
         assert_eq!(read(r#"{"d":{"Path":"/1/d","Children":{}}}"#), None);
         let key = r#"{"d":{"Path":"/1/d","Children":{"k":{"Path":"/1/d/k","Value":"v","Children":null}}}}"#;

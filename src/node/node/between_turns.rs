@@ -1,5 +1,5 @@
 //! Short ranges that any thread with access to the node can read between two turns. A linearizable
-//! one only needs a turn for its read barrier, [`Method::Barrier`].
+//! range needs a turn only for its read barrier, [`Method::Barrier`].
 //!
 //! [`Method::Barrier`]: crate::Method::Barrier
 
@@ -9,8 +9,8 @@ use norn_mvcc::{KeyRange, RangeRequest};
 use norn_proto::etcdserverpb as pb;
 
 use super::Node;
-use crate::chunked_reads::{Read, at_once_limits, read_range};
 use crate::encoding::convert::{self, decode};
+use crate::large_reads::{Read, at_once_limits, read_range};
 use crate::{Error, Reader};
 
 /// Bytes of values that [`ShortRange::try_serve`] reads at most.
@@ -26,9 +26,9 @@ pub struct ShortRange {
 impl ShortRange {
     /// Decodes a `RangeRequest`. `None` if it is malformed; a turn then reports the error.
     pub fn decode(body: Bytes) -> Option<ShortRange> {
-        let r: pb::RangeRequest = decode(body).ok()?;
-        let request = convert::range_request(&r).ok()?;
-        Some(ShortRange { request, is_linearizable: !r.serializable })
+        let message: pb::RangeRequest = decode(body).ok()?;
+        let request = convert::range_request(&message).ok()?;
+        Some(ShortRange { request, is_linearizable: !message.serializable })
     }
 
     /// Whether a read barrier must complete between the request and its response.
@@ -36,16 +36,17 @@ impl ShortRange {
         self.is_linearizable
     }
 
-    /// Whether it reads a single key, and is therefore fast.
+    /// Whether the range reads a single key, and is therefore fast.
     pub fn is_single_key(&self) -> bool {
         matches!(self.request.range, KeyRange::Key(_))
     }
 
-    /// Serves the range from the current state. `None` if it needs a turn: the range is long, a
+    /// Serves the range from the current state. `None` if it needs a turn: the range is large, a
     /// value is not in the page cache, permissions must be checked, or this member is a learner or
     /// has failed.
     pub fn try_serve<R: Reader>(&self, node: &Node<R>) -> Option<Result<Bytes, Error>> {
-        self.try_serve_within(node, if self.is_single_key() { usize::MAX } else { BYTES_MAX.get() })
+        let bytes_max = if self.is_single_key() { usize::MAX } else { BYTES_MAX.get() };
+        self.try_serve_within(node, bytes_max)
     }
 
     /// Like [`ShortRange::try_serve`], but also `None` if the values exceed `bytes_max`.
@@ -59,6 +60,7 @@ impl ShortRange {
         if node.turn.is_failed || !is_voter || state.auth.is_enabled() {
             return None;
         }
+
         match read_range(&state.view(), &self.request, at_once_limits(bytes_max)) {
             Ok(Read::Complete(reply)) => Some(Ok(reply)),
             Ok(Read::Unread(_)) | Err(Error::Storage(_)) => None,

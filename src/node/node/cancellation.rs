@@ -13,12 +13,12 @@ impl<R: Reader> Node<R> {
     /// Ends a cancelled call without a response.
     pub(super) fn cancel_call(&mut self, call_id: CallId) {
         self.remove_waiter(call_id);
-        self.calls.ended.push((call_id, false));
+        self.calls.ended.push(EndedCall { call_id, wants_reply: false });
     }
 
     fn remove_waiter(&mut self, call_id: CallId) {
         self.calls.awaiting_token.cancel(call_id);
-        self.calls.cold.cancel(call_id);
+        self.calls.prefetch.cancel(call_id);
         self.reads.cancel(call_id);
         self.calls.hashes.cancel(call_id);
         self.tasks.reclaim.cancel(call_id);
@@ -34,29 +34,40 @@ impl<R: Reader> Node<R> {
         if self.calls.ended.is_empty() {
             return;
         }
+
         let mut ended = std::mem::take(&mut self.calls.ended);
         ended.sort_unstable();
         let find = |call_id: CallId| {
-            let at = ended.binary_search_by_key(&call_id, |(call_id, _)| *call_id).ok()?;
-            Some(ended[at])
+            let position = ended.binary_search_by_key(&call_id, |call| call.call_id).ok()?;
+            Some(ended[position])
         };
-        let held = self.calls.proposals.remove_queued(|call_id| find(call_id).is_some());
-        let changes = &mut self.membership.changes;
-        let held = held.into_iter().chain(changes.remove_queued(|call_id| find(call_id).is_some()));
-        let never_accepted =
-            held.filter(|call_id| find(*call_id).is_some_and(|(_, wants_reply)| wants_reply));
-        let mut errors: Vec<(CallId, Error)> =
-            never_accepted.map(|call_id| (call_id, Error::DeadlineExceeded)).collect();
-        if ended.iter().any(|(_, wants_reply)| *wants_reply) {
+
+        // A proposal that is still queued has had no effect, and is withdrawn.
+        let has_ended = |call_id| find(call_id).is_some();
+        let proposals = self.calls.proposals.remove_queued(has_ended);
+        let changes = self.membership.changes.remove_queued(has_ended);
+        let mut errors: Vec<(CallId, Error)> = proposals
+            .into_iter()
+            .chain(changes)
+            .filter(|call_id| find(*call_id).is_some_and(|call| call.wants_reply))
+            .map(|call_id| (call_id, Error::DeadlineExceeded))
+            .collect();
+
+        if ended.iter().any(|call| call.wants_reply) {
             self.collect_timeout_errors(&find, &mut errors);
             errors.sort_unstable_by_key(|(call_id, _)| *call_id);
-            for (call_id, _) in ended.iter().filter(|(_, wants_reply)| *wants_reply) {
-                let found = errors.binary_search_by_key(call_id, |(call_id, _)| *call_id);
-                let error = found.map_or(Error::DeadlineExceeded, |at| errors[at].1.clone());
+
+            for EndedCall { call_id, .. } in ended.iter().filter(|call| call.wants_reply) {
+                let error = match errors.binary_search_by_key(call_id, |(call_id, _)| *call_id) {
+                    Ok(position) => errors[position].1.clone(),
+                    Err(_) => Error::DeadlineExceeded,
+                };
                 self.remove_waiter(*call_id);
                 self.turn.reply(*call_id, Err(error));
             }
         }
+
+        // Keep the allocation for the next turn.
         ended.clear();
         self.calls.ended = ended;
     }
@@ -68,18 +79,19 @@ impl<R: Reader> Node<R> {
         errors: &mut Vec<(CallId, Error)>,
     ) {
         let Node { turn, log, state, liveness, calls, .. } = self;
-        let wants_reply =
-            |call_id: &CallId| find(*call_id).is_some_and(|(_, wants_reply)| wants_reply);
+        let wants_reply = |call_id: &CallId| find(*call_id).is_some_and(|call| call.wants_reply);
+
         let mut accepted = calls.proposals.detach_callers(wants_reply);
-        accepted.extend(
-            self.membership.changes.submitted_calls().filter(|(call_id, _)| wants_reply(call_id)),
-        );
+        let changes = self.membership.changes.submitted_calls();
+        accepted.extend(changes.filter(|(call_id, _)| wants_reply(call_id)));
         for (call_id, started) in accepted {
             let error = liveness.timeout_cause(turn, &log.raft, &state.members, started);
             errors.push((call_id, error));
         }
+
         let compactions = self.tasks.compaction.callers().filter(wants_reply);
         errors.extend(compactions.map(|call_id| (call_id, Error::Timeout)));
+
         let transfers = calls.transfers.callers().filter(wants_reply);
         errors.extend(transfers.map(|call_id| (call_id, Error::TransferTimeout)));
     }

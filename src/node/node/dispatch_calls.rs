@@ -5,13 +5,13 @@ use norn_proto::etcdserverpb as pb;
 
 use super::Node;
 use crate::auth::{AuthRequest, Credentials};
-use crate::calls::cold::Retries;
-use crate::calls::{keys, status};
+use crate::calls::{keys, responses, status};
 use crate::command::Command;
 use crate::encoding::convert::{self, decode};
 use crate::ids::CallId;
-use crate::input::Method;
+use crate::large_reads::{Retries, WaitingCall};
 use crate::leases::calls as leases;
+use crate::method::Method;
 use crate::reads::PendingRead;
 use crate::reconfiguration::{changes, downgrade};
 use crate::turn::dispatch::{Dispatch, ReadKind};
@@ -27,15 +27,14 @@ impl<R: Reader> Node<R> {
     ) {
         self.turn.credentials = credentials;
         let Node { turn, state, calls, .. } = self;
-        let response = match calls
-            .awaiting_token
-            .defer_if_token_is_unknown(turn, state, call_id, method, &body)
-        {
-            Ok(false) => return self.dispatch_or_hold(call_id, method, body, None),
-            Ok(true) => Ok(Dispatch::Deferred),
-            Err(error) => Err(error),
-        };
-        self.respond_or_wait(call_id, response);
+        let is_deferred =
+            calls.awaiting_token.defer_if_token_is_unknown(turn, state, call_id, method, &body);
+
+        match is_deferred {
+            Ok(false) => self.dispatch_or_hold(call_id, method, body, None),
+            Ok(true) => self.respond_or_wait(call_id, Ok(Dispatch::Deferred)),
+            Err(error) => self.respond_or_wait(call_id, Err(error)),
+        }
     }
 
     /// Dispatches a call, or holds it while the values that it needs are prefetched.
@@ -48,7 +47,10 @@ impl<R: Reader> Node<R> {
     ) {
         let response = match self.dispatch(call_id, method, body) {
             Ok(Dispatch::WouldBlock(body)) => {
-                let held = self.calls.cold.hold(&self.turn, (call_id, method, body), retries);
+                let turn = &self.turn;
+                let call =
+                    WaitingCall { call_id, method, body, credentials: turn.credentials.clone() };
+                let held = self.calls.prefetch.hold(&turn.config, turn.now, call, retries);
                 held.map(|()| Dispatch::Deferred)
             }
             response => response,
@@ -56,15 +58,14 @@ impl<R: Reader> Node<R> {
         self.respond_or_wait(call_id, response);
     }
 
-    pub(super) fn retry_cold_calls(&mut self) {
-        for call in self.calls.cold.take_due(self.turn.now) {
+    pub(super) fn retry_prefetch_waits(&mut self) {
+        for (call, retries) in self.calls.prefetch.take_due(self.turn.now) {
             self.turn.credentials = call.credentials;
-            self.dispatch_or_hold(call.call_id, call.method, call.body, Some(call.retries));
+            self.dispatch_or_hold(call.call_id, call.method, call.body, Some(retries));
         }
     }
 
-    /// Retries the calls whose auth token is now known, and rejects those past their
-    /// deadline.
+    /// Retries the calls whose auth token has become known, and rejects those past their deadline.
     pub(super) fn retry_early_calls(&mut self) {
         let applied = self.state.applied;
         for call in self.calls.awaiting_token.take_due(self.turn.now, applied) {
@@ -89,14 +90,15 @@ impl<R: Reader> Node<R> {
         }
         state.check_method(turn, method)?;
         turn.journal.record_call(call_id, method);
+
         let raft = &mut log.raft;
         let proposals = &mut calls.proposals;
         let changes = &mut membership.changes;
         match method {
-            Method::Range => keys::range(turn, state, &mut self.chunked_reads, call_id, body),
+            Method::Range => keys::range(turn, state, &mut self.large_reads, call_id, body),
             Method::Put => keys::put(turn, state, calls, body),
             Method::DeleteRange => keys::delete(body),
-            Method::Txn => keys::txn(turn, state, calls, &mut self.chunked_reads, call_id, body),
+            Method::Txn => keys::txn(turn, state, calls, &mut self.large_reads, call_id, body),
             Method::Compact => Ok(Dispatch::Propose(Command::Compaction(decode(body)?))),
             Method::LeaseGrant => leases::grant(turn, state, proposals, body),
             Method::LeaseRevoke => Ok(Dispatch::Propose(Command::LeaseRevoke(decode(body)?))),
@@ -111,16 +113,20 @@ impl<R: Reader> Node<R> {
             Method::MemberPromote => {
                 changes.promote(turn, raft, &state.members, call_id, decode(body)?)
             }
-            Method::MemberList => match decode::<pb::MemberListRequest>(body)?.linearizable {
-                true => Ok(Dispatch::ReadIndex(ReadKind::MemberList)),
-                false => Ok(Dispatch::Respond(changes::list_reply(state))),
-            },
+            Method::MemberList => {
+                let request: pb::MemberListRequest = decode(body)?;
+                if request.linearizable {
+                    Ok(Dispatch::ReadIndex(ReadKind::MemberList))
+                } else {
+                    Ok(Dispatch::Respond(changes::list_reply(state)))
+                }
+            }
             Method::Alarm => {
-                let r: pb::AlarmRequest = decode(body)?;
-                if changes_alarms(&r)? {
+                let request: pb::AlarmRequest = decode(body)?;
+                if changes_alarms(&request)? {
                     state.check_root(turn)?;
                 }
-                Ok(Dispatch::Propose(Command::Alarm(r)))
+                Ok(Dispatch::Propose(Command::Alarm(request)))
             }
             Method::Status => {
                 decode::<pb::StatusRequest>(body)?;
@@ -144,7 +150,8 @@ impl<R: Reader> Node<R> {
             Method::Identify => Ok(Dispatch::Respond(Bytes::new())),
             Method::MayRead => {
                 let range = convert::range_request(&decode(body)?)?.range;
-                state.check_range(turn, &range).map(|()| Dispatch::Respond(Bytes::new()))
+                state.check_range(turn, &range)?;
+                Ok(Dispatch::Respond(Bytes::new()))
             }
             Method::Downgrade => downgrade::begin(&decode(body)?),
             Method::Barrier => Ok(Dispatch::ReadIndex(ReadKind::Barrier)),
@@ -160,7 +167,7 @@ impl<R: Reader> Node<R> {
                 turn.fail_call(call_id, Error::TimeoutWaitAppliedIndex);
             }
             Ok(Dispatch::Respond(reply)) => turn.reply(call_id, Ok(reply)),
-            // Its entry would be refused too, after taking what is left of the WAL.
+            // Applying the command would refuse it too, after its entry took the last disk space.
             Ok(Dispatch::Propose(command))
                 if health.space.is_out() && state.alarms.check(&command) == Err(Error::NoSpace) =>
             {
@@ -190,6 +197,8 @@ impl<R: Reader> Node<R> {
 
     /// Serves the reads whose index has been applied.
     pub(super) fn release_reads(&mut self) {
+        debug_assert!(!self.turn.is_failed, "a failed node serves reads");
+
         for read in self.reads.take_released(self.state.applied) {
             let PendingRead { call_id, credentials, kind, started: _ } = read;
             self.turn.credentials = credentials;
@@ -199,17 +208,17 @@ impl<R: Reader> Node<R> {
     }
 
     fn serve_read(&mut self, call_id: CallId, kind: ReadKind) -> Result<Dispatch, Error> {
-        let Node { turn, log, state, liveness, calls, chunked_reads, .. } = self;
+        let Node { turn, log, state, liveness, calls, large_reads, .. } = self;
         let proposals = &mut calls.proposals;
         match kind {
             ReadKind::Range(request) => {
                 state.check_range(turn, &request.range)?;
-                chunked_reads.serve_range(turn, &state.view(), call_id, &request)
+                responses::serve_range(turn, &state.view(), large_reads, call_id, &request)
             }
             ReadKind::Txn(request) => {
                 let caller = state.caller(turn)?;
                 state.check_txn(&caller, &request)?;
-                chunked_reads.serve_txn(turn, &state.view(), call_id, &request)
+                responses::serve_txn(turn, &state.view(), large_reads, call_id, &request)
             }
             ReadKind::Password(name) => {
                 let hash = state.auth.password(&name)?;
@@ -248,6 +257,7 @@ fn is_allowed_on_learner(method: Method, body: &Bytes) -> Result<bool, Error> {
     })
 }
 
+/// Whether the request raises or disarms an alarm, and does not only list them.
 fn changes_alarms(request: &pb::AlarmRequest) -> Result<bool, Error> {
     let action = pb::alarm_request::AlarmAction::try_from(request.action)
         .map_err(|_| Error::UnknownMethod)?;

@@ -10,8 +10,8 @@ use crate::auth::{AuthStore, Credentials};
 use crate::backend::Backend;
 use crate::background::BackgroundTasks;
 use crate::calls::{Calls, CallsAwaitingToken};
-use crate::chunked_reads::{ChunkedReads, ReaderGuards};
 use crate::input::NodeOutput;
+use crate::large_reads::{LargeReads, ReaderGuards};
 use crate::leases::calls::Leases;
 use crate::log::Log;
 use crate::peers::liveness::PeerLiveness;
@@ -31,7 +31,7 @@ impl<R: Reader> Node<R> {
     pub fn can_be_imaged(&self) -> bool {
         self.snapshots.exports.len() == 0
             && self.calls.hashes.is_idle()
-            && self.calls.cold.is_empty()
+            && self.calls.prefetch.is_empty()
             && !self.log.work.waits_for_change()
             && self.tasks.compaction.callers().len() == 0
             && self.calls.ended.is_empty()
@@ -44,6 +44,8 @@ impl<R: Reader> Node<R> {
     /// Unless [`Node::can_be_imaged`].
     pub fn image(&self) -> Image {
         assert!(self.can_be_imaged() && !self.has_pending_ready, "the node cannot be imaged now");
+
+        // The patterns name the fields, so that the compiler points out a new one.
         let Node {
             turn,
             log,
@@ -55,7 +57,7 @@ impl<R: Reader> Node<R> {
             calls,
             leases,
             reads,
-            chunked_reads,
+            large_reads,
             watchers,
             membership,
             outbox,
@@ -64,14 +66,11 @@ impl<R: Reader> Node<R> {
             tasks,
             has_pending_ready: _,
         } = self;
-        let Turn {
-            config, now, last_request_at: asked_at, ids, credentials: asker, counters, ..
-        } = turn;
+        let Turn { config, now, last_request_at, ids, credentials, counters, .. } = turn;
         let Log { raft, wal, work } = log;
         let State { id, cluster_id, backend, store, lessor, members, .. } = state;
         let State { auth, alarms, applied, applied_term, cluster_version, .. } = state;
-        let PeerLiveness { next_tick, last_tick, ticks_advanced, stall_barrier: doubt, .. } =
-            liveness;
+        let PeerLiveness { next_tick, last_tick, ticks_advanced, stall_barrier, .. } = liveness;
         let PeerLiveness { last_leader, leader_elected_at, peers, .. } = liveness;
         let Calls {
             proposals,
@@ -80,7 +79,7 @@ impl<R: Reader> Node<R> {
             transfers,
             key_limits,
             hashes: _,
-            cold: _,
+            prefetch: _,
             ended: _,
         } = calls;
         let Leases { next_scan, waits } = leases;
@@ -89,46 +88,54 @@ impl<R: Reader> Node<R> {
         let Snapshots { exports, received, replacement: _ } = snapshots;
         let BackgroundTasks { checkpoints, collector, log_memory, reclaim, .. } = tasks;
         let BackgroundTasks { compaction, images, compactor, .. } = tasks;
+
+        // `resume` reads the fields in this order.
         let mut image = Image::default();
         image.push(config);
         image.push(&(*id, *cluster_id, *now));
         image.push(&state.log_id);
-        image.push(&(*next_tick, *last_tick, *doubt));
+        image.push(&(*next_tick, *last_tick, *stall_barrier));
+
         image.push_deferred(raft.clone());
         image.push(wal);
         image.push(work);
+
         image.push(checkpoints);
         image.push(collector);
         image.push(log_memory);
         image.push(reclaim);
         image.push(&turn.drops);
         image.push(compaction);
-        image.push(&(*asked_at, turn.request_rate));
+        image.push(&(*last_request_at, turn.request_rate));
+
         image.push(received);
         image.push(peer_filter);
         image.push(health);
         image.push(failover);
         image.push(&liveness.confirmation);
+
         backend.image(&mut image);
         image.push_deferred(store.clone());
         image.push(lessor);
         image.push(members);
         image.push(auth.tokens());
-        image.push(asker);
+        image.push(credentials);
         image.push(awaiting_token);
         image.push(alarms);
         image.push(&(*applied, *applied_term, state.replay_until));
         image.push(cluster_version);
+
         image.push(ids);
         image.push(proposals);
         image.push(forwarded);
         image.push(changes);
         image.push(reads);
-        image.push(&chunked_reads.readers());
+        image.push(&large_reads.readers());
         image.push(transfers);
         image.push(key_limits);
         image.push(waits);
         image.push(peers);
+
         watchers.image(&mut image);
         image.push(compactor);
         image.push(outbox);
@@ -139,6 +146,7 @@ impl<R: Reader> Node<R> {
         image.push(&(*is_serving, *ticks_advanced));
         image.push(&(*next_scan, *next_version_check, *next_downgrade_check));
         image.push(&(*last_leader, *leader_elected_at, counters.keys_compacted));
+
         image
     }
 
@@ -153,35 +161,43 @@ impl<R: Reader> Node<R> {
     /// The bytes are not an image, or come from another build.
     pub fn resume(reader: R, mut from: Bytes) -> Result<(Node<R>, ReaderGuards), DecodeError> {
         let from = &mut from;
+
         let config: crate::Config = Codec::take(from)?;
         let (id, cluster_id, now) = Codec::take(from)?;
         let log_id = Codec::take(from)?;
-        let (next_tick, last_tick, doubt) = Codec::take(from)?;
+        let (next_tick, last_tick, stall_barrier) = Codec::take(from)?;
+
         let log =
             Log { raft: Codec::take(from)?, wal: Codec::take(from)?, work: Codec::take(from)? };
+
         let checkpoints = Codec::take(from)?;
         let collector = Codec::take(from)?;
         let log_memory = Codec::take(from)?;
         let reclaim = Codec::take(from)?;
         let drops = Codec::take(from)?;
         let compaction = Codec::take(from)?;
-        let (asked_at, request_rate) = Codec::take(from)?;
+        let (last_request_at, request_rate) = Codec::take(from)?;
+
         let received = Codec::take(from)?;
         let peer_filter = Codec::take(from)?;
         let health = Codec::take(from)?;
         let failover = Codec::take(from)?;
         let confirmation = Codec::take(from)?;
-        let (state, asker, awaiting_token) = restore_state(reader, (id, cluster_id, log_id), from)?;
+
+        let (state, credentials, awaiting_token) =
+            restore_state(reader, id, cluster_id, log_id, from)?;
+
         let ids = Codec::take(from)?;
         let proposals = Codec::take(from)?;
         let forwarded = Codec::take(from)?;
         let changes = Codec::take(from)?;
         let reads = Codec::take(from)?;
-        let (chunked_reads, readers) = ChunkedReads::resume(Codec::take(from)?);
+        let (large_reads, readers) = LargeReads::resume(Codec::take(from)?);
         let transfers = Codec::take(from)?;
         let key_limits = Codec::take(from)?;
         let waits = Codec::take(from)?;
         let peers = Codec::take(from)?;
+
         let watchers = config.watchers().resume(from)?;
         let compactor = Codec::take(from)?;
         let outbox = Codec::take(from)?;
@@ -193,18 +209,19 @@ impl<R: Reader> Node<R> {
         let (next_scan, next_version_check, next_downgrade_check) = Codec::take(from)?;
         let (last_leader, leader_elected_at, keys_compacted) = Codec::take(from)?;
         check_consumed(from)?;
+
         let mut node = Node {
             turn: Turn {
                 config,
                 now,
-                last_request_at: asked_at,
+                last_request_at,
                 request_rate,
                 ids,
-                credentials: asker,
+                credentials,
                 out: NodeOutput::default(),
                 is_failed: false,
                 has_lost_entries: false,
-                // The other counters are only metrics.
+                // The other counters only serve metrics, and restart at zero.
                 counters: Counters { keys_compacted, ..Counters::default() },
                 journal: Journal::default(),
                 drops,
@@ -215,7 +232,7 @@ impl<R: Reader> Node<R> {
                 next_tick,
                 last_tick,
                 ticks_advanced,
-                stall_barrier: doubt,
+                stall_barrier,
                 confirmation,
                 last_leader,
                 leader_elected_at,
@@ -234,7 +251,7 @@ impl<R: Reader> Node<R> {
             },
             leases: Leases { next_scan, waits },
             reads,
-            chunked_reads,
+            large_reads,
             watchers,
             membership: Membership {
                 changes,
@@ -257,6 +274,7 @@ impl<R: Reader> Node<R> {
             },
             has_pending_ready: false,
         };
+
         node.log.raft.mute_stale_acks();
         Ok((node, readers))
     }
@@ -273,7 +291,9 @@ fn check_consumed(from: &Bytes) -> Result<(), DecodeError> {
 /// token among its fields, so these are returned too.
 fn restore_state<R: Reader>(
     reader: R,
-    (id, cluster_id, log_id): (NodeId, u64, LogId),
+    id: NodeId,
+    cluster_id: u64,
+    log_id: LogId,
     from: &mut Bytes,
 ) -> Result<(State<R>, Credentials, CallsAwaitingToken), DecodeError> {
     let backend = Backend::resume(reader, from)?;
@@ -281,11 +301,12 @@ fn restore_state<R: Reader>(
     let lessor = Codec::take(from)?;
     let members = Codec::take(from)?;
     let auth = restore_auth(&backend.log, from)?;
-    let asker = Codec::take(from)?;
+    let credentials = Codec::take(from)?;
     let awaiting_token = Codec::take(from)?;
     let alarms = Codec::take(from)?;
     let (applied, applied_term, replay_until) = Codec::take(from)?;
     let cluster_version = Codec::take(from)?;
+
     let state = State {
         id,
         cluster_id,
@@ -301,7 +322,7 @@ fn restore_state<R: Reader>(
         cluster_version,
         replay_until,
     };
-    Ok((state, asker, awaiting_token))
+    Ok((state, credentials, awaiting_token))
 }
 
 /// Reads users and roles from the tables, and their tokens from the image.
@@ -316,6 +337,7 @@ fn restore_auth<R: Reader>(
         values(Table::AuthRoles),
     )
     .map_err(DecodeError)?;
+
     auth.resume_tokens(Codec::take(from)?);
     Ok(auth)
 }

@@ -14,6 +14,7 @@ use crate::peers::filter::{LogOrigin, log_origin, needs_bootstrap_check};
 use crate::peers::health::Condition;
 use crate::reconfiguration::join::{JoinRefusal, JoinStep, Leader};
 use crate::reconfiguration::publish::members_in_log;
+use crate::state::State;
 use crate::state::lessor::Lessor;
 use crate::turn::counters::Counters;
 use crate::turn::dropped::DropReason;
@@ -58,10 +59,10 @@ impl<R: Reader> Node<R> {
             Ok(known) => return Ok(known),
             Err(scan) => scan,
         };
+
+        let State { store, backend, .. } = &self.state;
         loop {
-            if let Some(hash) =
-                scan.step(self.state.store.index(), &self.state.backend, usize::MAX)?
-            {
+            if let Some(hash) = scan.step(store.index(), backend, usize::MAX)? {
                 return Ok(hash);
             }
         }
@@ -98,7 +99,7 @@ impl<R: Reader> Node<R> {
     /// What [`crate::NodeInput::Join`] would do now.
     ///
     /// # Errors
-    /// It would change nothing.
+    /// The request would change nothing.
     pub fn join_step(&self, request: &JoinRequest) -> Result<JoinStep, JoinRefusal> {
         Leader::of(&self.turn, &self.log.raft, &self.state, &self.liveness).decide(request)
     }
@@ -198,23 +199,20 @@ impl<R: Reader> Node<R> {
     /// Checksums of the stored leases, alarms, users, roles and members, with the applied index at
     /// which they were taken. Members that have applied the same entries have the same checksums.
     pub fn table_hashes(&self) -> (u64, Vec<(&'static str, u32)>) {
-        (self.state.backend.log.applied_index(), state_hash::table_checksums(&self.state.backend))
+        let backend = &self.state.backend;
+        (backend.log.applied_index(), state_hash::table_checksums(backend))
     }
 
     /// Users with the names of their roles.
     pub fn users(&self) -> impl Iterator<Item = (&str, &[String])> {
-        self.state
-            .auth
-            .users()
-            .map(|name| (name.as_str(), self.state.auth.user_roles(name).unwrap_or_default()))
+        let auth = &self.state.auth;
+        auth.users().map(|name| (name.as_str(), auth.user_roles(name).unwrap_or_default()))
     }
 
     /// Roles with their permissions.
     pub fn roles(&self) -> impl Iterator<Item = (&str, Vec<norn_proto::authpb::Permission>)> {
-        self.state
-            .auth
-            .roles()
-            .map(|name| (name.as_str(), self.state.auth.permissions(name).unwrap_or_default()))
+        let auth = &self.state.auth;
+        auth.roles().map(|name| (name.as_str(), auth.permissions(name).unwrap_or_default()))
     }
 
     /// The header of every reply: cluster, member, revision and term.
@@ -227,7 +225,7 @@ impl<R: Reader> Node<R> {
         self.log.work.is_membership_durable()
     }
 
-    /// Newest commit index that was synced since the start. 0: none yet.
+    /// The newest commit index that was synced since startup. 0 if there is none.
     pub fn durable_commit(&self) -> u64 {
         self.log.work.durable_commit()
     }
@@ -274,20 +272,21 @@ impl<R: Reader> Node<R> {
         self.state.db_bytes()
     }
 
-    /// Number of revisions in the index, and of those that the disk has to keep. They differ only
-    /// during a compaction.
+    /// The number of revisions in the index, and the number that the disk has to keep. They differ
+    /// only during a compaction.
     pub fn revision_counts(&self) -> (u64, u64) {
-        let mut known = 0;
+        let mut indexed = 0;
         self.state.store.index().visit_histories(&KeyRange::all(), |_, history| {
-            known += history.revisions().count() as u64;
+            indexed += history.revisions().count() as u64;
             ControlFlow::Continue(())
         });
-        (known, self.state.backend.log.live_revisions())
+
+        (indexed, self.state.backend.log.live_revisions())
     }
 
-    /// Number of responses that the host is reading in chunks.
-    pub fn long_read_count(&self) -> usize {
-        self.chunked_reads.reader_count()
+    /// Number of large responses that the host is reading in chunks.
+    pub fn large_read_count(&self) -> usize {
+        self.large_reads.reader_count()
     }
 
     /// The replicated state and everything that is derived from it, as text by name. Members that
@@ -327,12 +326,12 @@ impl<R: Reader> Node<R> {
         self.calls.proposals.len()
     }
 
-    /// When the live connection to this member was established.
+    /// When the live connection to the member `id` was established.
     pub fn active_since(&self, id: u64) -> Option<Time> {
         self.liveness.peers.get(&NodeId(id))?.active_since
     }
 
-    /// Major and minor version that this member runs. `None`: not known.
+    /// The major and minor version that the member `id` runs. `None` if it is not known.
     pub fn version_of(&self, id: u64) -> Option<(u64, u64)> {
         self.liveness.peers.get(&NodeId(id))?.version
     }
@@ -348,6 +347,7 @@ impl<R: Reader> Node<R> {
         let turn = &self.turn;
         let leader = self.log.raft.leader();
         let is_live = self.liveness.has_heard(turn, leader, turn.config.election_ms());
+
         (is_live || self.is_leader()).then_some(leader.0)
     }
 

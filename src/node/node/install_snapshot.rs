@@ -22,7 +22,8 @@ impl<R: Reader> Node<R> {
     /// disk has no space for two states.
     pub fn install<D: Disk>(&mut self, disk: &mut D) {
         assert!(self.wants_install(), "nothing to install, or the disk is busy");
-        let Some(install) = self.log.work.install.take() else { return };
+        let install = self.log.work.install.take().expect("an install is wanted");
+
         self.calls.proposals.on_snapshot(&mut self.turn, install.snapshot.term);
         if let Err(error) = self.try_install(disk, install) {
             self.turn.fail(&format!("snapshot: {error}"));
@@ -35,21 +36,27 @@ impl<R: Reader> Node<R> {
         install: PendingInstall,
     ) -> Result<(), BootError> {
         let Node { turn, log, state, snapshots, tasks, membership, .. } = self;
+
         let reader = state.backend.reader();
         let (revisions, new) = snapshots.install(turn, disk, reader, &install)?;
         tasks.on_state_replaced(&revisions, new.scanned_bytes);
+
         log.work.has_applied = false;
-        // The next bulk batch was for the old log, which is not used any more.
+
+        // The next bulk batch was meant for the old revision log.
         let discarded = log.work.next_bulk.discard(&turn.config.wal_dir);
         snapshots.received.repeat_removals(&mut log.work, discarded);
         snapshots.exports.restart(turn, &mut log.work);
         self.calls.hashes.restart();
+
         state.replace(revisions, new);
         state.log_id.inherit(&install.snapshot.data);
         membership.serve_clients(turn, state);
+
         self.watchers.reset();
         log.work.recreate_identity();
         turn.emit(NodeEvent::MembersChanged);
+
         turn.info(
             "applied snapshot",
             vec![
@@ -57,8 +64,10 @@ impl<R: Reader> Node<R> {
                 ("snapshot-term", install.snapshot.term.to_string()),
             ],
         );
+
         replace::remove_old(&turn.config, disk, &mut log.work)?;
         snapshots.received.remove_stale(&mut log.work, state.applied);
+
         for response in install.for_raft {
             log.step_self(turn, response);
         }

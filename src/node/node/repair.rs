@@ -18,37 +18,47 @@ impl<R: Reader> Node<R> {
     pub fn scrub_targets(&self) -> Vec<ScrubTarget> {
         let Node { turn, log, state, tasks, .. } = self;
         let config = &turn.config;
+
         let mut targets: Vec<_> =
             ScrubTarget::for_wal(&log.wal, log.work.identity.synced).collect();
         targets.extend(ScrubTarget::for_revision_log(&state.backend.log));
         if log.work.has_identity_file(&config.rev_dir) {
             targets.push(ScrubTarget::for_identity(&config.rev_dir));
         }
+
+        // The newest snapshot file may still be incomplete.
         let newest = tasks.checkpoints.index().0;
         let is_writing = tasks.checkpoints.is_writing;
-        let is_complete = |name: &SnapName| name.index + u64::from(is_writing) <= newest;
+        let is_complete =
+            |name: &SnapName| if is_writing { name.index < newest } else { name.index <= newest };
         // A directory that cannot be listed has nothing to verify.
         let names = state.backend.reader().list(&config.snap_dir).unwrap_or_default();
         let names = names.iter().filter_map(|name| SnapName::parse(name)).filter(is_complete);
         targets.extend(names.map(|name| ScrubTarget::for_snap_file(name.file(&config.snap_dir))));
+
         targets
     }
 
     /// Begins to replace a damaged file from memory; the next turns do the work. The file's live
-    /// revisions must be readable. The node keeps no copy of it. Call this between two turns: it is
-    /// not an input, so a recording of the node ends here.
+    /// revisions must be readable. The node keeps no copy of the file. Call this between two turns:
+    /// the call is not an input, so a recording of the node ends here.
     pub fn rewrite(&mut self, target: &ScrubTarget) {
         let Node { turn, log, state, tasks, .. } = self;
         let file = target.file();
         let store = &mut state.backend.log;
+
         if target.is_wal() {
             log.work.rewrites_wal = true;
             return;
         }
+
         if *file == turn.config.rev_dir.join(identity::FILE) {
-            return log.work.recreate_identity();
+            log.work.recreate_identity();
+            return;
         }
+
         if file.parent() == turn.config.snap_dir {
+            // The checkpoint that follows writes a new snapshot file.
             log.work.next_bulk.add(DiskOp::Remove { file: file.clone() }, BulkPart::Other);
         } else {
             let had_image = store.last_index_bytes() > 0;
@@ -58,6 +68,7 @@ impl<R: Reader> Node<R> {
                 tasks.images.on_image_lost(store.size_on_disk());
             }
         }
+
         tasks.checkpoints.is_wanted = true;
     }
 
@@ -88,7 +99,11 @@ impl<R: Reader> Node<R> {
             let text = "A leader has proved that this log lacks entries which its member had acknowledged.\n";
             write_marker(disk, config.lost_entries_marker(), text)?;
         }
-        if self.store_damage().is_some() { self.mark_store_suspect(disk) } else { Ok(()) }
+
+        if self.store_damage().is_some() {
+            self.mark_store_suspect(disk)?;
+        }
+        Ok(())
     }
 
     /// Makes the next start verify every revision, and replace the store if one is damaged. No
@@ -105,6 +120,7 @@ fn write_marker(disk: &mut impl Disk, file: FileName, text: &'static str) -> Res
     // Only the file's existence matters, and that needs no space.
     disk.execute(&DiskOp::Create { file: file.clone() })?;
     disk.execute(&DiskOp::SyncDir { dir: file.parent() })?;
+
     let data = Bytes::from_static(text.as_bytes());
     match disk.execute(&DiskOp::Write { file, offset: 0, data }) {
         Err(DiskError::NoSpace { .. }) => Ok(()),

@@ -30,6 +30,7 @@ impl<R: Reader> Node<R> {
         let in_flight = || self.log.raft.progress().map(|(_, progress)| &progress.inflights);
         let (responses, _) = self.watchers.max_in_flight();
         let watch = self.watchers.limits();
+
         [
             count("held proposals", self.calls.proposals.queued_count(), limits.held_proposals),
             count("rounds of reads", rounds, limits.reads),
@@ -39,8 +40,8 @@ impl<R: Reader> Node<R> {
                 in_flight().map(Inflights::count).max().unwrap_or(0),
                 limits.inflight_messages,
             ),
-            // The parts of a streamed response have a limit of their own, so that they advance
-            // while the backlog behind them is full. That backlog follows the last part at once.
+            // The parts of a large response have a limit of their own, so that they advance while
+            // the backlog after them is full. That backlog follows the last part at once.
             count(
                 "responses of a watch stream",
                 responses,
@@ -66,6 +67,7 @@ impl<R: Reader> Node<R> {
         let in_flight = || self.log.raft.progress().map(|(_, progress)| &progress.inflights);
         let (_, response_bytes) = self.watchers.max_in_flight();
         let watch = self.watchers.limits();
+
         [
             bytes(
                 "uncommitted proposals",

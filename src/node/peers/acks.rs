@@ -4,7 +4,8 @@
 //! those are half of a follower's messages, and each wakes the leader.
 //!
 //! The original acknowledgement may have been lost, so a leader's probe needs its response. A probe
-//! that also advances the commit index is not told apart, but the next one cannot advance it again.
+//! that also advances the commit index looks like a commit notification, and gets no response. But
+//! the next probe cannot advance the commit index again.
 
 use norn_raft::{Index, Message, MessageKind, NodeId, RawNode, Term};
 
@@ -34,8 +35,11 @@ impl AckFilter {
             if response.kind != MessageKind::AppResp || response.reject || response.to == own {
                 return true;
             }
+
             let ack = Some((response.to, response.term, response.index));
-            std::mem::replace(&mut self.last, ack) != ack || self.optional != ack
+            let is_repeated = self.last == ack;
+            self.last = ack;
+            !(is_repeated && self.optional == ack)
         });
         self.optional = None;
     }

@@ -51,7 +51,7 @@ pub(crate) struct WalCatchUp {
 #[derive(Clone, Copy, Debug, norn_words::Codec)]
 struct SentSnapshot {
     index: Index,
-    /// Until it is, the member accepts only as many entries as fit into its memory.
+    /// Until the snapshot is installed, the member accepts only the entries that fit its memory.
     is_installed: bool,
 }
 
@@ -74,8 +74,8 @@ enum ReadError {
 impl WalCatchUp {
     /// `last_index` is the end of the log at the start.
     ///
-    /// The entries up to there are not served. `--force-new-cluster` overwrites entries without a
-    /// new term, so that their term would not tell them from their predecessors in the WAL.
+    /// The entries up to there are not served. etcd's `--force-new-cluster` overwrites entries
+    /// without a new term, so their term would not tell them from their predecessors in the WAL.
     pub(crate) fn new(last_index: Index) -> WalCatchUp {
         WalCatchUp {
             after_snapshot: BTreeMap::new(),
@@ -118,8 +118,8 @@ impl WalCatchUp {
         let archived_after = recovering.chain(for_any_member).min();
 
         let served = positions(&log.raft).map(|(_, position)| position);
-        let oldest =
-            served.filter(|position| archived_after.is_some_and(|at| at <= *position)).min();
+        let is_served = |position: &Index| archived_after.is_some_and(|after| after <= *position);
+        let oldest = served.filter(is_served).min();
         self.needed_segments = oldest.map_or(0, |oldest| log.wal.segment_count_from(oldest.0));
         log.raft.set_archived_after(archived_after);
     }
@@ -200,7 +200,9 @@ impl WalCatchUp {
         member: NodeId,
         first: Index,
     ) -> bool {
-        let matched = progress_of(&log.raft, member).expect("it wants entries").matched;
+        debug_assert!(first > self.unreadable_up_to, "entry {first} must not be read from the WAL");
+
+        let matched = progress_of(&log.raft, member).expect("a follower wants the entries").matched;
         let reader = self.readers.entry(member).or_default();
         reader.forget_up_to(matched, turn.config.limits.inflight_messages);
 
@@ -221,6 +223,7 @@ impl WalCatchUp {
                 self.unreadable_up_to = self.unreadable_up_to.max(first);
             }
         }
+
         true
     }
 }
@@ -236,7 +239,7 @@ impl WalReader {
     }
 
     /// Reads the entries for one message, from `first` on. There are none while the step has not
-    /// reached them. `None`: the read would block.
+    /// reached them. `None` if the read would block.
     fn read<R: Reader>(
         &mut self,
         log: &Log,

@@ -12,7 +12,7 @@ use crate::peers::liveness::PeerLiveness;
 use crate::turn::Turn;
 
 /// Voters start their pre-votes one after the other, this many per heartbeat interval. That
-/// interval is at least a round trip, and in one data center a hundred.
+/// interval is at least one round trip, and within a data center a hundred round trips.
 const SLOTS_PER_TICK: u64 = 5;
 /// Election timeouts for which an event counts as the reason for the next leader change.
 const REASON_VALID_TIMEOUTS: u64 = 3;
@@ -82,22 +82,24 @@ impl Failover {
         if raft.role() != Role::Follower || peer.is_none() || raft.leader() != peer {
             return;
         }
+
         self.reason = Some((Reason::LeaderDown, turn.now));
         let voters = raft.conf_state().voters;
         if !voters.contains(&raft.id()) || !reaches_quorum(raft, liveness, peer) {
             return;
         }
+
         turn.warn(
             "the leader closed its connections and accepts no new ones; starting a pre-vote",
             vec![("local-member-id", raft.id().to_string()), ("leader-id", peer.to_string())],
         );
         raft.forget_leader();
+
+        // The voters campaign in order of their ids, and an unhealthy one after all others.
         let is_ahead = |id: &&NodeId| **id < raft.id() && **id != peer && !liveness.is_lost(**id);
         let slots = voters.len() as u64;
-        let rank = match campaigns_last {
-            true => slots,
-            false => voters.iter().filter(is_ahead).count() as u64,
-        };
+        let rank =
+            if campaigns_last { slots } else { voters.iter().filter(is_ahead).count() as u64 };
         let slot_ms = turn.config.tick_ms.div_ceil(SLOTS_PER_TICK);
         self.election = Some(EarlyElection {
             term: raft.term(),
@@ -114,8 +116,12 @@ impl Failover {
             let is_learner = raft.membership().learners.contains(&raft.id());
             self.learner_heard_at = is_learner.then_some(turn.now);
         }
+
         let is_transfer = match message.kind {
-            MessageKind::PreVote => return self.on_pre_vote(turn, raft, message),
+            MessageKind::PreVote => {
+                self.on_pre_vote(turn, raft, message);
+                return;
+            }
             MessageKind::TimeoutNow => true,
             // Only the vote requests of a transfer have a context.
             MessageKind::Vote => !message.context.is_empty(),
@@ -133,12 +139,14 @@ impl Failover {
         if !election.is_open(turn, raft) || request.term <= election.term {
             return;
         }
+
         let last = raft.last_index();
         let own = (raft.term_at(last).unwrap_or_default(), last);
         let theirs = (request.log_term, request.index);
         if theirs < own {
             return;
         }
+
         election.next_attempt = election.next_attempt.max(turn.now + turn.config.tick_ms);
         if theirs > own || request.from < raft.id() {
             raft.abandon_pre_campaign();
@@ -150,6 +158,7 @@ impl Failover {
         self.election.take_if(|election| {
             !election.is_open(turn, raft) || !reaches_quorum(raft, liveness, election.leader)
         });
+
         if let Some(election) = &mut self.election
             && election.next_attempt <= turn.now
         {
@@ -161,26 +170,32 @@ impl Failover {
 
     /// When the next pre-vote is due.
     pub(crate) fn due(&self, turn: &Turn) -> Option<Time> {
-        self.election.as_ref().filter(|_| !turn.is_failed).map(|election| election.next_attempt)
+        if turn.is_failed {
+            return None;
+        }
+        self.election.as_ref().map(|election| election.next_attempt)
     }
 
     pub(crate) fn on_resigning(&mut self, turn: &Turn, reason: Reason) {
         self.reason = Some((reason, turn.now));
     }
 
-    /// Logs and counts a new leader. Returns false if contact with the same one was regained.
+    /// Logs and counts a new leader. Returns false if contact with the same leader was regained.
     pub(crate) fn on_leader_known(&mut self, turn: &mut Turn, leader: NodeId, term: Term) -> bool {
-        // A learner gets no vote requests. But no election timeout has expired if the last leader
-        // was active just now.
-        let is_recent = |at: &Time| turn.now.since(*at) < turn.config.election_ms() / 2;
-        let transfer = self.learner_heard_at.take().filter(is_recent).map(|_| Reason::Transfer);
+        // A learner gets no vote requests. But if the last leader was active just now, no election
+        // timeout has expired, so the change was a transfer.
+        let is_recent = |heard_at: Time| turn.now.since(heard_at) < turn.config.election_ms() / 2;
+        let was_leader_active = self.learner_heard_at.take().is_some_and(is_recent);
+        let transfer = was_leader_active.then_some(Reason::Transfer);
         let reason = self.recent_reason(turn).or(transfer);
         self.reason = None;
+
         let reason = match std::mem::replace(&mut self.leader_term, term) {
             before if before == term => return false,
             Term(0) => Reason::Startup,
             _ => reason.unwrap_or(Reason::ElectionTimeout),
         };
+
         self.counts[reason as usize] += 1;
         let fields = vec![
             ("leader-id", leader.to_string()),
@@ -192,7 +207,7 @@ impl Failover {
     }
 
     fn recent_reason(&self, turn: &Turn) -> Option<Reason> {
-        let (reason, at) = self.reason?;
+        let (reason, arose_at) = self.reason?;
         let timeout_ms = turn.config.election_ms();
         let valid_ms = match reason {
             // After that, the election timeout of another voter may have expired. It began with the
@@ -200,7 +215,7 @@ impl Failover {
             Reason::LeaderDown => timeout_ms.saturating_sub(2 * turn.config.tick_ms),
             _ => REASON_VALID_TIMEOUTS * timeout_ms,
         };
-        (turn.now.since(at) <= valid_ms).then_some(reason)
+        (turn.now.since(arose_at) <= valid_ms).then_some(reason)
     }
 
     pub(crate) fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
@@ -222,8 +237,9 @@ pub(crate) fn campaign_last(turn: &Turn, raft: &mut RawNode) {
 /// member's network, or in a proxy that all members share.
 fn reaches_quorum(raft: &RawNode, liveness: &PeerLiveness, leader: NodeId) -> bool {
     let voters = &raft.membership().voters.incoming;
-    voters.iter().filter(|id| **id != leader && !liveness.is_lost(**id)).count()
-        >= quorum(voters.len())
+    let reached = voters.iter().filter(|id| **id != leader && !liveness.is_lost(**id)).count();
+
+    reached >= quorum(voters.len())
 }
 
 impl EarlyElection {

@@ -52,12 +52,13 @@ impl PeerFilter {
         } else {
             return true;
         };
+
         turn.log_drop(reason, message);
         false
     }
 }
 
-/// How a log came to be that no leader has written to yet.
+/// What has created a log to which no leader has written yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LogOrigin {
@@ -89,7 +90,8 @@ pub(crate) fn needs_bootstrap_check(turn: &Turn, raft: &RawNode) -> bool {
 fn has_always_been_alone<R: Reader>(raft: &RawNode, state: &State<R>) -> bool {
     let State { members, id, applied, .. } = state;
     let mut unapplied =
-        (applied.0 + 1..=raft.last_index().0).filter_map(|at| raft.entry(Index(at)));
+        (applied.0 + 1..=raft.last_index().0).filter_map(|index| raft.entry(Index(index)));
+
     members.len() == 1
         && members.member(id.0).is_some()
         && members.removed().next().is_none()
@@ -97,8 +99,9 @@ fn has_always_been_alone<R: Reader>(raft: &RawNode, state: &State<R>) -> bool {
         && unapplied.all(|entry| entry.kind == EntryKind::Normal)
 }
 
-/// A leader that counts this member as its follower proves that the cluster runs without it, and
-/// that this member has bootstrapped a second one with the same ID.
+/// Stops the node if the message comes from a leader. A leader that counts this member as its
+/// follower proves that the cluster runs without it, and that this member has bootstrapped a second
+/// cluster with the same ID.
 fn stop_if_superseded(turn: &mut Turn, raft: &RawNode, message: &Message) {
     use MessageKind::{App, Heartbeat, Snap};
     if matches!(message.kind, App | Heartbeat | Snap) {
@@ -113,8 +116,8 @@ fn stop_if_superseded(turn: &mut Turn, raft: &RawNode, message: &Message) {
     }
 }
 
-/// Raft has taken uncommitted entries of this log for those of a leader with another log ID,
-/// because their indexes and terms are equal.
+/// Stops the node because raft has taken uncommitted entries of this log for those of a leader with
+/// another log ID: their indexes and terms are equal.
 pub(crate) fn stop_after_mixing_logs(turn: &mut Turn, raft: &RawNode) {
     turn.fail_with_data_loss(&format!(
         "member {id} has already been bootstrapped: its log has another origin than that of its \

@@ -29,8 +29,8 @@ use crate::state::State;
 use crate::turn::Turn;
 use crate::{Reader, Time};
 
-/// Election timeouts between two attempts to resign. Raft gives a transfer up after one, and takes
-/// no proposals until then.
+/// Election timeouts between two attempts to resign. Raft abandons a transfer after one timeout,
+/// and takes no proposals until then.
 const RESIGN_RETRY_TIMEOUTS: u64 = 3;
 /// Election timeouts for which a member counts as slow after it has resigned for a fault that a
 /// follower cannot observe well. They double with each resignation, so that elections become rare
@@ -65,17 +65,19 @@ impl Health {
         policy::campaigns_last(self.condition)
     }
 
-    /// Returns whether a follower has just run out of space.
+    /// Inspects a peer's message. Returns whether a follower has just run out of space.
     pub(crate) fn observe(&mut self, turn: &Turn, message: &Message) -> bool {
         if matches!(message.kind, MessageKind::PreVote | MessageKind::Vote) {
             // A voter without a leader repeats its request within two election timeouts.
             let until = turn.now + 2 * turn.config.election_ms() + turn.config.tick_ms;
             self.solicited = Some((message.from, until));
         }
+
         self.followers.observe(message)
     }
 
-    /// Another member may have the space. If none has, they must not keep passing the leadership.
+    /// Makes this leader resign for a while, because another member may have the space for an
+    /// export. That is rarely repeated: if no member has the space, leadership must not circulate.
     pub(crate) fn on_export_failed(&mut self, turn: &Turn) {
         let timeout_ms = turn.config.election_ms();
         let is_recent = |until| turn.now.since(until) < BACKOFF_RESET_TIMEOUTS * timeout_ms;
@@ -106,15 +108,16 @@ impl Health {
             || log.work.log_batch().is_some()
             || log.work.install.is_some()
             || log.is_apply_backlog_full(turn, applied);
+
         Report {
             condition: Some(self.condition),
             lacks_space: self.disk.lacks_space(turn),
             is_out_of_space: self.space.is_out(),
             is_low_on_space: self.space.is_low(),
             has_slow_writes: self.disk.has_slow_writes(turn),
-            is_solicited: self
-                .solicited
-                .is_some_and(|(by, until)| by != log.raft.leader() && turn.now < until),
+            is_solicited: self.solicited.is_some_and(|(candidate, until)| {
+                candidate != log.raft.leader() && turn.now < until
+            }),
             is_busy,
             is_installing: log.work.install.is_some(),
         }
@@ -158,7 +161,8 @@ impl Health {
         liveness: &PeerLiveness,
     ) -> Option<NodeId> {
         // An operator who disarms the alarm has freed space, and reports from before are stale.
-        let had_alarm = std::mem::replace(&mut self.has_alarm, state.alarms.has_no_space());
+        let had_alarm = self.has_alarm;
+        self.has_alarm = state.alarms.has_no_space();
         if had_alarm && !self.has_alarm {
             self.disk.on_space_freed();
             if self.space.is_out() {
@@ -166,6 +170,7 @@ impl Health {
             }
             self.next_alarm = turn.now + turn.config.election_ms();
         }
+
         self.check_space(turn, log, state);
         let condition = if self.disk.is_full(turn) || self.space.is_out() {
             Condition::Full
@@ -178,10 +183,12 @@ impl Health {
         } else {
             Condition::Healthy
         };
-        if std::mem::replace(&mut self.condition, condition) != condition {
+        if self.condition != condition {
+            self.condition = condition;
             let name = format!("{condition:?}").to_lowercase();
             turn.info("member condition changed", vec![("condition", name)]);
         }
+
         if !log.raft.is_leader() || self.has_alarm || turn.now < self.next_alarm {
             return None;
         }
@@ -218,8 +225,10 @@ impl Health {
         if !raft.is_leader() || is_transferring || turn.now < self.next_resignation {
             return None;
         }
+
         let voters = self.followers.voters(raft, liveness);
         let (fault, successor) = policy::resignation(&leader, &voters)?;
+
         let text = match fault {
             Reason::DiskFull => "transferring the leadership, because the disk is full",
             Reason::DiskStalled => "transferring the leadership, because the disk is stalled",
@@ -229,6 +238,7 @@ impl Health {
             _ => "stepping down, because heartbeats arrive but appends do not",
         };
         turn.warn(text, transfer_fields(raft, successor));
+
         let is_caught_up = voters.iter().any(|voter| voter.id == successor && voter.is_caught_up);
         if is_caught_up && fault != Reason::AppendsLost {
             raft.transfer_leader(successor);
@@ -236,6 +246,7 @@ impl Health {
             // A transfer would wait for the successor to catch up, which it cannot.
             raft.step_down_for(successor);
         }
+
         let timeout_ms = turn.config.election_ms();
         self.next_resignation = turn.now + RESIGN_RETRY_TIMEOUTS * timeout_ms;
         if matches!(fault, Reason::AppendsLost | Reason::DiskSlow) {
@@ -257,16 +268,19 @@ impl Health {
         }
     }
 
+    /// This member as the policy sees a leader.
     fn leader(&self, turn: &Turn, log: &Log) -> Leader {
         let is_out_of_space = self.space.is_out();
         let lacks_space = is_out_of_space || self.disk.lacks_space(turn);
-        let fault = if lacks_space || self.cannot_export_until.is_some_and(|at| turn.now < at) {
+        let fault = if lacks_space || self.cannot_export_until.is_some_and(|until| turn.now < until)
+        {
             Some(Reason::DiskFull)
         } else if self.disk.is_stalled_as_leader(turn) {
             Some(Reason::DiskStalled)
         } else {
             self.disk.is_slow(turn).then_some(Reason::DiskSlow)
         };
+
         let disk = &self.disk;
         let is_wal_full = self.is_wal_full(turn, log);
         let votes_late = fault == Some(Reason::DiskStalled) && disk.has_slow_writes(turn);

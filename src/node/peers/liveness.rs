@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use norn_raft::{NodeId, RawNode, Role};
 
 use crate::input::NodeEvent;
-use crate::members::{Members, quorum};
+use crate::members::{Member, Members, quorum};
 use crate::turn::Turn;
 use crate::versions::{SERVER_VERSION, parse_version};
 use crate::{Error, Time};
@@ -35,7 +35,7 @@ pub(crate) struct Confirmation {
     /// A request id and the time when it was drawn. A round with a higher id began later.
     requested: Option<(u64, Time)>,
     /// No successor was elected before this time.
-    at: Option<Time>,
+    confirmed_at: Option<Time>,
 }
 
 impl Confirmation {
@@ -47,7 +47,8 @@ impl Confirmation {
     /// Whether a lease may be renewed without another round. A successor extends all leases by an
     /// election timeout. Half of that is left as a margin for clock drift.
     pub(crate) fn is_recent(&self, turn: &Turn) -> bool {
-        self.at.is_some_and(|at| turn.now.since(at) < turn.config.election_ms() / 2)
+        let valid_ms = turn.config.election_ms() / 2;
+        self.confirmed_at.is_some_and(|confirmed_at| turn.now.since(confirmed_at) < valid_ms)
     }
 }
 
@@ -60,7 +61,7 @@ pub(crate) struct PeerInfo {
     pub(crate) is_lost: bool,
     /// When its last message arrived.
     pub(crate) heard_at: Option<Time>,
-    /// Whether it ran Norn when it was last connected. `None`: it has not been connected.
+    /// Whether it ran Norn when it was last connected. `None` if it has not been connected.
     pub(crate) runs_norn: Option<bool>,
 }
 
@@ -84,6 +85,7 @@ impl PeerLiveness {
         if turn.now < self.next_tick {
             return false;
         }
+
         if self.was_stalled(turn) {
             self.stall_barrier = Some(turn.ids.next());
         }
@@ -100,13 +102,16 @@ impl PeerLiveness {
                 ],
             );
         }
+
         raft.tick();
         self.last_tick = turn.now;
+
         // After a stall one tick is enough: the time lost says nothing about the leader's health.
         self.next_tick = (self.next_tick + tick_ms).max(turn.now + 1);
         if self.next_tick.since(turn.now) > tick_ms {
             self.next_tick = turn.now + tick_ms;
         }
+
         assert!(self.next_tick > turn.now, "the next tick must be in the future");
         true
     }
@@ -114,10 +119,13 @@ impl PeerLiveness {
     /// Shortens the wait for the first election by fast-forwarding all but `left` ticks of the
     /// election timeout. Only the first call has an effect.
     pub(crate) fn advance_ticks(&mut self, turn: &Turn, raft: &mut RawNode, left: u32) {
-        if !std::mem::replace(&mut self.ticks_advanced, true) && turn.config.tick_advance {
-            for _ in left..turn.config.election_ticks {
-                raft.tick();
-            }
+        let was_advanced = std::mem::replace(&mut self.ticks_advanced, true);
+        if was_advanced || !turn.config.tick_advance {
+            return;
+        }
+
+        for _ in left..turn.config.election_ticks {
+            raft.tick();
         }
     }
 
@@ -129,8 +137,10 @@ impl PeerLiveness {
     /// barrier.
     pub(crate) fn on_read_index_confirmed(&mut self, id: u64) {
         self.stall_barrier = self.stall_barrier.filter(|barrier| *barrier > id);
-        if let Some((_, at)) = self.confirmation.requested.take_if(|(before, _)| *before < id) {
-            self.confirmation.at = Some(at);
+
+        let requested = self.confirmation.requested.take_if(|(before, _)| *before < id);
+        if let Some((_, requested_at)) = requested {
+            self.confirmation.confirmed_at = Some(requested_at);
         }
     }
 
@@ -139,6 +149,7 @@ impl PeerLiveness {
         if leader == self.last_leader {
             return false;
         }
+
         if !leader.is_none() {
             turn.counters.leader_changes += 1;
         }
@@ -146,6 +157,7 @@ impl PeerLiveness {
         if role == Role::Leader {
             self.leader_elected_at = Some(turn.now);
         }
+
         turn.emit(NodeEvent::LeaderChanged { leader });
         true
     }
@@ -154,8 +166,9 @@ impl PeerLiveness {
         let peer = self.peers.entry(id).or_default();
         peer.active_since = is_active.then(|| peer.active_since.unwrap_or(now));
         peer.is_lost = !is_active;
+
         if !is_active {
-            // The peer may take this member for dead, and elect another at once.
+            // The peer may take this member for dead, and elect another leader at once.
             self.confirmation = Confirmation::default();
         }
     }
@@ -165,7 +178,7 @@ impl PeerLiveness {
         self.peers.get(&id).is_some_and(|peer| peer.is_lost)
     }
 
-    /// Whether a peer ran Norn when it was last connected. `None`: it has not been connected.
+    /// Whether a peer ran Norn when it was last connected. `None` if it has not been connected.
     pub(crate) fn runs_norn(&self, id: NodeId) -> Option<bool> {
         self.peers.get(&id)?.runs_norn
     }
@@ -179,8 +192,9 @@ impl PeerLiveness {
     /// Whether a message from the peer has arrived within this time, and its connection has not
     /// been lost since.
     pub(crate) fn has_heard(&self, turn: &Turn, id: NodeId, within_ms: u64) -> bool {
-        let heard_at = self.peers.get(&id).filter(|peer| !peer.is_lost).and_then(|it| it.heard_at);
-        heard_at.is_some_and(|at| turn.now.since(at) < within_ms)
+        let Some(peer) = self.peers.get(&id) else { return false };
+
+        !peer.is_lost && peer.heard_at.is_some_and(|heard_at| turn.now.since(heard_at) < within_ms)
     }
 
     /// Whether proposals can be submitted to raft now, to be appended or forwarded to the leader.
@@ -234,12 +248,13 @@ impl PeerLiveness {
         {
             return Error::TimeoutDueToLeaderFail;
         }
+
         let connected = |id| self.active_since(id).is_some_and(|since| since <= started);
         let own = raft.id();
         let leader = raft.leader();
         let is_cut_off = if leader == own {
-            let voters = members.voters();
-            let reached = voters.filter(|m| m.node_id() == own || connected(m.node_id())).count();
+            let voters = members.voters().map(Member::node_id);
+            let reached = voters.filter(|id| *id == own || connected(*id)).count();
             reached < quorum(members.voters().count())
         } else {
             !leader.is_none() && !connected(leader)

@@ -14,7 +14,7 @@
 //! take a whole core, and other members may share the machine.
 //!
 //! Raft repeats an unacknowledged probe after every heartbeat response. On a slow link the copies
-//! of a large one would queue up faster than they are delivered, so they are sent with a backoff.
+//! of a large probe would queue up faster than they are delivered, so they are sent with a backoff.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -75,17 +75,19 @@ struct PeerQueue {
 }
 
 impl PeerQueue {
-    /// Whether to send an append. The answer is no for a large one that is probably in flight.
+    /// Whether to send an append. A large append that is probably still in flight is not sent.
     fn admit(&mut self, turn: &Turn, append: &Message) -> bool {
         if payload_bytes(append) < LARGE_APPEND_BYTES.get() {
             return true;
         }
+
         let timeout_ms = turn.config.election_ms();
         let backoff_ms = match self.large.as_ref().filter(|last| last.index == append.index) {
             Some(last) if turn.now.since(last.since) < last.backoff_ms => return false,
             Some(last) => (2 * last.backoff_ms).min(REPEAT_TIMEOUTS_MAX * timeout_ms),
             None => timeout_ms / 2,
         };
+
         self.large = Some(LargeAppend { index: append.index, since: turn.now, backoff_ms });
         true
     }
@@ -94,10 +96,13 @@ impl PeerQueue {
     /// and continues from this message. It does so on every rejection by a member that lacks
     /// entries, and such a member may reject a long run of appends.
     fn add(&mut self, message: Message, now: Time) {
+        debug_assert_eq!(message.kind, MessageKind::App, "only appends are queued in order");
+
         while let Some(queued) = self.messages.back().filter(|last| last.index >= message.index) {
             self.bytes -= payload_bytes(queued);
             self.messages.pop_back();
         }
+
         self.bytes += payload_bytes(&message);
         self.since.get_or_insert(now);
         self.messages.push_back(message);
@@ -105,9 +110,11 @@ impl PeerQueue {
 
     /// Piggybacks a newer commit index on a queued message, if possible. Returns whether it did.
     fn merge_commit(&mut self, message: &Message) -> bool {
-        let Some(last) = self.messages.back_mut().filter(|_| message.entries.is_empty()) else {
+        if !message.entries.is_empty() {
             return false;
-        };
+        }
+        let Some(last) = self.messages.back_mut() else { return false };
+
         let ends_at = last.entries.last().map_or(last.index, |entry| entry.index);
         let is_next = (last.term, ends_at) == (message.term, message.index);
         if is_next {
@@ -124,6 +131,7 @@ impl PeerQueue {
         if !is_learner {
             return Some(since);
         }
+
         let due = if self.bytes >= LEARNER_BATCH_BYTES.get() {
             since
         } else {
@@ -143,13 +151,17 @@ impl PeerQueue {
             sent += payload_bytes(&message);
             out.push(message);
         }
-        out.extend(self.heartbeat.take());
+        if let Some(heartbeat) = self.heartbeat.take() {
+            out.push(heartbeat);
+        }
+
         self.bytes -= sent;
         assert!(
             self.bytes == 0 || !self.messages.is_empty(),
             "{} bytes without a message",
             self.bytes
         );
+
         self.sent_in_turn += sent;
         self.sent_at = now;
         self.since = (!self.messages.is_empty()).then_some(now);
@@ -169,6 +181,7 @@ pub(crate) struct Outbox {
 impl Outbox {
     /// Counts the entries of an append to the log.
     pub(crate) fn record_append(&mut self, append: &Message) {
+        debug_assert_eq!(append.kind, MessageKind::StorageAppend, "the log does not grow by this");
         self.log_bytes += payload_bytes(append);
     }
 
@@ -178,7 +191,7 @@ impl Outbox {
         let is_busy = Report::read(message).is_some_and(|report| report.is_busy);
         if message.kind == MessageKind::AppResp {
             queue.large = None;
-        } else if let Some(large) = queue.large.as_mut().filter(|_| is_busy) {
+        } else if is_busy && let Some(large) = &mut queue.large {
             large.since = now;
         }
     }
@@ -216,20 +229,30 @@ impl Outbox {
             _ => false,
         };
         if !waits {
-            return turn.out.messages.push(message);
+            turn.out.messages.push(message);
+            return;
         }
+
         let queue = self.queues.entry(message.to).or_default();
         if queue.since.is_none() {
             queue.log_bytes_at_send = self.log_bytes;
             queue.overshoot = 0;
         }
+
         if message.kind == MessageKind::Heartbeat {
             queue.since.get_or_insert(turn.now);
             queue.heartbeat = Some(message);
-        } else if queue.bytes >= turn.config.inflight_bytes() {
-            // Drops the message. Raft's in-flight limit should prevent this, but raft resets its
-            // count when it goes back to probing.
-        } else if queue.admit(turn, &message) && (!is_learner || !queue.merge_commit(&message)) {
+            return;
+        }
+
+        // Raft's in-flight limit should keep the queue short, but raft resets its count when it
+        // goes back to probing. So a full queue drops the message.
+        if queue.bytes >= turn.config.inflight_bytes() || !queue.admit(turn, &message) {
+            return;
+        }
+
+        let is_merged = is_learner && queue.merge_commit(&message);
+        if !is_merged {
             queue.add(message, turn.now);
         }
     }
@@ -237,7 +260,11 @@ impl Outbox {
     /// When the next messages are due. `None` if none are queued.
     pub(crate) fn due(&self, turn: &Turn, raft: &RawNode) -> Option<Time> {
         // A node that has failed sends nothing more.
-        let queues = self.queues.iter().filter(|_| !turn.is_failed);
+        if turn.is_failed {
+            return None;
+        }
+
+        let queues = self.queues.iter();
         queues.filter_map(|(id, queue)| queue.due(turn, is_learner_member(raft, *id))).min()
     }
 
@@ -246,6 +273,7 @@ impl Outbox {
         if self.queues.values().all(|queue| queue.since.is_none()) {
             return;
         }
+
         self.queues.retain(|member, _| !members.is_removed(member.0));
         let turn_bytes = turn.config.limits.turn_bytes;
         for (member, queue) in &mut self.queues {
@@ -254,17 +282,21 @@ impl Outbox {
             if !is_due || queue.sent_in_turn >= turn_bytes {
                 continue;
             }
+
             if !is_learner || !turn.has_recent_requests() {
                 let bytes = turn_bytes - queue.sent_in_turn;
                 queue.send(bytes, turn.now, &mut turn.out.messages);
                 continue;
             }
+
+            // While clients are active, a learner is paced by the growth of the log.
             let grown = self.log_bytes;
             let before = queue.log_bytes_at_send;
             assert!(before <= grown, "the log grew by {before} bytes, and then by {grown}");
             let growth = grown - before;
             let allowed =
                 (growth + CATCH_UP_BYTES_MIN.get().max(growth)).min(LEARNER_BYTES_MAX.get());
+
             let bytes = allowed.saturating_sub(queue.overshoot);
             let sent = queue.send(bytes, turn.now, &mut turn.out.messages);
             queue.overshoot = (queue.overshoot + sent).saturating_sub(allowed);
@@ -300,9 +332,13 @@ mod tests {
         };
         let mut queue = PeerQueue::default();
         let mut add = |indexes: &[u64]| {
-            indexes.iter().for_each(|index| queue.add(append(*index), Time::default()));
-            (queue.messages.iter().map(|m| m.index.0).collect::<Vec<_>>(), queue.bytes)
+            for index in indexes {
+                queue.add(append(*index), Time::default());
+            }
+            let queued: Vec<u64> = queue.messages.iter().map(|message| message.index.0).collect();
+            (queued, queue.bytes)
         };
+
         assert_eq!(add(&[5, 6, 7, 8]), (vec![5, 6, 7, 8], 40));
         assert_eq!(add(&[5, 6, 7, 8, 9]), (vec![5, 6, 7, 8, 9], 50));
         assert_eq!(add(&[7]), (vec![5, 6, 7], 30));

@@ -37,13 +37,20 @@ const CHANGE_OVERHEAD_BYTES: u64 = 32;
 /// Membership changes requested by this member's clients.
 #[derive(Debug, norn_words::Codec)]
 pub(crate) struct PendingChanges {
-    /// Changes not yet submitted to a leader: the call, its start time and the change.
-    pub(crate) held: Vec<(CallId, Time, ConfChange)>,
+    /// Changes not yet submitted to a leader.
+    held: Vec<QueuedChange>,
     /// Changes submitted to a leader, by request id: the call and its start time.
     proposed: BTreeMap<u64, (CallId, Time)>,
     evidence: LearnerEvidence,
     /// Number of replacements that were applied, other than in a replay.
     pub(crate) replacements: u64,
+}
+
+#[derive(Debug, norn_words::Codec)]
+struct QueuedChange {
+    call_id: CallId,
+    started: Time,
+    change: ConfChange,
 }
 
 impl PendingChanges {
@@ -57,14 +64,14 @@ impl PendingChanges {
 
     /// Drops a cancelled call. A change that was already submitted may still be applied.
     pub(crate) fn cancel(&mut self, call_id: CallId) {
-        self.held.retain(|(other, _, _)| *other != call_id);
+        self.held.retain(|queued| queued.call_id != call_id);
         self.proposed.retain(|_, (other, _)| *other != call_id);
     }
 
     /// Removes the queued changes whose call satisfies `predicate`. Returns those calls.
     pub(crate) fn remove_queued(&mut self, predicate: impl Fn(CallId) -> bool) -> Vec<CallId> {
-        let predicate = |(call_id, _, _): &mut (CallId, Time, ConfChange)| predicate(*call_id);
-        self.held.extract_if(.., predicate).map(|(call_id, _, _)| call_id).collect()
+        let removed = self.held.extract_if(.., |queued| predicate(queued.call_id));
+        removed.map(|queued| queued.call_id).collect()
     }
 
     /// The calls of submitted changes, with their start times.
@@ -72,24 +79,26 @@ impl PendingChanges {
         self.proposed.values().copied()
     }
 
-    /// Adds a member. `is_current`: the call has passed a ReadIndex barrier.
+    /// Adds a member. `is_current` is true if the call has passed a ReadIndex barrier.
     pub(crate) fn add<R: Reader>(
         &mut self,
         turn: &mut Turn,
         state: &State<R>,
         liveness: &PeerLiveness,
         call_id: CallId,
-        r: pb::MemberAddRequest,
+        request: pb::MemberAddRequest,
         is_current: bool,
     ) -> Result<Dispatch, Error> {
-        if r.peer_ur_ls.is_empty() || !r.peer_ur_ls.iter().all(|url| is_peer_url(url)) {
+        if request.peer_ur_ls.is_empty() || !request.peer_ur_ls.iter().all(|url| is_peer_url(url)) {
             return Err(Error::MemberBadUrls);
         }
+
         let seconds = (turn.config.unix_ms_at_zero + turn.now.ms) / 1000;
-        let mut member = Member::new("", r.peer_ur_ls, "", Some(seconds));
-        member.is_learner = r.is_learner;
+        let mut member = Member::new("", request.peer_ur_ls, "", Some(seconds));
+        member.is_learner = request.is_learner;
+
         if turn.config.strict_reconfig_check {
-            if !r.is_learner && !state.members.can_add_voter() {
+            if !request.is_learner && !state.members.can_add_voter() {
                 return Err(Error::MemberNotEnoughStarted);
             }
             let voters = state.members.voters().count();
@@ -97,11 +106,13 @@ impl PendingChanges {
                 return Err(Error::Unhealthy);
             }
         }
+
         let id = member.id;
         let context = ChangeContext { member, is_promote: false };
-        if !r.is_learner {
+        if !request.is_learner {
             return self.enqueue(turn, call_id, ConfChangeKind::AddNode, id, context.to_json());
         }
+
         let kind = ConfChangeKind::AddLearnerNode;
         let limit = turn.config.learners_max;
         match state.members.check(kind, id, &context, limit) {
@@ -120,16 +131,18 @@ impl PendingChanges {
         state: &State<R>,
         liveness: &PeerLiveness,
         call_id: CallId,
-        r: pb::MemberRemoveRequest,
+        request: pb::MemberRemoveRequest,
     ) -> Result<Dispatch, Error> {
-        let member = state.members.member(r.id);
-        if let (true, Some(member)) = (turn.config.strict_reconfig_check, member)
+        let member = state.members.member(request.id);
+        if let Some(member) = member
+            && turn.config.strict_reconfig_check
             && !member.is_learner
         {
-            if !state.members.can_remove_voter(r.id) {
+            if !state.members.can_remove_voter(request.id) {
                 return Err(Error::MemberNotEnoughStarted);
             }
-            let id = NodeId(r.id);
+
+            let id = NodeId(request.id);
             let is_connected = id == state.id || liveness.is_connected(turn.now, id, 0);
             let voters = state.members.voters().count();
             let others = || connected_count(turn, state, liveness, Some(id));
@@ -137,20 +150,22 @@ impl PendingChanges {
                 return Err(Error::Unhealthy);
             }
         }
-        self.enqueue(turn, call_id, ConfChangeKind::RemoveNode, r.id, String::new())
+
+        self.enqueue(turn, call_id, ConfChangeKind::RemoveNode, request.id, String::new())
     }
 
     pub(crate) fn update(
         &mut self,
         turn: &mut Turn,
         call_id: CallId,
-        r: pb::MemberUpdateRequest,
+        request: pb::MemberUpdateRequest,
     ) -> Result<Dispatch, Error> {
-        let mut peer_urls = r.peer_ur_ls;
+        let mut peer_urls = request.peer_ur_ls;
         peer_urls.sort();
-        let member = Member { id: r.id, peer_urls, ..Member::default() };
+
+        let member = Member { id: request.id, peer_urls, ..Member::default() };
         let context = ChangeContext { member, is_promote: false };
-        self.enqueue(turn, call_id, ConfChangeKind::UpdateNode, r.id, context.to_json())
+        self.enqueue(turn, call_id, ConfChangeKind::UpdateNode, request.id, context.to_json())
     }
 
     /// Promotes a learner. Only the leader knows the learner's progress. Other members return
@@ -161,26 +176,31 @@ impl PendingChanges {
         raft: &RawNode,
         members: &Members,
         call_id: CallId,
-        r: pb::MemberPromoteRequest,
+        request: pb::MemberPromoteRequest,
     ) -> Result<Dispatch, Error> {
         if !raft.is_leader() {
             return Err(Error::NotLeader);
         }
-        let matched =
-            |id: NodeId| raft.progress().find(|(node, _)| *node == id).map(|(_, p)| p.matched.0);
-        let (Some(learner), Some(leader)) = (matched(NodeId(r.id)), matched(raft.id())) else {
+
+        let matched = |id: NodeId| {
+            raft.progress().find(|(node, _)| *node == id).map(|(_, progress)| progress.matched.0)
+        };
+        let (Some(learner), Some(leader)) = (matched(NodeId(request.id)), matched(raft.id()))
+        else {
             return Err(Error::MemberNotFound);
         };
         // The learner must have nine tenths of the leader's log.
         if learner * 10 < leader * 9 {
             return Err(Error::LearnerNotReady);
         }
+
         if turn.config.strict_reconfig_check && !members.can_promote() {
             return Err(Error::MemberNotEnoughStarted);
         }
-        let member = Member { id: r.id, ..Member::default() };
+
+        let member = Member { id: request.id, ..Member::default() };
         let context = ChangeContext { member, is_promote: true };
-        self.enqueue(turn, call_id, ConfChangeKind::AddNode, r.id, context.to_json())
+        self.enqueue(turn, call_id, ConfChangeKind::AddNode, request.id, context.to_json())
     }
 
     /// Queues a change for the end of the turn. Raft refuses a change while another is pending and
@@ -196,21 +216,23 @@ impl PendingChanges {
         if self.held.len() >= HELD_MAX {
             return Err(Error::TooManyRequests);
         }
+
         let context = context.into();
         let change = ConfChange { id: turn.ids.next(), kind, node_id: NodeId(id), context };
-        self.held.push((call_id, turn.now, change));
+        self.held.push(QueuedChange { call_id, started: turn.now, change });
         Ok(Dispatch::Deferred)
     }
 
     /// Submits the queued changes to raft, which must be accepting proposals. Those for which it
     /// has no room stay queued.
     pub(crate) fn flush(&mut self, turn: &mut Turn, raft: &mut RawNode) {
-        for (call_id, started, change) in std::mem::take(&mut self.held) {
-            if !has_room_for(raft, change.context.len() as u64 + CHANGE_OVERHEAD_BYTES) {
-                self.held.push((call_id, started, change));
+        for queued in std::mem::take(&mut self.held) {
+            if !has_room_for(raft, queued.change.context.len() as u64 + CHANGE_OVERHEAD_BYTES) {
+                self.held.push(queued);
                 continue;
             }
 
+            let QueuedChange { call_id, started, change } = queued;
             let id = change.id;
             if raft.propose_conf_change(change).is_err() {
                 turn.reply(call_id, Err(Error::ProposalDropped));
@@ -222,8 +244,8 @@ impl PendingChanges {
     }
 
     /// Applies the change in an entry if it is valid for the current members, which is decided
-    /// identically on every member. Returns whether that took this member's learner limit, so that
-    /// the outcome must be checkpointed before the flag can change.
+    /// identically on every member. Returns whether the decision used this member's learner limit,
+    /// so that the outcome must be checkpointed before the flag can change.
     pub(crate) fn apply<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -234,6 +256,7 @@ impl PendingChanges {
         data: Bytes,
     ) -> bool {
         let applied = state.applied;
+
         let change = match codec::decode_conf_change(data) {
             Ok(change) => change,
             Err(error) => {
@@ -241,38 +264,49 @@ impl PendingChanges {
                 return false;
             }
         };
+
         let recorded = self.evidence.limit(applied, &change);
-        self.apply_change(turn, (log, outbox), state, liveness, &change, recorded);
+        self.apply_change(turn, log, state, liveness, outbox, &change, recorded);
         recorded.is_none()
     }
 
+    #[allow(clippy::too_many_arguments)]
     fn apply_change<R: Reader>(
         &mut self,
         turn: &mut Turn,
-        (log, outbox): (&mut Log, &mut Outbox),
+        log: &mut Log,
         state: &mut State<R>,
         liveness: &mut PeerLiveness,
+        outbox: &mut Outbox,
         change: &ConfChange,
         recorded_limit: Option<usize>,
     ) {
         let applied = state.applied;
         let mut context = match ChangeContext::read(&change.context) {
             Ok(context) => context,
-            Err(error) => return turn.fail(&format!("entry {applied}: member JSON: {error}")),
+            Err(error) => {
+                turn.fail(&format!("entry {applied}: member JSON: {error}"));
+                return;
+            }
         };
+
         let id = change.node_id.0;
-        context.is_promote |=
-            change.kind == ConfChangeKind::AddNode && self.evidence.promotes(&state.members, id);
+        if change.kind == ConfChangeKind::AddNode && self.evidence.promotes(&state.members, id) {
+            context.is_promote = true;
+        }
+
         // Without a record, the other members go by their flags too. A tool has no such flag.
         let limit = recorded_limit.unwrap_or(turn.config.learners_max);
         let result = state.members.check(change.kind, id, &context, limit);
         let is_guess = recorded_limit.is_none() && turn.config.is_offline();
         if is_guess && result == Err(Error::TooManyLearners) {
-            return turn.fail(&format!(
+            turn.fail(&format!(
                 "entry {applied} adds a learner, and its outcome depends on --max-learners: start \
                  the member with its flags, stop it, and try again"
             ));
+            return;
         }
+
         let effective = match &result {
             Ok(()) => change.to_v2(),
             // An empty change: raft forgets that one is pending, and nothing else happens.
@@ -281,33 +315,43 @@ impl PendingChanges {
                 ..ConfChangeV2::default()
             },
         };
+
         if result.is_ok() {
             notify_removed_member(turn, &log.raft, outbox, change);
         }
+
         // Raft has the membership of a snapshot as soon as it arrives. Older entries may still be
         // applied after that, and must not change it.
         let is_superseded = applied < log.raft.first_index();
         if !is_superseded && let Err(error) = log.raft.apply_conf_change(&effective) {
-            // raft and the database disagree about who the members are.
-            return turn.fail(&format!("entry {applied}: {error}"));
+            // Raft and the database disagree about who the members are.
+            turn.fail(&format!("entry {applied}: {error}"));
+            return;
         }
+
         if result.is_ok() {
             record_member_change(turn, state, liveness, change, &context);
             if let Ok(replacement) = serde_json::from_slice(&change.context) {
-                self.replacements += u64::from(applied > state.replay_until);
+                if applied > state.replay_until {
+                    self.replacements += 1;
+                }
                 report_replacement(turn, applied, replacement);
             }
+
             let votes = state.members.member(id).is_some_and(|member| !member.is_learner);
             let raft = log.raft.conf_state();
             let agrees = raft.voters.contains(&change.node_id) == votes;
             assert!(agrees || is_superseded, "{id:x} votes: {votes}, and raft has {raft:?}");
         }
+
         let call_id = self.proposed.remove(&change.id).map(|(call_id, _)| call_id);
         let is_add =
             matches!(change.kind, ConfChangeKind::AddNode | ConfChangeKind::AddLearnerNode);
         let added = (is_add && !context.is_promote).then_some(id);
         let has_changed = result.is_ok();
         let reply = result.map(|()| change_reply(state, added));
+
+        // A change is only acknowledged once its commit index is durable.
         match (has_changed, call_id) {
             (true, _) => log.work.await_change(applied, call_id.map(|call_id| (call_id, reply))),
             (false, Some(call_id)) => turn.reply(call_id, reply),
@@ -328,11 +372,12 @@ fn notify_removed_member(
     if change.kind != ConfChangeKind::RemoveNode || !raft.is_leader() || to == raft.id() {
         return;
     }
-    let next = raft.progress().find(|(id, _)| *id == to).map(|(_, progress)| progress.next);
-    let sent = next.map(|next| Index(next.0.saturating_sub(1)));
-    let Some((index, log_term)) = sent.and_then(|at| Some((at, raft.term_at(at)?))) else {
-        return;
-    };
+
+    // An empty append after the last entry that was sent carries the commit index.
+    let Some((_, progress)) = raft.progress().find(|(id, _)| *id == to) else { return };
+    let index = Index(progress.next.0.saturating_sub(1));
+    let Some(log_term) = raft.term_at(index) else { return };
+
     let term = raft.term();
     let commit = raft.committed();
     let last = Message {
@@ -343,6 +388,7 @@ fn notify_removed_member(
         commit,
         ..Message::new(MessageKind::App, to)
     };
+
     outbox.flush(to, turn.now, &mut turn.out.messages);
     turn.out.messages.push(last);
 }
@@ -369,6 +415,7 @@ fn record_member_change<R: Reader>(
         }
     }
     turn.emit(NodeEvent::MembersChanged);
+
     let (text, is_self) = match change.kind {
         ConfChangeKind::RemoveNode => ("removed member", change.node_id == state.id),
         ConfChangeKind::UpdateNode => ("updated member", false),
@@ -383,6 +430,7 @@ fn record_member_change<R: Reader>(
             ("member-id", format!("{id:x}")),
         ],
     );
+
     if is_self {
         turn.emit(NodeEvent::Removed);
     }

@@ -20,9 +20,9 @@ use crate::{Error, Reader};
 
 /// Starts a Downgrade call. This member may be lagging, so it needs a ReadIndex round to know
 /// the cluster version, and whether a downgrade is in progress.
-pub(crate) fn begin(r: &pb::DowngradeRequest) -> Result<Dispatch, Error> {
-    let target = || parse_target(&r.version).ok_or(Error::WrongDowngradeVersionFormat);
-    let downgrade = match DowngradeAction::try_from(r.action) {
+pub(crate) fn begin(request: &pb::DowngradeRequest) -> Result<Dispatch, Error> {
+    let target = || parse_target(&request.version).ok_or(Error::WrongDowngradeVersionFormat);
+    let downgrade = match DowngradeAction::try_from(request.action) {
         Ok(DowngradeAction::Validate) => Downgrade::Validate(target()?),
         Ok(DowngradeAction::Enable) => Downgrade::Enable(target()?),
         Ok(DowngradeAction::Cancel) => Downgrade::Cancel,
@@ -46,6 +46,7 @@ pub(crate) fn handle_after_read_index<R: Reader>(
         }
         Downgrade::Cancel => return Err(Error::NoInflightDowngrade),
     };
+
     let current = state.cluster_version.as_deref().ok_or(Error::ClusterVersionUnavailable)?;
     if parse_version(current).and_then(previous_minor) != Some(target) {
         return Err(Error::InvalidDowngradeTargetVersion);
@@ -56,7 +57,9 @@ pub(crate) fn handle_after_read_index<R: Reader>(
     if !is_enable {
         return Ok(Dispatch::Respond(state.downgrade_reply()));
     }
-    let ver = format!("{}.{}.0", target.0, target.1);
+
+    let (major, minor) = target;
+    let ver = format!("{major}.{minor}.0");
     let set = membershippb::DowngradeInfoSetRequest { enabled: true, ver };
     Ok(Dispatch::Propose(Command::DowngradeInfoSet(set)))
 }
@@ -73,6 +76,7 @@ pub(super) fn downgraded_version(
     if wanted == current {
         return None;
     }
+
     let refused = if previous_minor(current) != Some(wanted) {
         Some(("Cannot downgrade from cluster-version to downgrade-target", current))
     } else if previous_minor(lowest) != Some(wanted) {
@@ -80,8 +84,9 @@ pub(super) fn downgraded_version(
     } else {
         None
     };
-    let Some((text, from)) = refused else { return Some(wanted) };
-    let from = format!("{}.{}.0", from.0, from.1);
+
+    let Some((text, (major, minor))) = refused else { return Some(wanted) };
+    let from = format!("{major}.{minor}.0");
     turn.warn(text, vec![("downgrade-target", target.to_owned()), ("from", from)]);
     None
 }
@@ -96,22 +101,28 @@ impl Membership {
         liveness: &PeerLiveness,
         proposals: &mut Proposals,
     ) {
-        let Some(every_ms) = turn.config.downgrade_check_ms else { return };
+        let Some(interval_ms) = turn.config.downgrade_check_ms else { return };
         if turn.now < self.next_downgrade_check {
             return;
         }
+
         // All members advance this timer, so that a new leader does not start over.
-        self.next_downgrade_check = turn.now + every_ms;
+        self.next_downgrade_check = turn.now + interval_ms;
         if !raft.is_leader() || !state.lessor.is_primary() {
             return;
         }
+
         let Some(target) = state.downgrade_target() else { return };
         let wanted = parse_version(&target);
-        let version = |id| match id == state.id {
-            true => liveness.own_version(id),
-            false => liveness.peers.get(&id).and_then(|peer| peer.version),
+        let version = |id| {
+            if id == state.id {
+                liveness.own_version(id)
+            } else {
+                liveness.peers.get(&id).and_then(|peer| peer.version)
+            }
         };
         let mut members = state.members.iter();
+
         if wanted.is_some() && members.all(|member| version(member.node_id()) == wanted) {
             turn.info("the cluster has been downgraded", vec![("cluster-version", target)]);
             let cancel = membershippb::DowngradeInfoSetRequest::default();
@@ -120,8 +131,9 @@ impl Membership {
     }
 }
 
-/// The minor version before this one. `None`: there is none below `X.0`.
-fn previous_minor((major, minor): (u64, u64)) -> Option<(u64, u64)> {
+/// The minor version before this one. `None` for `X.0`.
+fn previous_minor(version: (u64, u64)) -> Option<(u64, u64)> {
+    let (major, minor) = version;
     Some((major, minor.checked_sub(1)?))
 }
 
@@ -140,6 +152,7 @@ fn parse_semantic(text: &str) -> Option<(u64, u64)> {
     if !is_plain(metadata) || !is_plain(pre_release) {
         return None;
     }
+
     let numbers: Option<Vec<u64>> = text
         .splitn(3, '.')
         .map(|part| part.parse::<i64>().ok().and_then(|number| u64::try_from(number).ok()))

@@ -7,7 +7,7 @@
 //! Each request causes at most one step, which follows from the current members. The leader keeps
 //! no plan, so a crash, an election or a repeated request needs no recovery.
 //!
-//! No step costs the quorum. The host has just confirmed one with a ReadIndex round. A removed
+//! No step costs the quorum. The host has just confirmed a quorum with a ReadIndex round. A removed
 //! member was not part of it, and a promoted one adds a vote where the quorum grows by at most one.
 
 use std::fmt;
@@ -119,7 +119,8 @@ impl<'a> Leader<'a> {
         let is_connected = |id| id == raft.id() || liveness.shows_life(turn, id);
         let connected = raft.progress().filter(|(id, _)| is_connected(*id));
 
-        // A learner that has not been seen does not count, or a dead one would block every joiner.
+        // A learner that has not been seen does not count, or a dead learner would block every
+        // joiner.
         let may_run_etcd = |member: &&Member| match liveness.runs_norn(member.node_id()) {
             _ if member.node_id() == raft.id() => false,
             Some(runs_norn) => !runs_norn,
@@ -142,15 +143,22 @@ impl<'a> Leader<'a> {
 
     /// The decision: a pure function of the leader's state and the request.
     pub(crate) fn decide(&self, request: &JoinRequest) -> Result<JoinStep, JoinRefusal> {
-        let matched = |id| self.connected.iter().find(|it| it.0 == id).map(|it| it.1);
-        let has_url = |m: &&Member| m.peer_urls.iter().any(|url| request.peer_urls.contains(url));
+        let matched = |id| {
+            let found = self.connected.iter().find(|(connected, _)| *connected == id);
+            found.map(|(_, matched)| *matched)
+        };
+        let has_url =
+            |member: &&Member| member.peer_urls.iter().any(|url| request.peer_urls.contains(url));
+
         let own = self.members.member(request.id);
         // The member itself, or its predecessor.
         let holder = own.or_else(|| self.members.iter().find(has_url));
-        // Limits are checked first, so that no member is removed for one that cannot be added.
+
+        // Limits are checked first, so that no member is removed for a joiner that cannot be added.
         let others = self.members.iter().filter(|member| Some(*member) != holder);
         let (learners, voters): (Vec<_>, Vec<_>) = others.partition(|member| member.is_learner);
         let learners = self.counted_learners(learners, holder);
+
         match holder {
             _ if !self.can_change => Err(JoinRefusal::Busy),
             _ if self.is_downgrading => Err(JoinRefusal::Downgrading),
@@ -203,6 +211,8 @@ pub(crate) struct Replacement {
 /// Proposes a step at once. A queued change could be forwarded to a later leader, for which the
 /// decision may not hold.
 pub(crate) fn propose(turn: &mut Turn, raft: &mut RawNode, request: JoinRequest, step: JoinStep) {
+    debug_assert!(raft.is_leader(), "{step:?} would be forwarded to another leader");
+
     let JoinRequest { id, peer_urls, .. } = request;
     let (kind, node_id, context) = match step {
         JoinStep::Remove { id: old } => {
@@ -221,6 +231,7 @@ pub(crate) fn propose(turn: &mut Turn, raft: &mut RawNode, request: JoinRequest,
             (ConfChangeKind::AddNode, id, ChangeContext { member, is_promote: true }.to_json())
         }
     };
+
     let node_id = NodeId(node_id);
     let context = context.into();
     // If the proposal is dropped, the member asks again.

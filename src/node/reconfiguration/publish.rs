@@ -36,18 +36,21 @@ pub(crate) fn members_in_log<R: Reader>(state: &State<R>, raft: &RawNode) -> Mem
             members.set_attributes(id, name, client_urls);
         }
     }
+
     members
 }
 
 impl Membership {
-    /// Applies the name and client URLs that a member has published. `is_own`: this node has
-    /// proposed them since it started. A proposal from before a restart does not show that the node
-    /// has caught up.
+    /// Applies the name and client URLs that a member has published. `is_own` is true if this node
+    /// has proposed them since it started. A proposal from before a restart does not show that the
+    /// node has caught up.
     pub(crate) fn apply_attributes<R: Reader>(
         &mut self,
         turn: &mut Turn,
         state: &mut State<R>,
-        (id, name, client_urls): (u64, String, Vec<String>),
+        id: u64,
+        name: String,
+        client_urls: Vec<String>,
         is_own: bool,
     ) {
         let member = state.members.set_attributes(id, name, client_urls);
@@ -55,6 +58,7 @@ impl Membership {
             let json = member.to_json();
             state.backend.set(Table::Members, format!("{id:x}"), json);
         }
+
         if id == state.id.0 && is_own && self.publish != PublishState::Done {
             self.publish = PublishState::Done;
             let name = &turn.config.name;
@@ -68,6 +72,7 @@ impl Membership {
             turn.info("published local member to cluster through raft", fields);
             self.serve_clients(turn, state);
         }
+
         turn.emit(NodeEvent::MembersChanged);
     }
 
@@ -75,7 +80,8 @@ impl Membership {
     /// version, on which its responses depend.
     pub(crate) fn serve_clients<R: Reader>(&mut self, turn: &mut Turn, state: &State<R>) {
         let is_ready = self.publish == PublishState::Done && state.cluster_version.is_some();
-        if is_ready && !std::mem::replace(&mut self.is_serving, true) {
+        if is_ready && !self.is_serving {
+            self.is_serving = true;
             turn.emit(NodeEvent::Serving);
         }
     }
@@ -98,16 +104,19 @@ impl Membership {
         if !is_due || raft.leader().is_none() || state.members.member(state.id.0).is_none() {
             return;
         }
+
         // An offline tool does not know the member's flags, and must not overwrite its name and
         // URLs.
         if turn.config.is_offline() {
             return;
         }
+
         // An initial member waits until its log has more than the bootstrap entries. If it
         // published itself and crashed before that, it would appear to have lost its data.
         if needs_bootstrap_check(turn, raft) {
             return;
         }
+
         let attributes = membershippb::Attributes {
             name: turn.config.name.clone(),
             client_urls: turn.config.client_urls.clone(),
@@ -117,6 +126,7 @@ impl Membership {
             member_attributes: Some(attributes),
         };
         let set = Command::ClusterMemberAttrSet(request);
+
         let id = proposals.propose_internal(turn, &state.auth, &set);
         let again_at = turn.now + turn.config.request_timeout_ms();
         self.publish = PublishState::Proposed { id, again_at };

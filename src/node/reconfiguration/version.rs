@@ -37,8 +37,10 @@ impl Membership {
         if !leads || turn.now < self.next_version_check {
             return;
         }
+
         self.next_version_check = turn.now + VERSION_CHECK_MS;
         let Some(version) = decide_cluster_version(turn, state, liveness) else { return };
+
         let to = short_version(&version).to_owned();
         match state.cluster_version.as_deref().map(|from| short_version(from).to_owned()) {
             None => turn.info(
@@ -52,6 +54,7 @@ impl Membership {
                 );
             }
         }
+
         let set = membershippb::ClusterVersionSetRequest { ver: version };
         proposals.propose_internal(turn, &state.auth, &Command::ClusterVersionSet(set));
     }
@@ -63,17 +66,21 @@ impl Membership {
         version: &str,
     ) {
         if parse_version(version) > parse_version(CLUSTER_VERSION) {
-            return turn.fail(&format!("cluster version {version} is above this server's"));
+            turn.fail(&format!("cluster version {version} is above this server's"));
+            return;
         }
+
         let mut fields = vec![
             ("cluster-id", format!("{:x}", state.cluster_id)),
             ("local-member-id", state.id.to_string()),
         ];
+
         let to = short_version(version).to_owned();
         let before = state.cluster_version.replace(version.to_owned());
         if let Some(before) = &before {
             record_original_version(state, before, version);
         }
+
         match before.as_deref().map(|from| short_version(from).to_owned()) {
             None => {
                 fields.push(("cluster-version", to));
@@ -84,12 +91,14 @@ impl Membership {
                 turn.info("updated cluster version", fields);
             }
         }
+
         let value = Bytes::copy_from_slice(version.as_bytes());
         state.backend.set(Table::Cluster, Bytes::from_static(b"clusterVersion"), value.clone());
         // The storage version follows the cluster's version, not the server's.
         if parse_version(version) >= Some((3, 5)) {
             state.backend.set(Table::Meta, Bytes::from_static(b"storageVersion"), value);
         }
+
         self.serve_clients(turn, state);
         if let Some(target) = state.downgrade_target() {
             let own = SERVER_VERSION.to_owned();
@@ -116,10 +125,12 @@ fn decide_cluster_version<R: Reader>(
     liveness: &PeerLiveness,
 ) -> Option<String> {
     let mut lowest = liveness.own_version(state.id);
-    for member in state.members.iter().filter(|m| m.node_id() != state.id) {
+    for member in state.members.iter().filter(|member| member.node_id() != state.id) {
         let version = liveness.peers.get(&member.node_id()).and_then(|peer| peer.version);
-        lowest = lowest.zip(version).map(|(a, b)| a.min(b));
+        // A single unknown version makes the lowest unknown.
+        lowest = lowest.zip(version).map(|(lowest, version)| lowest.min(version));
     }
+
     let known = state.cluster_version.as_deref().and_then(parse_version);
     let target = state.downgrade_target();
     let (major, minor) = match (known, lowest, target) {

@@ -112,6 +112,7 @@ impl Exports {
         if self.queue.len() >= QUEUE_MAX {
             return Err(Error::TooManyRequests);
         }
+
         let in_parts = body == EXPORT_IN_PARTS;
         let is_urgent = turn.credentials == Credentials::Server;
         self.enqueue(Request { recipient: Recipient::Client(id), in_parts, is_urgent });
@@ -129,6 +130,7 @@ impl Exports {
         let has_capacity = self.queue.len() < QUEUE_MAX
             && now >= self.backoff_until
             && !self.pauses.is_backing_off(message.to, now);
+
         if has_capacity {
             let in_parts = self.streams_to_members;
             self.enqueue(Request {
@@ -141,9 +143,10 @@ impl Exports {
     }
 
     pub(crate) fn on_transfer_ended(&mut self, member: NodeId, now: Time, is_ok: bool) {
-        match is_ok {
-            true => self.pauses.reset_backoff(member),
-            false => self.pauses.on_transfer_failed(member, now),
+        if is_ok {
+            self.pauses.reset_backoff(member);
+        } else {
+            self.pauses.on_transfer_failed(member, now);
         }
     }
 
@@ -162,7 +165,7 @@ impl Exports {
 
     /// When the next step may run. `None` if there is none or it is blocked. The pauses are half
     /// those of other background work, because a member that waits for an export falls further
-    /// behind. `is_reclaiming`: a compaction or the collector has work.
+    /// behind. `is_reclaiming` is true if a compaction or the collector has work.
     pub(crate) fn due<R: Reader>(
         &self,
         turn: &Turn,
@@ -185,21 +188,26 @@ impl Exports {
     ) {
         let Log { raft, work, .. } = log;
         self.give_way(turn, work, state, space);
+
         if self.due(turn, state, space.is_reclaiming).is_none_or(|due| due > turn.now) {
             return;
         }
+
         self.pace.record_step(turn.now);
         let Some(mut job) = self.job.take().or_else(|| self.begin(turn, raft, work, state)) else {
             return;
         };
+
         if job.is_complete() {
-            return job.announce(turn);
+            job.announce(turn);
+            return;
         }
         if let Err(error) = job.step(turn, work, state) {
             // A backup or a peer's repair reads revisions that clients may never need. The
             // member keeps serving, so that its host can first look for a repair source.
             if job.is_for_member || state.backend.log.take_damage().is_none() {
-                return turn.fail(&error.to_string());
+                turn.fail(&error.to_string());
+                return;
             }
             let reason = format!(
                 "{error}; the member tries to repair this: retry later, or use another member"
@@ -207,11 +215,16 @@ impl Exports {
             abort(turn, work, job, reason);
             return;
         }
-        self.in_flight += usize::from(job.has_file());
+
+        if job.has_file() {
+            self.in_flight += 1;
+        }
         if job.is_complete() {
             self.pauses.on_exported(job.began, turn.now);
         }
-        self.job = Some(job).filter(|job| job.has_file() || !job.is_complete());
+        if job.has_file() || !job.is_complete() {
+            self.job = Some(job);
+        }
     }
 
     /// Keeps a slow reader from delaying other exports and the reclamation of space.
@@ -237,7 +250,8 @@ impl Exports {
         }
 
         if bytes <= space.spare_bytes {
-            return job.spill(turn, work, bytes);
+            job.spill(turn, work, bytes);
+            return;
         }
         let is_waiter_urgent = is_space_needed || self.queue.iter().any(|next| next.is_urgent);
         if stream.must_end(turn.now, is_waiter_urgent && !job.is_urgent)
@@ -291,6 +305,7 @@ impl Exports {
         let running = self.job.take_if(|job| job.has_file());
         let queued: VecDeque<Request>;
         (self.queue, queued) = self.queue.drain(..).partition(|request| request.in_parts);
+
         let reason = format!(
             "no space for a copy of the database in {}: free as much disk space as the database \
              takes, or use another member",
@@ -299,6 +314,7 @@ impl Exports {
         for _ in 0..usize::from(running.is_some()) + queued.len() {
             turn.warn("failed to create a snapshot", vec![("error", reason.clone())]);
         }
+
         let mut members: Vec<_> =
             running.and_then(|job| abort(turn, work, job, reason.clone())).into_iter().collect();
         members.extend(queued.into_iter().filter_map(|next| reject(turn, next, reason.clone())));
@@ -317,9 +333,12 @@ impl Exports {
                 remove_file(work, &file);
                 self.queue.push_front(request);
             }
-            Some(job) => _ = abort(turn, work, job, STATE_REPLACED.to_owned()),
+            Some(job) => {
+                abort(turn, work, job, STATE_REPLACED.to_owned());
+            }
             None => {}
         }
+
         let count = self.len();
         assert!(count <= QUEUE_MAX + 1, "{count} exports wait");
     }
@@ -332,12 +351,14 @@ impl Exports {
         state: &mut State<R>,
     ) -> Option<ExportJob> {
         let mut request = self.queue.pop_front()?;
+
         state.commit(turn, work);
         if let Recipient::Member(message) = &mut request.recipient {
             // The member gets the newest state, not the one of the moment when raft asked.
             message.snapshot = Some(Box::new(state.snapshot(state.members.conf_state())));
             raft.update_pending_snapshot(message.to, state.applied);
         }
+
         self.files += 1;
         let file = turn.config.snap_dir.join(&format!("{EXPORT_PREFIX}{}", self.files));
         let format = self.format(turn, state, &request);

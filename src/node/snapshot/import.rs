@@ -9,20 +9,20 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use norn_knobs::Knob;
 use norn_mvcc::Revision;
-use norn_proto::mvccpb;
 use norn_storage::bbolt::{BoltReader, FileSource, PageSource};
 use norn_storage::revlog::{
-    AppendId, Batch, RevisionLog, RevisionRecord, SegmentList, Table, TableRecord, VALUE_BYTES_MAX,
+    AppendId, Batch, RevisionLog, RevisionRecord, SegmentList, Table, TableRecord,
 };
 use norn_storage::{Disk, DiskOp, FileName};
-use prost::Message as _;
 
 use crate::Reader;
 use crate::config::Config;
 use crate::error::boot::BootError;
-use crate::members::Members;
 use crate::members::recorded::{Note, RecordedMembership, stored_members};
 use crate::snapshot::segments::ReceivedSegments;
+use crate::snapshot::validation::{
+    DatabaseSummary, InvalidRecord, check_revision, check_row, is_valid_number,
+};
 use crate::state::buckets::{KEY_BUCKET, TABLES, bucket_name};
 
 /// Revisions and value bytes per batch. A batch needs little memory beyond one value and takes half
@@ -30,24 +30,16 @@ use crate::state::buckets::{KEY_BUCKET, TABLES, bucket_name};
 const BATCH_RECORDS: Knob<usize> = Knob::new(256, 1..=16);
 const BATCH_BYTES: Knob<usize> = Knob::new(128 << 10, 100..=4_000);
 
-/// What startup needs to know about a database.
-pub(crate) struct DatabaseSummary {
-    /// Index and term of the last entry that it has applied. 0: none.
-    pub(crate) index: u64,
-    pub(crate) term: u64,
-    pub(crate) revisions: usize,
-    pub(crate) members: Members,
-    pub(crate) cluster_version: Option<String>,
-}
-
 /// Reads a whole database as an import would, and writes nothing.
 pub(crate) fn check<R: Reader>(reader: &R, file: &FileName) -> Result<DatabaseSummary, BootError> {
     let db = BoltReader::open(FileSource { disk: reader, file: file.clone() })?;
     let (index, term, tables) = read_small_tables(&db, file)?;
+
     let mut next = Some(Bytes::new());
     while let Some(from) = next {
         next = read_rows(&db, file, Table::Lease, &from, BATCH_RECORDS.get())?.1;
     }
+
     let mut next = Some(Bytes::new());
     let mut last = (0, -1);
     let mut revisions = 0;
@@ -56,6 +48,7 @@ pub(crate) fn check<R: Reader>(reader: &R, file: &FileName) -> Result<DatabaseSu
         next = rest;
         revisions += batch.len();
     }
+
     let is_version =
         |row: &&TableRecord| row.table == Table::Cluster && row.key == "clusterVersion";
     let version = tables.iter().find(is_version).and_then(|row| row.value.as_ref());
@@ -148,9 +141,11 @@ impl<R: Reader> Import<R> {
         let main = log.last_main();
         let applied = log.applied_index();
         assert!((main, applied) == (0, 0), "{file} is added to revision {main}, entry {applied}");
+
         let db = BoltReader::open(FileSource { disk: &reader, file: file.clone() })?;
         let (index, term, mut tables) = read_small_tables(&db, file)?;
         let notes = recorded.correct(index, &mut tables)?;
+
         let file = file.clone();
         let stage = ImportStage::Leases(Bytes::new());
         let last = (0, -1);
@@ -161,6 +156,7 @@ impl<R: Reader> Import<R> {
     pub(crate) fn step(&mut self, ops: &mut Vec<DiskOp>) -> Result<Option<ImportBatch>, BootError> {
         // Opening the database again costs two small reads.
         let db = BoltReader::open(FileSource { disk: &self.reader, file: self.file.clone() })?;
+
         let mut leases = Vec::new();
         let mut revisions = Vec::new();
         let next = match &self.stage {
@@ -177,6 +173,7 @@ impl<R: Reader> Import<R> {
                 next.map_or(ImportStage::Complete, ImportStage::Revisions)
             }
         };
+
         let is_last = matches!(next, ImportStage::Complete);
         let id = self.log.append(
             &Batch {
@@ -210,11 +207,13 @@ pub(crate) fn import<D: Disk, R: Reader>(
     let options = config.revlog_options();
     let log = RevisionLog::create(disk, reader.clone(), dir, options, config.revlog_salt())?;
     let (mut import, notes) = Import::begin(log, reader.clone(), file, recorded)?;
+
     let mut ops = Vec::new();
     while let Some(batch) = import.step(&mut ops)? {
         execute_ops(disk, &std::mem::take(&mut ops))?;
         import.log.mark_written(batch.id);
     }
+
     let mut log = import.log;
     let ticket =
         log.checkpoint(&mut ops).ok_or(BootError("checkpoint already in progress".into()))?;
@@ -237,6 +236,7 @@ fn read_rows<S: PageSource>(
     let mut next = None;
     let mut refused = None;
     let Some(found) = db.bucket(bucket.as_bytes())? else { return Ok((rows, next)) };
+
     db.scan(&found, from, &mut |key, value| {
         if rows.len() == count {
             next = Some(Bytes::copy_from_slice(key));
@@ -249,6 +249,7 @@ fn read_rows<S: PageSource>(
         rows.push(row);
         ControlFlow::Continue(())
     })?;
+
     match refused {
         Some(what) => Err(BootError(format!("{file}: {what}"))),
         None => Ok((rows, next)),
@@ -268,6 +269,7 @@ fn read_revisions<S: PageSource>(
     let mut failed = None;
     let Some(bucket) = db.bucket(KEY_BUCKET.as_bytes())? else { return Ok((records, next)) };
     let mut bytes = 0;
+
     db.scan(&bucket, from, &mut |key, value| {
         if records.len() >= BATCH_RECORDS.get() || bytes >= BATCH_BYTES.get() {
             next = Some(Bytes::copy_from_slice(key));
@@ -286,6 +288,7 @@ fn read_revisions<S: PageSource>(
             }
         }
     })?;
+
     match failed {
         Some(error) => Err(error),
         None => Ok((records, next)),
@@ -293,77 +296,23 @@ fn read_revisions<S: PageSource>(
 }
 
 /// Parses an element of the key bucket, which must come after the revision `last`.
-fn parse_revision(key: &[u8], value: &[u8], last: (i64, i64)) -> Result<RevisionRecord, String> {
-    // The value is copied, because a slice would keep a whole page of the database in memory.
-    let value = Bytes::copy_from_slice(value);
-    let (revision, tombstone) = Revision::from_bytes(key)
-        .ok_or_else(|| format!("a revision key of {} bytes", key.len()))?;
-    let Revision { main, sub } = revision;
+fn parse_revision(
+    key: &[u8],
+    value: &[u8],
+    last: (i64, i64),
+) -> Result<RevisionRecord, InvalidRecord> {
+    let Some((Revision { main, sub }, tombstone)) = Revision::from_bytes(key) else {
+        return Err(InvalidRecord::RevisionKey { len: key.len() });
+    };
     if !is_valid_number(main, sub) || (main, sub) <= last {
-        return Err(format!("revision {main}.{sub} after {}.{}", last.0, last.1));
+        return Err(InvalidRecord::Order { main, sub, last });
     }
 
+    // The value is copied, because a slice would keep a whole page of the database in memory.
+    let value = Bytes::copy_from_slice(value);
     let record = RevisionRecord { main, sub, tombstone, value };
     check_revision(&record)?;
     Ok(record)
-}
-
-fn is_valid_number(main: i64, sub: i64) -> bool {
-    (0..=Revision::MAIN_MAX).contains(&main) && (0..=i64::from(u32::MAX)).contains(&sub)
-}
-
-/// Checks that a server may have written this revision. The error says what is wrong.
-pub(super) fn check_revision(record: &RevisionRecord) -> Result<(), String> {
-    let RevisionRecord { main, sub, ref value, .. } = *record;
-
-    // The value is checked strictly, because clients get it as it is. An empty value is valid:
-    // etcd's restore writes one for the artificial revision that it bumps the store to.
-    let kv = mvccpb::KeyValue::decode(value.clone())
-        .map_err(|error| format!("revision {main}.{sub}: {error}"))?;
-
-    let is_valid = is_valid_number(main, sub)
-        && (0..=main).contains(&kv.create_revision)
-        && (0..=Revision::MAIN_MAX).contains(&kv.version)
-        && value.len() <= VALUE_BYTES_MAX;
-    if !is_valid {
-        return Err(format!("revision {main}.{sub}: {} bytes that no server wrote", value.len()));
-    }
-
-    Ok(())
-}
-
-/// Checks that a server may have written this row. The error says what is wrong.
-pub(super) fn check_row(row: &TableRecord) -> Result<(), String> {
-    let bucket = bucket_name(row.table);
-
-    // bbolt writes no empty key, and neither could an export.
-    if row.key.is_empty() {
-        return Err(format!("{bucket}: a key of 0 bytes"));
-    }
-
-    if let Some(value) = &row.value
-        && has_revision_out_of_range(row.table, &row.key, value)
-    {
-        return Err(format!(
-            "{bucket}: {}: a revision that no server wrote",
-            row.key.escape_ascii()
-        ));
-    }
-
-    Ok(())
-}
-
-/// Whether a row holds a revision from which a server cannot continue counting. Key revisions
-/// continue after the last compaction, and the auth store after `authRevision`.
-fn has_revision_out_of_range(table: Table, key: &[u8], value: &Bytes) -> bool {
-    let main = match (table, key) {
-        (Table::Meta, b"finishedCompactRev" | b"scheduledCompactRev") => {
-            Revision::from_bytes(value).map(|(revision, _)| revision.main)
-        }
-        (Table::Auth, b"authRevision") => value.first_chunk().map(|main| i64::from_be_bytes(*main)),
-        _ => None,
-    };
-    main.is_some_and(|main| !(0..=Revision::MAIN_MAX).contains(&main))
 }
 
 pub(crate) fn execute_ops<D: Disk>(disk: &mut D, ops: &[DiskOp]) -> Result<(), BootError> {

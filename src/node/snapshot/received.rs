@@ -37,8 +37,8 @@ impl ReceivedDatabases {
 
     pub(crate) fn on_removed(&mut self, file: &FileName) {
         let before = self.removing.len();
-        if let Some(at) = self.removing.iter().position(|other| other == file) {
-            self.removing.swap_remove(at);
+        if let Some(position) = self.removing.iter().position(|other| other == file) {
+            self.removing.swap_remove(position);
         }
         assert!(self.removing.len() < before, "{file} is gone, and was not to be removed");
     }
@@ -53,14 +53,15 @@ impl ReceivedDatabases {
         }
     }
 
-    /// Accepts a database from a leader, and steps raft with its message. One whose sender is not
-    /// admitted is removed.
+    /// Accepts a database from a leader, and steps raft with its message. A database whose sender
+    /// is not admitted is removed.
     pub(crate) fn receive(
         &mut self,
         turn: &mut Turn,
         log: &mut Log,
         reader: &impl DiskRead,
-        (message, file): (Message, FileName),
+        message: Message,
+        file: FileName,
         is_admitted: bool,
     ) {
         let Some(snapshot) = &message.snapshot else { return };
@@ -72,11 +73,17 @@ impl ReceivedDatabases {
             }
             return;
         }
-        // Two leaders may send the same index. The removal of the first database may have hit this
-        // one, and have completed before this call.
+
+        // Two leaders may send the same index:
+        //
+        // 1. The first database arrives, and its removal is scheduled.
+        // 2. The second database is stored under the same name.
+        // 3. The removal takes the second file, and completes before this call.
         if let Ok(None) = reader.len(&file) {
-            return turn.log_drop(DropReason::SnapshotBacklog, &message);
+            turn.log_drop(DropReason::SnapshotBacklog, &message);
+            return;
         }
+
         let has_capacity = self.waiting.len() < WAITING_MAX && !self.removing.contains(&file);
         let before = log.raft.committed().0;
         if is_admitted && has_capacity {
@@ -86,6 +93,7 @@ impl ReceivedDatabases {
         } else if is_admitted {
             turn.log_drop(DropReason::SnapshotBacklog, &message);
         }
+
         // A snapshot that raft refused is too old or from a former leader. One that does not fit
         // counts as lost: the leader will probe and send another.
         if before >= index || log.raft.committed().0 != index {
@@ -98,7 +106,8 @@ impl ReceivedDatabases {
     /// is scheduled for installation.
     pub(crate) fn complete_appends(&self, turn: &mut Turn, log: &mut Log, appends: Vec<Message>) {
         for append in appends {
-            if let Some(snapshot) = append.snapshot.clone().filter(|s| !s.is_empty()) {
+            if let Some(snapshot) = append.snapshot.clone().filter(|snapshot| !snapshot.is_empty())
+            {
                 let Some(file) = self.waiting.get(&snapshot.index.0).cloned() else {
                     turn.fail("raft accepted a snapshot whose database was not received");
                     continue;
@@ -153,6 +162,7 @@ impl ReceivedDatabases {
         let max = turn.config.snapshots_max;
         // A directory that cannot be listed now will be purged at the next checkpoint.
         let _ = snap_file::purge_up_to(reader, dir, recorded, max, &is_left, &mut ops);
+
         work.next_bulk.end_part(BulkPart::Other);
         for op in ops {
             match op {

@@ -11,7 +11,7 @@
 //!   member/rev.received-*   received as segments        -> member/rev
 //! ```
 //!
-//! After a crash before the end, the next start finds what was received, and builds the state again.
+//! After a crash before the end, the next start builds the state again from what was received.
 //!
 //! If the disk has no space for both states, the old one is removed first, and the member is
 //! blocked until the new one is ready.

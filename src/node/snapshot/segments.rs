@@ -3,11 +3,10 @@
 //!
 //! The file that would be the received database holds their [`SegmentList`].
 
-use norn_storage::Disk;
 use norn_storage::revlog::{LoadedBatch, RevisionLog, SegmentList, SegmentLoader};
-use norn_storage::{DiskOp, FileName};
+use norn_storage::{Disk, DiskOp, FileName};
 
-use super::import::{DatabaseSummary, check_revision, check_row, execute_ops};
+use super::validation::{DatabaseSummary, check_revision, check_row};
 use crate::Reader;
 use crate::config::Config;
 use crate::error::boot::BootError;
@@ -20,7 +19,7 @@ pub(crate) struct ReceivedSegments<R> {
 }
 
 impl<R: Reader> ReceivedSegments<R> {
-    /// Opens the segments that `file` lists. `None`: the file is a database.
+    /// Opens the segments that `file` lists. `None` if the file is a database.
     pub(crate) fn open(
         reader: &R,
         config: &Config,
@@ -80,7 +79,9 @@ impl<R: Reader> ReceivedSegments<R> {
         let ticket = log.checkpoint(&mut ops).expect("a loaded log has no checkpoint in flight");
         ops.push(DiskOp::Rename { from, to: config.rev_dir.clone() });
         ops.push(DiskOp::SyncDir { dir: config.rev_dir.parent() });
-        execute_ops(disk, &ops)?;
+        for op in &ops {
+            disk.execute(op)?;
+        }
 
         log.complete_checkpoint(ticket, true);
         log.set_dir(config.rev_dir.clone());

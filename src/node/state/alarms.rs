@@ -21,7 +21,7 @@ const ALARM_COUNTS_MAX: usize = 1_000;
 /// An alarm: the member id and the `pb::AlarmType`.
 pub(crate) type Alarm = (u64, i32);
 
-/// The stored value of a NOSPACE alarm that full disks caused. etcd stores none, and reads none.
+/// The stored value of a NOSPACE alarm that full disks caused. etcd stores and reads no value.
 const DISK_FULL: &[u8] = b"disk-full";
 
 /// What Norn appends to the entry that raises an alarm. etcd ignores the field.
@@ -37,8 +37,7 @@ pub(crate) struct Alarms {
     /// Activations minus deactivations of each alarm since startup. As in etcd, raising an active
     /// alarm counts again.
     pub(crate) counts: BTreeMap<Alarm, i64>,
-    /// Request id of the pending proposal to raise or disarm NOSPACE. The proposal may be
-    /// lost.
+    /// Request id of the pending proposal to raise or disarm NOSPACE. The proposal may be lost.
     pub(crate) proposed: Option<u64>,
 }
 
@@ -78,7 +77,9 @@ impl Alarms {
         if self.raised.is_empty() {
             return Ok(());
         }
-        let raised = |kind: pb::AlarmType| self.raised.iter().any(|(_, k)| *k == i32::from(kind));
+
+        let is_raised =
+            |kind: pb::AlarmType| self.raised.iter().any(|(_, raised)| *raised == i32::from(kind));
         let is_write = matches!(
             command,
             Command::Put(_)
@@ -88,19 +89,21 @@ impl Alarms {
                 | Command::LeaseGrant(_)
                 | Command::LeaseRevoke(_)
         );
-        if is_write && raised(pb::AlarmType::Corrupt) {
+        if is_write && is_raised(pb::AlarmType::Corrupt) {
             return Err(Error::Corrupt);
         }
-        if raised(pb::AlarmType::Nospace) {
+
+        if is_raised(pb::AlarmType::Nospace) {
             let grows = match command {
                 Command::Put(_) | Command::LeaseGrant(_) => true,
-                Command::Txn(r) => txn_cost(r) > 0,
+                Command::Txn(txn) => txn_cost(txn) > 0,
                 _ => false,
             };
             if grows {
                 return Err(Error::NoSpace);
             }
         }
+
         Ok(())
     }
 
@@ -109,26 +112,30 @@ impl Alarms {
         &mut self,
         backend: &mut Backend<R>,
         header: &Header,
-        r: &pb::AlarmRequest,
+        request: &pb::AlarmRequest,
         entry: &[u8],
     ) -> Bytes {
         use pb::alarm_request::AlarmAction;
         let none = i32::from(pb::AlarmType::None);
-        let alarm = (r.member_id, r.alarm);
-        let mut shown: Vec<(u64, i32)> = Vec::new();
-        match AlarmAction::try_from(r.action) {
+        let alarm = (request.member_id, request.alarm);
+        let mut shown: Vec<Alarm> = Vec::new();
+
+        match AlarmAction::try_from(request.action) {
             Ok(AlarmAction::Get) => {
-                let wanted = |kind: i32| r.alarm == none || kind == r.alarm;
+                let wanted = |kind: i32| request.alarm == none || kind == request.alarm;
                 shown.extend(self.raised.iter().filter(|(_, kind)| wanted(*kind)));
             }
-            Ok(AlarmAction::Activate) if r.alarm != none => {
-                if r.member_id == header.member_id {
+            Ok(AlarmAction::Activate) if request.alarm != none => {
+                if request.member_id == header.member_id {
                     self.proposed = None;
                 }
+
                 let is_new = self.raised.insert(alarm);
                 self.count(alarm, 1);
-                // Any other cause needs an operator, whichever came first.
-                if !AlarmCause::decode(entry).is_ok_and(|cause| cause.is_disk_full) {
+
+                // Any cause other than a full disk needs an operator, whichever came first.
+                let is_disk_full = AlarmCause::decode(entry).is_ok_and(|cause| cause.is_disk_full);
+                if !is_disk_full {
                     backend.set(Table::Alarm, alarm_key(alarm), Bytes::new());
                 } else if is_new {
                     backend.set(Table::Alarm, alarm_key(alarm), Bytes::from_static(DISK_FULL));
@@ -142,18 +149,20 @@ impl Alarms {
             }
             _ => {}
         }
-        let mut w = Writer::default();
-        w.header(header);
+
+        let mut writer = Writer::default();
+        writer.header(header);
         for (member, kind) in shown {
-            w.nested(2, |w| {
-                w.uint(1, member);
-                w.int(2, i64::from(kind));
+            writer.nested(2, |writer| {
+                writer.uint(1, member);
+                writer.int(2, i64::from(kind));
             });
         }
-        w.finish()
+        writer.finish()
     }
 }
 
-fn alarm_key((member, kind): (u64, i32)) -> Bytes {
-    pb::AlarmMember { member_id: member, alarm: kind }.encode_to_vec().into()
+fn alarm_key(alarm: Alarm) -> Bytes {
+    let (member_id, kind) = alarm;
+    pb::AlarmMember { member_id, alarm: kind }.encode_to_vec().into()
 }

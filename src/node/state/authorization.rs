@@ -7,7 +7,7 @@ use norn_mvcc::{DeleteRequest, KeyRange, Op, PutRequest, TxnRequest};
 
 use crate::auth::{Access, Caller, Credentials};
 use crate::ids::LeaseId;
-use crate::input::Method;
+use crate::method::Method;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::{Error, Reader};
@@ -18,12 +18,13 @@ impl<R: Reader> State<R> {
         if !self.auth.is_enabled() {
             return Ok(Caller::default());
         }
+
         let revision = self.auth.revision();
         let name = match &turn.credentials {
             Credentials::None => return Ok(Caller::default()),
             Credentials::Server => return Ok(Caller::root(revision)),
             Credentials::Name(name) => name.to_string(),
-            Credentials::Signed { revision: since, .. } if *since < revision => {
+            Credentials::Signed { revision: issued_at, .. } if *issued_at < revision => {
                 return Err(Error::AuthOldRevision);
             }
             Credentials::Signed { user, .. } => user.to_string(),
@@ -43,6 +44,7 @@ impl<R: Reader> State<R> {
         if !self.auth.is_enabled() {
             return Ok(());
         }
+
         match method {
             Method::Compact
             | Method::MemberAdd
@@ -63,10 +65,10 @@ impl<R: Reader> State<R> {
             | Method::MemberList
             | Method::Alarm
             | Method::Status
-            | Method::Identify => match self.caller(turn)?.name.is_empty() {
-                true => Err(Error::UserEmpty),
-                false => Ok(()),
-            },
+            | Method::Identify => {
+                let caller = self.caller(turn)?;
+                if caller.name.is_empty() { Err(Error::UserEmpty) } else { Ok(()) }
+            }
             // Methods that are checked per key, or have their own rules.
             Method::Range
             | Method::MayRead
@@ -100,46 +102,62 @@ impl<R: Reader> State<R> {
         if !self.auth.is_enabled() || self.auth.is_root(caller) {
             return Ok(());
         }
+
         for key in self.lessor.keys_of(lease.0).into_iter().flatten() {
             self.auth.check_keys(caller, access, &KeyRange::Key(key.clone()))?;
         }
         Ok(())
     }
 
-    pub(crate) fn check_put(&mut self, caller: &Caller, r: &PutRequest) -> Result<(), Error> {
+    pub(crate) fn check_put(&mut self, caller: &Caller, put: &PutRequest) -> Result<(), Error> {
         if !self.auth.is_enabled() {
             return Ok(());
         }
-        let key = KeyRange::Key(r.key.clone());
+
+        let key = KeyRange::Key(put.key.clone());
         self.auth.check_keys(caller, Access::Write, &key)?;
+
         // Only a user who may revoke a lease may attach keys to it. Revoking needs write access to
         // all keys of the lease, because it deletes them.
-        self.check_lease(caller, Access::Write, LeaseId(r.lease))?;
-        if r.prev_kv { self.auth.check_keys(caller, Access::Read, &key) } else { Ok(()) }
+        self.check_lease(caller, Access::Write, LeaseId(put.lease))?;
+
+        if put.prev_kv {
+            self.auth.check_keys(caller, Access::Read, &key)?;
+        }
+        Ok(())
     }
 
-    pub(crate) fn check_delete(&mut self, caller: &Caller, r: &DeleteRequest) -> Result<(), Error> {
-        self.auth.check_keys(caller, Access::Write, &r.range)?;
-        if r.prev_kv { self.auth.check_keys(caller, Access::Read, &r.range) } else { Ok(()) }
+    pub(crate) fn check_delete(
+        &mut self,
+        caller: &Caller,
+        delete: &DeleteRequest,
+    ) -> Result<(), Error> {
+        self.auth.check_keys(caller, Access::Write, &delete.range)?;
+        if delete.prev_kv {
+            self.auth.check_keys(caller, Access::Read, &delete.range)?;
+        }
+        Ok(())
     }
 
     /// Checks all comparisons and operations of a transaction, in both branches.
-    pub(crate) fn check_txn(&mut self, caller: &Caller, r: &TxnRequest) -> Result<(), Error> {
+    pub(crate) fn check_txn(&mut self, caller: &Caller, txn: &TxnRequest) -> Result<(), Error> {
         if !self.auth.is_enabled() {
             return Ok(());
         }
-        for compare in &r.compare {
+
+        for compare in &txn.compare {
             self.auth.check_keys(caller, Access::Read, &compare.range)?;
         }
-        for op in r.success.iter().chain(&r.failure) {
+        for op in txn.success.iter().chain(&txn.failure) {
             match op {
-                Op::Range(r) => self.auth.check_keys(caller, Access::Read, &r.range)?,
-                Op::Put(r) => self.check_put(caller, r)?,
-                Op::Delete(r) => self.check_delete(caller, r)?,
-                Op::Txn(r) => self.check_txn(caller, r)?,
+                Op::Range(range) => self.auth.check_keys(caller, Access::Read, &range.range)?,
+                Op::Put(put) => self.check_put(caller, put)?,
+                Op::Delete(delete) => self.check_delete(caller, delete)?,
+                Op::Txn(nested) => self.check_txn(caller, nested)?,
                 Op::Bad(_) => {}
             }
         }
+
         Ok(())
     }
 }

@@ -29,21 +29,25 @@ impl<R: Reader> State<R> {
 
     /// The Downgrade response: a header and the current cluster version.
     pub(crate) fn downgrade_reply(&self) -> Bytes {
-        let mut w = Writer::default();
-        w.header(&self.header());
-        w.bytes(2, self.cluster_version.as_deref().map_or("", short_version).as_bytes());
-        w.finish()
+        let mut writer = Writer::default();
+        writer.header(&self.header());
+        writer.bytes(2, self.cluster_version.as_deref().map_or("", short_version).as_bytes());
+        writer.finish()
     }
 
-    pub(crate) fn apply_downgrade(&mut self, r: &membershippb::DowngradeInfoSetRequest) -> Bytes {
-        let target = if r.enabled { r.ver.as_str() } else { "" };
+    pub(crate) fn apply_downgrade(
+        &mut self,
+        request: &membershippb::DowngradeInfoSetRequest,
+    ) -> Bytes {
+        let target = if request.enabled { request.ver.as_str() } else { "" };
         let target = serde_json::Value::from(target);
-        let json = format!("{{\"target-version\":{target},\"enabled\":{}}}", r.enabled);
+        let json = format!("{{\"target-version\":{target},\"enabled\":{}}}", request.enabled);
+
         self.backend.set(Table::Cluster, Bytes::from_static(b"downgrade"), json);
         self.downgrade_reply()
     }
 
-    /// Version of the format of the data. `None`: it was never set.
+    /// The version of the data format. `None` if it was never set.
     pub(crate) fn storage_version(&self) -> Option<String> {
         let version = self.backend.get(Table::Meta, b"storageVersion")?;
         Some(String::from_utf8_lossy(&version).into_owned())

@@ -12,7 +12,7 @@
 //! that lost its unsynced tail before that revision cannot use the image.
 //!
 //! An image stays usable after compactions. The revisions that the log has dropped are left out
-//! when it is loaded, which gives the index that a scan of the log would.
+//! when the image is loaded, which gives the same index as a scan of the log.
 
 use std::ops::Bound;
 
@@ -62,7 +62,7 @@ pub(crate) fn decode_outdated(
 ) -> Result<KeyIndex, &'static str> {
     let index = decode_with(image, last, lessor, |keys| KeyIndex::decode_retaining(keys, is_live))?;
 
-    // The tombstone of such a key may be gone, so that no replay would detach it.
+    // Detach the keys that are deleted. Their tombstones may be gone, and no replay would do it.
     let attached = lessor.attached(Bound::Unbounded).map(|(key, _)| key);
     let deleted: Vec<Bytes> = attached.filter(|key| index.live(key).is_none()).cloned().collect();
     for key in deleted {
@@ -83,14 +83,17 @@ fn decode_with(
     if *version != VERSION {
         return Err("unsupported format version");
     }
+
     let (rest, reach) = rest.split_last_chunk::<8>().ok_or(DAMAGED)?;
     if i64::from_le_bytes(*reach) > last {
         return Err("the index image is newer than the revision log");
     }
+
     let (rest, index_bytes) = rest.split_last_chunk::<8>().ok_or(DAMAGED)?;
     let index_bytes = usize::try_from(u64::from_le_bytes(*index_bytes)).map_err(|_| DAMAGED)?;
     let (index, mut leases) = rest.split_at_checked(index_bytes).ok_or(DAMAGED)?;
     let index = decode_keys(index).ok_or(DAMAGED)?;
+
     while !leases.is_empty() {
         let (len, rest) = leases.split_first_chunk::<4>().ok_or(DAMAGED)?;
         let (key, rest) =
@@ -99,10 +102,11 @@ fn decode_with(
         lessor.attach(&Bytes::copy_from_slice(key), i64::from_le_bytes(*lease));
         leases = rest;
     }
+
     Ok(index)
 }
 
-/// The key index in an index image. `None`: the bytes are not an image that this version can read.
+/// The key index in an index image. `None` if this version cannot read the bytes as an image.
 pub fn decode_index_image(image: &[u8]) -> Option<KeyIndex> {
     decode(image, i64::MAX, &mut Lessor::new(1)).ok()
 }
@@ -127,6 +131,7 @@ mod tests {
         let mut encoder = IndexEncoder::new(REACH);
         while encoder.step(index, out.len() + step_bytes, &mut out) {}
         let index_bytes = out.len() as u64 - 1;
+
         let mut after = None;
         loop {
             let mut chunk = Vec::new();
@@ -143,17 +148,18 @@ mod tests {
     #[test]
     fn index_image_round_trips_at_any_step_size() {
         let mut index = KeyIndex::new();
-        let mut with = lessor();
+        let mut attached = lessor();
         for i in 0..50u8 {
             let key = Bytes::from(vec![i]);
             index.put(&key, Revision::new(i64::from(i) + 2, 0));
-            with.attach(&key, if i % 3 == 0 { 7 } else { 0 });
+            attached.attach(&key, if i % 3 == 0 { 7 } else { 0 });
         }
+
         for step_bytes in [1, 20, 100_000] {
             let mut found = lessor();
-            let decoded = decode(&image(&index, &with, step_bytes), REACH, &mut found).unwrap();
+            let decoded = decode(&image(&index, &attached, step_bytes), REACH, &mut found).unwrap();
             assert_eq!(decoded.live_count(), 50);
-            assert!(found.keys_of(7).unwrap().eq(with.keys_of(7).unwrap()));
+            assert!(found.keys_of(7).unwrap().eq(attached.keys_of(7).unwrap()));
         }
     }
 
@@ -161,9 +167,11 @@ mod tests {
     fn truncated_or_newer_image_is_rejected() {
         let good = image(&KeyIndex::new(), &lessor(), 1);
         assert!(decode(&good, REACH, &mut lessor()).is_ok());
+
         let mut newer = good.clone();
         newer[0] = VERSION + 1;
         assert_eq!(decode(&newer, REACH, &mut lessor()).err(), Some("unsupported format version"));
+
         for len in 0..good.len() {
             assert!(decode(&good[..len], REACH, &mut lessor()).is_err(), "{len}");
         }
@@ -172,15 +180,17 @@ mod tests {
     #[test]
     fn image_newer_than_the_log_is_rejected_without_attaching_keys() {
         let mut index = KeyIndex::new();
-        let mut with = lessor();
+        let mut attached = lessor();
         let key = Bytes::from_static(b"k");
         index.put(&key, Revision::new(2, 0));
-        with.attach(&key, 7);
-        let image = image(&index, &with, 1);
+        attached.attach(&key, 7);
+        let image = image(&index, &attached, 1);
+
         let mut found = lessor();
         let refused = decode(&image, REACH - 1, &mut found).err();
         assert_eq!(refused, Some("the index image is newer than the revision log"));
         assert_eq!(found.keys_of(7).unwrap().count(), 0);
+
         assert!(decode(&image, REACH, &mut found).is_ok());
     }
 }

@@ -44,7 +44,7 @@ enum CheckpointState {
 struct Lease {
     /// Time to live, in seconds.
     ttl: i64,
-    /// Seconds left at the last checkpoint. 0: no checkpoint since the last renewal.
+    /// Seconds left at the last checkpoint. 0 if there was none since the last renewal.
     remaining_ttl: i64,
     checkpoint: CheckpointState,
     /// Expiry time. `None` unless this member leads.
@@ -100,9 +100,15 @@ pub struct Lessor {
     checkpoints_due: BTreeSet<(Time, i64)>,
 }
 
-/// Reschedules a lease in `all` to the time `next`, or removes it for `None`.
-fn schedule(all: &mut BTreeSet<(Time, i64)>, at: &mut Option<Time>, id: i64, next: Option<Time>) {
-    if let Some(old) = std::mem::replace(at, next) {
+/// Reschedules a lease in `all` to the time `next`, or removes it for `None`. `listed_at` is the
+/// lease's own record of its time in `all`.
+fn schedule(
+    all: &mut BTreeSet<(Time, i64)>,
+    listed_at: &mut Option<Time>,
+    id: i64,
+    next: Option<Time>,
+) {
+    if let Some(old) = std::mem::replace(listed_at, next) {
         assert!(all.remove(&(old, id)), "lease {id} is not listed at {old:?}");
     }
     if let Some(next) = next {
@@ -111,8 +117,8 @@ fn schedule(all: &mut BTreeSet<(Time, i64)>, at: &mut Option<Time>, id: i64, nex
 }
 
 impl Lessor {
-    /// `ttl_min`: shortest time to live, in seconds. Shorter leases are raised to it, so that they
-    /// outlast a change of leader.
+    /// `ttl_min` is the shortest time to live, in seconds. Shorter leases are raised to it, so that
+    /// they outlast a change of leader.
     pub fn new(ttl_min: i64) -> Lessor {
         Lessor {
             ttl_min,
@@ -144,6 +150,7 @@ impl Lessor {
     /// Adds a lease, which must not exist yet. Returns its time to live in seconds: `ttl`, or more.
     pub fn grant(&mut self, id: i64, ttl: i64, now: Time) -> i64 {
         assert!(!self.contains(id), "lease {id} is granted twice");
+
         let ttl = ttl.max(self.ttl_min);
         self.restore(id, ttl, 0);
         if self.is_primary {
@@ -168,11 +175,12 @@ impl Lessor {
             keys: BTreeSet::new(),
             key_bytes: 0,
         };
+
         self.leases.insert(id, lease);
     }
 
-    /// Keys attached to a lease, in byte order. `None`: there is no such lease. Keys stay attached
-    /// until they are deleted.
+    /// Keys attached to a lease, in byte order. `None` if there is no such lease. Keys stay
+    /// attached until they are deleted.
     pub fn keys_of(&self, id: i64) -> Option<impl Iterator<Item = &Bytes>> {
         self.leases.get(&id).map(|lease| lease.keys.iter())
     }
@@ -184,22 +192,24 @@ impl Lessor {
 
     /// Removes a lease, after its keys were deleted.
     pub fn remove(&mut self, id: i64) {
-        if let Some(mut lease) = self.leases.remove(&id) {
-            for key in &lease.keys {
-                self.keys.remove(key);
-            }
-            if let Some(expires) = lease.expires {
-                self.backlog.remove(&(lease.ttl, expires, id));
-            }
-            schedule(&mut self.due, &mut lease.due, id, None);
-            schedule(&mut self.checkpoints_due, &mut lease.checkpoint_due, id, None);
+        let Some(mut lease) = self.leases.remove(&id) else { return };
+
+        for key in &lease.keys {
+            self.keys.remove(key);
         }
+
+        if let Some(expires) = lease.expires {
+            self.backlog.remove(&(lease.ttl, expires, id));
+        }
+        schedule(&mut self.due, &mut lease.due, id, None);
+        schedule(&mut self.checkpoints_due, &mut lease.checkpoint_due, id, None);
     }
 
-    /// Attaches a key to the lease of its last put, and detaches it from its old lease. `lease` 0:
-    /// the key has no lease now.
+    /// Attaches a key to the lease of its last put, and detaches it from its old lease. With
+    /// `lease` 0, the key has no lease from now on.
     pub fn attach(&mut self, key: &Bytes, lease: i64) {
         self.detach(key);
+
         if lease != 0
             && let Some(entry) = self.leases.get_mut(&lease)
         {
@@ -208,6 +218,7 @@ impl Lessor {
             let key = Bytes::copy_from_slice(key);
             entry.keys.insert(key.clone());
             entry.key_bytes += key.len();
+
             let other = self.keys.insert(key.clone(), lease);
             assert!(other.is_none(), "{} has two leases: {other:?}, {lease}", key.escape_ascii());
         }
@@ -222,7 +233,8 @@ impl Lessor {
     pub(crate) fn detach_all(&mut self) {
         self.keys.clear();
         for lease in self.leases.values_mut() {
-            (lease.keys, lease.key_bytes) = Default::default();
+            lease.keys = BTreeSet::new();
+            lease.key_bytes = 0;
         }
     }
 
@@ -230,6 +242,7 @@ impl Lessor {
         if self.keys.is_empty() {
             return;
         }
+
         if let Some(old) = self.keys.remove(key)
             && let Some(lease) = self.leases.get_mut(&old)
         {
@@ -247,35 +260,40 @@ impl Lessor {
     pub fn promote(&mut self, now: Time, extend_ms: u64) {
         self.stop_timers();
         self.is_primary = true;
+
         let mut order: Vec<(u64, i64)> =
             self.leases.iter().map(|(id, lease)| (lease.remaining_ms(), *id)).collect();
         order.sort_unstable();
-        let spread = order.len() >= SPREAD_THRESHOLD.get();
-        let mut unspread = 0;
-        let mut second = 0;
-        let mut in_second = 0;
-        for (left_ms, id) in order {
-            let mut left_ms = left_ms;
-            if spread {
-                let wanted = left_ms / 1000;
-                if wanted > unspread {
-                    unspread = wanted;
-                    second = wanted;
-                    in_second = 0;
+
+        // Leases that would expire in the same second are spread over the following seconds.
+        let must_spread = order.len() >= SPREAD_THRESHOLD.get();
+        let mut group_second = 0;
+        let mut assigned_second = 0;
+        let mut assigned_count = 0;
+
+        for (mut left_ms, id) in order {
+            if must_spread {
+                let own_second = left_ms / 1000;
+                if own_second > group_second {
+                    group_second = own_second;
+                    assigned_second = own_second;
+                    assigned_count = 0;
                 }
-                if in_second == SPREAD_PER_SECOND.get() {
-                    second += 1;
-                    in_second = 0;
+                if assigned_count == SPREAD_PER_SECOND.get() {
+                    assigned_second += 1;
+                    assigned_count = 0;
                 }
-                in_second += 1;
-                left_ms = left_ms.max(second * 1000);
+                assigned_count += 1;
+                left_ms = left_ms.max(assigned_second * 1000);
             }
+
             let expires = now + left_ms + extend_ms;
             self.set_expiry(id, expires, now);
         }
-        let clocks = self.due.len();
+
+        let timers = self.due.len();
         let leases = self.leases.len();
-        assert!(clocks == leases, "{clocks} timers for {leases} leases on the leader");
+        assert!(timers == leases, "{timers} timers for {leases} leases on the leader");
     }
 
     pub fn demote(&mut self) {
@@ -287,6 +305,7 @@ impl Lessor {
         self.due.clear();
         self.backlog.clear();
         self.checkpoints_due.clear();
+
         for lease in self.leases.values_mut() {
             lease.expires = None;
             lease.due = None;
@@ -307,14 +326,16 @@ impl Lessor {
         if lease.expires.is_some_and(|expires| expires <= now) {
             return Err(RenewError::Expired);
         }
-        let checkpointed = lease.checkpoint != CheckpointState::None;
-        if checkpointed {
+
+        let has_checkpoint = lease.checkpoint != CheckpointState::None;
+        if has_checkpoint {
             lease.checkpoint = CheckpointState::Resetting;
         }
+
         lease.remaining_ttl = 0;
         let ttl = lease.ttl;
         self.start_timer(id, now);
-        Ok((ttl, checkpointed))
+        Ok((ttl, has_checkpoint))
     }
 
     /// Whether the reset of a checkpoint was proposed, and is not applied yet.
@@ -347,7 +368,7 @@ impl Lessor {
         checkpoints: &BTreeMap<i64, i64>,
         add: &mut dyn FnMut(String, String),
     ) {
-        // The others are a flag, and the timers of a leader.
+        // The ignored fields are a setting of this member, and the timers of a leader.
         let Lessor {
             leases,
             keys,
@@ -357,6 +378,7 @@ impl Lessor {
             backlog: _,
             checkpoints_due: _,
         } = self;
+
         for (id, lease) in leases {
             let Lease {
                 ttl,
@@ -370,11 +392,17 @@ impl Lessor {
             } = lease;
             // A leader clears a checkpoint before the entry that does so is applied.
             let is_renewed = *remaining_ttl == 0 && *checkpoint != CheckpointState::None;
-            let remaining = checkpoints.get(id).filter(|_| is_renewed).unwrap_or(remaining_ttl);
+            let remaining = match checkpoints.get(id) {
+                Some(stored) if is_renewed => stored,
+                _ => remaining_ttl,
+            };
             add(format!("lease {id}"), format!("{remaining} of {ttl} s"));
             add(format!("lease {id}, keys"), format!("{keys:?}, {key_bytes} bytes"));
         }
-        keys.iter().for_each(|(key, id)| add(format!("lease of {key:?}"), id.to_string()));
+
+        for (key, id) in keys {
+            add(format!("lease of {key:?}"), id.to_string());
+        }
     }
 
     /// When the next lease expires.
@@ -394,14 +422,16 @@ impl Lessor {
         expires.is_some_and(|expires| expires <= now)
     }
 
-    /// Leases whose revocation must be proposed, at most `EXPIRED_MAX`. They stay here until it is
-    /// applied. Each is due again `retry_ms` later, in case its revocation gets lost.
+    /// Leases whose revocation must be proposed, at most `EXPIRED_MAX`. They stay here until the
+    /// revocation is applied. Each is due again `retry_ms` later, in case its revocation gets lost.
     pub fn take_expired(&mut self, now: Time, retry_ms: u64) -> Vec<i64> {
         assert!(
             self.is_primary || self.due.is_empty(),
             "{} timers run on a follower",
             self.due.len()
         );
+
+        // Move the leases that are due to the backlog.
         let due = self.due.iter().take_while(|(time, _)| *time <= now);
         let due: Vec<i64> = due.take(BACKLOG_STEP_MAX.get()).map(|(_, id)| *id).collect();
         for id in due {
@@ -409,6 +439,7 @@ impl Lessor {
             schedule(&mut self.due, &mut lease.due, id, None);
             self.backlog.insert((lease.ttl, lease.expires.unwrap_or(now), id));
         }
+
         let expired = self.take_from_backlog();
         for id in &expired {
             if let Some(lease) = self.leases.get_mut(id) {
@@ -418,24 +449,34 @@ impl Lessor {
         expired
     }
 
-    /// Takes up to `EXPIRED_MAX` leases, so that a mass expiry does not delay other leases: round
-    /// robin from all TTLs, and from each alternately the one that expired first and last.
+    /// Takes up to `EXPIRED_MAX` leases in such a way that a mass expiry does not delay other
+    /// leases. The TTLs take turns. One round takes the lease of each TTL that expired first, and
+    /// the next round the lease that expired last.
     fn take_from_backlog(&mut self) -> Vec<i64> {
         let first_of = |ttl: i64| (ttl, Time::default(), i64::MIN);
         let mut taken = Vec::new();
         let mut from_ttl = i64::MIN;
         let mut takes_oldest = true;
+
         while taken.len() < EXPIRED_MAX.get() && !self.backlog.is_empty() {
             let Some(&oldest) = self.backlog.range(first_of(from_ttl)..).next() else {
+                // This round has passed the highest TTL, so start the next.
                 from_ttl = i64::MIN;
                 takes_oldest = !takes_oldest;
                 continue;
             };
-            from_ttl = oldest.0.saturating_add(1);
-            let newest = self.backlog.range(oldest..first_of(from_ttl).max(oldest)).next_back();
-            let chosen = newest.copied().filter(|_| !takes_oldest).unwrap_or(oldest);
+            let (ttl, _, _) = oldest;
+            from_ttl = ttl.saturating_add(1);
+
+            let chosen = if takes_oldest {
+                oldest
+            } else {
+                let mut of_ttl = self.backlog.range(oldest..first_of(from_ttl).max(oldest));
+                of_ttl.next_back().copied().unwrap_or(oldest)
+            };
             self.backlog.remove(&chosen);
-            taken.push(chosen.2);
+            let (_, _, id) = chosen;
+            taken.push(id);
         }
         taken
     }
@@ -448,8 +489,10 @@ impl Lessor {
             self.is_primary || count == 0,
             "{count} checkpoints on a member that does not lead"
         );
+
         let due = self.checkpoints_due.iter().take_while(|(time, _)| *time <= now);
         let due: Vec<i64> = due.take(CHECKPOINTS_MAX.get()).map(|(_, id)| *id).collect();
+
         let mut taken = Vec::new();
         for id in due {
             let Some(lease) = self.leases.get_mut(&id) else { continue };
@@ -457,6 +500,7 @@ impl Lessor {
             let next = (left_ms > CHECKPOINT_INTERVAL_MS.get())
                 .then_some(now + CHECKPOINT_INTERVAL_MS.get());
             schedule(&mut self.checkpoints_due, &mut lease.checkpoint_due, id, next);
+
             // The reset, once applied, would hide a checkpoint that follows it.
             if lease.checkpoint != CheckpointState::Resetting {
                 lease.checkpoint = CheckpointState::Set;
@@ -478,6 +522,7 @@ impl Lessor {
             (CheckpointState::Set, _) if self.is_primary => CheckpointState::Set,
             _ => CheckpointState::None,
         };
+
         let stored = (lease.ttl, remaining_ttl);
         if self.is_primary && remaining_ttl > 0 {
             let due = Some(now + CHECKPOINT_INTERVAL_MS.get());
@@ -495,6 +540,8 @@ impl Lessor {
     }
 
     fn set_expiry(&mut self, id: i64, expires: Time, now: Time) {
+        debug_assert!(self.is_primary, "lease {id} gets an expiry on a member that does not lead");
+
         let Some(lease) = self.leases.get_mut(&id) else { return };
         lease.expires = Some(expires);
         schedule(&mut self.due, &mut lease.due, id, Some(expires));
@@ -517,6 +564,7 @@ mod tests {
     fn a_leased_key_does_not_keep_its_request_in_memory() {
         let mut lessor = Lessor::new(2);
         lessor.grant(1, 10, Time::default());
+
         let request = Bytes::from(vec![b'k'; 1_000]);
         lessor.attach(&request.slice(..10), 1);
         assert_eq!(lessor.keys_of(1).into_iter().flatten().count(), 1);
@@ -528,7 +576,9 @@ mod tests {
         let mut lessor = Lessor::new(2);
         let start = Time::from_ms(1000);
         assert_eq!(lessor.grant(1, 0, start), 2);
+
         assert!(lessor.take_expired(start + 1_000_000, 7000).is_empty());
+
         lessor.promote(start, 1000);
         assert!(lessor.take_expired(start + 2999, 7000).is_empty());
         assert_eq!(lessor.take_expired(start + 3000, 7000), [1]);
@@ -543,11 +593,13 @@ mod tests {
         let start = Time::from_ms(0);
         lessor.promote(start, 0);
         lessor.grant(5, 10, start);
+
         assert_eq!(lessor.renew(5, start + 9000), Ok((10, false)));
         let left = lessor.time_left(5, start + 9500).unwrap();
         assert_eq!(left, LeaseTime { remaining: 9, granted: 10 });
         assert!(lessor.take_expired(start + 18_999, 7000).is_empty());
         assert_eq!(lessor.take_expired(start + 19_000, 7000), [5]);
+
         lessor.demote();
         assert_eq!(lessor.renew(5, start), Err(RenewError::NotPrimary));
     }
@@ -561,12 +613,16 @@ mod tests {
         for name in ["c", "a", "b"] {
             lessor.attach(&key(name), 1);
         }
+
         lessor.attach(&key("b"), 2);
         lessor.detach(b"c");
+
         assert_eq!(lessor.keys_of(1).unwrap().collect::<Vec<_>>(), [&key("a")]);
         assert_eq!(lessor.keys_of(2).unwrap().collect::<Vec<_>>(), [&key("b")]);
+
         lessor.remove(2);
         assert!(lessor.keys_of(2).is_none());
+
         lessor.attach(&key("b"), 0);
         assert_eq!(lessor.keys_of(1).unwrap().count(), 1);
     }
@@ -578,8 +634,9 @@ mod tests {
         for id in 1..=2000 {
             lessor.grant(id, 10, now);
         }
+
         lessor.promote(now, 0);
-        let due = |ms| lessor.due.iter().filter(|(t, _)| t.ms <= ms).count();
+        let due = |ms| lessor.due.iter().filter(|(time, _)| time.ms <= ms).count();
         assert_eq!((due(9_999), due(10_000), due(11_000), due(12_000)), (0, 750, 1500, 2000));
     }
 
@@ -591,11 +648,14 @@ mod tests {
         for id in 1..=10_000 {
             lessor.grant(id, 10, now + id.cast_unsigned() / 10);
         }
-        // One with another TTL expires amid them, and one with the same TTL after them.
+
+        // One lease with another TTL expires among them, and one with the same TTL after them.
         lessor.grant(-1, 2, now + 8_500);
         lessor.grant(-2, 10, now + 1_500);
+
         let first = lessor.take_expired(now + 12_000, 7000);
         assert!([1, -1, -2].iter().all(|id| first.contains(id)), "{first:?}");
+
         lessor.remove(5_000);
         let mut count = first.len();
         while lessor.has_backlog() {
@@ -611,6 +671,7 @@ mod tests {
         for id in 1..=10_000 {
             lessor.grant(id, 10, now);
         }
+
         lessor.grant(-1, 11, now);
         lessor.promote(now, 0);
         assert!(lessor.is_expired(-1, now + 11_000));
@@ -625,12 +686,15 @@ mod tests {
         for id in [1, 2] {
             lessor.grant(id, 1000, now);
         }
+
         for ms in 0..500 {
             lessor.renew(1, now + ms).unwrap();
         }
+
         lessor.checkpoint(2, 900, now + 500);
         assert_eq!(lessor.take_expired(now + 2_000_000, 7000), [2, 1]);
         assert_eq!((lessor.due.len(), lessor.checkpoints_due.len()), (2, 2));
+
         lessor.remove(1);
         assert_eq!((lessor.due.len(), lessor.checkpoints_due.len()), (1, 1));
         lessor.remove(2);
@@ -643,9 +707,11 @@ mod tests {
         let now = Time::from_ms(0);
         lessor.promote(now, 0);
         lessor.grant(1, 1000, now);
+
         let later = now + CHECKPOINT_INTERVAL_MS.get();
         assert_eq!(lessor.take_checkpoints(later), [(1, 700)]);
         lessor.checkpoint(1, 700, later);
+
         lessor.demote();
         lessor.promote(later, 0);
         assert_eq!(lessor.time_left(1, later).unwrap().remaining, 700);

@@ -36,7 +36,8 @@ impl LogId {
 
     /// Takes the ID from a leader's snapshot, if it has one.
     pub(crate) fn inherit(&mut self, snapshot_data: &[u8]) {
-        self.committed = LogId::from_snapshot_data(snapshot_data).committed.or(self.committed);
+        let inherited = LogId::from_snapshot_data(snapshot_data);
+        self.committed = inherited.committed.or(self.committed);
     }
 
     /// Derives the ID as soon as its entry is committed. Returns whether that has just happened.
@@ -44,6 +45,7 @@ impl LogId {
         if self.committed.is_some() {
             return false;
         }
+
         self.committed = hash_first_request(raft, raft.committed());
         self.committed.is_some()
     }
@@ -59,10 +61,14 @@ impl LogId {
             && self.in_role(raft, !is_from_leader(kind)).is_some_and(|id| id != stamp.0)
     }
 
-    /// A follower's uncommitted entries may be overwritten, so they do not count. Those of a leader
-    /// or candidate do: if they differ from what a peer has committed, it must not lead.
+    /// The ID as a leader or as a follower sees it. A follower's uncommitted entries may be
+    /// overwritten, so they do not count. Those of a leader or candidate do: if they differ from
+    /// what a peer has committed, this member must not lead.
     fn in_role(self, raft: &RawNode, leads: bool) -> Option<u64> {
-        self.committed.or_else(|| hash_first_request(raft, raft.last_index()).filter(|_| leads))
+        match self.committed {
+            None if leads => hash_first_request(raft, raft.last_index()),
+            committed => committed,
+        }
     }
 }
 
@@ -75,7 +81,10 @@ fn is_from_leader(kind: MessageKind) -> bool {
 /// `None` if there is no request up to `last`, or if the log no longer has its beginning.
 fn hash_first_request(raft: &RawNode, last: Index) -> Option<u64> {
     let first = raft.first_index();
-    raft.term_at(first.prev()).filter(|term| *term <= BOOTSTRAP_TERM)?;
+    if raft.term_at(first.prev())? > BOOTSTRAP_TERM {
+        return None;
+    }
+
     let mut entries = (first.0..=last.0).filter_map(|index| raft.entry(Index(index)));
     let request =
         entries.find(|entry| entry.kind == EntryKind::Normal && !entry.data.is_empty())?;

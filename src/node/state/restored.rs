@@ -80,13 +80,15 @@ impl RestoredState {
         keys: KeyLoader,
     ) -> Result<RestoredState, BootError> {
         let meta = log.table(Table::Meta);
-        let revision = |key: &[u8]| {
-            meta.get(key).and_then(|value| Revision::from_bytes(&value)).map_or(-1, |(r, _)| r.main)
+        let stored_revision = |key: &[u8]| {
+            let stored = meta.get(key).and_then(|value| Revision::from_bytes(&value));
+            stored.map_or(-1, |(revision, _)| revision.main)
         };
-        let finished = revision(b"finishedCompactRev");
-        let scheduled = revision(b"scheduledCompactRev");
+        let finished = stored_revision(b"finishedCompactRev");
+        let scheduled = stored_revision(b"scheduledCompactRev");
         let last = keys.last.max(log.last_main());
         let store = Store::restore(keys.index, last, finished, scheduled);
+
         let cluster_version = stored_cluster_version(log);
         if let Some(version) = &cluster_version
             && parse_version(version) > parse_version(CLUSTER_VERSION)
@@ -96,6 +98,7 @@ impl RestoredState {
                  {CLUSTER_VERSION} < {version}"
             )));
         }
+
         Ok(RestoredState {
             store,
             auth: stored_auth(log)?,
@@ -125,6 +128,7 @@ impl<R: Reader> State<R> {
         let before = self.applied;
         let applied = Index(log.applied_index());
         assert!(applied >= before, "a snapshot of entry {applied} replaces entry {before}");
+
         self.applied = applied;
         self.applied_term = Term(log.term());
         self.backend = Backend::new(log, self.backend.reader().clone());
@@ -166,6 +170,7 @@ pub(crate) fn stored_members<R: Reader>(log: &RevisionLog<R>) -> Result<Members,
             .map_err(|error| BootError(format!("stored member: {error}")))?;
         members.push(member);
     }
+
     let removed = log.table(Table::MembersRemoved).iter();
     let removed = removed
         .filter_map(|(key, _)| u64::from_str_radix(std::str::from_utf8(&key).ok()?, 16).ok())
@@ -246,6 +251,7 @@ impl KeyLoader {
     ) -> Result<(), BootError> {
         let kv = KeyValue::decode(record)
             .map_err(|error| BootError(format!("revision {revision}: {error}")))?;
+
         self.index.restore(&kv.key, revision, is_tombstone, kv.create_revision, kv.version);
         if is_tombstone {
             self.lessor.detach(&kv.key);
@@ -254,6 +260,7 @@ impl KeyLoader {
             // deleted.
             self.lessor.attach(&kv.key, kv.lease);
         }
+
         self.last = revision.main;
         self.bytes += record.len() as u64;
         Ok(())
@@ -267,17 +274,18 @@ impl KeyLoader {
     ) -> Result<(), BootError> {
         let mut failed = None;
         let from = (image.map_or(0, |main| main + 1), 0);
-        log.scan(from, i64::MAX, &mut |main, sub, is_tombstone, record| match self.add_revision(
-            Revision::new(main, sub),
-            is_tombstone,
-            record,
-        ) {
-            Ok(()) => ControlFlow::Continue(()),
-            Err(error) => {
-                failed = Some(error);
-                ControlFlow::Break(())
+
+        log.scan(from, i64::MAX, &mut |main, sub, is_tombstone, record| {
+            let revision = Revision::new(main, sub);
+            match self.add_revision(revision, is_tombstone, record) {
+                Ok(()) => ControlFlow::Continue(()),
+                Err(error) => {
+                    failed = Some(error);
+                    ControlFlow::Break(())
+                }
             }
         })?;
+
         failed.map_or(Ok(()), Err)
     }
 }

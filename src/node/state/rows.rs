@@ -25,7 +25,7 @@ impl<R: Reader> State<R> {
             lessor,
             members,
             auth,
-            // The others count since the start of this member.
+            // The ignored fields only cover the time since this member started.
             alarms: Alarms { raised, counts: _, proposed: _ },
             applied,
             applied_term,
@@ -36,11 +36,15 @@ impl<R: Reader> State<R> {
             log_id: _,
             replay_until: _,
         } = self;
+
         let mut rows = BTreeMap::new();
-        let mut add = |name: String, value: String| drop(rows.insert(name, value));
+        let mut add = |name: String, value: String| {
+            rows.insert(name, value);
+        };
         add("applied".into(), format!("{} in term {}", applied.0, applied_term.0));
         add("storage version".into(), format!("{:?}", self.storage_version()));
         add("downgrade".into(), format!("{:?}", self.downgrade_target()));
+
         let mut checkpoints = BTreeMap::new();
         for (key, row) in backend.log.table(Table::Lease).iter() {
             let leasepb::Lease { id, ttl, remaining_ttl } =
@@ -49,6 +53,7 @@ impl<R: Reader> State<R> {
             add(format!("stored lease {name}"), format!("{id}: {remaining_ttl} of {ttl} s"));
             checkpoints.insert(id, remaining_ttl);
         }
+
         store.rows(&mut add);
         lessor.rows(&checkpoints, &mut add);
 
@@ -59,18 +64,17 @@ impl<R: Reader> State<R> {
             Ok(stored) => stored,
             Err(BootError(reason)) => return BTreeMap::from([("stored tables".into(), reason)]),
         };
-        let [live, stored] = [
-            table_rows(members, auth, raised, cluster_version.as_deref()),
-            table_rows(
-                &stored_members,
-                &stored_auth,
-                &stored_alarms,
-                stored_cluster_version(log).as_deref(),
-            ),
-        ];
-        for name in live.keys().chain(stored.keys()).filter(|it| live.get(*it) != stored.get(*it)) {
-            add(format!("{name}, after a restart"), format!("{:?}", stored.get(name)));
+
+        let live = table_rows(members, auth, raised, cluster_version.as_deref());
+        let stored_version = stored_cluster_version(log);
+        let stored =
+            table_rows(&stored_members, &stored_auth, &stored_alarms, stored_version.as_deref());
+        for name in live.keys().chain(stored.keys()) {
+            if live.get(name) != stored.get(name) {
+                add(format!("{name}, after a restart"), format!("{:?}", stored.get(name)));
+            }
         }
+
         rows.extend(live);
         rows
     }
@@ -84,9 +88,14 @@ fn table_rows(
     cluster_version: Option<&str>,
 ) -> BTreeMap<String, String> {
     let mut rows = BTreeMap::new();
-    let mut add = |name: String, value: String| drop(rows.insert(name, value));
+    let mut add = |name: String, value: String| {
+        rows.insert(name, value);
+    };
+
     add("cluster version".into(), format!("{cluster_version:?}"));
-    alarms.iter().for_each(|(id, kind)| add(format!("alarm {kind} of {id:x}"), String::new()));
+    for (id, kind) in alarms {
+        add(format!("alarm {kind} of {id:x}"), String::new());
+    }
     members.rows(&mut add);
     auth.rows(&mut add);
     rows

@@ -45,6 +45,7 @@ impl Counters {
     pub(crate) fn lease_granted(&mut self, ttl: i64) {
         let ttl = ttl.max(0).cast_unsigned();
         let bound = (0..LEASE_TTL_BOUNDS).find(|bound| ttl <= 1 << bound);
+
         self.leases_granted += 1;
         self.lease_ttls[bound.unwrap_or(LEASE_TTL_BOUNDS)] += 1;
         self.lease_ttl_seconds += ttl;
@@ -56,7 +57,10 @@ impl Counters {
         self.puts += work.puts;
         self.put_bytes += work.put_bytes;
         self.deletes += work.deletes;
-        self.txns += u64::from(work.ranges + work.puts + work.deletes > 1);
+
+        if work.ranges + work.puts + work.deletes > 1 {
+            self.txns += 1;
+        }
     }
 }
 
@@ -101,16 +105,21 @@ impl OpCounts {
     fn add_put(&mut self, put: &PutRequest) {
         self.puts += 1;
         self.put_bytes += (put.key.len() + put.value.len()) as u64;
-        self.ranges += u64::from(put.prev_kv || put.ignore_value || put.ignore_lease);
+        if put.prev_kv || put.ignore_value || put.ignore_lease {
+            self.ranges += 1;
+        }
     }
 
     fn add_delete(&mut self, delete: &DeleteRequest) {
         self.deletes += 1;
-        self.ranges += u64::from(delete.prev_kv);
+        if delete.prev_kv {
+            self.ranges += 1;
+        }
     }
 
     fn add_txn(&mut self, txn: &TxnRequest, result: &TxnResult) {
         self.ranges += txn.compare.len() as u64;
+
         let ops = if result.succeeded { &txn.success } else { &txn.failure };
         for (op, result) in ops.iter().zip(&result.responses) {
             match (op, result) {
@@ -134,6 +143,7 @@ mod tests {
         for ttl in [1, 2, 3, 1 << 23, i64::MAX] {
             counters.lease_granted(ttl);
         }
+
         let filled: Vec<usize> =
             (0..=LEASE_TTL_BOUNDS).filter(|i| counters.lease_ttls[*i] > 0).collect();
         assert_eq!(filled, [0, 1, 2, 23, 24]);
@@ -146,6 +156,7 @@ mod tests {
         counters.add(&OpCounts::range());
         counters.add(&OpCounts::put(&PutRequest::default()));
         assert_eq!((counters.ranges, counters.puts, counters.txns), (1, 1, 0));
+
         let put = PutRequest { prev_kv: true, ..PutRequest::default() };
         counters.add(&OpCounts::put(&put));
         assert_eq!((counters.ranges, counters.puts, counters.txns), (2, 2, 1));

@@ -19,7 +19,7 @@ pub(crate) enum Dispatch {
     WaitApplied(ReadKind),
     /// Waits until the revocation of this lease, or the reset of its checkpoint, is applied.
     HoldRenewal(LeaseId),
-    /// The request, which is returned, needs values that are being prefetched.
+    /// The request needs values that are being prefetched. Its body is returned for the retry.
     WouldBlock(Bytes),
     /// The subsystem has kept the call and responds later.
     Deferred,
@@ -35,8 +35,7 @@ pub(crate) enum ReadKind {
     LearnerAdd(Vec<String>),
     /// Renews this lease once leadership is confirmed.
     LeaseRenew(LeaseId),
-    /// Renewal of this lease, once everything committed is applied: the lease may be granted or
-    /// revoked by then.
+    /// Renews this lease once everything committed is applied, which may grant or revoke it.
     LeaseRenewApplied(LeaseId),
     LeaseTimeToLive {
         id: LeaseId,

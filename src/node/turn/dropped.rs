@@ -45,7 +45,7 @@ impl DropReason {
     }
 }
 
-/// By cause: when it was last logged, and the drops since then.
+/// For each cause: when it was last logged, and the number of drops since then.
 #[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct DropCounts(BTreeMap<u8, (Time, u64)>);
 
@@ -63,7 +63,11 @@ impl DropCounts {
                 *count += 1;
                 None
             }
-            _ => Some(1 + self.0.insert(reason as u8, (now, 0)).map_or(0, |(_, count)| count)),
+            _ => {
+                let previous = self.0.insert(reason as u8, (now, 0));
+                let unlogged = previous.map_or(0, |(_, count)| count);
+                Some(unlogged + 1)
+            }
         }
     }
 }

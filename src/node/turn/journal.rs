@@ -10,7 +10,7 @@ use norn_raft::{Index, Message};
 use self::lateness::Lateness;
 use crate::command::{Command, CommandHeader};
 use crate::ids::CallId;
-use crate::input::Method;
+use crate::method::Method;
 use crate::{Error, Time};
 
 /// An event in the journal. See [`crate::Node::enable_journal`].
@@ -75,9 +75,9 @@ impl Method {
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
     pub(crate) is_enabled: bool,
-    /// The host takes them after each turn.
+    /// The host takes the events after each turn.
     pub(crate) events: Vec<JournalEvent>,
-    /// The command that is being applied. `revision` is still the one before it.
+    /// The command that is being applied. Its `revision` is still the one before the command.
     current: Option<Box<AppliedCommand>>,
     lateness: Lateness,
 }
@@ -112,14 +112,18 @@ impl Journal {
         self.record(JournalEvent::Proposed { token: call_id, request_id });
     }
 
-    /// `proposal` is the call of this member's pending proposal for the command, if it has one.
+    /// Starts the record of a command. `proposal` is `Some` if this member has a pending proposal
+    /// for the command, and holds the call that waits for it.
     pub(crate) fn begin_command(
         &mut self,
-        (index, revision): (u64, i64),
+        index: u64,
+        revision: i64,
         header: &CommandHeader,
         command: &Command,
         proposal: Option<Option<CallId>>,
     ) {
+        debug_assert!(self.current.is_none(), "entry {index} is applied within another");
+
         if self.is_enabled {
             self.current = Some(Box::new(AppliedCommand {
                 index,
@@ -156,12 +160,18 @@ impl Journal {
 
     pub(crate) fn end_command(&mut self, error: Option<&Error>, revision: i64) {
         let Some(mut current) = self.current.take() else { return };
+
+        // A put has run if it has created a revision, whatever its result.
         if let Command::Put(put) = &current.command
             && revision > current.revision
         {
             current.changes.push(KeyChange::Put { key: put.key.clone(), lease: put.lease });
         }
-        current.result = error.cloned().map_or(Ok(()), Err);
+
+        current.result = match error {
+            Some(error) => Err(error.clone()),
+            None => Ok(()),
+        };
         current.revision = revision;
         self.events.push(JournalEvent::Applied(current));
     }

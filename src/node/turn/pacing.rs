@@ -22,8 +22,8 @@ impl Pacer {
         (self.stepped_at + pause_ms).max(turn.now)
     }
 
-    /// The same for a snapshot, which someone waits for. Its pause is proportional to the load: a
-    /// request waits for at most one step in any case, so pauses only protect throughput.
+    /// Like [`Pacer::due`], for a snapshot that someone waits for. The pause is proportional to the
+    /// load: a request waits for at most one step in any case, so pauses only protect throughput.
     pub(crate) fn due_by_load(self, turn: &Turn, pause_ms: u64) -> Time {
         (self.stepped_at + turn.request_rate.scale(turn.now, pause_ms)).max(turn.now)
     }

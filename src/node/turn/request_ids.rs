@@ -1,4 +1,4 @@
-//! Request ids: unique over members and restarts, without coordination.
+//! Request ids, which are unique across members and restarts without coordination.
 //!
 //! An id consists of 16 bits of the member id and a 48-bit counter. The counter starts at an offset
 //! derived from this run's seed, plus 256 for each millisecond of wall-clock time.

@@ -6,7 +6,7 @@ use crate::Time;
 
 /// Length of the windows in which requests are counted.
 const WINDOW_MS: u64 = 100;
-/// Requests per window from which a node is under load. They take about a tenth of its thread.
+/// Requests per window from which a node is under load. They use about a tenth of its thread.
 const LOADED_REQUESTS: Knob<u64> = Knob::new(1_000, 1..=10);
 
 /// Counts client requests in the current window and the one before.
@@ -35,8 +35,11 @@ impl RequestRate {
         value.saturating_mul(current.max(previous).min(loaded)) / loaded
     }
 
+    /// The counts as of `now`, which may be in a later window.
     fn at(self, now: Time) -> RequestRate {
         let window = now.ms / WINDOW_MS;
+        debug_assert!(window >= self.window, "time has gone back to {now:?}");
+
         match window - self.window {
             0 => self,
             1 => RequestRate { window, current: 0, previous: self.current },
@@ -53,10 +56,13 @@ mod tests {
     fn pause_follows_the_load_of_two_windows() {
         let mut rate = RequestRate::default();
         let start = Time::default();
+
         rate.record(start, 250);
         assert_eq!((rate.scale(start, 8), rate.is_under_load(start)), (2, false));
+
         rate.record(start + 99, 5_000);
         assert_eq!((rate.scale(start + 199, 8), rate.is_under_load(start + 199)), (8, true));
+
         rate.record(start + 199, 500);
         assert_eq!([200, 300].map(|ms| rate.scale(start + ms, 8)), [4, 0]);
     }

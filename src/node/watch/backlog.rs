@@ -18,7 +18,7 @@ pub(super) struct Backlog {
     queue: VecDeque<(i64, QueuedResponse)>,
     /// Responses to create and cancel requests. They wait only for the response that has begun.
     replies: Vec<Bytes>,
-    /// Length of the encoded responses in both.
+    /// Total length of the encoded responses in `queue` and `replies`.
     bytes: usize,
 }
 
@@ -47,7 +47,7 @@ impl Backlog {
         matches!(self.queue.front(), Some((_, QueuedResponse::Streamed(first))) if first.has_begun())
     }
 
-    /// Holds a response to a request until the one that has begun is complete.
+    /// Holds the response to a request until the response that has begun is complete.
     pub(super) fn push_reply(&mut self, reply: Bytes) {
         assert!(self.has_begun(), "a reply waits for nothing");
         self.bytes += reply.len();
@@ -56,10 +56,13 @@ impl Backlog {
 
     /// Drops the responses to one watcher, except one that has begun.
     pub(super) fn remove_watcher(&mut self, id: i64) {
-        let mut keeps_first = self.has_begun();
+        let mut keeps_next = self.has_begun();
+
         self.queue.retain(|(other, response)| {
-            let is_kept = std::mem::take(&mut keeps_first) || *other != id;
-            if let (false, QueuedResponse::Encoded(encoded)) = (is_kept, response) {
+            let is_kept = keeps_next || *other != id;
+            keeps_next = false;
+
+            if !is_kept && let QueuedResponse::Encoded(encoded) = response {
                 self.bytes -= encoded.len();
             }
             is_kept
@@ -85,12 +88,19 @@ impl Backlog {
         if self.has_begun() {
             return Vec::new();
         }
+
         let mut sendable = std::mem::take(&mut self.replies);
         while let Some((_, QueuedResponse::Encoded(encoded))) = self.queue.front() {
             sendable.push(encoded.clone());
             self.queue.pop_front();
         }
+
         self.bytes -= sendable.iter().map(Bytes::len).sum::<usize>();
+        debug_assert!(
+            self.bytes == 0 || !self.is_empty(),
+            "{} bytes without a response",
+            self.bytes
+        );
         sendable
     }
 

@@ -61,7 +61,9 @@ impl<W: Ord> WatcherIndex<W> {
 
     /// Visits all watchers of `key`.
     pub(crate) fn for_each_match(&self, key: &[u8], visit: &mut impl FnMut(&W)) {
-        self.keys.get(key).into_iter().flatten().for_each(&mut *visit);
+        for watcher in self.keys.get(key).into_iter().flatten() {
+            visit(watcher);
+        }
         visit_matches(&self.ranges, key, visit);
     }
 }
@@ -107,8 +109,9 @@ struct Node<W> {
     right: Tree<W>,
 }
 
-fn compare_ranges(a: &KeyRange, b: &KeyRange) -> Ordering {
-    a.start().cmp(b.start()).then_with(|| RangeEnd::from_range(a).cmp(&RangeEnd::from_range(b)))
+fn compare_ranges(left: &KeyRange, right: &KeyRange) -> Ordering {
+    let by_end = || RangeEnd::from_range(left).cmp(&RangeEnd::from_range(right));
+    left.start().cmp(right.start()).then_with(by_end)
 }
 
 impl<W> Node<W> {
@@ -116,7 +119,10 @@ impl<W> Node<W> {
     fn update_max_end(&mut self) {
         let below = [&self.left, &self.right].into_iter().flatten().map(|node| &node.max_end);
         let own = RangeEnd::from_range(&self.range);
-        self.max_end = below.max().filter(|max_end| **max_end > own).cloned().unwrap_or(own);
+        self.max_end = match below.max() {
+            Some(max_end) if *max_end > own => max_end.clone(),
+            _ => own,
+        };
     }
 }
 
@@ -128,6 +134,7 @@ fn insert<W: Ord>(tree: &mut Tree<W>, range: KeyRange, watcher: W, priority: u64
             Some(Box::new(Node { range, watchers, priority, max_end, left: None, right: None }));
         return;
     };
+
     match compare_ranges(&range, &node.range) {
         Ordering::Equal => {
             node.watchers.insert(watcher);
@@ -136,10 +143,13 @@ fn insert<W: Ord>(tree: &mut Tree<W>, range: KeyRange, watcher: W, priority: u64
         Ordering::Less => insert(&mut node.left, range, watcher, priority),
         Ordering::Greater => insert(&mut node.right, range, watcher, priority),
     }
-    let above = |child: &Tree<W>| child.as_ref().is_some_and(|c| c.priority > node.priority);
-    if above(&node.left) {
+
+    // Restore the heap order of the priorities.
+    let outranks =
+        |child: &Tree<W>| child.as_ref().is_some_and(|child| child.priority > node.priority);
+    if outranks(&node.left) {
         rotate(tree, |node| &mut node.left, |node| &mut node.right);
-    } else if above(&node.right) {
+    } else if outranks(&node.right) {
         rotate(tree, |node| &mut node.right, |node| &mut node.left);
     } else {
         node.update_max_end();
@@ -159,6 +169,7 @@ fn rotate<W>(
         return;
     };
     debug_assert!(new.priority > old.priority, "{} goes above {}", new.priority, old.priority);
+
     *side(&mut old) = other(&mut new).take();
     old.update_max_end();
     *other(&mut new) = Some(old);
@@ -179,6 +190,7 @@ fn remove<W: Ord>(tree: &mut Tree<W>, range: &KeyRange, watcher: &W) {
             return;
         }
     }
+
     node.update_max_end();
 }
 
@@ -188,12 +200,14 @@ fn join<W>(left: Tree<W>, right: Tree<W>) -> Tree<W> {
         (Some(left), Some(right)) => (left, right),
         (left, right) => return left.or(right),
     };
+
     let before = &left.range;
     let after = &right.range;
     debug_assert!(
         compare_ranges(before, after) == Ordering::Less,
         "{before:?} comes before {after:?}"
     );
+
     let mut root = if left.priority > right.priority {
         left.right = join(left.right.take(), Some(right));
         left
@@ -207,21 +221,24 @@ fn join<W>(left: Tree<W>, right: Tree<W>) -> Tree<W> {
 
 fn visit_matches<W>(tree: &Tree<W>, key: &[u8], visit: &mut impl FnMut(&W)) {
     let Some(node) = tree.as_ref().filter(|node| node.max_end.is_after(key)) else { return };
+
     visit_matches(&node.left, key, visit);
     if &node.range.start()[..] <= key {
         if node.range.contains(key) {
-            node.watchers.iter().for_each(&mut *visit);
+            for watcher in &node.watchers {
+                visit(watcher);
+            }
         }
         visit_matches(&node.right, key, visit);
     }
 }
 
 /// The SplitMix64 finalizer: maps consecutive numbers to pseudo-random ones.
-fn splitmix64(n: u64) -> u64 {
-    let n = n.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    let n = (n ^ (n >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let n = (n ^ (n >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    n ^ (n >> 31)
+fn splitmix64(bits: u64) -> u64 {
+    let bits = bits.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    bits ^ (bits >> 31)
 }
 
 #[cfg(test)]
@@ -239,7 +256,7 @@ mod tests {
         prop_oneof![
             1 => key().prop_map(KeyRange::Key),
             1 => key().prop_map(KeyRange::From),
-            4 => (key(), key()).prop_map(|(a, b)| KeyRange::Between(a, b)),
+            4 => (key(), key()).prop_map(|(start, end)| KeyRange::Between(start, end)),
         ]
     }
 
@@ -275,6 +292,7 @@ mod tests {
         for child in below.into_iter().flatten() {
             assert!(child.priority <= node.priority);
         }
+
         let reaches = below.into_iter().flatten().map(|child| child.max_end.clone());
         assert_eq!(
             Some(node.max_end.clone()),
@@ -294,8 +312,8 @@ mod tests {
                         watched.insert(range.clone(), watcher);
                         model.insert((range, watcher));
                     }
-                    Op::Remove(at) if !model.is_empty() => {
-                        let gone = at.get(&model.iter().collect::<Vec<_>>()).to_owned().clone();
+                    Op::Remove(index) if !model.is_empty() => {
+                        let gone = index.get(&model.iter().collect::<Vec<_>>()).to_owned().clone();
                         watched.remove(&gone.0, &gone.1);
                         model.remove(&gone);
                     }
@@ -321,20 +339,23 @@ mod tests {
     #[test]
     fn ascending_ranges_keep_the_tree_balanced() {
         let mut watched = WatcherIndex::default();
-        let range = |n: u32| {
-            let start = Bytes::from(format!("/registry/{n:05}/"));
-            KeyRange::Between(start, Bytes::from(format!("/registry/{n:05}0")))
+        let range = |i: u32| {
+            let start = Bytes::from(format!("/registry/{i:05}/"));
+            KeyRange::Between(start, Bytes::from(format!("/registry/{i:05}0")))
         };
-        for n in 0..10_000 {
-            watched.insert(range(n), n);
+
+        for i in 0..10_000 {
+            watched.insert(range(i), i);
         }
         let depth = check_invariants(&watched.ranges);
         assert!(depth < 50, "{depth}");
-        for n in (0..10_000).filter(|n| n % 7 != 0) {
-            watched.remove(&range(n), &n);
+
+        for i in (0..10_000).filter(|i| i % 7 != 0) {
+            watched.remove(&range(i), &i);
         }
         let depth = check_invariants(&watched.ranges);
         assert!(depth < 40, "{depth}");
+
         let mut matched = Vec::new();
         watched.for_each_match(b"/registry/00700/a", &mut |watcher| matched.push(*watcher));
         assert_eq!(matched, [700]);

@@ -11,12 +11,13 @@ use super::stream::{Outbox, StreamResponses, Watcher, WatcherId};
 use super::streamed::StreamedResponse;
 use crate::Error;
 
-/// Previous values of one revision that are read at once, in eighths of the revisions of a catch-up
-/// step. By default that is 125, about the most that a transaction may put.
+/// The previous values of one revision that are read at once, as a fraction of the revisions of a
+/// catch-up step. By default that is 125, about the most that a transaction may put.
 const READS_DIVISOR: usize = 8;
 /// Number of later previous values that are prefetched when one misses the page cache.
 const PREFETCHES_MAX: Knob<usize> = Knob::new(128, 1..=4);
 
+/// A batch of events on its way to several watchers.
 pub(super) struct Delivery<'a, V> {
     /// In order of revision.
     pub(super) events: Vec<EncodedEvent>,
@@ -30,8 +31,9 @@ pub(super) struct Delivery<'a, V> {
     pub(super) response_bytes_max: usize,
     /// Events for the current watcher. The buffer is reused.
     encoded: Vec<Bytes>,
-    /// Number of events sent, and their bytes.
-    pub(super) sent: (u64, usize),
+    pub(super) sent_events: u64,
+    /// Bytes of the responses that were sent.
+    pub(super) sent_bytes: usize,
 }
 
 /// The receiver of events.
@@ -56,18 +58,19 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
         source: (&'a Store, &'a V),
         may_stream: bool,
     ) -> Delivery<'a, V> {
-        let by_key = Vec::new();
-        let encoded = Vec::new();
-        let response_bytes_max = usize::MAX;
+        let main = |encoded: &EncodedEvent| encoded.event.revision.main;
+        debug_assert!(events.is_sorted_by_key(main), "events are not in order of revision");
+
         Delivery {
             events,
-            by_key,
+            by_key: Vec::new(),
             encoder,
             source,
             may_stream,
-            response_bytes_max,
-            encoded,
-            sent: (0, 0),
+            response_bytes_max: usize::MAX,
+            encoded: Vec::new(),
+            sent_events: 0,
+            sent_bytes: 0,
         }
     }
 
@@ -78,6 +81,7 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
             self.by_key = (0..self.events.len()).collect();
             self.by_key.sort_by_key(key);
         }
+
         let first = self.by_key.partition_point(|i| key(i) < range.start());
         first..first + self.by_key[first..].partition_point(|i| range.contains(key(i)))
     }
@@ -89,7 +93,9 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
         may_wait: bool,
     ) -> Result<Option<i64>, Error> {
         let found = self.find(&to.watcher.filter.range);
-        let main_at = |at: usize| self.events[at].event.revision.main;
+        let main_at = |i: usize| self.events[i].event.revision.main;
+
+        // The events are one large revision, which is read from history instead.
         if self.may_stream
             && found.len() > CATCH_UP_RECORDS_MAX.get()
             && main_at(0) == main_at(self.events.len() - 1)
@@ -97,67 +103,86 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
             self.stream(to, main_at(0));
             return Ok(None);
         }
-        let is_new = |at: &usize| main_at(*at) >= to.watcher.next;
+
+        let is_new = |i: &usize| main_at(*i) >= to.watcher.next;
         let mut indexes: Vec<usize> = self.by_key[found].iter().copied().filter(is_new).collect();
         indexes.sort_unstable();
         self.send(to, &indexes, may_wait)
     }
 
-    /// Sends the events at `indexes` that the watcher wants. Returns the first revision that was
-    /// not sent, if they are more than its stream may hold. The first one is always sent, unless it
-    /// `may_wait` for its previous values.
+    /// Sends the events at `indexes` that the watcher wants. If they are more than its stream may
+    /// hold, returns the first revision that was not sent. The first revision is always sent,
+    /// unless it `may_wait` for its previous values.
     pub(super) fn send(
         &mut self,
         to: Target<'_>,
         indexes: &[usize],
         may_wait: bool,
     ) -> Result<Option<i64>, Error> {
+        debug_assert!(indexes.is_sorted(), "events are sent out of order");
+
         let mut bytes_left = to.responses.capacity(to.outbox).max(to.outbox.overshoot_max());
         let left_min = bytes_left.saturating_sub(self.response_bytes_max);
         let reads_max = to.outbox.limits.catch_up_revisions / READS_DIVISOR;
         let mut rest = indexes;
         let mut obstacle = None;
         self.encoded.clear();
-        while let (Some(first), None) = (rest.first(), obstacle)
+
+        // Encode whole revisions, as long as they fit.
+        while let Some(first) = rest.first()
+            && obstacle.is_none()
             && bytes_left >= left_min
         {
             let main = self.main_at(*first);
-            let count = rest.iter().take_while(|at| self.main_at(**at) == main).count();
+            let count = rest.iter().take_while(|i| self.main_at(**i) == main).count();
             let before = self.encoded.len();
-            obstacle = match self.may_stream && to.watcher.prev_kv && count > reads_max.max(1) {
-                true => Some(Obstacle::TooLarge),
-                false => self.encode(to.watcher, &rest[..count], &mut bytes_left)?,
+
+            let has_too_many_reads =
+                self.may_stream && to.watcher.prev_kv && count > reads_max.max(1);
+            obstacle = if has_too_many_reads {
+                Some(Obstacle::TooLarge)
+            } else {
+                self.encode(to.watcher, &rest[..count], &mut bytes_left)?
             };
+
             match obstacle {
                 Some(_) => self.encoded.truncate(before),
                 None => rest = &rest[count..],
             }
         }
+
+        // Start the prefetches of the next previous values too.
         if obstacle == Some(Obstacle::WouldBlock) {
-            for at in rest.iter().take(PREFETCHES_MAX.get()) {
-                self.events[*at].encoded(true, self.source, false)?;
+            for i in rest.iter().take(PREFETCHES_MAX.get()) {
+                self.events[*i].encoded(true, self.source, false)?;
             }
         }
-        let unsent = rest.first().map(|at| self.main_at(*at));
+
+        // If not even the first revision could be encoded, it is streamed from history.
+        let unsent = rest.first().map(|i| self.main_at(*i));
         if let Some(main) = unsent
             && self.encoded.is_empty()
             && !(may_wait && obstacle == Some(Obstacle::WouldBlock))
         {
             self.stream(to, main);
-            return Ok(rest.iter().map(|at| self.main_at(*at)).find(|other| *other > main));
+            return Ok(rest.iter().map(|i| self.main_at(*i)).find(|other| *other > main));
         }
+
         let Target { id, watcher, responses, outbox } = to;
-        watcher.had_events |= !self.encoded.is_empty();
-        self.sent.0 += self.encoded.len() as u64;
-        self.encoder.encode_fragments(id.1, watcher.fragment, &self.encoded, |response| {
-            self.sent.1 += response.len();
+        let (_, watch_id) = id;
+        if !self.encoded.is_empty() {
+            watcher.had_events = true;
+        }
+        self.sent_events += self.encoded.len() as u64;
+        self.encoder.encode_fragments(watch_id, watcher.fragment, &self.encoded, |response| {
+            self.sent_bytes += response.len();
             responses.send_ordered(id, response, outbox);
         });
         Ok(unsent)
     }
 
-    fn main_at(&self, at: usize) -> i64 {
-        self.events[at].event.revision.main
+    fn main_at(&self, i: usize) -> i64 {
+        self.events[i].event.revision.main
     }
 
     /// Encodes the events of one revision.
@@ -167,8 +192,8 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
         indexes: &[usize],
         bytes_left: &mut usize,
     ) -> Result<Option<Obstacle>, Error> {
-        for at in indexes {
-            let event = &mut self.events[*at];
+        for i in indexes {
+            let event = &mut self.events[*i];
             if !watcher.filter.wants_kind(&event.event) {
                 continue;
             }
@@ -176,6 +201,7 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
             else {
                 return Ok(Some(Obstacle::WouldBlock));
             };
+
             if self.may_stream && encoded.len() > *bytes_left {
                 return Ok(Some(Obstacle::TooLarge));
             }
@@ -186,16 +212,22 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
     }
 
     /// Queues a revision to be read from history.
-    fn stream(&self, Target { id, watcher, responses, outbox }: Target<'_>, main: i64) {
-        let with_previous = watcher.prev_kv && has_previous_state(self.source.0, main);
+    fn stream(&self, to: Target<'_>, main: i64) {
+        let Target { id: (stream, watch_id), watcher, responses, outbox } = to;
+        let (store, _) = self.source;
+
+        let with_previous = watcher.prev_kv && has_previous_state(store, main);
         let encoder = self.encoder.clone();
         let filter = watcher.filter.clone();
         let streamed =
-            StreamedResponse::new(encoder, filter, (with_previous, watcher.fragment), main);
+            StreamedResponse::new(encoder, filter, with_previous, watcher.fragment, main);
+
         // A filter may leave nothing, and then a progress notification is due.
-        watcher.had_events |= !watcher.filter.no_put && !watcher.filter.no_delete;
-        responses.change_backlog(id.0, outbox, |backlog| {
-            backlog.push(id.1, QueuedResponse::Streamed(Box::new(streamed)));
+        if !watcher.filter.no_put && !watcher.filter.no_delete {
+            watcher.had_events = true;
+        }
+        responses.change_backlog(stream, outbox, |backlog| {
+            backlog.push(watch_id, QueuedResponse::Streamed(Box::new(streamed)));
         });
     }
 }

@@ -46,14 +46,15 @@ impl EncodedEvent {
         EncodedEvent { event, plain: None, with_prev: None, would_block: false }
     }
 
-    /// Encoded event for a watcher. `prev_kv`: the watcher also wants the previous value. `None`
-    /// if that is being prefetched, unless the read `may_block`.
+    /// The encoded event, with its previous value if `prev_kv` is set. `None` while that value is
+    /// being prefetched, which cannot happen if the read `may_block`.
     pub(crate) fn encoded<V: Values<Error: std::fmt::Display>>(
         &mut self,
         prev_kv: bool,
-        (store, values): (&Store, &V),
+        source: (&Store, &V),
         may_block: bool,
     ) -> Result<Option<Bytes>, Error> {
+        let (store, values) = source;
         let event = &self.event;
         if !prev_kv || event.is_create {
             return Ok(Some(self.plain.get_or_insert_with(|| encode_event(event, None)).clone()));
@@ -61,11 +62,17 @@ impl EncodedEvent {
         if self.with_prev.is_some() || self.would_block {
             return Ok(self.with_prev.clone());
         }
-        let previous = has_previous_state(store, event.revision.main)
-            .then(|| previous_revision(store, event))
-            .flatten();
-        let read = |at| if may_block { values.read(at).map(Some) } else { values.try_read(at) };
+
+        let previous = if has_previous_state(store, event.revision.main) {
+            previous_revision(store, event)
+        } else {
+            None
+        };
+        let read = |revision| {
+            if may_block { values.read(revision).map(Some) } else { values.try_read(revision) }
+        };
         let value = previous.map(read).transpose().map_err(storage_error)?;
+
         self.would_block = value == Some(None);
         if !self.would_block {
             self.with_prev = Some(encode_event(event, value.flatten().as_ref()));
@@ -75,23 +82,25 @@ impl EncodedEvent {
 }
 
 /// The events of a revision that watchers of these ranges need. A range with more than
-/// [`CATCH_UP_RECORDS_MAX`] is streamed from history, so it gets just enough to show that.
+/// [`CATCH_UP_RECORDS_MAX`] events is streamed from history, so it gets only one event more.
 pub(super) fn select_events<'a>(
     changes: &[Change],
     ranges: impl Iterator<Item = &'a KeyRange>,
 ) -> Vec<Event> {
     let mut by_key: Vec<_> = (0..changes.len()).collect();
-    by_key.sort_unstable_by_key(|at| &changes[*at].key);
+    by_key.sort_unstable_by_key(|i| &changes[*i].key);
+
     let mut is_needed = vec![false; changes.len()];
     for range in ranges {
-        let first = by_key.partition_point(|at| changes[*at].key < range.start());
-        let count = by_key[first..].partition_point(|at| range.contains(&changes[*at].key));
+        let first = by_key.partition_point(|i| changes[*i].key < range.start());
+        let count = by_key[first..].partition_point(|i| range.contains(&changes[*i].key));
         is_needed[first..][..count.min(CATCH_UP_RECORDS_MAX.get() + 1)].fill(true);
     }
+
     let mut is_needed = is_needed.into_iter();
     by_key.retain(|_| is_needed.next() == Some(true));
     by_key.sort_unstable();
-    by_key.into_iter().map(|at| Event::from_change(&changes[at])).collect()
+    by_key.into_iter().map(|i| Event::from_change(&changes[i])).collect()
 }
 
 /// Whether events of this revision can have previous values. Compacted ones are omitted.
@@ -103,7 +112,8 @@ pub(super) fn has_previous_state(store: &Store, main: i64) -> bool {
 /// tombstone is not a value.
 pub(super) fn previous_revision(store: &Store, event: &Event) -> Option<Revision> {
     let before = event.revision.main - 1;
-    store.index().at(&event.key, before).filter(|_| !event.is_create).map(|at| at.modified)
+    let previous = store.index().at(&event.key, before)?;
+    (!event.is_create).then_some(previous.modified)
 }
 
 pub(super) fn storage_error(error: impl std::fmt::Display) -> Error {
@@ -115,30 +125,34 @@ pub(super) fn storage_error(error: impl std::fmt::Display) -> Error {
 /// unless that is being prefetched.
 pub(crate) fn read_history<V: Values<Error: std::fmt::Display>>(
     values: &V,
-    (from, current): (i64, i64),
+    from: i64,
+    current: i64,
     limits: &WatchLimits,
     may_block: bool,
 ) -> Result<(Vec<EncodedEvent>, i64), Error> {
     let mut events: Vec<EncodedEvent> = Vec::new();
     let mut upto = current;
     let mut damaged = None;
-    let mut last = 0;
+    let mut last_main = 0;
     let mut revisions = 0;
     let mut bytes = 0;
+
     let mut visit = |revision: Revision, tombstone, record: &Bytes| {
-        if revision.main != last {
+        if revision.main != last_main {
             let is_over_limit =
                 events.len() >= CATCH_UP_RECORDS_MAX.get() || bytes >= limits.catch_up_bytes;
             if revisions == limits.catch_up_revisions || is_over_limit {
-                upto = last;
+                upto = last_main;
                 return ControlFlow::Break(());
             }
-            last = revision.main;
+            last_main = revision.main;
             revisions += 1;
         } else if revisions > 1 && revision.sub as usize >= CATCH_UP_RECORDS_MAX.get() {
-            upto = last - 1;
+            // This revision is large, so it is left for a step of its own.
+            upto = last_main - 1;
             return ControlFlow::Break(());
         }
+
         bytes += record.len();
         match Event::from_record(revision, tombstone, record) {
             Ok(event) => events.push(EncodedEvent::new(event)),
@@ -149,15 +163,22 @@ pub(crate) fn read_history<V: Values<Error: std::fmt::Display>>(
         }
         ControlFlow::Continue(())
     };
+
     let start = Revision::new(from, 0);
-    let blocked_at = match may_block {
-        true => values.scan(start, current, &mut visit).map(|()| None),
-        false => values.try_scan(start, current, &mut visit),
+    let blocked_at = if may_block {
+        values.scan(start, current, &mut visit).map(|()| None)
+    } else {
+        values.try_scan(start, current, &mut visit)
     };
-    let upto = blocked_at.map_err(storage_error)?.map_or(upto, |at| at.main - 1);
+    if let Some(blocked_at) = blocked_at.map_err(storage_error)? {
+        upto = blocked_at.main - 1;
+    }
+
+    // Drop the events of a revision that was only partly read.
     events.truncate(events.partition_point(|encoded| encoded.event.revision.main <= upto));
-    let oldest = events.first().map_or(from, |events| events.event.revision.main);
+    let oldest = events.first().map_or(from, |first| first.event.revision.main);
     assert!(oldest >= from, "an event of {oldest}, and all before {from} were sent");
+
     match damaged {
         Some(error) => Err(storage_error(error)),
         None => Ok((events, upto)),
@@ -166,19 +187,22 @@ pub(crate) fn read_history<V: Values<Error: std::fmt::Display>>(
 
 pub(super) fn encode_event(event: &Event, prev_kv: Option<&Bytes>) -> Bytes {
     let len = encoded_len(event, prev_kv.map(Bytes::len));
-    let mut w = Writer::with_capacity(len);
-    w.bool(1, event.tombstone);
-    w.message(2, &event.kv);
+    let mut writer = Writer::with_capacity(len);
+
+    writer.bool(1, event.tombstone);
+    writer.message(2, &event.kv);
     if let Some(prev) = prev_kv {
         debug_assert!(KeyValue::decode(prev).is_ok());
-        w.message(3, prev);
+        writer.message(3, prev);
     }
-    debug_assert_eq!(w.len(), len, "the length of an event");
-    w.finish()
+
+    debug_assert_eq!(writer.len(), len, "the length of an event");
+    writer.finish()
 }
 
 /// Length of an encoded event whose previous value has this length.
 pub(super) fn encoded_len(event: &Event, prev_kv: Option<usize>) -> usize {
     let field = |len: usize| field_bytes(len as u64) as usize;
-    2 * usize::from(event.tombstone) + field(event.kv.len()) + prev_kv.map_or(0, field)
+    let type_bytes = if event.tombstone { 2 } else { 0 };
+    type_bytes + field(event.kv.len()) + prev_kv.map_or(0, field)
 }

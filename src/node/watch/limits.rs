@@ -4,6 +4,7 @@
 /// stream's watchers fall back to reading history. The parts of one large response count
 /// separately, so a stream can hold twice as many.
 pub const RESPONSES_IN_FLIGHT_MAX: usize = 128;
+
 /// Limits on what is buffered for the watchers of one stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
 pub struct WatchLimits {

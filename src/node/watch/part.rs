@@ -13,7 +13,7 @@ pub enum WatchOutput {
 }
 
 impl WatchOutput {
-    /// The bytes of the response that it carries.
+    /// The bytes of the response that this output carries.
     pub fn bytes(&self) -> &[u8] {
         match self {
             WatchOutput::Response(bytes)
@@ -42,7 +42,7 @@ pub enum WatchPart {
     /// stream, and the host must end it with an error that makes the client watch again.
     Abort,
     /// Like `First`, but the response is sent again once this copy is complete. A host that
-    /// converts responses learns their converted length from it, without holding them in memory.
+    /// converts responses learns their converted length from the copy, without holding them.
     Preview {
         length: u64,
         bytes: Bytes,
@@ -74,10 +74,15 @@ impl WatchAssembler {
                 return None;
             }
         }
+
         let count = self.bytes.len() as u64;
         let length = self.length;
         assert!(count <= length, "{count} bytes of a response of {length}");
-        let response = (count == length).then(|| std::mem::take(&mut self.bytes).into());
-        response.filter(|_| !self.is_preview)
+        if count < length {
+            return None;
+        }
+
+        let response = std::mem::take(&mut self.bytes).into();
+        (!self.is_preview).then_some(response)
     }
 }

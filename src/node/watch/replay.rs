@@ -7,21 +7,21 @@
 //!
 //! A compaction must not cancel a replay only because it was paced. So it gets a [`Grace`].
 
-/// The quantum beside a synced watcher. Two take a third of a second at 50 Mbit/s.
+/// The quantum of a stream with a synced watcher. Two take a third of a second at 50 Mbit/s.
 const LIVE_QUANTUM_BYTES: usize = 1 << 20;
-/// Otherwise it is this fraction of what the stream may hold, so that a compaction rarely overtakes
-/// the replay, and a watcher that is created later does not wait for a full stream.
+/// Any other quantum is this fraction of what the stream may hold, so that a compaction rarely
+/// overtakes the replay, and a watcher that is created later does not wait for a full stream.
 const QUANTUM_DIVISOR: usize = 8;
 /// Cursors that are closer than this many revisions form a group, which is fed oldest first.
 pub(super) const GROUP_GAP_REVISIONS: i64 = 16;
 /// The steps of a grace. They send at least 16 MiB, and delay the compaction by milliseconds.
 const GRACE_STEPS_MAX: usize = 64;
 
-/// Lets a stream fill itself from history that is compacted, but not removed yet. It ends when the
-/// stream is full.
+/// Lets a stream fill itself from history that is compacted, but not removed yet. The grace ends
+/// when the stream is full.
 #[derive(Debug, norn_words::Codec)]
 pub(super) struct Grace {
-    /// The compacted revision before it began.
+    /// The compacted revision before the grace began.
     pub(super) compacted: i64,
     pub(super) steps_left: usize,
 }

@@ -6,16 +6,18 @@ use crate::encoding::wire::{Header, Writer, field_bytes, varint_len};
 
 /// Allowance for the fields of a response other than its events.
 const RESPONSE_OVERHEAD_BYTES: usize = 48;
+/// Upper bound of the tag and length of an event.
+const EVENT_PREFIX_BYTES: usize = 6;
 /// Field number of `WatchResponse.events`.
 const EVENTS_FIELD: u32 = 11;
 
 /// Encodes a response. `rest` writes the fields from 3 on.
 pub(super) fn encode_response(header: &Header, id: i64, rest: impl FnOnce(&mut Writer)) -> Bytes {
-    let mut w = Writer::default();
-    w.header(header);
-    w.int(2, id);
-    rest(&mut w);
-    w.finish()
+    let mut writer = Writer::default();
+    writer.header(header);
+    writer.int(2, id);
+    rest(&mut writer);
+    writer.finish()
 }
 
 /// Encodes event responses for many watchers. The shared header is encoded once.
@@ -28,12 +30,12 @@ pub(super) struct EventResponseEncoder {
 
 impl EventResponseEncoder {
     pub(super) fn new(header: &Header, fragment_bytes: usize) -> EventResponseEncoder {
-        let mut w = Writer::default();
-        w.header(header);
-        EventResponseEncoder { head: w.finish(), fragment_bytes }
+        let mut writer = Writer::default();
+        writer.header(header);
+        EventResponseEncoder { head: writer.finish(), fragment_bytes }
     }
 
-    /// Length of its events at which a response is fragmented.
+    /// The total length of events at which a response is fragmented.
     pub(super) fn event_bytes_max(&self, may_split: bool) -> u64 {
         let bytes = self.fragment_bytes.saturating_sub(RESPONSE_OVERHEAD_BYTES);
         if may_split { bytes as u64 } else { u64::MAX }
@@ -46,9 +48,9 @@ impl EventResponseEncoder {
 
     /// An encoded event as a field of a response.
     pub(super) fn field(event: &[u8]) -> Bytes {
-        let mut w = Writer::with_capacity(field_bytes(event.len() as u64) as usize);
-        w.message(EVENTS_FIELD, event);
-        w.finish()
+        let mut writer = Writer::with_capacity(field_bytes(event.len() as u64) as usize);
+        writer.message(EVENTS_FIELD, event);
+        writer.finish()
     }
 
     /// Passes the responses that carry these events to `emit`. There are none without events.
@@ -61,13 +63,15 @@ impl EventResponseEncoder {
     ) {
         let fragment_bytes = if may_split { self.fragment_bytes } else { usize::MAX };
         let mut rest = events;
+
         while !rest.is_empty() {
             let mut bytes = RESPONSE_OVERHEAD_BYTES;
             let fitting = rest.iter().take_while(|event| {
-                bytes += event.len() + 6;
+                bytes += event.len() + EVENT_PREFIX_BYTES;
                 bytes < fragment_bytes
             });
             let take = fitting.count().max(1);
+
             let (fragment, left) = rest.split_at(take);
             let has_more = !left.is_empty();
             emit(self.response(id, fragment, has_more));
@@ -82,16 +86,18 @@ impl EventResponseEncoder {
             + field(id.cast_unsigned())
             + field(u64::from(is_fragment))
             + sizes.sum::<usize>();
+
         // The capacity is exact, because `Bytes` needs a second allocation for a vector with spare
         // capacity.
-        let mut w = Writer::with_capacity(len);
-        w.raw(&self.head);
-        w.int(2, id);
-        w.bool(7, is_fragment);
+        let mut writer = Writer::with_capacity(len);
+        writer.raw(&self.head);
+        writer.int(2, id);
+        writer.bool(7, is_fragment);
         for event in events {
-            w.message(EVENTS_FIELD, event);
+            writer.message(EVENTS_FIELD, event);
         }
-        debug_assert_eq!(w.len(), len, "the length of a response");
-        w.finish()
+
+        debug_assert_eq!(writer.len(), len, "the length of a response");
+        writer.finish()
     }
 }

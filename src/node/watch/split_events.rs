@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-/// Its main and sub revision, and whether it has the previous value.
+/// An event's main and sub revision, and whether its encoding has the previous value.
 pub(super) type EventId = (i64, i64, bool);
 
-/// Streams that read at different speeds are at different events. The byte limit usually allows
-/// fewer.
+/// Maximum number of cached events. Streams that read at different speeds are at different events.
+/// The byte limit usually allows fewer.
 const EVENTS_MAX: usize = 16;
 
 /// The most recently encoded events, oldest first.

@@ -1,8 +1,8 @@
 //! A watch stream: its watchers, and the responses that its client has yet to consume.
 //!
 //! All streams share one pool of bytes. A few streams may take most of it. Of the rest, a stream
-//! may hold a fraction of what is free, so the more clients stop reading, the less each of them
-//! holds, and one that reads always has a minimum.
+//! may hold a fraction of what is free. So the more clients stop reading, the less each of them
+//! holds, and a client that reads always has a minimum.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,7 +18,7 @@ use crate::Time;
 use crate::auth::Credentials;
 use crate::ids::StreamId;
 
-/// Size of the pool, in times [`WatchLimits::bytes_in_flight`].
+/// Size of the pool, in multiples of [`WatchLimits::bytes_in_flight`].
 const POOL_FACTOR: usize = 3;
 /// The part of the pool that is only given out in fractions, and that fraction. Fifty streams must
 /// stall before the others are left with the minimum.
@@ -41,8 +41,8 @@ pub(super) struct Watcher {
     pub(super) filter: EventFilter,
     /// Length of the keys that delimit its range.
     pub(super) key_bytes: usize,
-    /// First revision that the client wants. 0: from now on. The watcher gets nothing before this
-    /// revision, not even progress.
+    /// First revision that the client wants, or 0 for "from now on". The watcher gets nothing
+    /// before this revision, not even progress.
     pub(super) start: i64,
     /// The next main revision to send to the watcher.
     pub(super) next: i64,
@@ -82,7 +82,8 @@ pub(super) struct WatchStream {
 
 impl WatchStream {
     pub(super) fn may_catch_up(&self, outbox: &Outbox) -> bool {
-        // A streamed response is at least a quantum.
+        // A streamed response is at least a quantum, so nothing may queue after it while the stream
+        // has synced watchers.
         let is_streaming = self.synced_count > 0 && !self.responses.backlog.is_empty();
         self.responses.has_capacity(outbox) && !self.replay.is_paused() && !is_streaming
     }
@@ -135,7 +136,9 @@ impl Outbox {
         let pool = self.limits.bytes_in_flight.saturating_mul(POOL_FACTOR);
         let free = pool.saturating_sub(self.bytes);
         let share = free.saturating_sub(pool / RESERVE_DIVISOR).max(free / FRACTION_DIVISOR);
-        // Once the minimums of stalled streams are another pool, each holds a single response.
+
+        // Once the minimums of stalled streams add up to another pool, each stream holds only one
+        // response.
         let min = if self.bytes / 2 < pool { STREAM_BYTES_MIN.get() } else { 1 };
         share.max(min).min(self.limits.bytes_in_flight)
     }
@@ -163,7 +166,7 @@ impl StreamResponses {
         self.in_flight_bytes + self.backlog.bytes()
     }
 
-    /// Bytes that may be added. 0: the stream is full.
+    /// Bytes that may be added. 0 if the stream is full.
     pub(super) fn capacity(&self, outbox: &Outbox) -> usize {
         let fits = self.in_flight.len() + self.backlog.len() < outbox.limits.responses_in_flight;
         if fits { outbox.stream_bytes_max().saturating_sub(self.bytes()) } else { 0 }
@@ -199,11 +202,12 @@ impl StreamResponses {
 
     /// Sends a response. If the stream has a backlog, queues it there to preserve the order.
     pub(super) fn send_ordered(&mut self, id: WatcherId, response: Bytes, outbox: &mut Outbox) {
+        let (stream, watch_id) = id;
         if self.backlog.is_empty() {
-            self.emit(id.0, response, outbox);
+            self.emit(stream, response, outbox);
         } else {
             outbox.bytes += response.len();
-            self.backlog.push(id.1, QueuedResponse::Encoded(response));
+            self.backlog.push(watch_id, QueuedResponse::Encoded(response));
         }
     }
 
@@ -220,8 +224,9 @@ impl StreamResponses {
     /// Sends a watcher's last response, and drops those that it has queued. The last one goes
     /// first: a progress response in the backlog must not reach a watcher that lacks events.
     pub(super) fn end_watcher(&mut self, id: WatcherId, last: Bytes, outbox: &mut Outbox) {
-        self.send_reply(id.0, last, outbox);
-        self.change_backlog(id.0, outbox, |backlog| backlog.remove_watcher(id.1));
+        let (stream, watch_id) = id;
+        self.send_reply(stream, last, outbox);
+        self.change_backlog(stream, outbox, |backlog| backlog.remove_watcher(watch_id));
     }
 
     /// Changes the backlog, and sends the responses that then no longer wait.
@@ -235,10 +240,15 @@ impl StreamResponses {
         change(&mut self.backlog);
         let sendable = self.backlog.take_sendable();
         outbox.bytes += self.backlog.bytes();
-        sendable.into_iter().for_each(|response| self.emit(stream, response, outbox));
+        for response in sendable {
+            self.emit(stream, response, outbox);
+        }
+
         match self.backlog.oldest_main() {
             Some(oldest) => {
-                outbox.backlogged.entry(stream).or_insert((oldest, outbox.now)).0 = oldest;
+                let (oldest_read, _) =
+                    outbox.backlogged.entry(stream).or_insert((oldest, outbox.now));
+                *oldest_read = oldest;
                 outbox.runnable.insert(stream);
             }
             None => {
@@ -253,6 +263,7 @@ impl StreamResponses {
         let consumed = self.in_flight.drain(..count).sum::<usize>();
         self.in_flight_bytes -= consumed;
         outbox.bytes -= consumed;
+
         let bytes = self.in_flight_bytes;
         assert!(bytes == 0 || !self.in_flight.is_empty(), "{bytes} bytes without a response");
     }

@@ -67,7 +67,8 @@ impl StreamedResponse {
     pub(super) fn new(
         encoder: EventResponseEncoder,
         filter: EventFilter,
-        (with_previous, may_split): (bool, bool),
+        with_previous: bool,
+        may_split: bool,
         main: i64,
     ) -> StreamedResponse {
         StreamedResponse {
@@ -88,9 +89,9 @@ impl StreamedResponse {
         self.has_begun
     }
 
-    /// The oldest revision whose records it reads.
+    /// The oldest revision whose records the response reads.
     pub(super) fn oldest_main(&self) -> i64 {
-        self.main - i64::from(self.with_previous)
+        if self.with_previous { self.main - 1 } else { self.main }
     }
 
     /// Whether the response can continue although history before `purged` is gone. As in etcd,
@@ -109,14 +110,14 @@ impl StreamedResponse {
     pub(super) fn step<V: Values<Error: std::fmt::Display>>(
         &mut self,
         id: i64,
-        (store, values): (&Store, &V),
+        source: (&Store, &V),
         bytes_max: usize,
         has_preview: bool,
         split: &mut SplitEvents,
     ) -> Result<Step, Error> {
         match self.message.take() {
-            None => self.measure(store, values, has_preview),
-            Some(message) => self.encode(id, message, (store, values), bytes_max, split),
+            None => self.measure(source, has_preview),
+            Some(message) => self.encode(id, message, source, bytes_max, split),
         }
     }
 
@@ -124,12 +125,14 @@ impl StreamedResponse {
     /// moves past each unless `visit` breaks.
     fn scan<V: Values<Error: std::fmt::Display>>(
         &mut self,
-        (store, values): (&Store, &V),
+        source: (&Store, &V),
         mut visit: impl FnMut(&Event, Option<Revision>) -> Result<ControlFlow<()>, Error>,
     ) -> Result<ScanEnd, Error> {
+        let (store, values) = source;
         let mut end = Ok(ScanEnd::Complete);
         let mut records = 0;
         let from = Revision::new(self.main, self.next);
+
         let blocked_at = values.try_scan(from, self.main, &mut |revision, tombstone, record| {
             self.next = revision.sub;
             records += 1;
@@ -137,14 +140,17 @@ impl StreamedResponse {
                 end = Ok(ScanEnd::Paused);
                 return ControlFlow::Break(());
             }
+
             let event = Event::from_record(revision, tombstone, record).map_err(storage_error);
             let visited = event.and_then(|event| {
                 if !self.filter.matches(&event) {
                     return Ok(ControlFlow::Continue(()));
                 }
-                let previous = self.with_previous.then(|| previous_revision(store, &event));
-                visit(&event, previous.flatten())
+                let previous =
+                    if self.with_previous { previous_revision(store, &event) } else { None };
+                visit(&event, previous)
             });
+
             if visited == Ok(ControlFlow::Continue(())) {
                 self.next += 1;
                 return ControlFlow::Continue(());
@@ -152,23 +158,30 @@ impl StreamedResponse {
             end = visited.map(|_| ScanEnd::Stopped);
             ControlFlow::Break(())
         });
+
         match blocked_at.map_err(storage_error)? {
             Some(_) => Ok(ScanEnd::WouldBlock),
             None => end,
         }
     }
 
+    /// Measures more events of the current message, and begins the message once all are measured.
     fn measure<V: Values<Error: std::fmt::Display>>(
         &mut self,
-        store: &Store,
-        values: &V,
+        source: (&Store, &V),
         has_preview: bool,
     ) -> Result<Step, Error> {
+        let (_, values) = source;
         let mut bytes = self.event_bytes;
         let fragment_bytes = self.encoder.event_bytes_max(self.may_split);
-        let end = self.scan((store, values), |event, previous| {
-            let previous = previous.map(|revision| values.record_bytes(revision)).transpose();
-            let more = field_bytes(encoded_len(event, previous.map_err(storage_error)?) as u64);
+
+        let end = self.scan(source, |event, previous| {
+            let previous_len = previous
+                .map(|revision| values.record_bytes(revision))
+                .transpose()
+                .map_err(storage_error)?;
+            let more = field_bytes(encoded_len(event, previous_len) as u64);
+
             if bytes > 0 && bytes + more >= fragment_bytes {
                 return Ok(ControlFlow::Break(()));
             }
@@ -176,6 +189,7 @@ impl StreamedResponse {
             Ok(ControlFlow::Continue(()))
         })?;
         self.event_bytes = bytes;
+
         let end = match end {
             ScanEnd::Paused => return Ok(Step::default()),
             ScanEnd::WouldBlock => return Ok(Step { would_block: true, ..Step::default() }),
@@ -185,31 +199,39 @@ impl StreamedResponse {
             ScanEnd::Complete => None,
             ScanEnd::Stopped => Some(self.next),
         };
+
         self.next = self.start;
         self.message = Some(Message { end, sent: 0, sent_of_event: 0, is_preview: has_preview });
         Ok(Step::default())
     }
 
-    /// Encodes events from `next` on into a part, until the message has no bytes `left`.
+    /// Encodes events from `next` on into a part, up to the `left` bytes that the message lacks.
     fn collect<V: Values<Error: std::fmt::Display>>(
         &mut self,
-        (store, values): (&Store, &V),
+        source: (&Store, &V),
         part: &mut Pieces,
-        (message, left): (&mut Message, usize),
+        message: &mut Message,
+        left: usize,
         split: &mut SplitEvents,
     ) -> Result<ScanEnd, Error> {
+        let (_, values) = source;
         // The first previous value that is being prefetched. Later events only start prefetches.
         let mut blocked_at = None;
         let mut prefetched_bytes = 0;
         let with_previous = self.with_previous;
-        let end = self.scan((store, values), |event, previous| {
+
+        let end = self.scan(source, |event, previous| {
             if part.bytes + prefetched_bytes >= part.bytes_max.min(left) {
                 return Ok(ControlFlow::Break(()));
             }
+
             let id = (event.revision.main, event.revision.sub, with_previous);
-            if let (Some(field), None) = (split.get(id), blocked_at) {
+            if let Some(field) = split.get(id)
+                && blocked_at.is_none()
+            {
                 return Ok(part.add(&field, &mut message.sent_of_event));
             }
+
             let value = previous.map(|revision| values.try_read(revision)).transpose();
             let value = value.map_err(storage_error)?;
             if blocked_at.is_some() || value == Some(None) {
@@ -218,73 +240,99 @@ impl StreamedResponse {
                 prefetched_bytes += encoded_len(event, len.map_err(storage_error)?);
                 return Ok(ControlFlow::Continue(()));
             }
+
             let field = EventResponseEncoder::field(&encode_event(event, value.flatten().as_ref()));
             if field.len() > part.bytes_max {
                 split.insert(id, &field);
             }
             Ok(part.add(&field, &mut message.sent_of_event))
         })?;
-        self.next = blocked_at.unwrap_or(self.next);
-        Ok(if blocked_at.is_some() { ScanEnd::WouldBlock } else { end })
+
+        match blocked_at {
+            Some(sub) => {
+                self.next = sub;
+                Ok(ScanEnd::WouldBlock)
+            }
+            None => Ok(end),
+        }
     }
 
+    /// Encodes the next part of a message that was measured.
     fn encode<V: Values<Error: std::fmt::Display>>(
         &mut self,
         id: i64,
         mut message: Message,
-        (store, values): (&Store, &V),
+        source: (&Store, &V),
         bytes_max: usize,
         split: &mut SplitEvents,
     ) -> Result<Step, Error> {
+        debug_assert!(message.sent < self.event_bytes, "{message:?} is already complete");
+
         let left = usize::try_from(self.event_bytes - message.sent).unwrap_or(usize::MAX);
         let mut part = Pieces { pieces: Vec::new(), bytes: 0, bytes_max, events: 0 };
+
         // An event that has begun is known to pass the filter.
-        let begun = split.get((self.main, self.next, self.with_previous));
-        let end = match begun.filter(|_| message.sent_of_event > 0) {
-            Some(field) => {
-                self.next += i64::from(part.add(&field, &mut message.sent_of_event).is_continue());
+        let end = match split.get((self.main, self.next, self.with_previous)) {
+            Some(field) if message.sent_of_event > 0 => {
+                if part.add(&field, &mut message.sent_of_event).is_continue() {
+                    self.next += 1;
+                }
                 ScanEnd::Stopped
             }
-            None => self.collect((store, values), &mut part, (&mut message, left), split)?,
+            _ => self.collect(source, &mut part, &mut message, left, split)?,
         };
+
         let Pieces { pieces, bytes, events, .. } = part;
         let mut step = Step { events, would_block: end == ScanEnd::WouldBlock, ..Step::default() };
         let is_short = end == ScanEnd::Complete && bytes < left;
         assert!(bytes <= left && !is_short, "{bytes} bytes of events, and {left} were announced");
+
         if bytes > 0 {
             let head = (message.sent == 0).then(|| self.encoder.head(id, message.end.is_some()));
-            let mut w = Writer::default();
-            w.reserve(head.as_ref().map_or(0, Bytes::len) + bytes);
-            head.iter().chain(&pieces).for_each(|piece| w.raw(piece));
+            let mut writer = Writer::default();
+            writer.reserve(head.as_ref().map_or(0, Bytes::len) + bytes);
+            for piece in head.iter().chain(&pieces) {
+                writer.raw(piece);
+            }
+
             step.output = Some(match head {
                 Some(_) if bytes == left => {
+                    // The whole message fits, so it needs neither parts nor a preview.
                     message.is_preview = false;
-                    WatchOutput::Response(w.finish())
+                    WatchOutput::Response(writer.finish())
                 }
                 Some(head) => {
                     let length = head.len() as u64 + self.event_bytes;
-                    let bytes = w.finish();
-                    WatchOutput::Part(match message.is_preview {
-                        true => WatchPart::Preview { length, bytes },
-                        false => WatchPart::First { length, bytes },
+                    let bytes = writer.finish();
+                    WatchOutput::Part(if message.is_preview {
+                        WatchPart::Preview { length, bytes }
+                    } else {
+                        WatchPart::First { length, bytes }
                     })
                 }
-                None => WatchOutput::Part(WatchPart::Next(w.finish())),
+                None => WatchOutput::Part(WatchPart::Next(writer.finish())),
             });
             message.sent += bytes as u64;
             self.has_begun = true;
         }
+
         if message.is_preview {
             step.events = 0;
         }
-        match message.end {
-            _ if bytes < left => self.message = Some(message),
-            _ if message.is_preview => {
-                self.next = self.start;
-                self.message = Some(Message { sent: 0, is_preview: false, ..message });
-            }
-            Some(end) => (self.start, self.next, self.event_bytes) = (end, end, 0),
-            None => step.is_done = true,
+
+        if bytes < left {
+            self.message = Some(message);
+        } else if message.is_preview {
+            // The preview is complete, and the message is sent again.
+            self.next = self.start;
+            self.message = Some(Message { sent: 0, is_preview: false, ..message });
+        } else if let Some(end) = message.end {
+            // The next fragment is measured from here.
+            self.start = end;
+            self.next = end;
+            self.event_bytes = 0;
+        } else {
+            step.is_done = true;
         }
         Ok(step)
     }
@@ -295,7 +343,7 @@ struct Pieces {
     pieces: Vec<Bytes>,
     bytes: usize,
     bytes_max: usize,
-    /// Number of events that end in it.
+    /// Number of events that end in this part.
     events: u64,
 }
 
@@ -306,10 +354,12 @@ impl Pieces {
         let to = field.len().min(sent.saturating_add(most));
         self.bytes += to - *sent;
         self.pieces.push(field.slice(*sent..to));
+
         if to < field.len() {
             *sent = to;
             return ControlFlow::Break(());
         }
+
         *sent = 0;
         self.events += 1;
         ControlFlow::Continue(())

@@ -59,7 +59,7 @@ pub struct Watchers {
     /// Streams that may have both lagging watchers and capacity. A full stream is listed again when
     /// its client consumes a response, so stalled streams cost no time.
     can_catch_up: BTreeSet<StreamId>,
-    /// A subset of those. Compactions wait for them.
+    /// Some of the streams in `can_catch_up`. Compactions wait for them.
     graces: BTreeMap<StreamId, Grace>,
     /// The streams that were last chosen, in round-robin order, to catch up and to send a part.
     last_caught_up: StreamId,
@@ -68,7 +68,7 @@ pub struct Watchers {
     split: SplitEvents,
     /// Whether the host accepts responses in parts.
     may_stream: bool,
-    /// Whether this turn has fed lagging watchers. A turn may produce several Readys.
+    /// Whether this turn has fed lagging watchers. A turn may produce several outputs.
     pub(crate) has_stepped: bool,
     /// When the last catch-up step ran.
     pub(crate) caught_up_at: Time,
@@ -100,7 +100,7 @@ impl Watchers {
     }
 
     /// Sends large responses in parts, and never blocks on a read.
-    pub(crate) fn enable_streaming(&mut self) {
+    pub(crate) fn enable_parts(&mut self) {
         self.may_stream = true;
     }
 
@@ -123,7 +123,11 @@ impl Watchers {
 
     /// Gives a [`Grace`] to the streams that a compaction overtakes although they are not full.
     pub(crate) fn on_compaction(&mut self, before: i64, compacted: i64) {
-        for (stream, state) in self.streams.iter_mut().filter(|_| self.may_stream) {
+        if !self.may_stream {
+            return;
+        }
+
+        for (stream, state) in &mut self.streams {
             let overtaken = (*stream, before, i64::MIN)..(*stream, compacted, i64::MIN);
             if state.responses.has_capacity(&self.outbox)
                 && self.catching_up.range(overtaken).next().is_some()
@@ -139,19 +143,21 @@ impl Watchers {
     pub fn open(&mut self, stream: StreamId, credentials: Credentials, now: Time, jitter: u64) {
         // A short interval spans only a few ticks, so any jitter would add a whole tick.
         let spread = if self.progress_interval_ms < JITTERED_INTERVAL_MS_MIN { 0 } else { jitter };
-        let every = self.progress_interval_ms + self.progress_interval_ms * spread / 10_000;
+        let interval_ms = self.progress_interval_ms + self.progress_interval_ms * spread / 10_000;
+
         let fresh = WatchStream {
             credentials,
             watchers: BTreeMap::new(),
             watcher_bytes: 0,
             next_id: 0,
-            progress_due: now + every,
-            progress_every_ms: every,
+            progress_due: now + interval_ms,
+            progress_every_ms: interval_ms,
             responses: StreamResponses::default(),
             has_previews: false,
             synced_count: 0,
             replay: ReplayPacer::default(),
         };
+
         self.streams.insert(stream, fresh);
     }
 
@@ -163,9 +169,21 @@ impl Watchers {
 
     pub fn close(&mut self, stream: StreamId) {
         let Some(closed) = self.streams.remove(&stream) else { return };
+        debug_assert_eq!(
+            closed.synced_count,
+            closed.watchers.values().filter(|watcher| watcher.is_synced).count(),
+            "synced watchers of {stream:?}"
+        );
+        debug_assert_eq!(
+            closed.watcher_bytes,
+            closed.watchers.values().map(Watcher::bytes).sum::<usize>(),
+            "bytes of the watchers of {stream:?}"
+        );
+
         for (id, watcher) in closed.watchers {
             self.remove_from_indexes(&watcher, (stream, id));
         }
+
         self.can_catch_up.remove(&stream);
         self.graces.remove(&stream);
         self.outbox.bytes -= closed.responses.bytes();
@@ -178,6 +196,7 @@ impl Watchers {
         let Some(state) = self.streams.get_mut(&stream) else { return };
         state.responses.record_consumed(count, &mut self.outbox);
         state.replay.record_consumed(count);
+
         if !state.responses.backlog.is_empty() {
             self.outbox.runnable.insert(stream);
         }
@@ -188,9 +207,15 @@ impl Watchers {
 
     /// The largest number of responses in flight on any stream, and the largest number of bytes.
     pub fn max_in_flight(&self) -> (usize, usize) {
-        let responses = self.streams.values().map(|stream| stream.responses.in_flight().0).max();
-        let bytes = self.streams.values().map(|stream| stream.responses.in_flight().1).max();
-        (responses.unwrap_or(0), bytes.unwrap_or(0))
+        let mut responses_max = 0;
+        let mut bytes_max = 0;
+        for stream in self.streams.values() {
+            let (responses, bytes) = stream.responses.in_flight();
+            responses_max = responses_max.max(responses);
+            bytes_max = bytes_max.max(bytes);
+        }
+
+        (responses_max, bytes_max)
     }
 
     pub fn limits(&self) -> &WatchLimits {
@@ -202,7 +227,7 @@ impl Watchers {
     }
 
     pub fn watcher_count(&self) -> usize {
-        self.streams.values().map(|s| s.watchers.len()).sum()
+        self.streams.values().map(|stream| stream.watchers.len()).sum()
     }
 
     /// An estimate of the memory that a stream's watchers take, without their responses.
@@ -232,23 +257,26 @@ impl Watchers {
     pub fn create(
         &mut self,
         stream: StreamId,
-        r: &pb::WatchCreateRequest,
+        request: &pb::WatchCreateRequest,
         refused: Option<Error>,
         header: &Header,
     ) {
         let Some(state) = self.streams.get_mut(&stream) else { return };
-        let range = watched_range(r);
-        let is_id_taken = r.watch_id != 0 && state.watchers.contains_key(&r.watch_id);
-        if let Some(reason) = cancel_reason(r, &range, refused, is_id_taken) {
-            let response = encode_response(header, WHOLE_STREAM, |w| {
-                w.bool(3, true);
-                w.bool(4, true);
-                w.bytes(6, reason.as_bytes());
+
+        let range = watched_range(request);
+        let is_id_taken = request.watch_id != 0 && state.watchers.contains_key(&request.watch_id);
+        if let Some(reason) = cancel_reason(request, &range, refused, is_id_taken) {
+            let response = encode_response(header, WHOLE_STREAM, |writer| {
+                writer.bool(3, true);
+                writer.bool(4, true);
+                writer.bytes(6, reason.as_bytes());
             });
             self.send_now(stream, response);
             return;
         }
-        let mut id = r.watch_id;
+
+        // An id of 0 leaves the choice to the server.
+        let mut id = request.watch_id;
         if id == 0 {
             while state.watchers.contains_key(&state.next_id) {
                 state.next_id += 1;
@@ -256,30 +284,33 @@ impl Watchers {
             id = state.next_id;
             state.next_id += 1;
         }
-        let filters = |filter| r.filters.contains(&i32::from(filter));
+
+        let has_filter = |filter| request.filters.contains(&i32::from(filter));
         let current = header.revision;
-        let next = if r.start_revision == 0 { current + 1 } else { r.start_revision };
+        let next = if request.start_revision == 0 { current + 1 } else { request.start_revision };
         let filter = EventFilter {
             range: range.clone(),
-            no_put: filters(pb::watch_create_request::FilterType::Noput),
-            no_delete: filters(pb::watch_create_request::FilterType::Nodelete),
+            no_put: has_filter(pb::watch_create_request::FilterType::Noput),
+            no_delete: has_filter(pb::watch_create_request::FilterType::Nodelete),
         };
         let watcher = Watcher {
             filter,
-            key_bytes: r.key.len() + r.range_end.len(),
-            start: r.start_revision,
+            key_bytes: request.key.len() + request.range_end.len(),
+            start: request.start_revision,
             next,
             is_synced: next > current,
             is_compacted: false,
-            prev_kv: r.prev_kv,
-            fragment: r.fragment,
-            progress_notify: r.progress_notify,
+            prev_kv: request.prev_kv,
+            fragment: request.fragment,
+            progress_notify: request.progress_notify,
             had_events: false,
         };
+
         let is_synced = watcher.is_synced;
         state.watcher_bytes += watcher.bytes();
         let other = state.watchers.insert(id, watcher);
         assert!(other.is_none(), "watcher {id} of {stream:?} is replaced: {other:?}");
+
         // A queued progress response would not hold for the new watcher. It stays if a client gave
         // this id to a watcher, whose events must not be dropped.
         if !state.watchers.contains_key(&WHOLE_STREAM) {
@@ -287,6 +318,7 @@ impl Watchers {
                 backlog.remove_watcher(WHOLE_STREAM);
             });
         }
+
         if is_synced {
             state.synced_count += 1;
             self.synced.insert(range, (stream, id));
@@ -296,16 +328,21 @@ impl Watchers {
             self.catching_up.insert((stream, next, id));
             self.can_catch_up.insert(stream);
         }
-        let response = encode_response(header, id, |w| w.bool(3, true));
+
+        let response = encode_response(header, id, |writer| writer.bool(3, true));
         self.send_now(stream, response);
     }
 
     pub fn cancel(&mut self, stream: StreamId, id: i64, header: &Header) {
         let Some(state) = self.streams.get_mut(&stream) else { return };
         let Some(watcher) = state.watchers.remove(&id) else { return };
+
         state.watcher_bytes -= watcher.bytes();
-        state.synced_count -= usize::from(watcher.is_synced);
-        let response = encode_response(header, id, |w| w.bool(4, true));
+        if watcher.is_synced {
+            state.synced_count -= 1;
+        }
+
+        let response = encode_response(header, id, |writer| writer.bool(4, true));
         state.responses.end_watcher((stream, id), response, &mut self.outbox);
         self.remove_from_indexes(&watcher, (stream, id));
     }
@@ -314,9 +351,12 @@ impl Watchers {
     /// request is dropped.
     pub fn request_progress(&mut self, stream: StreamId, header: &Header) {
         let Some(state) = self.streams.get(&stream) else { return };
+
         let current = header.revision;
-        let item = |w: &Watcher| w.is_synced && !w.is_compacted && w.start <= current;
-        let all_synced = state.watchers.values().all(item);
+        let is_current = |watcher: &Watcher| {
+            watcher.is_synced && !watcher.is_compacted && watcher.start <= current
+        };
+        let all_synced = state.watchers.values().all(is_current);
         if !state.watchers.is_empty() && all_synced && state.responses.has_capacity(&self.outbox) {
             let response = encode_response(header, WHOLE_STREAM, |_| {});
             self.send_ordered((stream, WHOLE_STREAM), response);
@@ -327,10 +367,13 @@ impl Watchers {
     /// events since the last tick.
     pub fn tick(&mut self, now: Time, header: &Header) {
         self.outbox.now = now;
+
         // Stalled streams must keep nothing outside the pool.
-        if self.outbox.backlogged.values().all(|(_, at)| now.since(*at) > SPLIT_IDLE_MS_MAX) {
+        let is_idle = |(_, progress_at): &(i64, Time)| now.since(*progress_at) > SPLIT_IDLE_MS_MAX;
+        if self.outbox.backlogged.values().all(is_idle) {
             self.split = SplitEvents::default();
         }
+
         let mut quiet = Vec::new();
         for (stream, state) in &mut self.streams {
             if now < state.progress_due {
@@ -338,6 +381,7 @@ impl Watchers {
             }
             state.progress_due = now + state.progress_every_ms;
             let has_capacity = state.responses.has_capacity(&self.outbox);
+
             for (id, watcher) in &mut state.watchers {
                 let had_events = std::mem::take(&mut watcher.had_events);
                 let current = header.revision;
@@ -352,6 +396,7 @@ impl Watchers {
                 }
             }
         }
+
         for (stream, id) in quiet {
             let response = encode_response(header, id, |_| {});
             self.send_ordered((stream, id), response);
@@ -371,12 +416,14 @@ impl Watchers {
                 }
             }
         }
+
         self.synced = WatcherIndex::default();
         self.split = SplitEvents::default();
     }
 
     fn send_ordered(&mut self, id: WatcherId, response: Bytes) {
-        if let Some(state) = self.streams.get_mut(&id.0) {
+        let (stream, _) = id;
+        if let Some(state) = self.streams.get_mut(&stream) {
             state.responses.send_ordered(id, response, &mut self.outbox);
         }
     }
@@ -395,19 +442,20 @@ impl Watchers {
     }
 
     fn remove_from_indexes(&mut self, watcher: &Watcher, id: WatcherId) {
-        self.catching_up.remove(&(id.0, watcher.next, id.1));
+        let (stream, watch_id) = id;
+        self.catching_up.remove(&(stream, watcher.next, watch_id));
         self.synced.remove(&watcher.filter.range, &id);
     }
 }
 
 /// Why a watcher cannot be created, with etcd's texts and in the order of its checks.
 fn cancel_reason(
-    r: &pb::WatchCreateRequest,
+    request: &pb::WatchCreateRequest,
     range: &KeyRange,
     refused: Option<Error>,
     is_id_taken: bool,
 ) -> Option<String> {
-    if r.start_revision < 0 {
+    if request.start_revision < 0 {
         Some("etcdserver: mvcc: required revision has been compacted".to_owned())
     } else if let Some(error) = refused {
         // Go's gRPC prints errors in this form.
@@ -422,10 +470,10 @@ fn cancel_reason(
 }
 
 /// The keys that a request watches. An empty key means the smallest possible key.
-pub(crate) fn watched_range(r: &pb::WatchCreateRequest) -> KeyRange {
-    let key = if r.key.is_empty() { &[0] } else { &r.key[..] };
-    // Copies the keys: slices would keep the whole receive buffer alive.
-    KeyRange::new(Bytes::copy_from_slice(key), Bytes::copy_from_slice(&r.range_end))
+pub(crate) fn watched_range(request: &pb::WatchCreateRequest) -> KeyRange {
+    let key = if request.key.is_empty() { &[0] } else { &request.key[..] };
+    // Copy the keys: slices would keep the whole receive buffer alive.
+    KeyRange::new(Bytes::copy_from_slice(key), Bytes::copy_from_slice(&request.range_end))
 }
 
 impl Watchers {
@@ -433,6 +481,7 @@ impl Watchers {
     pub(crate) fn image(&self, image: &mut Image) {
         let Watchers { streams, synced: _, catching_up, outbox, .. } = self;
         debug_assert!(outbox.out.is_empty(), "between two turns nothing waits here");
+
         image.push(streams);
         image.push(catching_up);
         image.push(&self.event_count);
@@ -458,6 +507,8 @@ impl Watchers {
         watchers.caught_up_at = Codec::take(from)?;
         watchers.split = Codec::take(from)?;
         watchers.graces = Codec::take(from)?;
+
+        // The outbox's byte count and the index of synced watchers follow from the streams.
         for (stream, state) in &watchers.streams {
             watchers.outbox.bytes += state.responses.bytes();
             for (id, watcher) in state.watchers.iter().filter(|(_, watcher)| watcher.is_synced) {

@@ -9,12 +9,12 @@ use crate::log::Log;
 use crate::turn::Turn;
 
 impl Log {
-    /// Frees the spare WAL segment, complete or not. `left` holds the remaining operations.
-    /// Returns false if there is none.
-    pub(super) fn release_spare_segment(&mut self, left: &mut Vec<DiskOp>) -> bool {
+    /// Frees the spare WAL segment, complete or not, at the start of `remaining`, the operations
+    /// that a failed batch has left. Returns false if there is no spare segment.
+    pub(super) fn release_spare_segment(&mut self, remaining: &mut Vec<DiskOp>) -> bool {
         let spares: Vec<FileName> = self.wal.discard_spare();
-        left.retain(|op| op.file().is_none_or(|file| !spares.contains(file)));
-        left.splice(..0, spares.iter().cloned().map(|file| DiskOp::Remove { file }));
+        remaining.retain(|op| op.file().is_none_or(|file| !spares.contains(file)));
+        remaining.splice(..0, spares.iter().cloned().map(|file| DiskOp::Remove { file }));
         !spares.is_empty()
     }
 
@@ -28,9 +28,10 @@ impl Log {
         has_spare
     }
 
-    /// The store must write what it holds in memory before it can free anything. It gets the WAL's
-    /// spare segment and those which only `--max-wals` keeps. Unless the space is for an optional
-    /// copy, it also gets the tail's preallocation. Returns false if there is nothing to give.
+    /// Frees WAL space for the store, which must write what it holds in memory before it can free
+    /// anything itself. The store gets the spare segment and those which only `--max-wals` keeps.
+    /// Unless the space is for an optional copy, it also gets the tail's preallocation. Returns
+    /// false if there is nothing to free.
     pub(crate) fn release_wal_space(&mut self, turn: &mut Turn, is_for_copy: bool) -> bool {
         let Some(has_files) = self.purge_before_retry(turn, turn.config.wals_max.min(1)) else {
             return false;
@@ -43,6 +44,7 @@ impl Log {
         if ops.is_empty() {
             return has_files;
         }
+
         self.start_unsynced_write(turn, ops, None);
         true
     }
@@ -77,47 +79,54 @@ impl Log {
         };
         let mut ops: Vec<DiskOp> = failed.batch.ops.extract_if(.., is_of_wal).collect();
         ops.extend(next_bulk.ops.extract_if(.., is_of_wal));
+
         self.wal.purge(kept, &mut ops);
         ops.extend(self.wal.discard_spare().into_iter().map(|file| DiskOp::Remove { file }));
+
         let has_files = ops.iter().any(|op| matches!(op, DiskOp::Remove { .. }));
         failed.batch.ops.splice(..0, ops);
         Some(has_files)
     }
 
+    /// Submits the batches again whose retry is due, each under a new id.
     pub(super) fn retry_writes(&mut self, turn: &mut Turn) {
         let now = turn.now;
-        let due = |at: &mut Option<Time>| at.take_if(|at| *at <= now).is_some();
-        let mut again = Vec::new();
+        let is_due = |retry_at: Option<Time>| retry_at.is_some_and(|retry_at| retry_at <= now);
+
         if let Some(write) = &mut self.work.log
-            && due(&mut write.retry_at)
+            && is_due(write.retry_at)
         {
+            write.retry_at = None;
             self.work.next_batch += 1;
             write.batch.id = BatchId(self.work.next_batch);
-            again.push(write.batch.clone());
+            turn.out.disk.push(write.batch.clone());
         }
+
         if let Some(write) = &mut self.work.bulk
-            && due(&mut write.retry_at)
+            && is_due(write.retry_at)
         {
+            write.retry_at = None;
             remove_exports_first(&mut write.batch.ops, &mut self.work.next_bulk.ops);
             self.work.next_batch += 1;
             write.batch.id = BatchId(self.work.next_batch);
-            again.push(write.batch.clone());
+            turn.out.disk.push(write.batch.clone());
         }
-        turn.out.disk.extend(again);
     }
 }
 
 /// Moves the removals of exported databases to the front of a batch that has failed for lack of
 /// space, and drops the other operations on those files. Otherwise the batch would wait for space
-/// that only the next one frees.
+/// that only the next batch frees.
 fn remove_exports_first(failed: &mut Vec<DiskOp>, next: &mut Vec<DiskOp>) {
     let removed_export = |op: &DiskOp| match op {
         DiskOp::Remove { file } if file.base().starts_with(EXPORT_PREFIX) => Some(file.clone()),
         _ => None,
     };
     let files: Vec<FileName> = failed.iter().chain(&*next).filter_map(removed_export).collect();
+
     let is_kept = |op: &DiskOp| op.file().is_none_or(|file| !files.contains(file));
     failed.retain(is_kept);
     next.retain(is_kept);
+
     failed.splice(..0, files.into_iter().map(|file| DiskOp::Remove { file }));
 }

@@ -27,11 +27,11 @@ pub(crate) struct Report {
     pub(super) lacks_space: bool,
     /// Whether it is about to be unable to make writes durable.
     pub(super) is_out_of_space: bool,
-    /// Whether it will be soon.
+    /// Whether it will soon be out of space.
     pub(super) is_low_on_space: bool,
     /// Whether its WAL writes take so long that an election would time out before its vote.
     pub(super) has_slow_writes: bool,
-    /// Whether a voter has just asked for its vote. That one runs, and is cut off from the leader.
+    /// Whether a voter has just asked for its vote. That voter runs, but has no leader.
     pub(super) is_solicited: bool,
     /// Whether it is receiving or writing entries, which delays its acknowledgement.
     pub(crate) is_busy: bool,
@@ -50,15 +50,20 @@ const INSTALLING: u64 = 1 << 13;
 impl Report {
     pub(crate) fn read(message: &Message) -> Option<Report> {
         use Condition::{Full, Healthy, Repairing, Slow, Stalled};
-        let mut all = [Healthy, Slow, Full, Repairing, Stalled].into_iter();
-        (message.kind == MessageKind::HeartbeatResp).then(|| Report {
-            condition: all.find(|condition| *condition as u64 == message.reject_hint.0 & 0xff),
-            lacks_space: message.reject_hint.0 & LACKS_SPACE != 0,
-            is_out_of_space: message.reject_hint.0 & OUT_OF_SPACE != 0,
-            is_low_on_space: message.reject_hint.0 & LOW_ON_SPACE != 0,
-            has_slow_writes: message.reject_hint.0 & SLOW_WRITES != 0,
-            is_solicited: message.reject_hint.0 & SOLICITED != 0,
-            is_installing: message.reject_hint.0 & INSTALLING != 0,
+        if message.kind != MessageKind::HeartbeatResp {
+            return None;
+        }
+
+        let bits = message.reject_hint.0;
+        let mut conditions = [Healthy, Slow, Full, Repairing, Stalled].into_iter();
+        Some(Report {
+            condition: conditions.find(|condition| *condition as u64 == bits & 0xff),
+            lacks_space: bits & LACKS_SPACE != 0,
+            is_out_of_space: bits & OUT_OF_SPACE != 0,
+            is_low_on_space: bits & LOW_ON_SPACE != 0,
+            has_slow_writes: bits & SLOW_WRITES != 0,
+            is_solicited: bits & SOLICITED != 0,
+            is_installing: bits & INSTALLING != 0,
             is_busy: message.index != Index::ZERO,
         })
     }
@@ -71,6 +76,7 @@ impl Report {
             | flag(self.has_slow_writes, SLOW_WRITES)
             | flag(self.is_solicited, SOLICITED)
             | flag(self.is_installing, INSTALLING);
+
         response.reject_hint =
             Index(self.condition.map_or(0, |condition| condition as u64) | flags);
         response.index = Index(self.is_busy.into());

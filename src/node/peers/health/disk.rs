@@ -13,8 +13,8 @@ use crate::log::{Log, writes};
 use crate::turn::Turn;
 
 /// Time after which the spare WAL segment is preallocated again, which shows whether the disk is
-/// still full. Each attempt takes the remaining space for a moment, so the time grows with that for
-/// which the disk has been full.
+/// still full. Each attempt takes the remaining space for a moment, so the pause grows with the
+/// time for which the disk has been full.
 const SPACE_RETRY_MS_MIN: u64 = 2 * writes::RETRY_MS;
 const SPACE_RETRY_MS_MAX: u64 = 10_000;
 const SPACE_RETRY_DIVISOR: u64 = 4;
@@ -55,10 +55,25 @@ pub(crate) struct DiskMonitor {
     applied: Index,
     blocked_ticks: u32,
     last_index: Index,
-    /// The entry whose write is being timed, when it was appended, and when it was committed.
-    timed: Option<(Index, Time, Option<Time>)>,
-    /// The current run of slow writes: their number, their duration in ms, and the end of the last.
-    slow_writes: (u32, u64, Time),
+    timed: Option<TimedWrite>,
+    slow_writes: SlowWrites,
+}
+
+/// The entry whose write is being timed.
+#[derive(Debug, norn_words::Codec)]
+struct TimedWrite {
+    index: Index,
+    appended_at: Time,
+    committed_at: Option<Time>,
+}
+
+/// The current run of slow writes.
+#[derive(Debug, Default, norn_words::Codec)]
+struct SlowWrites {
+    count: u32,
+    /// Their total duration.
+    took_ms: u64,
+    last_ended_at: Time,
 }
 
 /// The batch of a queue that was in flight at the last tick, and for how many ticks it has been.
@@ -94,7 +109,11 @@ impl DiskMonitor {
 
     fn defer_spare(&mut self, turn: &Turn, ms_min: u64) {
         let now = turn.now;
-        let (since, retry_at) = self.full.filter(|_| self.is_full(turn)).unwrap_or((now, now));
+        let (since, retry_at) = match self.full {
+            Some(full) if self.is_full(turn) => full,
+            _ => (now, now),
+        };
+
         let backoff_ms = (now.since(since) / SPACE_RETRY_DIVISOR).clamp(ms_min, SPACE_RETRY_MS_MAX);
         self.full = Some((since, retry_at.max(now + backoff_ms)));
     }
@@ -109,15 +128,16 @@ impl DiskMonitor {
         self.full.is_some_and(|(_, retry_at)| turn.now < retry_at)
     }
 
-    /// It stays true until the next attempt to preallocate has had time to fail.
+    /// Whether the disk counts as full. That lasts until the next attempt to preallocate has had
+    /// time to fail.
     pub(super) fn is_full(&self, turn: &Turn) -> bool {
         self.full.is_some_and(|(_, retry_at)| turn.now < retry_at + turn.config.election_ms())
     }
 
-    /// It stays true while a write is retried for lack of space.
+    /// Whether a write has just lacked space. That lasts while the write is being retried.
     pub(crate) fn lacks_space(&self, turn: &Turn) -> bool {
-        let ms = writes::RETRY_MS + 3 * turn.config.tick_ms;
-        self.no_space_at.is_some_and(|at| turn.now.since(at) < ms)
+        let window_ms = writes::RETRY_MS + 3 * turn.config.tick_ms;
+        self.no_space_at.is_some_and(|failed_at| turn.now.since(failed_at) < window_ms)
     }
 
     pub(super) fn is_stalled(&self, turn: &Turn) -> bool {
@@ -135,7 +155,8 @@ impl DiskMonitor {
         self.wal.ticks >= turn.config.election_ticks.saturating_mul(REQUEST_TIMEOUTS)
     }
 
-    /// An election takes two WAL writes in a row: the candidate's, and then a voter's.
+    /// Whether a recent WAL write was too slow for an election, which takes two writes in a row:
+    /// the candidate's, and then a voter's.
     pub(super) fn has_slow_writes(&self, turn: &Turn) -> bool {
         turn.now < self.slow_write_until
     }
@@ -146,7 +167,7 @@ impl DiskMonitor {
     }
 
     pub(super) fn is_slow(&self, turn: &Turn) -> bool {
-        let (count, took_ms, _) = self.slow_writes;
+        let SlowWrites { count, took_ms, .. } = self.slow_writes;
         let timeout_ms = turn.config.election_ms();
         count >= SLOW_WRITES_MIN && took_ms >= SLOW_FOR_TIMEOUTS * timeout_ms
     }
@@ -164,10 +185,12 @@ impl DiskMonitor {
 
     pub(super) fn tick(&mut self, turn: &mut Turn, log: &Log, applied: Index) {
         let before = self.stall_ticks();
+
         self.wal.tick(log.work.log_batch());
         self.bulk.tick(log.work.bulk_batch());
         let bulk_min = turn.config.election_ticks.saturating_mul(BULK_STALL_TIMEOUTS);
         self.bulk_stall_ticks = if self.bulk.ticks >= bulk_min { self.bulk.ticks } else { 0 };
+
         // A write that waits for space is not idle either.
         let is_blocked = applied == self.applied
             && applied < log.raft.committed()
@@ -175,13 +198,15 @@ impl DiskMonitor {
             && !log.work.is_idle();
         self.blocked_ticks = if is_blocked { self.blocked_ticks.saturating_add(1) } else { 0 };
         self.applied = applied;
+
         let expiry_ms = SLOW_EXPIRY_TIMEOUTS * turn.config.election_ms();
         if self.wal.ticks >= (turn.config.election_ticks / 2).max(2) {
             self.slow_write_until = turn.now + expiry_ms;
         }
-        if self.timed.is_none() && turn.now.since(self.slow_writes.2) > expiry_ms {
-            self.slow_writes = Default::default();
+        if self.timed.is_none() && turn.now.since(self.slow_writes.last_ended_at) > expiry_ms {
+            self.slow_writes = SlowWrites::default();
         }
+
         self.log_stall(turn, before);
     }
 
@@ -189,8 +214,9 @@ impl DiskMonitor {
         let ticks = self.stall_ticks();
         let timeout = turn.config.election_ticks.max(1);
         let took = |ticks: u32| ("took", format!("{}ms", u64::from(ticks) * turn.config.tick_ms));
-        let every = timeout.saturating_mul(LOG_EVERY_TIMEOUTS);
-        let is_due = |late: u32| ticks_before < timeout || late.is_multiple_of(every);
+        let interval = timeout.saturating_mul(LOG_EVERY_TIMEOUTS);
+
+        let is_due = |late: u32| ticks_before < timeout || late.is_multiple_of(interval);
         if ticks.checked_sub(timeout).is_some_and(is_due) {
             let config = &turn.config;
             let dir = if self.wal.ticks > 0 { &config.wal_dir } else { &config.rev_dir };
@@ -205,25 +231,35 @@ impl DiskMonitor {
     /// Times the writes of entries, one at a time. Called at the end of every turn.
     pub(crate) fn time_writes(&mut self, turn: &Turn, raft: &RawNode) {
         // A new leader may have replaced the entry.
-        self.timed.take_if(|(index, ..)| *index > raft.last_index());
-        if let Some((index, _, committed)) = &mut self.timed
-            && *index <= raft.committed()
+        self.timed.take_if(|timed| timed.index > raft.last_index());
+        if let Some(timed) = &mut self.timed
+            && timed.index <= raft.committed()
         {
-            committed.get_or_insert(turn.now);
+            timed.committed_at.get_or_insert(turn.now);
         }
-        if let Some((_, appended, committed)) = self.timed.take_if(|w| w.0 < raft.first_unstable())
-        {
-            let own_ms = turn.now.since(appended);
-            let quorum_ms = committed.unwrap_or(turn.now).since(appended);
-            let (count, took_ms, _) = self.slow_writes;
-            self.slow_writes = match own_ms > SLOW_FACTOR * quorum_ms + turn.config.tick_ms / 2 {
-                true => (count.saturating_add(1), took_ms + own_ms, turn.now),
-                false => Default::default(),
+
+        // Once the entry is durable here, compare the write with the time that the quorum took.
+        if let Some(timed) = self.timed.take_if(|timed| timed.index < raft.first_unstable()) {
+            let own_ms = turn.now.since(timed.appended_at);
+            let quorum_ms = timed.committed_at.unwrap_or(turn.now).since(timed.appended_at);
+            let is_slow = own_ms > SLOW_FACTOR * quorum_ms + turn.config.tick_ms / 2;
+
+            self.slow_writes = if is_slow {
+                SlowWrites {
+                    count: self.slow_writes.count.saturating_add(1),
+                    took_ms: self.slow_writes.took_ms + own_ms,
+                    last_ended_at: turn.now,
+                }
+            } else {
+                SlowWrites::default()
             };
         }
+
+        // Time the newest entry next, if this turn has appended it.
         let index = raft.last_index();
-        if std::mem::replace(&mut self.last_index, index) < index && self.timed.is_none() {
-            self.timed = Some((index, turn.now, None));
+        if self.last_index < index && self.timed.is_none() {
+            self.timed = Some(TimedWrite { index, appended_at: turn.now, committed_at: None });
         }
+        self.last_index = index;
     }
 }

@@ -11,8 +11,10 @@ use crate::peers::liveness::PeerLiveness;
 #[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct Followers {
     term: Term,
-    /// The commit index at the last tick, and at the one before.
-    committed: (Index, Index),
+    /// The commit index at the last tick.
+    committed: Index,
+    /// The commit index at the tick before. A voter that has reached it counts as caught up.
+    committed_before: Index,
     voters: BTreeMap<NodeId, Follower>,
 }
 
@@ -27,20 +29,22 @@ struct Follower {
 }
 
 impl Followers {
-    /// Returns whether the sender has just run out of space.
+    /// Inspects a peer's message. Returns whether the sender has just run out of space.
     pub(crate) fn observe(&mut self, message: &Message) -> bool {
-        if let Some(report) = Report::read(message).filter(|_| message.term == self.term)
-            && let Some(voter) = self.voters.get_mut(&message.from)
-        {
-            let was_out = voter.report.is_out_of_space;
-            voter.report = report;
-            voter.silent_ticks = Some(0);
-            if report.is_busy || report.condition.is_none() {
-                voter.starved_ticks = 0;
-            }
-            return report.is_out_of_space && !was_out;
+        let Some(report) = Report::read(message) else { return false };
+        if message.term != self.term {
+            return false;
         }
-        false
+        let Some(voter) = self.voters.get_mut(&message.from) else { return false };
+
+        let was_out = voter.report.is_out_of_space;
+        voter.report = report;
+        voter.silent_ticks = Some(0);
+        if report.is_busy || report.condition.is_none() {
+            voter.starved_ticks = 0;
+        }
+
+        report.is_out_of_space && !was_out
     }
 
     pub(crate) fn lacks_space(&self, id: NodeId) -> bool {
@@ -48,31 +52,42 @@ impl Followers {
     }
 
     pub(super) fn tick(&mut self, raft: &RawNode) {
+        // What was known in another term does not count.
         let mut before = std::mem::take(&mut self.voters);
+        if self.term != raft.term() {
+            before.clear();
+        }
+
         for (id, progress) in other_voters(raft) {
-            let old = before.remove(&id).filter(|_| self.term == raft.term()).unwrap_or_default();
+            let old = before.remove(&id).unwrap_or_default();
             let is_starved = progress.matched == old.matched
                 && progress.matched < raft.last_index()
                 && progress.state != ProgressState::Snapshot
                 // A member that was away needs time to receive its first append.
                 && old.silent_ticks.is_some_and(|ticks| ticks < raft.config().election_ticks);
+
             let starved_ticks = if is_starved { old.starved_ticks.saturating_add(1) } else { 0 };
             let matched = progress.matched;
-            let silent_ticks = old.silent_ticks.map(|t| t.saturating_add(1));
+            let silent_ticks = old.silent_ticks.map(|ticks| ticks.saturating_add(1));
             self.voters.insert(id, Follower { matched, silent_ticks, starved_ticks, ..old });
         }
+
         self.term = raft.term();
-        self.committed = (raft.committed(), self.committed.0);
+        self.committed_before = self.committed;
+        self.committed = raft.committed();
     }
 
     pub(super) fn voters(&self, raft: &RawNode, liveness: &PeerLiveness) -> Vec<Voter> {
         let timeout = raft.config().election_ticks;
         let voters = other_voters(raft).map(|(id, progress)| {
-            let known = self.voters.get(&id).filter(|_| self.term == raft.term());
-            let known = known.copied().unwrap_or_default();
+            let known = match self.voters.get(&id) {
+                Some(known) if self.term == raft.term() => *known,
+                _ => Follower::default(),
+            };
             let is_connected = !liveness.is_lost(id);
             let responds = known.silent_ticks.is_some_and(|ticks| ticks <= timeout.div_ceil(2));
             let report = (responds && is_connected).then_some(known.report);
+
             Voter {
                 id,
                 is_connected,
@@ -84,7 +99,7 @@ impl Followers {
                 has_slow_writes: report.is_some_and(|report| report.has_slow_writes),
                 is_solicited: report.is_some_and(|report| report.is_solicited),
                 matched: progress.matched,
-                is_caught_up: progress.matched >= self.committed.1,
+                is_caught_up: progress.matched >= self.committed_before,
                 is_starved: known.starved_ticks > timeout,
             }
         });
@@ -92,7 +107,8 @@ impl Followers {
     }
 }
 
-/// There are none unless this member leads.
+/// The other voters, if this member leads.
 fn other_voters(raft: &RawNode) -> impl Iterator<Item = (NodeId, &Progress)> {
-    raft.progress().filter(|(id, p)| raft.is_leader() && *id != raft.id() && !p.is_learner)
+    raft.progress()
+        .filter(|(id, progress)| raft.is_leader() && *id != raft.id() && !progress.is_learner)
 }

@@ -22,7 +22,7 @@ pub(super) struct Leader {
     pub(super) is_low_on_space: bool,
     /// Whether its writes do not complete, so that it cannot vote.
     pub(super) is_blocked: bool,
-    /// Whether its writes complete for no client, so that no leader would be no worse.
+    /// Whether its writes outlast their requests, so that having no leader would be no worse.
     pub(super) has_timed_out: bool,
     /// Whether it has resigned recently, and leads again.
     pub(super) is_on_probation: bool,
@@ -33,7 +33,7 @@ pub(super) struct Leader {
 pub(super) struct Voter {
     pub(super) id: NodeId,
     pub(super) is_connected: bool,
-    /// `None` if it does not respond. One that responds without a report counts as healthy.
+    /// `None` if it does not respond. A voter that responds without a report counts as healthy.
     pub(super) condition: Option<Condition>,
     /// Whether it has reported a condition in this term, which etcd does not, or ran Norn until it
     /// went down.
@@ -51,10 +51,7 @@ pub(super) struct Voter {
 /// Whether a member takes requests that need the log, and keeps its watch streams. A disk that is
 /// full does not recover by itself, so its clients are not kept waiting.
 pub(super) fn serves_clients(lacks_space: bool, blocked_ticks: u32, election_ticks: u32) -> bool {
-    match lacks_space {
-        true => blocked_ticks <= 1,
-        false => !is_hung(blocked_ticks, election_ticks),
-    }
+    if lacks_space { blocked_ticks <= 1 } else { !is_hung(blocked_ticks, election_ticks) }
 }
 
 /// Whether a stall has lasted for so long that nothing should wait for its end.
@@ -63,15 +60,19 @@ pub(super) fn is_hung(stall_ticks: u32, election_ticks: u32) -> bool {
 }
 
 /// The member for which NOSPACE is raised: one that is out of space, if every quorum has a member
-/// that is, soon will be, or is down. The few writes that are still possible would cost the first
-/// its reserve, without which it could not receive the deletions.
+/// that is out of space, soon will be, or is down. The few writes that are still possible would
+/// cost the full member its reserve, without which it could not receive the deletions.
 pub(super) fn no_space(leader: &Leader, voters: &[Voter]) -> Option<NodeId> {
-    // Such a member may lead next, and would not disarm the alarm.
+    // A voter that does not report may lead next, and would not disarm the alarm.
     if voters.iter().any(|voter| !voter.reports) {
         return None;
     }
-    let others = voters.iter().filter(|voter| voter.is_out_of_space).map(|voter| voter.id);
-    let full = leader.is_out_of_space.then_some(leader.id).into_iter().chain(others).next();
+
+    let full = if leader.is_out_of_space {
+        leader.id
+    } else {
+        voters.iter().find(|voter| voter.is_out_of_space)?.id
+    };
 
     // A full leader may only be cut off from a voter. It resigns, and its successor decides.
     let is_up = |voter: &Voter| voter.is_connected || leader.is_out_of_space;
@@ -79,7 +80,7 @@ pub(super) fn no_space(leader: &Leader, voters: &[Voter]) -> Option<NodeId> {
         |voter: &&Voter| is_up(voter) && !voter.is_out_of_space && !voter.is_low_on_space;
     let spacious = voters.iter().filter(has_space).count()
         + usize::from(!leader.is_out_of_space && !leader.is_low_on_space);
-    full.filter(|_| spacious < quorum(voters.len() + 1))
+    (spacious < quorum(voters.len() + 1)).then_some(full)
 }
 
 /// Whether some quorum responds and has no member that is out of space, and NOSPACE would not be
@@ -93,28 +94,37 @@ pub(super) fn quorum_has_space(leader: &Leader, voters: &[Voter]) -> bool {
 /// Why the leader resigns, and for whom. It does so only for a member in a better condition that
 /// can take over at once, unless it cannot write at all.
 pub(super) fn resignation(leader: &Leader, voters: &[Voter]) -> Option<(Reason, NodeId)> {
+    debug_assert!(voters.iter().all(|voter| voter.id != leader.id), "the leader counts twice");
+
     let needed = quorum(voters.len() + 1);
-    let electors = || voters.iter().filter(|v| v.condition.is_some_and(|c| c < Condition::Stalled));
+    let can_elect =
+        |voter: &&Voter| voter.condition.is_some_and(|condition| condition < Condition::Stalled);
+    let electors = || voters.iter().filter(can_elect);
     let are_appends_lost = electors().filter(|voter| !voter.is_starved).count() + 1 < needed
         && electors().any(|voter| voter.is_starved);
     let fault = if are_appends_lost { Reason::AppendsLost } else { leader.fault? };
+
     if leader.is_blocked && matches!(fault, Reason::DiskStalled | Reason::DiskFull) {
         return Some((fault, successor_of_blocked(leader, voters)?));
     }
+
     // A leader whose appends are lost has the longest log, and votes for no other.
     let can_vote = !leader.is_blocked && !are_appends_lost;
     if electors().count() + usize::from(can_vote) < needed {
         return None;
     }
+
     let worst = match fault {
         Reason::DiskFull => Condition::Slow,
         Reason::DiskStalled => Condition::Full,
         _ => Condition::Healthy,
     };
+
     // A new leader whose appends are lost never learns who has caught up. The member that it picks
     // may be unable to win, so it tries only once per probation.
     let may_guess = are_appends_lost && !leader.is_on_probation;
-    let fit = electors().filter(|v| (v.is_caught_up || may_guess) && v.condition <= Some(worst));
+    let fit = electors()
+        .filter(|voter| (voter.is_caught_up || may_guess) && voter.condition <= Some(worst));
     Some((fault, best(leader.id, fit)?))
 }
 
@@ -130,24 +140,36 @@ fn successor_of_blocked(leader: &Leader, voters: &[Voter]) -> Option<NodeId> {
     let responding = || voters.iter().filter(can_vote).filter(|voter| voter.condition.is_some());
     let all = voters.iter().filter(can_vote).count();
     let heard = responding().count();
+
     // A voter that the leader cannot reach may reach the others.
     let is_solicited = responding().any(|voter| voter.is_solicited);
     let count = if leader.has_timed_out { all } else { all.min(heard + usize::from(is_solicited)) };
-    best(leader.id, responding()).filter(|_| count >= quorum(voters.len() + 1))
+    if count < quorum(voters.len() + 1) {
+        return None;
+    }
+
+    best(leader.id, responding())
 }
 
-/// A leader that stops hands over to any member that can lead, because it is better than none.
+/// A leader that stops hands over to any member that can lead, which is better than no leader.
 pub(super) fn successor_at_shutdown(leader: NodeId, voters: &[Voter]) -> Option<NodeId> {
     let can_lead =
         |voter: &&Voter| voter.is_connected && voter.condition != Some(Condition::Stalled);
     best(leader, voters.iter().filter(can_lead))
 }
 
-/// Among equals it is the next ID after the leader's, in a cycle, so that every member is tried.
+/// The best successor. Among equals it is the next ID after the leader's, in a cycle, so that every
+/// member is tried.
 fn best<'a>(leader: NodeId, voters: impl Iterator<Item = &'a Voter>) -> Option<NodeId> {
-    let rank = |v: &&Voter| {
-        let distance = v.id.0.wrapping_sub(leader.0);
-        (v.condition.is_none(), !v.is_caught_up, v.condition, Reverse(v.matched), distance)
+    let rank = |voter: &&Voter| {
+        let distance = voter.id.0.wrapping_sub(leader.0);
+        (
+            voter.condition.is_none(),
+            !voter.is_caught_up,
+            voter.condition,
+            Reverse(voter.matched),
+            distance,
+        )
     };
     voters.min_by_key(rank).map(|voter| voter.id)
 }

@@ -25,7 +25,7 @@ pub(crate) struct SpaceMonitor {
 
 #[derive(Clone, Copy, Debug, norn_words::Codec)]
 struct Measurement {
-    at: Time,
+    taken_at: Time,
     /// Bytes that were free or preallocated, and not needed for unwritten data.
     usable: u64,
     store_bytes: u64,
@@ -41,13 +41,16 @@ impl SpaceMonitor {
     ) {
         // The space of a file that awaits its removal is neither free nor preallocated.
         if log.work.is_removing() {
-            self.measurement.iter_mut().for_each(|last| last.at = turn.now);
+            if let Some(last) = &mut self.measurement {
+                last.taken_at = turn.now;
+            }
             return;
         }
+
         let usable = free.saturating_add(log.wal.preallocated_bytes());
         let usable = usable.saturating_sub(state.backend.unwritten_bytes() as u64);
         let store_bytes = state.backend.log.size_in_use();
-        self.measurement = Some(Measurement { at: turn.now, usable, store_bytes });
+        self.measurement = Some(Measurement { taken_at: turn.now, usable, store_bytes });
     }
 
     pub(crate) fn is_out(&self) -> bool {
@@ -59,8 +62,8 @@ impl SpaceMonitor {
         self.is_low
     }
 
-    /// `lacks_space`: a required write has just failed. Returns whether the member has run out of
-    /// space since the last call.
+    /// Updates the estimate. `lacks_space` is true if a required write has just failed. Returns
+    /// whether the member has run out of space since the last call.
     pub(crate) fn update<R: Reader>(
         &mut self,
         turn: &Turn,
@@ -69,15 +72,19 @@ impl SpaceMonitor {
         lacks_space: bool,
     ) -> bool {
         // The store is about to change its size without any write.
-        self.measurement.take_if(|_| log.work.install.is_some());
+        if log.work.install.is_some() {
+            self.measurement = None;
+        }
+
         let reserve = turn.config.wal_segment_bytes / RESERVE_DIVISOR;
         // A write that fails is found too late for the alarm's entry, so the space is estimated.
         // The margin keeps a spare segment that is being preallocated from ending the alarm.
         let usable = self.usable_bytes(turn, state).unwrap_or(u64::MAX);
         let is_below = |limit, was_below| usable < limit + if was_below { reserve } else { 0 };
-        // After a restart, only the alarm remembers.
+        // After a restart, only the alarm shows that the member was out of space.
         let is_used_up = is_below(reserve, self.is_out || state.alarms.has_no_space());
         self.is_low = is_below(turn.config.wal_segment_bytes, self.is_low);
+
         // Another process may have taken the space since the measurement.
         let is_at_limit = || {
             let unwritten = state.backend.unwritten_bytes();
@@ -86,12 +93,18 @@ impl SpaceMonitor {
                 || log.wal.preallocated_bytes() < reserve + unwritten as u64
                 || log.work.wal_waits_for_space()
         };
-        let is_out = is_used_up || (lacks_space && is_at_limit());
-        !std::mem::replace(&mut self.is_out, is_out) && is_out
+        let was_out = self.is_out;
+        self.is_out = is_used_up || (lacks_space && is_at_limit());
+
+        self.is_out && !was_out
     }
 
     fn usable_bytes<R: Reader>(&self, turn: &Turn, state: &State<R>) -> Option<u64> {
-        let last = self.measurement.filter(|it| turn.now.since(it.at) < MEASUREMENT_VALID_MS)?;
+        let last = self.measurement?;
+        if turn.now.since(last.taken_at) >= MEASUREMENT_VALID_MS {
+            return None;
+        }
+
         // Whatever the store has gained since, the WAL has too.
         let growth = state.backend.log.size_in_use().saturating_sub(last.store_bytes);
         Some(last.usable.saturating_sub(2 * growth))

@@ -28,18 +28,24 @@ fn decide(members: &str, request: &str, change: fn(&mut Leader)) -> Result<JoinS
         name: "n".to_owned(),
         ..Member::default()
     };
-    let (removed, words): (Vec<_>, Vec<_>) = members.split(' ').partition(|it| it.contains('!'));
+
+    let (removed, words): (Vec<_>, Vec<_>) =
+        members.split(' ').partition(|word| word.contains('!'));
     let removed = removed.into_iter().map(|word| member(word).id).collect();
     let connected = words.iter().filter(|word| !word.contains('-'));
+    let runs_etcd = words.iter().filter(|word| word.contains('='));
+    let matched = |word: &str| if word.contains('<') { COMMIT - 1 } else { COMMIT };
+
     let mut leader = Leader {
         members: &Members::new(words.iter().map(|word| member(word)), removed),
         can_change: true,
         is_downgrading: false,
         learners_max: 1,
-        may_run_etcd: words.iter().filter(|w| w.contains('=')).map(|w| member(w).id).collect(),
-        connected: connected.map(|w| (member(w).id, COMMIT - u64::from(w.contains('<')))).collect(),
+        may_run_etcd: runs_etcd.map(|word| member(word).id).collect(),
+        connected: connected.map(|word| (member(word).id, matched(word))).collect(),
     };
     change(&mut leader);
+
     let Member { id, peer_urls, .. } = member(request);
     leader.decide(&JoinRequest::new(id, peer_urls, COMMIT))
 }
@@ -82,8 +88,11 @@ fn step_follows_from_the_members() {
         ("aA bB cC dD eE fF gG- hH", "xG", Err(TooManyVoters)),
     ] {
         assert_eq!(decide(members, request, |_| {}), expected, "{request} joins {members}");
-        assert_eq!(decide(members, request, |it| it.can_change = false), Err(Busy));
-        assert_eq!(decide(members, request, |it| it.is_downgrading = true), Err(Downgrading));
+        assert_eq!(decide(members, request, |leader| leader.can_change = false), Err(Busy));
+        assert_eq!(
+            decide(members, request, |leader| leader.is_downgrading = true),
+            Err(Downgrading)
+        );
     }
 }
 
@@ -91,6 +100,7 @@ fn step_follows_from_the_members() {
 fn earlier_versions_read_the_context_of_a_replacement() {
     let predecessor = Member { id: 1, peer_urls: vec!["http://a:1".into()], ..Member::default() };
     let json = go_json(&Replacement { predecessor, successor: u64::MAX });
+
     assert_eq!(ChangeContext::read(json.as_bytes()).unwrap().member.id, 1);
     assert_eq!(serde_json::from_str::<Replacement>(&json).unwrap().successor, u64::MAX);
 }

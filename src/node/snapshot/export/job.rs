@@ -138,7 +138,9 @@ impl ExportJob {
             }
             Stage::Streaming(stream) => {
                 let part = stream.part(turn.now, self.content.step(backend, records_max)?);
-                turn.out.exports.extend(part.map(|part| (self.file.clone(), part)));
+                if let Some(part) = part {
+                    turn.out.exports.push((self.file.clone(), part));
+                }
             }
             Stage::File { .. } => {
                 let runs = self.content.step(backend, records_max)?;

@@ -11,9 +11,10 @@ fn exchange(world: &mut TestCluster, is_lost: impl Fn(&Message) -> bool) -> Vec<
     let mut kinds = Vec::new();
     while let Some(message) = world.network.front() {
         kinds.push(message.kind);
-        match is_lost(message) {
-            true => _ = world.network.pop_front(),
-            false => _ = world.deliver(),
+        if is_lost(message) {
+            world.network.pop_front();
+        } else {
+            world.deliver();
         }
     }
     kinds
@@ -23,6 +24,7 @@ fn exchange(world: &mut TestCluster, is_lost: impl Fn(&Message) -> bool) -> Vec<
 fn put_takes_three_messages_per_follower() {
     use MessageKind::{App, AppResp};
     let (mut world, leader, followers) = cluster(3, |_| {});
+
     world.start_call(leader, Method::Put, &put_request("k", "v"));
     assert_eq!(exchange(&mut world, |_| false), [App, App, AppResp, AppResp, App, App]);
     for follower in followers {
@@ -34,11 +36,13 @@ fn put_takes_three_messages_per_follower() {
 fn lost_acknowledgement_is_repeated_for_a_probe() {
     for loses_commit in [false, true] {
         let (mut world, leader, followers) = cluster(3, |_| {});
+
         world.start_call(leader, Method::Put, &put_request("k", "v"));
         exchange(&mut world, |message| {
             let is_commit = message.to.0 == followers[0] && message.entries.is_empty();
             message.from.0 == followers[0] || (loses_commit && is_commit)
         });
+
         world.run(2 * world.configs[&leader].tick_ms);
         let raft = world.node(leader).raft();
         assert!(raft.progress().all(|(_, progress)| progress.matched == raft.last_index()));

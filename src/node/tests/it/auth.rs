@@ -37,6 +37,7 @@ fn add_role(
 ) {
     let request = pb::AuthRoleAddRequest { name: name.to_owned() };
     world.call::<pb::AuthRoleAddResponse>(id, Method::Auth(AuthCall::RoleAdd), &request).unwrap();
+
     let perm = Permission { perm_type: kind.into(), key: bytes(key), range_end: bytes(end) };
     let request = pb::AuthRoleGrantPermissionRequest { name: name.to_owned(), perm: Some(perm) };
     let method = Method::Auth(AuthCall::RoleGrantPermission);
@@ -54,6 +55,7 @@ fn authenticate(world: &mut TestCluster, id: u64, name: &str) -> Credentials {
     let simple_token = format!("{:a>16}", name);
     let name = name.to_owned();
     let request = pb::InternalAuthenticateRequest { name, simple_token, password: String::new() };
+
     let before = std::mem::replace(&mut world.credentials, Credentials::Server);
     let method = Method::Auth(AuthCall::Authenticate);
     let reply = world.call::<pb::AuthenticateResponse>(id, method, &request).unwrap();
@@ -66,10 +68,12 @@ fn cluster_with_auth(count: u64, tune: impl Fn(&mut Config)) -> (TestCluster, u6
     use permission::Type::{Read, Write};
     let mut world = TestCluster::new(count, tune);
     let leader = world.run_until_serving();
+
     assert_eq!(enable_auth(&mut world, leader), Err(Error::RootUserNotExist));
     add_user(&mut world, leader, "root").unwrap();
     assert_eq!(enable_auth(&mut world, leader), Err(Error::RootRoleNotExist));
     grant_role(&mut world, leader, "root", "root").unwrap();
+
     add_user(&mut world, leader, "alice").unwrap();
     assert_eq!(add_user(&mut world, leader, "alice"), Err(Error::UserAlreadyExist));
     add_role(&mut world, leader, "writer", Write, "a", "c");
@@ -77,6 +81,7 @@ fn cluster_with_auth(count: u64, tune: impl Fn(&mut Config)) -> (TestCluster, u6
     grant_role(&mut world, leader, "alice", "writer").unwrap();
     grant_role(&mut world, leader, "alice", "reader").unwrap();
     assert_eq!(grant_role(&mut world, leader, "alice", "nobody"), Err(Error::RoleNotFound));
+
     enable_auth(&mut world, leader).unwrap();
     (world, leader)
 }
@@ -95,15 +100,18 @@ fn permissions_limit_reads_and_writes() {
     let (mut world, id) = cluster_with_auth(1, |_| {});
     assert_eq!(try_put(&mut world, id, &put_request("a", "1")), Err(Error::UserEmpty));
     assert_eq!(count_keys(&mut world, id, "a", ""), Err(Error::UserEmpty));
+
     world.credentials = authenticate(&mut world, id, "alice");
     assert_eq!(try_put(&mut world, id, &put_request("a", "1")), Ok(()));
     assert_eq!(try_put(&mut world, id, &put_request("c", "1")), Err(Error::PermissionDenied));
     assert_eq!(count_keys(&mut world, id, "b", "e"), Ok(0));
     assert_eq!(count_keys(&mut world, id, "a", "e"), Err(Error::PermissionDenied));
+
     let serializable =
         pb::RangeRequest { key: bytes("a"), serializable: true, ..Default::default() };
     let reply = world.call::<pb::RangeResponse>(id, Method::Range, &serializable);
     assert_eq!(reply, Err(Error::PermissionDenied));
+
     // Returning the previous value requires read permission.
     let prev_kv = |key| pb::PutRequest { prev_kv: true, ..put_request(key, "2") };
     assert_eq!(try_put(&mut world, id, &prev_kv("a")), Err(Error::PermissionDenied));
@@ -124,6 +132,7 @@ fn txn_requires_permissions_for_both_branches() {
         request: Some(pb::request_op::Request::RequestPut(put_request(key, "v"))),
     };
     world.credentials = authenticate(&mut world, id, "alice");
+
     let mut txn = |success: &[&'static str], failure: &[&'static str], compared: Option<&str>| {
         let compare = compared.map(|key| pb::Compare { key: bytes(key), ..Default::default() });
         let request = pb::TxnRequest {
@@ -133,6 +142,7 @@ fn txn_requires_permissions_for_both_branches() {
         };
         world.call::<pb::TxnResponse>(id, Method::Txn, &request).map(|reply| reply.succeeded)
     };
+
     assert_eq!(txn(&["a"], &["b"], None), Ok(true));
     assert_eq!(txn(&["a"], &["c"], None), Err(Error::PermissionDenied));
     assert_eq!(txn(&["c"], &["a"], None), Err(Error::PermissionDenied));
@@ -147,22 +157,28 @@ fn lease_operations_require_write_access_to_its_keys() {
     let grant = pb::LeaseGrantRequest { ttl: 10, id: 7 };
     let refused = world.call::<pb::LeaseGrantResponse>(id, Method::LeaseGrant, &grant);
     assert_eq!(refused, Err(Error::UserEmpty));
+
     let alice = authenticate(&mut world, id, "alice");
     let root = authenticate(&mut world, id, "root");
     world.credentials = alice.clone();
     world.call::<pb::LeaseGrantResponse>(id, Method::LeaseGrant, &grant).unwrap();
     let leased = |key| pb::PutRequest { lease: 7, ..put_request(key, "v") };
     try_put(&mut world, id, &leased("a")).unwrap();
+
     world.credentials = root.clone();
     try_put(&mut world, id, &leased("x")).unwrap();
+
     world.credentials = alice;
     assert_eq!(try_put(&mut world, id, &leased("b")), Err(Error::PermissionDenied));
+
     let renew = pb::LeaseKeepAliveRequest { id: 7 };
     let renewed = world.call::<pb::LeaseKeepAliveResponse>(id, Method::LeaseKeepAlive, &renew);
     assert_eq!(renewed, Err(Error::PermissionDenied));
+
     let revoke = pb::LeaseRevokeRequest { id: 7 };
     let revoked = world.call::<pb::LeaseRevokeResponse>(id, Method::LeaseRevoke, &revoke);
     assert_eq!(revoked, Err(Error::PermissionDenied));
+
     // The server still revokes the lease when it expires.
     world.credentials = root;
     world.run_until("the lease has ended", |world| world.node(id).lessor().is_empty());
@@ -178,11 +194,13 @@ fn admin_calls_require_root() {
         let method = Method::Auth(AuthCall::UserGet);
         world.call::<pb::AuthUserGetResponse>(id, method, &request).map(|reply| reply.roles)
     };
+
     assert_eq!(add_user(&mut world, id, "bob"), Err(Error::UserEmpty));
     world.credentials = alice.clone();
     assert_eq!(add_user(&mut world, id, "bob"), Err(Error::PermissionDenied));
     assert_eq!(roles(&mut world, "alice"), Ok(vec!["reader".to_owned(), "writer".to_owned()]));
     assert_eq!(roles(&mut world, "root"), Err(Error::PermissionDenied));
+
     for method in [Method::Compact, Method::MemberAdd, Method::Defragment, Method::Export] {
         let token = world.start_call_bytes(id, method, bytes(""));
         let reply = world.wait_for_response::<pb::CompactionResponse>(id, token);
@@ -194,8 +212,10 @@ fn admin_calls_require_root() {
     let method = Method::Auth(AuthCall::UserDelete);
     let deleted = world.call::<pb::AuthUserDeleteResponse>(id, method, &delete);
     assert_eq!(deleted, Err(Error::InvalidAuthMgmt));
+
     let delete = pb::AuthUserDeleteRequest { name: "alice".to_owned() };
     world.call::<pb::AuthUserDeleteResponse>(id, method, &delete).unwrap();
+
     world.credentials = alice;
     assert_eq!(
         count_keys(&mut world, id, "b", ""),
@@ -207,11 +227,13 @@ fn admin_calls_require_root() {
 #[test]
 fn watch_permission_is_checked_only_at_creation() {
     let (mut world, id) = cluster_with_auth(1, |_| {});
-    let by = authenticate(&mut world, id, "alice");
+    let alice = authenticate(&mut world, id, "alice");
     let stream = StreamId(1);
-    world.input(id, NodeInput::WatchOpen { stream, credentials: by });
+
+    world.input(id, NodeInput::WatchOpen { stream, credentials: alice });
     world.input(id, NodeInput::WatchRequest { stream, body: watch_request("a", "", 0) });
     world.input(id, NodeInput::WatchRequest { stream, body: watch_request("b", "", 0) });
+
     let responses = world.take_watch_responses(id);
     let refused = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
     assert_eq!((responses[0].canceled, &*responses[0].cancel_reason), (true, refused));
@@ -222,6 +244,7 @@ fn watch_permission_is_checked_only_at_creation() {
     let revoke = pb::AuthRoleDeleteRequest { role: "reader".to_owned() };
     let method = Method::Auth(AuthCall::RoleDelete);
     world.call::<pb::AuthRoleDeleteResponse>(id, method, &revoke).unwrap();
+
     try_put(&mut world, id, &put_request("b", "v")).unwrap();
     assert_eq!(world.take_watch_responses(id).last().unwrap().events.len(), 1);
 }
@@ -233,17 +256,20 @@ fn token_is_valid_on_every_member_until_it_idles_out() {
     let token = authenticate(&mut world, leader, "alice");
     world.credentials = token.clone();
     assert_eq!(count_keys(&mut world, other, "b", ""), Ok(0));
+
     // A token that is used on only one member expires on the others.
     for _ in 0..4 {
         world.run(1_000);
         assert_eq!(count_keys(&mut world, leader, "b", ""), Ok(0));
     }
     assert_eq!(count_keys(&mut world, other, "b", ""), Err(Error::InvalidAuthToken));
+
     // A restart drops tokens but keeps users.
     world.crash(leader, 1);
     world.start(leader);
     world.run_until_serving();
     assert_eq!(count_keys(&mut world, leader, "b", ""), Err(Error::InvalidAuthToken));
+
     world.credentials = authenticate(&mut world, leader, "alice");
     assert_eq!(count_keys(&mut world, leader, "b", ""), Ok(0));
     assert_eq!(count_keys(&mut world, leader, "a", ""), Err(Error::PermissionDenied));
@@ -282,15 +308,18 @@ fn install_snapshot_with_token(change: fn(&mut TestCluster, u64)) -> (TestCluste
     let alice = authenticate(&mut world, leader, "alice");
     world.credentials = alice.clone();
     assert_eq!(count_keys(&mut world, lagging, "b", ""), Ok(0));
+
     let others: Vec<u64> = world.nodes.keys().copied().filter(|id| *id != lagging).collect();
     world.blocked_links.extend(others.iter().flat_map(|id| [(*id, lagging), (lagging, *id)]));
     change(&mut world, leader);
     for i in 0..300 {
         try_put(&mut world, leader, &put_request("b", &i.to_string())).unwrap();
     }
+
     // The entries that the member needs are no longer in any log, so it gets a snapshot.
     let applied = world.node(lagging).applied();
     assert!(others.iter().all(|id| world.node(*id).raft().storage().first_index().0 > applied + 1));
+
     world.blocked_links.clear();
     world.run_until("the snapshot", |world| world.node(lagging).applied() > applied + 200);
     world.run_until_serving();
@@ -307,11 +336,13 @@ fn member_waits_for_a_token_from_an_unapplied_entry() {
     let to = (late, leader);
     world.blocked_links.extend([from, to]);
     world.credentials = authenticate(&mut world, leader, "alice");
+
     let serializable =
         pb::RangeRequest { key: bytes("b"), serializable: true, ..Default::default() };
     let pending = world.start_call(late, Method::Range, &serializable);
     world.run(100);
     assert!(!world.nodes[&late].outputs.replies.contains_key(&pending), "it cannot know yet");
+
     world.blocked_links.clear();
     assert!(world.wait_for_response::<pb::RangeResponse>(late, pending).is_ok());
 }
@@ -322,6 +353,7 @@ fn token_from_beyond_the_log_is_rejected_before_the_client_times_out() {
     for size in [1, 3] {
         let (mut world, _) = cluster_with_auth(size, |_| {});
         world.credentials = Credentials::Token("abcdefghijklmnop.99999999".into());
+
         for id in world.nodes.keys().copied().collect::<Vec<_>>() {
             let pending = world.start_call(id, Method::Put, &put_request("b", "v"));
             world.run(100);
@@ -338,6 +370,7 @@ fn permissions_are_checked_at_apply_time() {
     let (mut world, id) = cluster_with_auth(1, |_| {});
     let alice = authenticate(&mut world, id, "alice");
     let root = authenticate(&mut world, id, "root");
+
     let running = world.nodes.get_mut(&id).unwrap();
     let now = world.now;
     let revoke =
@@ -358,8 +391,12 @@ fn permissions_are_checked_at_apply_time() {
             credentials: alice,
         },
     ];
+
     running.host.run_turn(now, inputs, &mut running.outputs);
-    world.run_until("both have a response", |w| w.nodes[&id].outputs.replies.contains_key(&second));
+    world.run_until("both have a response", |world| {
+        world.nodes[&id].outputs.replies.contains_key(&second)
+    });
+
     let replies = &world.nodes[&id].outputs.replies;
     assert!(replies[&first].is_ok());
     assert_eq!(replies[&second], Err(Error::AuthOldRevision));

@@ -22,11 +22,12 @@ fn followers(world: &TestCluster, leader: u64) -> Vec<u64> {
 }
 
 fn run_until_converged(world: &mut TestCluster) {
-    world.run_until("all nodes applied the same", |w| {
-        let mut applied = w.nodes.keys().map(|id| w.node(*id).applied());
+    world.run_until("all nodes applied the same", |world| {
+        let mut applied = world.nodes.keys().map(|id| world.node(*id).applied());
         let first = applied.next();
         applied.all(|other| Some(other) == first)
     });
+
     let ids: Vec<u64> = world.nodes.keys().copied().collect();
     let mut hashes = Vec::new();
     for id in ids {
@@ -40,6 +41,7 @@ fn run_until_converged(world: &mut TestCluster) {
 fn peer_messages_from_self_or_local_threads_are_ignored() {
     let (mut world, leader) = three_node_cluster();
     let before = world.node(leader).raft().status();
+
     for (from, kind) in [
         (NodeId::LOCAL_APPLY_THREAD, MessageKind::StorageApplyResp),
         (NodeId::LOCAL_APPEND_THREAD, MessageKind::StorageAppendResp),
@@ -51,7 +53,9 @@ fn peer_messages_from_self_or_local_threads_are_ignored() {
         let message = Message::new(kind, NodeId(leader));
         world.input(leader, NodeInput::Message(Message { from, term, entries, ..message }));
     }
+
     assert_eq!(world.node(leader).raft().status(), before);
+
     // A proposal that this member forwarded to an earlier leader may come back once it is the
     // leader itself.
     let from = NodeId(leader);
@@ -65,12 +69,14 @@ fn peer_messages_from_self_or_local_threads_are_ignored() {
 fn writes_through_any_member_are_read_through_any_other() {
     let (mut world, leader) = three_node_cluster();
     let ids: Vec<u64> = world.nodes.keys().copied().collect();
+
     for (i, id) in ids.iter().enumerate() {
         world.put(*id, "k", &i.to_string());
         for other in &ids {
             assert_eq!(world.get(*other, "k"), Some(i.to_string()));
         }
     }
+
     assert_eq!(world.leader(), Some(leader));
     run_until_converged(&mut world);
 }
@@ -81,18 +87,21 @@ fn new_leader_has_all_committed_writes() {
     for i in 0..30 {
         world.put(leader, &format!("k{i}"), "v");
     }
+
     world.crash(leader, 5);
     let others = followers(&world, leader);
-    world.run_until("a new leader", |w| {
-        let led_by = |id: &u64| w.node(*id).raft().leader().0;
-        w.nodes.keys().all(|id| led_by(id) != 0 && led_by(id) != leader)
+    world.run_until("a new leader", |world| {
+        let led_by = |id: &u64| world.node(*id).raft().leader().0;
+        world.nodes.keys().all(|id| led_by(id) != 0 && led_by(id) != leader)
     });
+
     for i in 0..30 {
         assert_eq!(world.get(others[0], &format!("k{i}")).as_deref(), Some("v"));
     }
     world.put(others[1], "k0", "new");
+
     world.start(leader);
-    world.run_until("the old leader follows", |w| w.node(leader).has_leader());
+    world.run_until("the old leader follows", |world| world.node(leader).has_leader());
     assert_eq!(world.get(leader, "k0").as_deref(), Some("new"));
     run_until_converged(&mut world);
 }
@@ -101,23 +110,28 @@ fn new_leader_has_all_committed_writes() {
 fn partitioned_leader_fails_writes_and_reads() {
     let (mut world, leader) = three_node_cluster();
     world.put(leader, "k", "before");
+
     for other in followers(&world, leader) {
         world.blocked_links.insert((leader, other));
         world.blocked_links.insert((other, leader));
     }
+
     let write = world.start_call(leader, Method::Put, &put_request("k", "lost"));
     let read = world.start_call(
         leader,
         Method::Range,
         &pb::RangeRequest { key: "k".into(), ..Default::default() },
     );
+
     let other = followers(&world, leader)[0];
-    world.run_until("another leader", |w| w.leader().is_some_and(|id| id != leader));
+    world.run_until("another leader", |world| world.leader().is_some_and(|id| id != leader));
     world.put(other, "k", "after");
+
     let lost = world.wait_for_response::<pb::PutResponse>(leader, write);
     assert!(lost.is_err(), "{lost:?}");
     let stale = world.wait_for_response::<pb::RangeResponse>(leader, read);
     assert!(stale.is_err(), "{stale:?}");
+
     world.blocked_links.clear();
     world.run(2_000);
     assert_eq!(world.get(leader, "k").as_deref(), Some("after"));
@@ -130,10 +144,12 @@ fn partitioned_leader_fails_writes_and_reads() {
 fn stalled_follower_holds_writes_until_it_hears_from_the_leader() {
     let (mut world, leader) = three_node_cluster();
     let follower = followers(&world, leader)[0];
+
     world.now = world.now + 7_000;
     world.blocked_links.insert((follower, leader));
     let write = world.start_call(follower, Method::Put, &put_request("k", "waits"));
     world.deliver_all();
+
     world.blocked_links.clear();
     let written = world.wait_for_response::<pb::PutResponse>(follower, write);
     assert!(written.is_ok(), "{written:?}");
@@ -144,12 +160,15 @@ fn lagging_member_receives_a_snapshot() {
     let (mut world, leader) = three_node_cluster();
     let behind = followers(&world, leader)[0];
     world.crash(behind, 1);
+
     for i in 0..300 {
         world.put(leader, &format!("k{}", i % 40), &"v".repeat(i % 90));
     }
+
     world.start(behind);
     run_until_converged(&mut world);
     assert_eq!(world.get(behind, "k1"), world.get(leader, "k1"));
+
     // The state is as durable as if the member had applied every entry.
     world.crash(behind, 2);
     world.start(behind);
@@ -162,21 +181,26 @@ fn database_received_before_a_crash_is_removed_when_it_cannot_be_sent_again() {
     let (mut world, leader) = three_node_cluster();
     let behind = followers(&world, leader)[0];
     world.crash(behind, 1);
+
     let file = FileName::new("member/snap/0000000000000064.snap.db");
     let mut disk = world.disks[&behind].clone();
     let older = FileName::new("member/snap/0000000000000063.snap.db");
     for file in [file.clone(), older.clone()] {
         disk.execute(&DiskOp::Create { file }).unwrap();
     }
+
     for i in 0..300 {
         world.put(leader, &format!("k{}", i % 40), "v");
     }
+
     world.start(behind);
     assert_eq!(disk.len(&older).unwrap(), None);
+
     // The member hears the leader, which cannot learn that it needs a snapshot.
     world.blocked_links.insert((behind, leader));
     world.run(500);
     assert!(disk.len(&file).unwrap().is_some());
+
     world.blocked_links.clear();
     run_until_converged(&mut world);
     assert_eq!(disk.len(&file).unwrap(), None);
@@ -189,10 +213,12 @@ pub fn add_learner(world: &mut TestCluster, leader: u64) -> u64 {
         world.input(leader, NodeInput::PeerActive { peer: from, is_active: true });
     }
     world.run(6_000);
+
     let add = pb::MemberAddRequest { peer_ur_ls: vec!["http://n4:2380".into()], is_learner: true };
     let added: pb::MemberAddResponse = world.call(leader, Method::MemberAdd, &add).unwrap();
     assert_eq!(added.members.len(), 4);
     let member_id = added.member.unwrap().id;
+
     let mut config = Config::new("n4", "http://n4:2380");
     config.start =
         Start::Join { cluster_id: world.node(leader).cluster_id(), member_id, members: Vec::new() };
@@ -205,10 +231,12 @@ fn members_are_added_promoted_and_removed() {
     let (mut world, leader) = three_node_cluster();
     let others = followers(&world, leader);
     let learner = add_learner(&mut world, leader);
+
     let second =
         pb::MemberAddRequest { peer_ur_ls: vec!["http://n5:2380".into()], is_learner: true };
     let error = world.call::<pb::MemberAddResponse>(leader, Method::MemberAdd, &second);
     assert_eq!(error.unwrap_err(), Error::TooManyLearners);
+
     run_until_converged(&mut world);
     let refused = world.call::<pb::RangeResponse>(
         learner,
@@ -216,10 +244,12 @@ fn members_are_added_promoted_and_removed() {
         &pb::RangeRequest { key: "k".into(), ..Default::default() },
     );
     assert_eq!(refused.unwrap_err(), Error::NotSupportedForLearner);
+
     let promote = pb::MemberPromoteRequest { id: learner };
     let _: pb::MemberPromoteResponse = world.call(leader, Method::MemberPromote, &promote).unwrap();
     world.run(500);
     world.put(learner, "from", "four");
+
     let remove = pb::MemberRemoveRequest { id: others[0] };
     let removed: pb::MemberRemoveResponse =
         world.call(leader, Method::MemberRemove, &remove).unwrap();
@@ -236,6 +266,7 @@ fn appends_to_a_learner_are_batched() {
     let learner = add_learner(&mut world, leader);
     run_until_converged(&mut world);
     world.run(1_000);
+
     let matched = |world: &TestCluster, id: u64| {
         let mut all = world.node(leader).raft().progress();
         all.find(|(member, _)| member.0 == id).unwrap().1.matched.0
@@ -253,12 +284,14 @@ fn appends_to_a_learner_are_batched() {
             );
         }
     };
+
     let before = matched(&world, learner);
     for i in 0..20 {
         put_all(&mut world, &[i.to_string()]);
     }
     assert_eq!(matched(&world, leader), before + 20);
     assert_eq!(matched(&world, learner), before, "no time has passed");
+
     world.run(20);
     assert_eq!(matched(&world, learner), before + 20);
 
@@ -275,6 +308,7 @@ fn a_learner_catches_up_twice_as_fast_as_the_log_grows() {
     let learner = add_learner(&mut world, leader);
     run_until_converged(&mut world);
     world.run(1_000);
+
     let value = "v".repeat(10 * KB);
     let put_some = |world: &mut TestCluster, values: usize| {
         for _ in 0..values {
@@ -282,9 +316,11 @@ fn a_learner_catches_up_twice_as_fast_as_the_log_grows() {
             world.deliver_all();
         }
     };
-    let behind = |w: &TestCluster| w.node(leader).applied() - w.node(learner).applied();
+    let behind = |world: &TestCluster| world.node(leader).applied() - world.node(learner).applied();
+
     put_some(&mut world, 400);
     assert!((390..400).contains(&behind(&world)), "no time has passed");
+
     // Returns how many values the learner receives while the log grows by `values` every 10 ms, six
     // times.
     let gets = |world: &mut TestCluster, values: usize| {
@@ -296,10 +332,12 @@ fn a_learner_catches_up_twice_as_fast_as_the_log_grows() {
         }
         world.node(learner).applied() - before
     };
+
     // The learner first received a megabyte, because the log had grown by four.
     assert_eq!(gets(&mut world, 1), 16, "10 kB, and 16 KiB more");
     assert_eq!(gets(&mut world, 10), 120, "as much again");
     assert!(behind(&world) > 150);
+
     world.max_bytes_per_turn.clear();
     world.run(200);
     let most = world.max_bytes_per_turn[&(leader, learner)] / KB;
@@ -313,11 +351,13 @@ fn promotion_flushes_batched_appends() {
     let learner = add_learner(&mut world, leader);
     run_until_converged(&mut world);
     world.run(1_000);
+
     world.start_call(leader, Method::Put, &put_request("k", "waits"));
     world.deliver_all();
     let promote = pb::MemberPromoteRequest { id: learner };
     let promoted = world.start_call(leader, Method::MemberPromote, &promote);
     world.deliver_all();
+
     world.start_call(leader, Method::Put, &put_request("k", "is sent at once"));
     let state = |world: &TestCluster| {
         let mut all = world.node(leader).raft().progress();
@@ -326,6 +366,7 @@ fn promotion_flushes_batched_appends() {
     while world.deliver() {
         assert_eq!(state(&world), ProgressState::Replicate, "nothing seems lost");
     }
+
     let _: pb::MemberPromoteResponse = world.wait_for_response(leader, promoted).unwrap();
     world.run(20);
     run_until_converged(&mut world);
@@ -335,9 +376,11 @@ fn promotion_flushes_batched_appends() {
 fn leadership_moves_on_request() {
     let (mut world, leader) = three_node_cluster();
     let target = followers(&world, leader)[1];
+
     let request = pb::MoveLeaderRequest { target_id: target };
     let _: pb::MoveLeaderResponse = world.call(leader, Method::MoveLeader, &request).unwrap();
     assert_eq!(world.leader(), Some(target));
+
     let error = world.call::<pb::MoveLeaderResponse>(leader, Method::MoveLeader, &request);
     assert_eq!(error.unwrap_err(), Error::NotLeader);
 }
@@ -348,6 +391,7 @@ fn lease_calls_wait_for_a_slow_leader_to_catch_up() {
     let mut world = TestCluster::new(3, |config| config.election_ticks = 50);
     let leader = world.run_until_serving();
     let follower = followers(&world, leader)[0];
+
     world.disks[&leader].defer(true);
     let grant = pb::LeaseGrantRequest { id: 7, ttl: 600 };
     let _: pb::LeaseGrantResponse = world.call(follower, Method::LeaseGrant, &grant).unwrap();
@@ -380,6 +424,7 @@ fn interrupted_bootstrap_is_repeated() {
     let whole = TestCluster::new(3, |config| config.wal_segment_bytes = 8 << 10);
     let id = whole.nodes.keys().copied().next().unwrap();
     let config = whole.configs[&id].clone();
+
     let mut disk = MemDisk::new();
     disk.defer(true);
     let reader = disk.clone();
@@ -387,6 +432,7 @@ fn interrupted_bootstrap_is_repeated() {
     let mut host = Host::new(node, disk.clone());
     host.run_turn(whole.now, [NodeInput::Wake], &mut NodeOutputs::default());
     assert!(disk.step(DiskQueue::Log), "the initial members are being written");
+
     for mut image in disk.crash_images() {
         let reader = image.clone();
         let node = Node::open(&mut image, reader, config.clone(), whole.now).unwrap();
@@ -404,9 +450,11 @@ fn checkpoints_are_staggered_across_members() {
         config.snapshots_max = 1000;
     });
     let leader = world.run_until_serving();
+
     for i in 0..400 {
         world.put(leader, "key", &i.to_string());
     }
+
     let mut taken = Vec::new();
     for (id, disk) in &world.disks {
         let files = disk.list(&FileName::new("member/snap")).unwrap();
@@ -414,6 +462,7 @@ fn checkpoints_are_staggered_across_members() {
         taken.extend(indexes.map(|(_, index)| (u64::from_str_radix(index, 16).unwrap(), *id)));
     }
     taken.sort_unstable();
+
     // Each member takes one checkpoint in a hundred entries.
     assert!((10..=13).contains(&taken.len()), "{taken:?}");
     for pair in taken.windows(2) {
@@ -427,14 +476,17 @@ fn a_membership_change_waits_for_a_leader_as_long_as_its_caller_does() {
     let (mut world, leader) = three_node_cluster();
     let member = followers(&world, leader)[0];
     let other = followers(&world, leader)[1];
+
     world.crash(leader, 7);
     world.blocked_links.insert((member, other));
     world.blocked_links.insert((other, member));
-    world.run_until("no leader", |w| !w.node(member).has_leader());
+    world.run_until("no leader", |world| !world.node(member).has_leader());
+
     let update = |url: &str| pb::MemberUpdateRequest { id: leader, peer_ur_ls: vec![url.into()] };
     let cancelled = world.start_call(member, Method::MemberUpdate, &update("http://early:1"));
     let waits = world.start_call(member, Method::MemberUpdate, &update("http://late:1"));
     world.run(20_000);
+
     world.input(member, NodeInput::DeadlineExceeded { id: cancelled });
     let response = world.wait_for_response::<pb::MemberUpdateResponse>(member, cancelled);
     // The change never reached a leader, so the client may safely retry.
@@ -443,7 +495,7 @@ fn a_membership_change_waits_for_a_leader_as_long_as_its_caller_does() {
     world.blocked_links.clear();
     let members =
         world.wait_for_response::<pb::MemberUpdateResponse>(member, waits).unwrap().members;
-    let urls = |id: u64| members.iter().find(|m| m.id == id).unwrap().peer_ur_ls.clone();
+    let urls = |id: u64| members.iter().find(|member| member.id == id).unwrap().peer_ur_ls.clone();
     assert_eq!(urls(leader), ["http://late:1"]);
     assert_eq!(world.node(member).waiting_calls(), 0);
 }
@@ -457,12 +509,15 @@ fn late_heartbeats_and_slow_read_index_are_logged() {
             |event| matches!(event, NodeEvent::Log { text: logged, .. } if logged.starts_with(text)),
         )
     };
+
     let late = "leader failed to send out heartbeat on time";
     let waits = "waiting for ReadIndex response took";
     assert!(!is_logged(&world, late) && !is_logged(&world, waits));
+
     world.now = world.now + 500;
     world.input(leader, NodeInput::Wake);
     assert!(is_logged(&world, late));
+
     for other in followers(&world, leader) {
         world.blocked_links.extend([(leader, other), (other, leader)]);
     }
@@ -471,6 +526,7 @@ fn late_heartbeats_and_slow_read_index_are_logged() {
         Method::Range,
         &pb::RangeRequest { key: bytes("k"), ..Default::default() },
     );
+
     world.run(400);
     assert!(!is_logged(&world, waits));
     world.run(200);
@@ -483,16 +539,19 @@ fn renewal_waits_until_the_reset_of_its_checkpoint_is_committed() {
     let leader = world.run_until_serving();
     let grant = pb::LeaseGrantRequest { id: 1, ttl: 1_000 };
     world.call::<pb::LeaseGrantResponse>(leader, Method::LeaseGrant, &grant).unwrap();
+
     let renew = pb::LeaseKeepAliveRequest { id: 1 };
     // This confirms the leadership, so that the next renewal needs no round trip for that.
     let other = pb::LeaseKeepAliveRequest { id: 2 };
     world.run(302_000);
     world.call::<pb::LeaseKeepAliveResponse>(leader, Method::LeaseKeepAlive, &other).unwrap();
+
     let before = world.node(leader).applied();
     let call_id = world.start_call(leader, Method::LeaseKeepAlive, &renew);
     while !world.nodes[&leader].outputs.replies.contains_key(&call_id) {
         assert!(world.deliver(), "the renewal gets no response");
     }
+
     assert_eq!(world.node(leader).applied(), before + 1);
     let renewed: pb::LeaseKeepAliveResponse = world.wait_for_response(leader, call_id).unwrap();
     assert_eq!(renewed.ttl, 1_000);
@@ -508,18 +567,22 @@ fn lagging_follower_sees_a_downgrade_that_it_has_just_applied() {
         world.input(leader, NodeInput::PeerVersion { peer, version: Some((3, 7)) });
     }
     world.run(5_000);
+
     let request = |action: pb::downgrade_request::DowngradeAction| pb::DowngradeRequest {
         action: action as i32,
         version: "3.6".into(),
     };
+
     world.blocked_links.insert((leader, followers[0]));
     world.call::<pb::DowngradeResponse>(leader, Method::Downgrade, &request(Enable)).unwrap();
     world.blocked_links.clear();
+
     let call = world.start_call(followers[0], Method::Downgrade, &request(Validate));
     // The read is confirmed before the entry arrives.
     while world.deliver() {
         world.network.retain(|message| message.kind != MessageKind::App);
     }
+
     let result = world.wait_for_response::<pb::DowngradeResponse>(followers[0], call);
     assert_eq!(result, Err(Error::DowngradeInProcess));
 }

@@ -17,8 +17,10 @@ fn member() -> (TestCluster, u64, Bytes) {
             .call::<()>(id, Method::LeaseGrant, &pb::LeaseGrantRequest { ttl: 900, id: 0 })
             .unwrap();
     }
+
     let delete = pb::DeleteRangeRequest { key: "1".into(), range_end: "2".into(), prev_kv: false };
     world.call::<()>(id, Method::DeleteRange, &delete).unwrap();
+
     let file = export(&mut world, id, Bytes::new());
     let database = world.disks[&id].read_at(&file, 0, usize::MAX).unwrap();
     world.input(id, NodeInput::ExportDone { file });
@@ -37,6 +39,7 @@ fn read(world: &mut TestCluster, id: u64, file: &FileName) -> Result<(Vec<u8>, b
     let mut bytes = Vec::new();
     let mut len = u64::MAX;
     let mut is_in_file = false;
+
     while (bytes.len() as u64) < len {
         world.run_until("a part", |world| !world.nodes[&id].outputs.export_parts.is_empty());
         let parts = &mut world.nodes.get_mut(&id).unwrap().outputs.export_parts;
@@ -92,7 +95,9 @@ fn compaction_neither_waits_for_an_export_nor_changes_it() {
 fn second_compaction_does_not_wait_for_a_collection_behind_an_export() {
     let (mut world, id, _) = crate::failover::cluster(1, |config| config.quota_bytes = 20_000_000);
     let write = |world: &mut TestCluster, keys: usize| {
-        (0..keys).for_each(|key| _ = world.put(id, &key.to_string(), &"v".repeat(100_000)));
+        for key in 0..keys {
+            world.put(id, &key.to_string(), &"v".repeat(100_000));
+        }
     };
     write(&mut world, 100);
     export(&mut world, id, EXPORT_IN_PARTS);
@@ -109,8 +114,10 @@ fn second_compaction_does_not_wait_for_a_collection_behind_an_export() {
 fn parts_have_the_bytes_of_the_file_at_the_pace_of_their_reader() {
     let (mut world, id, database) = member();
     let file = export(&mut world, id, EXPORT_IN_PARTS);
+
     world.put(id, "later", "");
     world.run(60_000);
+
     assert_eq!(world.nodes[&id].outputs.export_parts.len(), 3, "the length and two parts");
     assert_eq!(world.disks[&id].len(&file), Ok(None));
     assert!(read(&mut world, id, &file) == Ok((database.to_vec(), false)));
@@ -122,6 +129,7 @@ fn parts_need_no_disk_space() {
     let (mut world, id, database) = member();
     world.disks[&id].limit_bytes(Some(1));
     let file = export(&mut world, id, EXPORT_IN_PARTS);
+
     world.start_call(id, Method::Put, &crate::world::put_request("k", &"v".repeat(1 << 20)));
     world.run(3_000);
     assert!(read(&mut world, id, &file) == Ok((database.to_vec(), false)));
@@ -129,15 +137,20 @@ fn parts_need_no_disk_space() {
 
 #[test]
 fn stalled_reader_gets_the_rest_from_a_file_once_others_wait() {
-    let waiters: [fn(&mut TestCluster, u64); 2] =
-        [start_defragment, |world, id| _ = export(world, id, Bytes::new())];
+    let start_export = |world: &mut TestCluster, id| {
+        export(world, id, Bytes::new());
+    };
+    let waiters: [fn(&mut TestCluster, u64); 2] = [start_defragment, start_export];
+
     for wait in waiters {
         let (mut world, id, database) = member();
         let file = export(&mut world, id, EXPORT_IN_PARTS);
+
         wait(&mut world, id);
         world.run(3_000);
         assert!(!world.node(id).store().is_compacting());
         assert!(read(&mut world, id, &file) == Ok((database.to_vec(), true)));
+
         world.input(id, NodeInput::ExportDone { file: file.clone() });
         world.run(200);
         assert_eq!(world.disks[&id].len(&file), Ok(None));
@@ -149,6 +162,7 @@ fn stalled_reader_fails_if_others_wait_and_the_rest_does_not_fit() {
     let (mut world, id, _) = member();
     world.input(id, NodeInput::FreeSpace { bytes: 100 << 20 });
     let file = export(&mut world, id, EXPORT_IN_PARTS);
+
     start_defragment(&mut world, id);
     world.run(25_000);
     assert!(!world.node(id).store().is_compacting());
@@ -160,6 +174,7 @@ fn slow_reader_without_space_for_the_rest_fails_only_if_writes_need_the_space() 
     for has_alarm in [false, true] {
         let (mut world, id, _) = member();
         world.input(id, NodeInput::FreeSpace { bytes: 100 << 20 });
+
         if has_alarm {
             let action = pb::alarm_request::AlarmAction::Activate;
             let alarm = pb::AlarmType::Nospace;
@@ -167,12 +182,14 @@ fn slow_reader_without_space_for_the_rest_fails_only_if_writes_need_the_space() 
                 pb::AlarmRequest { action: action.into(), member_id: id, alarm: alarm.into() };
             world.call::<()>(id, Method::Alarm, &alarm).unwrap();
         }
+
         let file = export(&mut world, id, EXPORT_IN_PARTS);
         compact(&mut world, id);
         for _ in 0..2 {
             world.run(12_000);
             world.input(id, NodeInput::ExportRead { file: file.clone() });
         }
+
         assert_eq!(world.node(id).export_count(), usize::from(!has_alarm));
     }
 }
@@ -182,9 +199,11 @@ fn repair_passes_other_downloads_and_ends_a_slow_one_that_cannot_give_way() {
     let (mut world, id, _) = member();
     world.input(id, NodeInput::FreeSpace { bytes: 100 << 20 });
     let file = export(&mut world, id, EXPORT_IN_PARTS);
+
     let download = world.start_call_bytes(id, Method::Export, EXPORT_IN_PARTS);
     world.credentials = Credentials::Server;
     let repair = world.start_call_bytes(id, Method::Export, EXPORT_IN_PARTS);
+
     for _ in 0..2 {
         world.run(12_000);
         world.input(id, NodeInput::ExportRead { file: file.clone() });

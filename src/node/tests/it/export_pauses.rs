@@ -35,11 +35,13 @@ fn write_for(world: &mut TestCluster, via: u64, ms: u64) {
 #[test]
 fn member_with_a_full_disk_is_sent_no_snapshot_until_it_has_space() {
     let (mut world, leader, Some(full)) = slow_exports(3) else { unreachable!() };
+
     world.disks[&full].limit_bytes(Some(1));
     world.refuses_snapshots.insert(full);
     write_for(&mut world, leader, 30 * ELECTION_MS);
     assert!(world.node(leader).raft().storage().first_index().0 > world.node(full).applied() + 1);
     assert_eq!(world.failed_snapshots, 0);
+
     world.disks[&full].limit_bytes(None);
     world.refuses_snapshots.clear();
     world.run(5 * ELECTION_MS);
@@ -52,9 +54,11 @@ fn failed_transfers_are_retried_with_backoff() {
     let paused = world.nodes.remove(&lagging).unwrap();
     write_for(&mut world, leader, 2 * ELECTION_MS);
     world.nodes.insert(lagging, paused);
+
     world.refuses_snapshots.insert(lagging);
     write_for(&mut world, leader, 60 * ELECTION_MS);
     assert!((3..=12).contains(&world.failed_snapshots), "{}", world.failed_snapshots);
+
     world.refuses_snapshots.clear();
     world.run(70 * ELECTION_MS);
     assert_eq!(world.node(lagging).applied(), world.node(leader).applied());
@@ -67,6 +71,7 @@ fn snapshot_whose_database_is_gone_is_sent_again() {
     let paused = world.nodes.remove(&lagging).unwrap();
     write_for(&mut world, leader, 2 * ELECTION_MS);
     world.nodes.insert(lagging, paused);
+
     world.loses_next_database = true;
     world.run(70 * ELECTION_MS);
     assert!(!world.loses_next_database);
@@ -76,14 +81,17 @@ fn snapshot_whose_database_is_gone_is_sent_again() {
 #[test]
 fn compaction_proceeds_between_queued_exports() {
     let (mut world, id, _) = slow_exports(1);
+
     for call in 0..10 {
         let method = Method::Export;
         let body = Bytes::new();
         let credentials = Credentials::None;
         world.input(id, NodeInput::Call { id: CallId(u64::MAX - call), method, body, credentials });
     }
+
     let request = pb::CompactionRequest { revision: 200, physical: false };
     world.call::<()>(id, Method::Compact, &request).unwrap();
+
     while world.node(id).store().is_compacting() {
         write_for(&mut world, id, 50);
     }

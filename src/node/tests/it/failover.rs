@@ -27,7 +27,10 @@ pub fn changes(world: &TestCluster, id: u64, reason: &str) -> u64 {
 
 /// Writes through `writer` for `ms`, while each write to the `slow` disks takes 300 ms.
 fn write_with_slow_disks(world: &mut TestCluster, slow: &[u64], writer: u64, ms: u64) {
-    slow.iter().for_each(|id| world.disks[id].defer(true));
+    for id in slow {
+        world.disks[id].defer(true);
+    }
+
     for step in 0..ms / 100 {
         world.start_call(writer, Method::Put, &put_request("k", "v"));
         // The disks are out of phase.
@@ -51,8 +54,10 @@ fn write_in_flight_succeeds_soon_after_the_leader_is_killed() {
         let before = term(&world, leader);
         let began = world.now;
         let via = followers[0];
+
         let call_id = world.start_call(via, Method::Put, &put_request("k", "v"));
         world.crash(leader, 1);
+
         if is_reversed {
             followers.reverse();
         }
@@ -60,6 +65,7 @@ fn write_in_flight_succeeds_soon_after_the_leader_is_killed() {
             world.input(id, NodeInput::PeerDown { peer: leader });
             world.run(gap_ms);
         }
+
         let reply: pb::PutResponse = world.wait_for_response(via, call_id).unwrap();
         assert!(world.now.since(began) <= 100, "{} ms", world.now.since(began));
         assert_eq!((reply.header.unwrap().revision, term(&world, via)), (2, before + 1));
@@ -72,6 +78,7 @@ fn minority_with_false_evidence_does_not_depose_the_leader() {
     for (count, pre_vote) in [(3, true), (3, false), (5, true), (5, false)] {
         let (mut world, leader, followers) = cluster(count, |config| config.pre_vote = pre_vote);
         let before = term(&world, leader);
+
         for id in &followers[..followers.len() / 2] {
             world.blocked_links.insert((leader, *id));
             world.input(*id, NodeInput::PeerDown { peer: leader });
@@ -79,6 +86,7 @@ fn minority_with_false_evidence_does_not_depose_the_leader() {
         world.run(ELECTION_MS / 2);
         world.blocked_links.clear();
         world.run(3 * ELECTION_MS);
+
         assert_eq!((world.leader(), term(&world, leader)), (Some(leader), before));
     }
 }
@@ -90,6 +98,7 @@ fn deposed_leader_promises_no_more_than_its_successor_keeps() {
     let _: pb::LeaseGrantResponse = world.call(old, Method::LeaseGrant, &grant).unwrap();
     let renew = pb::LeaseKeepAliveRequest { id: 7 };
     let _: pb::LeaseKeepAliveResponse = world.call(old, Method::LeaseKeepAlive, &renew).unwrap();
+
     for id in &followers {
         world.blocked_links.extend([(old, *id), (*id, old)]);
         world.input(*id, NodeInput::PeerDown { peer: old });
@@ -97,8 +106,10 @@ fn deposed_leader_promises_no_more_than_its_successor_keeps() {
     let grant = pb::LeaseGrantRequest { id: 8, ttl: 60 };
     let _: pb::LeaseGrantResponse = world.call(followers[0], Method::LeaseGrant, &grant).unwrap();
     assert!(world.node(old).is_leader());
+
     let query = pb::LeaseTimeToLiveRequest { id: 8, keys: false };
     let query = world.start_call(old, Method::LeaseTimeToLive, &query);
+
     let mut promised = world.now;
     while world.node(old).is_leader() {
         let call_id = world.start_call(old, Method::LeaseKeepAlive, &renew);
@@ -107,8 +118,10 @@ fn deposed_leader_promises_no_more_than_its_successor_keeps() {
         }
         world.run(10);
     }
+
     let new = world.leader().unwrap();
     assert!(world.node(new).lessor().next_due().unwrap() >= promised);
+
     world.blocked_links.clear();
     let stale = world.wait_for_response::<pb::LeaseTimeToLiveResponse>(old, query);
     assert_eq!(stale.unwrap_err(), Error::LeaderChanged);
@@ -117,9 +130,11 @@ fn deposed_leader_promises_no_more_than_its_successor_keeps() {
 #[test]
 fn write_that_a_deposed_leader_holds_is_applied_once() {
     let (mut world, leader, followers) = cluster(3, |_| {});
+
     let request = pb::MoveLeaderRequest { target_id: followers[0] };
     world.start_call(leader, Method::MoveLeader, &request);
     assert_eq!(world.put(followers[1], "k", "v"), 2);
+
     world.run(3 * ELECTION_MS);
     assert_eq!(world.put(followers[1], "k", "v"), 3);
     assert_eq!(changes(&world, followers[1], "transfer"), 1);
@@ -128,16 +143,18 @@ fn write_that_a_deposed_leader_holds_is_applied_once() {
 #[test]
 fn leader_whose_appends_are_lost_resigns_and_does_not_win_again() {
     let (mut world, leader, followers) = cluster(5, |_| {});
+
     world.black_holes.insert(leader);
     let began = world.now;
     assert_eq!(world.put(followers[0], "k", "v"), 2);
     assert!(world.now.since(began) < 2 * ELECTION_MS, "{} ms", world.now.since(began));
     assert_eq!(changes(&world, leader, "appends-lost"), 1);
+
     let second = world.leader().unwrap();
     world.crash(second, 1);
-    world.nodes.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| {
+    for id in world.nodes.keys().copied().collect::<Vec<_>>() {
         world.input(id, NodeInput::PeerDown { peer: second });
-    });
+    }
     world.run_until("a third leader", |world| world.leader().is_some());
     assert_ne!(world.leader(), Some(leader));
 }
@@ -146,10 +163,12 @@ fn leader_whose_appends_are_lost_resigns_and_does_not_win_again() {
 fn silent_follower_causes_no_election_where_large_packets_are_lost() {
     let (mut world, leader, followers) = cluster(3, |_| {});
     let before = term(&world, leader);
+
     for id in &followers {
         world.narrow_links.extend([(*id, leader), (leader, *id)]);
     }
     world.nodes.remove(&followers[0]);
+
     world.run(10 * ELECTION_MS);
     world.put(leader, "k", "v");
     assert_eq!(term(&world, leader), before);
@@ -159,12 +178,14 @@ fn silent_follower_causes_no_election_where_large_packets_are_lost() {
 fn followers_that_lose_all_connections_start_no_early_election() {
     let (mut world, leader, followers) = cluster(3, |_| {});
     let before = term(&world, leader);
+
     // A proxy that all members share restarts. The followers are the first to reach each other.
     for (id, other) in [(followers[0], followers[1]), (followers[1], followers[0])] {
         world.blocked_links.insert((leader, id));
         world.input(id, NodeInput::PeerActive { peer: other, is_active: false });
         world.input(id, NodeInput::PeerDown { peer: leader });
     }
+
     world.run(ELECTION_MS / 2);
     world.blocked_links.clear();
     world.run(3 * ELECTION_MS);
@@ -179,6 +200,7 @@ fn follower_that_loses_large_packets_does_not_depose_the_leader() {
     for id in [leader, followers[1]] {
         world.narrow_links.extend([(faulty, id), (id, faulty)]);
     }
+
     for _ in 0..4 {
         world.start_call(faulty, Method::Put, &put_request("k", &"v".repeat(5_000)));
         world.run(5 * ELECTION_MS);
@@ -186,6 +208,7 @@ fn follower_that_loses_large_packets_does_not_depose_the_leader() {
         world.blocked_links.clear();
         world.run(ELECTION_MS);
     }
+
     assert_eq!((world.leader(), term(&world, leader)), (Some(leader), before));
 }
 
@@ -194,24 +217,29 @@ fn learner_tells_a_transfer_from_a_timeout() {
     let (mut world, leader, followers) = cluster(3, |_| {});
     let learner = crate::cluster::add_learner(&mut world, leader);
     world.run(ELECTION_MS);
+
     world.start_call(
         leader,
         Method::MoveLeader,
         &pb::MoveLeaderRequest { target_id: followers[0] },
     );
     world.run(ELECTION_MS);
+
     world.crash(followers[0], 1);
     world.run(5 * ELECTION_MS);
+
     assert_eq!(["transfer", "election-timeout"].map(|name| changes(&world, learner, name)), [1, 1]);
 }
 
 #[test]
 fn election_that_waits_for_the_timeout_is_not_reported_as_early() {
     let (mut world, leader, followers) = cluster(3, |_| {});
+
     world.crash(leader, 1);
     // The other follower waits, as etcd does.
     world.input(followers[0], NodeInput::PeerDown { peer: leader });
     world.run(5 * ELECTION_MS);
+
     let counts =
         ["leader-down", "election-timeout"].map(|name| changes(&world, followers[0], name));
     assert_eq!(counts, [0, 1]);
@@ -221,12 +249,15 @@ fn election_that_waits_for_the_timeout_is_not_reported_as_early() {
 fn leaders_resign_less_and_less_often_if_all_appends_are_lost() {
     let (mut world, leader, _) = cluster(3, |_| {});
     let before = term(&world, leader);
+
     world.black_holes.extend(world.nodes.keys());
     world.start_call(leader, Method::Put, &put_request("k", "v"));
+
     world.run(60 * ELECTION_MS);
     let early = term(&world, leader);
     world.run(60 * ELECTION_MS);
     assert!(term(&world, leader) - early <= 4, "{before}, {early}, {}", term(&world, leader));
+
     world.black_holes.clear();
     world.put(leader, "k", "v");
 }
@@ -236,8 +267,11 @@ fn leader_stays_while_a_large_append_is_arriving() {
     let (mut world, leader, followers) = cluster(3, |_| {});
     world.black_holes.insert(leader);
     world.start_call(leader, Method::Put, &put_request("k", "v"));
+
     for _ in 0..50 {
-        followers.iter().for_each(|id| world.input(*id, NodeInput::PartialAppend { peer: leader }));
+        for id in &followers {
+            world.input(*id, NodeInput::PartialAppend { peer: leader });
+        }
         world.run(100);
     }
     assert_eq!(world.leader(), Some(leader));
@@ -247,8 +281,10 @@ fn leader_stays_while_a_large_append_is_arriving() {
 fn leader_with_a_much_slower_disk_transfers_the_leadership() {
     let (mut world, leader, followers) = cluster(3, |_| {});
     let before = term(&world, leader);
+
     write_with_slow_disks(&mut world, &[leader], followers[0], 3 * ELECTION_MS);
     assert!(followers.contains(&world.leader().unwrap()));
+
     write_with_slow_disks(&mut world, &[leader], followers[0], 10 * ELECTION_MS);
     assert_eq!((term(&world, leader), changes(&world, leader, "disk-slow")), (before + 1, 1));
 }
@@ -259,6 +295,7 @@ fn leader_stays_if_all_disks_are_slow_or_those_of_its_followers_hang() {
     let before = term(&world, leader);
     let all = [leader, followers[0], followers[1]];
     write_with_slow_disks(&mut world, &all, leader, 20 * ELECTION_MS);
+
     world.disks[&leader].defer(false);
     write_with_slow_disks(&mut world, &[], leader, 5 * ELECTION_MS);
     assert_eq!((world.leader(), term(&world, leader)), (Some(leader), before));
@@ -271,11 +308,14 @@ fn short_lease_expires_on_time_behind_a_mass_expiry() {
         world.start_call(leader, Method::LeaseGrant, &pb::LeaseGrantRequest { id, ttl: 3 });
     }
     world.run(1_200);
+
     let grant = pb::LeaseGrantRequest { id: 20_000, ttl: 2 };
     let _: pb::LeaseGrantResponse = world.call(leader, Method::LeaseGrant, &grant).unwrap();
+
     world.run(2_600);
     assert!(!world.node(leader).lessor().contains(20_000));
     assert!(world.node(leader).lessor().len() > 5_000, "the others are revoked in batches");
+
     world.run(2_000);
     assert!(world.node(leader).lessor().is_empty());
 }

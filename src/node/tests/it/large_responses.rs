@@ -1,11 +1,11 @@
 //! Responses that are too large for a turn, or whose values are not in the page cache.
 
-use norn_node::{Credentials, Method, NodeInput, StreamId, WatchOutput, WatchPart};
+use norn_node::{Credentials, Host, Method, Node, NodeInput, StreamId, WatchOutput, WatchPart};
 use norn_proto::etcdserverpb as pb;
 use pb::request_op::Request;
 use prost::Message as _;
 
-use crate::world::{TestCluster, bytes, put_request, watch_request};
+use crate::world::{RunningNode, TestCluster, bytes, put_request, watch_request};
 
 /// A single member with `keys` values of `value_bytes` under "k", and no block cache.
 fn filled(
@@ -18,6 +18,7 @@ fn filled(
         tune(config);
     });
     let id = world.run_until_serving();
+
     for i in 0..keys {
         world.put(id, &format!("k{i:05}"), &format!("{i:0value_bytes$}"));
     }
@@ -58,12 +59,14 @@ fn deferred_txn_response_equals_the_one_read_in_its_turn() {
         Request::RequestDeleteRange(delete("k00004", "k00007", true)),
         Request::RequestRange(pb::RangeRequest { count_only: true, ..all() }),
     ]);
+
     let run = |records, miss_one_in| {
         let (mut world, id) = filled(10, 20, |config| config.compact_records = records);
         world.disks[&id].miss_page_cache(miss_one_in);
         let call_id = world.start_call(id, Method::Txn, &request);
         world.run(20);
-        let is_chunked = world.is_chunked(id, call_id);
+        let is_large = world.is_large(id, call_id);
+
         // Neither later writes nor a compaction may show in the response.
         world
             .call::<pb::DeleteRangeResponse>(id, Method::DeleteRange, &delete("k", "l", false))
@@ -72,11 +75,14 @@ fn deferred_txn_response_equals_the_one_read_in_its_turn() {
         let compaction = pb::CompactionRequest { revision, physical: false };
         world.call::<pb::CompactionResponse>(id, Method::Compact, &compaction).unwrap();
         world.run(500);
-        (is_chunked, world.wait_for_response::<pb::TxnResponse>(id, call_id).unwrap())
+
+        (is_large, world.wait_for_response::<pb::TxnResponse>(id, call_id).unwrap())
     };
-    let (is_chunked, expected) = run(1_000, 0);
-    assert!(!is_chunked);
-    let values = |at: usize| match &expected.responses[at].response {
+
+    let (is_large, expected) = run(1_000, 0);
+    assert!(!is_large);
+
+    let values = |i: usize| match &expected.responses[i].response {
         Some(pb::response_op::Response::ResponseRange(range)) => {
             range.kvs.iter().map(|kv| kv.value.len()).collect::<Vec<_>>()
         }
@@ -84,8 +90,35 @@ fn deferred_txn_response_equals_the_one_read_in_its_turn() {
     };
     assert_eq!(values(0), [20; 10]);
     assert_eq!(values(2), [20, 3, 20, 20, 20, 20, 20, 20, 20, 20]);
+
     assert_eq!(run(2, 0), (true, expected.clone()));
     assert_eq!(run(1_000, 1), (true, expected));
+}
+
+#[test]
+fn only_a_host_that_asks_for_large_ranges_gets_them() {
+    for (asks_host, asks_node) in [(false, false), (true, false), (false, true)] {
+        let (mut world, id) = filled(3, 60_000, |_| {});
+        world.nodes.remove(&id);
+
+        let mut disk = world.disks[&id].clone();
+        let mut config = world.configs[&id].clone();
+        config.seed += 1;
+        let mut node = Node::open(&mut disk, world.disks[&id].clone(), config, world.now).unwrap();
+        if asks_node {
+            node.enable_large_ranges();
+        }
+        let mut host = Host::new(node, disk);
+        if asks_host {
+            host = host.with_large_ranges();
+        }
+        world.nodes.insert(id, RunningNode { host, outputs: Default::default() });
+        world.run_until_serving();
+
+        let call_id = world.start_call(id, Method::Range, &all());
+        world.run_until("the response", |world| world.has_response(id, call_id));
+        assert_eq!(world.is_large(id, call_id), asks_host || asks_node);
+    }
 }
 
 #[test]
@@ -93,23 +126,27 @@ fn turn_reads_a_bounded_amount_however_many_reads_it_serves() {
     let (mut world, id) = filled(1, 60_000, |_| {});
     let body: bytes::Bytes =
         pb::RangeRequest { key: bytes("k00000"), ..Default::default() }.encode_to_vec().into();
+
     let calls = (1_000..2_000).map(|call_id| NodeInput::Call {
         id: norn_node::CallId(call_id),
         method: Method::Range,
         body: body.clone(),
         credentials: Credentials::None,
     });
+
     let running = world.nodes.get_mut(&id).unwrap();
     running.host.run_turn(world.now, calls, &mut running.outputs);
+
     let read = running.outputs.replies.len();
     let unread = running.outputs.ranges.len();
     assert!(read + unread == 1_000 && (1..=70).contains(&read), "{read} and {unread}");
 }
 
 #[test]
-fn comparison_of_a_cold_value_waits_without_delaying_other_writes() {
+fn comparison_of_an_uncached_value_waits_without_delaying_other_writes() {
     let (mut world, id) = filled(3, 10_000, |_| {});
     world.disks[&id].miss_page_cache(1);
+
     let compare = pb::Compare {
         target: pb::compare::CompareTarget::Value.into(),
         key: bytes("k00000"),
@@ -120,8 +157,10 @@ fn comparison_of_a_cold_value_waits_without_delaying_other_writes() {
         compare: vec![compare],
         ..txn(vec![Request::RequestPut(put_request("a", ""))])
     };
+
     let before = world.node(id).store().current();
     let call_id = world.start_call(id, Method::Txn, &request);
+
     assert_eq!(
         world.node(id).raft().last_index().0,
         world.node(id).applied(),
@@ -131,6 +170,7 @@ fn comparison_of_a_cold_value_waits_without_delaying_other_writes() {
         (world.node(id).store().current(), world.node(id).deadline()),
         (before, world.now + 1)
     );
+
     assert!(world.wait_for_response::<pb::TxnResponse>(id, call_id).unwrap().succeeded);
 }
 
@@ -172,16 +212,21 @@ fn stalled_streams_share_a_pool_and_delay_no_other() {
     const STREAM_BYTES: usize = 100_000;
     let (mut world, id) =
         filled(KEYS, 10_000, |config| config.watch_limits.bytes_in_flight = STREAM_BYTES);
-    (1..=100).for_each(|stream| open_watch(&mut world, id, stream, 0));
+    for stream in 1..=100 {
+        open_watch(&mut world, id, stream, 0);
+    }
+
     world.disks[&id].miss_page_cache(3);
     world
         .call::<pb::DeleteRangeResponse>(id, Method::DeleteRange, &delete("k", "l", false))
         .unwrap();
     world.put(id, "k", "later");
     world.run(5_000);
+
     let held = sent_bytes(&world, id);
     assert!(held < 8 * STREAM_BYTES + 100 * 2 * (16 << 10), "{held} of {}", 100 * KEYS * 10_000);
     assert!(world.node(id).deadline() > world.now, "stalled streams cause no turns");
+
     let [_, deleted, later] = &read_events(&mut world, id, 50, KEYS + 1)[..] else {
         panic!("not three")
     };
@@ -196,9 +241,11 @@ fn preview_has_the_bytes_of_its_response() {
         filled(200, 10_000, |config| config.watch_limits.bytes_in_flight = 20_000);
     open_watch(&mut world, id, 1, 0);
     world.input(id, NodeInput::WatchPreviews { stream: StreamId(1) });
+
     world
         .call::<pb::DeleteRangeResponse>(id, Method::DeleteRange, &delete("k", "l", false))
         .unwrap();
+
     let [_, deleted] = &read_events(&mut world, id, 1, 200)[..] else { panic!("not two") };
     let parts = world.nodes[&id].outputs.watch_parts.iter().map(|(_, part)| part.clone());
     assert!(matches!(parts.clone().next(), Some(WatchPart::Preview { .. })));
@@ -211,17 +258,22 @@ fn preview_has_the_bytes_of_its_response() {
 fn compaction_waits_for_a_streamed_response_only_while_it_makes_progress() {
     let (mut world, id) =
         filled(200, 10_000, |config| config.watch_limits.bytes_in_flight = 20_000);
-    (1..=2).for_each(|stream| open_watch(&mut world, id, stream, 0));
+    for stream in 1..=2 {
+        open_watch(&mut world, id, stream, 0);
+    }
     world
         .call::<pb::DeleteRangeResponse>(id, Method::DeleteRange, &delete("k", "l", false))
         .unwrap();
+
     let compaction = pb::CompactionRequest { revision: world.put(id, "a", ""), physical: false };
     world.call::<pb::CompactionResponse>(id, Method::Compact, &compaction).unwrap();
     world.run(5_000);
+
     assert!(
         read_events(&mut world, id, 1, 200)[1].events.iter().all(|event| event.prev_kv.is_some())
     );
     assert!(world.node(id).store().is_compacting());
+
     world.run_until("the compaction", |world| !world.node(id).store().is_compacting());
     world.input(id, NodeInput::WatchDrained { stream: StreamId(2), count: usize::MAX });
     assert_eq!(world.nodes[&id].outputs.watch_parts.last(), Some(&(StreamId(2), WatchPart::Abort)));
@@ -236,16 +288,19 @@ fn compaction_whose_space_is_needed_does_not_wait_for_a_watcher() {
     world
         .call::<pb::DeleteRangeResponse>(id, Method::DeleteRange, &delete("k", "l", false))
         .unwrap();
+
     let compaction = pb::CompactionRequest { revision: world.put(id, "a", ""), physical: false };
     let raise = pb::AlarmRequest {
         action: pb::alarm_request::AlarmAction::Activate.into(),
         member_id: id,
         alarm: pb::AlarmType::Nospace.into(),
     };
+
     world.call::<pb::AlarmResponse>(id, Method::Alarm, &raise).unwrap();
     world.call::<pb::CompactionResponse>(id, Method::Compact, &compaction).unwrap();
     world.run(2_000);
     assert!(world.node(id).store().is_compacting());
+
     world.run(2_000);
     assert!(!world.node(id).store().is_compacting());
 }
@@ -254,10 +309,14 @@ fn compaction_whose_space_is_needed_does_not_wait_for_a_watcher() {
 #[test]
 fn revision_with_many_events_reaches_many_watchers() {
     let (mut world, id) = filled(5_000, 1, |_| {});
-    (1..=20).for_each(|stream| open_watch(&mut world, id, stream, 0));
+    for stream in 1..=20 {
+        open_watch(&mut world, id, stream, 0);
+    }
+
     let deleted: pb::DeleteRangeResponse =
         world.call(id, Method::DeleteRange, &delete("k", "l", false)).unwrap();
     open_watch(&mut world, id, 21, deleted.header.unwrap().revision - 1);
+
     for (stream, count) in [(1, 5_000), (20, 5_000), (21, 5_001)] {
         let responses = read_events(&mut world, id, stream, count);
         let events = &responses.last().unwrap().events;
@@ -270,6 +329,7 @@ fn revision_with_many_events_reaches_many_watchers() {
 fn turns_to_catch_up_grow_linearly_with_the_watchers_of_a_stream() {
     let turns = |watchers: usize| {
         let (mut world, id) = filled(10_000, 1, |_| {});
+
         let stream = StreamId(1);
         let create = |i| NodeInput::WatchRequest {
             stream,
@@ -282,6 +342,7 @@ fn turns_to_catch_up_grow_linearly_with_the_watchers_of_a_stream() {
             std::iter::once(open).chain((0..watchers).map(create)),
             &mut running.outputs,
         );
+
         let mut turns = 0;
         while world.node(id).watchers().catching_up_count() > 0 {
             world.input(id, NodeInput::WatchDrained { stream, count: usize::MAX });
@@ -291,6 +352,7 @@ fn turns_to_catch_up_grow_linearly_with_the_watchers_of_a_stream() {
         assert_eq!(world.node(id).watchers().event_count(), watchers as u64);
         turns
     };
+
     let few = turns(2_500);
     let many = turns(10_000);
     assert!(many <= 5 * few, "{few} and {many} turns");
@@ -305,12 +367,14 @@ fn watchers_of_a_full_stream_advance_together() {
     for _ in 0..WATCHERS {
         world.input(id, NodeInput::WatchRequest { stream, body: watch_request("k", "l", 0) });
     }
+
     // The client reads 16 responses for each write, which would be 600.
     for _ in 0..200 {
         world.put(id, "k", "v");
         world.input(id, NodeInput::WatchDrained { stream, count: usize::MAX });
         world.run(2);
     }
+
     let mut events = [0; WATCHERS];
     for response in world.take_watch_responses(id) {
         events[response.watch_id as usize] += response.events.len();
@@ -332,12 +396,15 @@ fn long_replay_delays_neither_a_live_watcher_nor_a_short_replay() {
     let (mut world, id) = filled(KEYS, 10_000, |_| {});
     let stream = StreamId(1);
     world.input(id, NodeInput::WatchOpen { stream, credentials: Credentials::None });
+
     let recent = world.put(id, "recent", "");
     add_watcher(&mut world, id, "live", "", 0);
     add_watcher(&mut world, id, "k", "l", 1);
+
     world.run(1_000);
     world.put(id, "live", "");
     add_watcher(&mut world, id, "recent", "", recent);
+
     let responses = read_events(&mut world, id, 1, KEYS + 2);
     let keys = responses.iter().flat_map(|response| &response.events);
     let keys: Vec<_> = keys.map(|event| event.kv.clone().unwrap().key).collect();
@@ -356,17 +423,23 @@ fn large_delete_reaches_wide_and_narrow_watchers() {
         let puts = (first..first + 100).map(|i| Request::RequestPut(put_request(&key(i), "")));
         world.call::<pb::TxnResponse>(id, Method::Txn, &txn(puts.collect())).unwrap();
     }
+
     world.input(id, NodeInput::WatchOpen { stream: StreamId(1), credentials: Credentials::None });
     let ranges = [0..KEYS, 4_000..4_200, 60_000..60_001, KEYS..KEYS + 1];
     for range in &ranges {
         add_watcher(&mut world, id, &key(range.start), &key(range.end), 0);
     }
+
     world
         .call::<pb::DeleteRangeResponse>(id, Method::DeleteRange, &delete("k", "l", false))
         .unwrap();
+
     let responses = read_events(&mut world, id, 1, KEYS + 201);
     for (watcher, range) in (0..).zip(ranges) {
-        let events = responses.iter().filter(|r| r.watch_id == watcher).flat_map(|r| &r.events);
+        let events = responses
+            .iter()
+            .filter(|response| response.watch_id == watcher)
+            .flat_map(|response| &response.events);
         let keys = events.map(|event| event.kv.clone().unwrap().key);
         assert!(keys.eq(range.filter(|i| *i < KEYS).map(key)), "watcher {watcher}");
     }
@@ -375,11 +448,15 @@ fn large_delete_reaches_wide_and_narrow_watchers() {
 #[test]
 fn large_event_reaches_each_stream_that_gets_it_in_parts() {
     let (mut world, id) = filled(1, 60_000, |config| config.watch_limits.bytes_in_flight = 250_000);
-    (1..=20).for_each(|stream| open_watch(&mut world, id, stream, 0));
+    for stream in 1..=20 {
+        open_watch(&mut world, id, stream, 0);
+    }
+
     let value = "v".repeat(100_000);
     world.put(id, "k00000", &value);
     world.run(1_000);
     assert!(world.nodes[&id].outputs.watch_parts.len() >= 10, "few streams get it in parts");
+
     for stream in 1..=20 {
         let event = read_events(&mut world, id, stream, 1).pop().unwrap().events.remove(0);
         assert!(event.kv.unwrap().value == value && event.prev_kv.unwrap().value.len() == 60_000);
@@ -393,10 +470,13 @@ fn compaction_does_not_cancel_a_paced_replay_that_fits_into_its_stream() {
     world.input(id, NodeInput::WatchOpen { stream: StreamId(1), credentials: Credentials::None });
     add_watcher(&mut world, id, "live", "", 0);
     add_watcher(&mut world, id, "k", "l", 1);
+
     world.run(1_000);
     assert!(sent_bytes(&world, id) < 3 << 20, "the replay is not paced");
+
     let compaction = pb::CompactionRequest { revision: world.put(id, "a", ""), physical: true };
     world.call::<pb::CompactionResponse>(id, Method::Compact, &compaction).unwrap();
+
     add_watcher(&mut world, id, "k", "l", 1);
     world.run(1_000);
     let responses = read_events(&mut world, id, 1, KEYS);
@@ -408,14 +488,19 @@ fn compaction_does_not_cancel_a_paced_replay_that_fits_into_its_stream() {
 fn previous_values_and_many_short_replays_are_paced_too() {
     let (mut world, id) = filled(200, 50_000, |_| {});
     let first = world.node(id).store().current() + 1;
+
     for i in 0..200 {
         let one = delete(&format!("k{i:05}"), "", false);
         world.call::<pb::DeleteRangeResponse>(id, Method::DeleteRange, &one).unwrap();
     }
+
     world.input(id, NodeInput::WatchOpen { stream: StreamId(1), credentials: Credentials::None });
     add_watcher(&mut world, id, "live", "", 0);
     add_watcher(&mut world, id, "k", "l", first);
-    (0..30).for_each(|_| add_watcher(&mut world, id, "k", "l", first + 190));
+    for _ in 0..30 {
+        add_watcher(&mut world, id, "k", "l", first + 190);
+    }
+
     world.run(1_000);
     assert!(sent_bytes(&world, id) < 4 << 20, "{} bytes", sent_bytes(&world, id));
     read_events(&mut world, id, 1, 200 + 30 * 10);

@@ -1,4 +1,4 @@
-//! What compactions, starts and lists cost follows their work, and not the size of the store.
+//! The cost of compactions, starts and lists follows their work, and not the size of the store.
 
 use norn_node::{Config, Method, RangeStep};
 use norn_proto::etcdserverpb as pb;
@@ -136,7 +136,7 @@ fn read_page(world: &mut TestCluster, id: u64, first: usize, revision: i64) -> (
     let range_end = bytes("l");
     let request = pb::RangeRequest { key, range_end, limit: 500, revision, ..Default::default() };
     let call = world.start_call(id, Method::Range, &request);
-    world.run_until("the page", |world| world.is_chunked(id, call));
+    world.run_until("the page", |world| world.is_large(id, call));
 
     let running = world.nodes.get_mut(&id).unwrap();
     let mut range = running.outputs.ranges.remove(&call).unwrap();
@@ -153,13 +153,15 @@ fn read_page(world: &mut TestCluster, id: u64, first: usize, revision: i64) -> (
             }
             RangeStep::Later | RangeStep::Length(_) => {}
         }
-        misses += usize::from(range.would_block());
+        if range.would_block() {
+            misses += 1;
+        }
     }
     unreachable!("the range has no end")
 }
 
 #[test]
-fn cold_page_waits_for_the_disk_only_a_few_times() {
+fn uncached_page_waits_for_the_disk_only_a_few_times() {
     let (mut world, id, _) = cluster(1, |_| {});
     fill(&mut world, id, "k", 600, 10_000);
     // The newest values are also in the member's own cache.

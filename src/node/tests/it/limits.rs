@@ -7,6 +7,7 @@ use norn_node::{
 use norn_proto::{etcdserverpb as pb, membershippb};
 use norn_raft::{Entry, Message, MessageKind, NodeId};
 use norn_storage::MemDisk;
+use prost::Message as _;
 
 use crate::world::{TestCluster, bytes, put_request, watch_request};
 
@@ -48,6 +49,7 @@ fn large_apply_gap_rejects_proposals() {
     let granted: pb::LeaseGrantResponse =
         world.call(leader, Method::LeaseGrant, &pb::LeaseGrantRequest { id: 7, ttl: 600 }).unwrap();
     assert_eq!(granted.id, 7);
+
     world.run(100);
     world.disks[&leader].defer(true);
     while apply_gap(&world, leader) < 5 {
@@ -55,39 +57,36 @@ fn large_apply_gap_rejects_proposals() {
         world.run(20);
     }
     assert_eq!(apply_gap(&world, leader), 5);
+
     assert_eq!(
         immediate_error(&mut world, leader, Method::Put, &put_request("k", "w")),
         None,
         "just not too many"
     );
+
     world.put(follower, "k", "v");
     world.run(20);
     assert!(apply_gap(&world, leader) > 5);
-    let full = Some(Error::TooManyRequests);
-    let mut assert_rejected =
-        |method, request: &dyn Fn(&mut TestCluster, Method) -> Option<Error>| {
-            assert_eq!(request(&mut world, method), full, "{method:?}");
-        };
-    assert_rejected(Method::Put, &|w, m| immediate_error(w, leader, m, &put_request("k", "v")));
+
+    let mut assert_rejected = |method, body: Vec<u8>| {
+        let call_id = world.start_call_bytes(leader, method, body.into());
+        let reply = world.nodes[&leader].outputs.replies.get(&call_id);
+        assert_eq!(reply, Some(&Err(Error::TooManyRequests)), "{method:?}");
+    };
+    assert_rejected(Method::Put, put_request("k", "v").encode_to_vec());
     let delete = pb::DeleteRangeRequest { key: bytes("k"), ..Default::default() };
-    assert_rejected(Method::DeleteRange, &|w, m| immediate_error(w, leader, m, &delete));
+    assert_rejected(Method::DeleteRange, delete.encode_to_vec());
     let op =
         pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put_request("k", "v"))) };
     let txn = pb::TxnRequest { success: vec![op], ..Default::default() };
-    assert_rejected(Method::Txn, &|w, m| immediate_error(w, leader, m, &txn));
+    assert_rejected(Method::Txn, txn.encode_to_vec());
     let compact = pb::CompactionRequest { revision: 2, physical: false };
-    assert_rejected(Method::Compact, &|w, m| immediate_error(w, leader, m, &compact));
-    let grant = pb::LeaseGrantRequest { id: 8, ttl: 600 };
-    assert_rejected(Method::LeaseGrant, &|w, m| immediate_error(w, leader, m, &grant));
-    assert_rejected(Method::LeaseRevoke, &|w, m| {
-        immediate_error(w, leader, m, &pb::LeaseRevokeRequest { id: 7 })
-    });
-    assert_rejected(Method::Alarm, &|w, m| {
-        immediate_error(w, leader, m, &pb::AlarmRequest::default())
-    });
-    assert_rejected(Method::Auth(AuthCall::Status), &|w, m| {
-        immediate_error(w, leader, m, &pb::AuthStatusRequest {})
-    });
+    assert_rejected(Method::Compact, compact.encode_to_vec());
+    assert_rejected(Method::LeaseGrant, pb::LeaseGrantRequest { id: 8, ttl: 600 }.encode_to_vec());
+    assert_rejected(Method::LeaseRevoke, pb::LeaseRevokeRequest { id: 7 }.encode_to_vec());
+    assert_rejected(Method::Alarm, pb::AlarmRequest::default().encode_to_vec());
+    assert_rejected(Method::Auth(AuthCall::Status), pb::AuthStatusRequest {}.encode_to_vec());
+
     // Reads, calls that do not use the log, and membership changes are not rejected.
     let _: pb::RangeResponse = world.call(leader, Method::Range, &serializable("k")).unwrap();
     let linearizable = pb::RangeRequest { key: bytes("k"), ..Default::default() };
@@ -95,10 +94,11 @@ fn large_apply_gap_rejects_proposals() {
     let _: pb::StatusResponse = world.call(leader, Method::Status, &pb::StatusRequest {}).unwrap();
     let add = pb::MemberAddRequest { peer_ur_ls: vec!["http://n4:2380".into()], is_learner: true };
     assert_eq!(immediate_error(&mut world, leader, Method::MemberAdd, &add), None);
+
     // Each member decides for itself, and accepts proposals again once it has caught up.
     world.put(follower, "k", "last");
     world.disks[&leader].defer(false);
-    world.run_until("the leader has applied", |w| apply_gap(w, leader) == 0);
+    world.run_until("the leader has applied", |world| apply_gap(world, leader) == 0);
     world.put(leader, "k", "v");
 }
 
@@ -108,15 +108,18 @@ fn inflight_bytes_to_a_lagging_member_are_limited() {
         config.message_bytes_max = 2_000;
         config.limits.inflight_bytes = 10_000;
     });
+
     world.blocked_links.extend([(leader, behind), (behind, leader)]);
     for _ in 0..100 {
         world.put(leader, "k", &"v".repeat(1_000));
     }
     world.blocked_links.clear();
+
     let in_flight = |world: &TestCluster| {
         let all = world.node(leader).resource_usage();
         all.iter().find(|held| held.what == "entries on their way to a member").unwrap().count
     };
+
     let mut most = 0;
     while apply_gap(&world, behind) > 0
         || world.node(behind).applied() < world.node(leader).applied()
@@ -126,6 +129,7 @@ fn inflight_bytes_to_a_lagging_member_are_limited() {
         }
         most = most.max(in_flight(&world));
     }
+
     assert!((8_000..=12_000).contains(&most), "{most}");
 }
 
@@ -135,23 +139,27 @@ fn bytes_sent_per_turn_are_limited() {
         config.message_bytes_max = 2_000;
         config.limits.turn_bytes = 10_000;
     });
+
     world.blocked_links.extend([(leader, behind), (behind, leader)]);
     for _ in 0..100 {
         world.put(leader, "k", &"v".repeat(1_000));
     }
     world.blocked_links.clear();
     world.max_bytes_per_turn.clear();
+
     let waits = |world: &TestCluster| {
         let all = world.node(leader).resource_usage();
         let what = "entries that have not left for a member";
         all.iter().find(|held| held.what == what).unwrap().count
     };
+
     while waits(&world) == 0 {
         if !world.deliver() {
             world.now = world.now + 10;
             world.input(leader, NodeInput::Wake);
         }
     }
+
     let mut turns = 0;
     while waits(&world) > 0 {
         assert_eq!(
@@ -162,8 +170,10 @@ fn bytes_sent_per_turn_are_limited() {
         world.input(leader, NodeInput::Wake);
         turns += 1;
     }
+
     assert!((8..=12).contains(&turns), "{turns}");
     assert!((8_000..=12_000).contains(&world.max_bytes_per_turn[&(leader, behind)]));
+
     world.deliver_all();
     assert_eq!(world.node(behind).applied(), world.node(leader).applied());
 }
@@ -173,10 +183,12 @@ fn a_lease_costs_64_bytes_of_the_quota() {
     const QUOTA: u64 = 30_000;
     let mut world = TestCluster::new(1, |config| config.quota_bytes = QUOTA as i64);
     let id = world.run_until_serving();
+
     let left = |world: &TestCluster| QUOTA.saturating_sub(world.node(id).db_bytes().0);
     while left(&world) > 2_000 {
         world.put(id, "k", &"v".repeat(1_000));
     }
+
     let mut granted = 0;
     loop {
         let fits = left(&world) > 64;
@@ -190,6 +202,7 @@ fn a_lease_costs_64_bytes_of_the_quota() {
         }
         granted += 1;
     }
+
     assert!(granted > 10, "{granted}");
 }
 
@@ -198,21 +211,24 @@ fn a_lease_costs_64_bytes_of_the_quota() {
 fn churn(keys: usize, pause_ms: u64, read: &pb::RangeRequest) -> Result<pb::RangeResponse, Error> {
     let mut world = TestCluster::new(1, |config| config.quota_bytes = 8 << 20);
     let id = world.run_until_serving();
-    let write = |world: &mut TestCluster, n: usize| {
-        world.put(id, &format!("k{}", n * 7 % keys), &"v".repeat(50_000))
+    let write = |world: &mut TestCluster, i: usize| {
+        world.put(id, &format!("k{}", i * 7 % keys), &"v".repeat(50_000))
     };
-    for n in 0..keys {
-        write(&mut world, n);
+
+    for i in 0..keys {
+        write(&mut world, i);
     }
+
     let unread = world.start_call(id, Method::Range, read);
-    for n in 1..=400 {
-        let revision = write(&mut world, n);
-        if n % 20 == 0 {
+    for i in 1..=400 {
+        let revision = write(&mut world, i);
+        if i % 20 == 0 {
             let compaction = pb::CompactionRequest { revision, physical: false };
             let _: pb::CompactionResponse = world.call(id, Method::Compact, &compaction).unwrap();
         }
         world.run(pause_ms);
     }
+
     assert_eq!(world.node(id).alarms().count(), 0);
     world.wait_for_response(id, unread)
 }
@@ -237,10 +253,11 @@ fn unread_response_is_aborted_before_it_raises_the_alarm() {
 fn space_is_reclaimed_although_a_compaction_is_always_waiting() {
     let mut world = TestCluster::new(1, |config| config.quota_bytes = 8 << 20);
     let id = world.run_until_serving();
+
     let all = pb::RangeRequest { key: bytes("k"), range_end: bytes("l"), ..Default::default() };
     let mut unread = std::collections::VecDeque::new();
     for _ in 0..25 {
-        let writes = (0..20).map(|n| world.put(id, &format!("k{n}"), &"v".repeat(50_000)));
+        let writes = (0..20).map(|i| world.put(id, &format!("k{i}"), &"v".repeat(50_000)));
         let compaction = pb::CompactionRequest { revision: writes.max().unwrap(), physical: false };
         unread.push_back(world.start_call(id, Method::Range, &all));
         let _: pb::CompactionResponse = world.call(id, Method::Compact, &compaction).unwrap();
@@ -250,6 +267,7 @@ fn space_is_reclaimed_although_a_compaction_is_always_waiting() {
         }
         world.run(500);
     }
+
     assert!(world.node(id).db_bytes().0 < 8 << 20);
 }
 
@@ -262,12 +280,14 @@ fn compaction_on_a_full_disk_does_not_wait_for_a_copy_of_what_it_removes() {
         let compaction = pb::CompactionRequest { revision, physical: true };
         let _: pb::CompactionResponse = world.call(id, Method::Compact, &compaction).unwrap();
     };
-    let writes = (0..116).map(|n| world.put(id, &format!("k{}", n % 66), &"v".repeat(50_000)));
+
+    let writes = (0..116).map(|i| world.put(id, &format!("k{}", i % 66), &"v".repeat(50_000)));
     let revision = writes.max().unwrap();
     compact(&mut world, revision);
     world.run(1_000);
     let (all, used) = world.node(id).db_bytes();
     assert!(all - used > 2 << 20, "{used} of {all} bytes are in use");
+
     let disk = world.disks[&id].clone();
     disk.limit_bytes(Some(disk.used_bytes() + 100_000));
     let delete =
@@ -275,6 +295,7 @@ fn compaction_on_a_full_disk_does_not_wait_for_a_copy_of_what_it_removes() {
     let _: pb::DeleteRangeResponse = world.call(id, Method::DeleteRange, &delete).unwrap();
     let revision = world.put(id, "a", "");
     compact(&mut world, revision);
+
     world.run(3_000);
     assert!(world.node(id).db_bytes().0 < 1 << 20);
 }
@@ -282,7 +303,7 @@ fn compaction_on_a_full_disk_does_not_wait_for_a_copy_of_what_it_removes() {
 /// Overwrites keys of 50 kB, and compacts. Returns the member.
 fn leave_dead_records(world: &mut TestCluster, keys: impl Iterator<Item = usize>) -> u64 {
     let id = world.run_until_serving();
-    let writes = keys.map(|n| world.put(id, &format!("k{n:03}"), &"v".repeat(50_000)));
+    let writes = keys.map(|i| world.put(id, &format!("k{i:03}"), &"v".repeat(50_000)));
     let compaction = pb::CompactionRequest { revision: writes.max().unwrap(), physical: true };
     let _: pb::CompactionResponse = world.call(id, Method::Compact, &compaction).unwrap();
     id
@@ -299,11 +320,13 @@ fn copy_that_does_not_fit_fails_the_defragmentation_and_nothing_else() {
         config.wal_segment_bytes = 200_000;
         config.wals_max = 0;
     });
-    let id = leave_dead_records(&mut world, (0..120).map(|n| n % 100));
+    let id = leave_dead_records(&mut world, (0..120).map(|i| i % 100));
+
     let disk = world.disks[&id].clone();
     disk.limit_bytes(Some(disk.used_bytes() + 2_500_000));
     let error = defragment(&mut world, id).unwrap_err().to_string();
     assert!(error.contains("no space left on device"), "{error}");
+
     world.put(id, "a", "");
     assert_eq!(world.node(id).alarms().count(), 0);
 
@@ -336,9 +359,10 @@ fn member_on_a_small_disk(tune: impl Fn(&mut Config)) -> (TestCluster, u64, MemD
 fn constant_data_does_not_fill_a_small_disk() {
     let (mut world, id, disk) =
         member_on_a_small_disk(|config| config.revlog_segment_bytes = 2_000_000);
+
     for round in 0..40 {
         world.input(id, NodeInput::FreeSpace { bytes: disk.free_bytes().unwrap() });
-        leave_dead_records(&mut world, (0..10).map(|n| (round * 10 + n) * 37 % 160));
+        leave_dead_records(&mut world, (0..10).map(|i| (round * 10 + i) * 37 % 160));
         world.run(200);
         assert!(disk.free_bytes() > Some(1_000_000), "round {round}");
     }
@@ -353,10 +377,11 @@ fn frequent_compactions_do_not_starve_the_collector_on_a_small_disk() {
         config.compact_records = 1000;
         config.work_pause_ms = 40;
     });
+
     for round in 0..80 {
         world.input(id, NodeInput::FreeSpace { bytes: disk.free_bytes().unwrap() });
-        let key = |n| format!("k{:03}", (round * 4 + n) * 37 % 160);
-        let writes = (0..4).map(|n| world.put(id, &key(n), &"v".repeat(50_000)));
+        let key = |i| format!("k{:03}", (round * 4 + i) * 37 % 160);
+        let writes = (0..4).map(|i| world.put(id, &key(i), &"v".repeat(50_000)));
         let compaction = pb::CompactionRequest { revision: writes.max().unwrap(), physical: false };
         let _: pb::CompactionResponse = world.call(id, Method::Compact, &compaction).unwrap();
         // Background work pauses only while clients are active.
@@ -375,10 +400,12 @@ fn small_copies_make_room_for_one_that_did_not_fit() {
         config.wal_segment_bytes = 200_000;
         config.revlog_segment_bytes = 4_000_000;
     });
-    let id = leave_dead_records(&mut world, (0..160).map(|n| if n < 70 { n } else { 70 + n % 2 }));
+    let id = leave_dead_records(&mut world, (0..160).map(|i| if i < 70 { i } else { 70 + i % 2 }));
+
     let disk = world.disks[&id].clone();
     disk.limit_bytes(Some(disk.used_bytes() + 1_500_000));
     defragment(&mut world, id).unwrap();
+
     let (all, used) = world.node(id).db_bytes();
     assert!(all - used < 200_000, "{used} of {all} bytes are in use");
 }
@@ -387,11 +414,12 @@ fn small_copies_make_room_for_one_that_did_not_fit() {
 fn defragmentation_does_not_wait_for_later_compactions() {
     let mut world = TestCluster::new(1, |_| {});
     let id = world.run_until_serving();
+
     let all = pb::RangeRequest { key: bytes("k"), range_end: bytes("l"), ..Default::default() };
     let mut unread = std::collections::VecDeque::new();
     let mut call = None;
     for round in 0..10 {
-        let writes = (0..20).map(|n| world.put(id, &format!("k{n}"), &"v".repeat(50_000)));
+        let writes = (0..20).map(|i| world.put(id, &format!("k{i}"), &"v".repeat(50_000)));
         let compaction = pb::CompactionRequest { revision: writes.max().unwrap(), physical: false };
         unread.push_back(world.start_call(id, Method::Range, &all));
         let _: pb::CompactionResponse = world.call(id, Method::Compact, &compaction).unwrap();
@@ -404,6 +432,7 @@ fn defragmentation_does_not_wait_for_later_compactions() {
         }
         world.run(500);
     }
+
     assert!(world.node(id).store().is_compacting());
     assert!(world.has_response(id, call.unwrap()));
 }
@@ -415,13 +444,16 @@ fn write_over_quota_at_apply_is_applied_but_returns_no_space() {
     let mut world = TestCluster::new(1, |config| config.quota_bytes = QUOTA as i64);
     let id = world.run_until_serving();
     let value = "v".repeat((QUOTA - world.node(id).db_bytes().0) as usize * 2 / 3);
+
     world.disks[&id].defer(true);
     let first = world.start_call(id, Method::Put, &put_request("first", &value));
     let second = world.start_call(id, Method::Put, &put_request("second", &value));
     world.disks[&id].defer(false);
+
     let _: pb::PutResponse = world.wait_for_response(id, first).unwrap();
     let over = world.wait_for_response::<pb::PutResponse>(id, second);
     assert_eq!(over.unwrap_err(), Error::NoSpace);
+
     assert_eq!(world.get(id, "second"), Some(value), "members of other sizes have it, too");
     world.run(100);
     assert_eq!(world.node(id).alarms().count(), 1);
@@ -432,14 +464,17 @@ fn timed_out_put(world: &mut TestCluster, id: u64, slow: [u64; 2]) -> Error {
     for disk in slow {
         world.disks[&disk].defer(true);
     }
+
     let began = world.now;
     let call_id = world.start_call(id, Method::Put, &put_request("k", "v"));
     world.deliver_all();
+
     let limit = world.configs[&id].request_timeout_ms();
     world.run(limit - 200);
     assert!(!world.nodes[&id].outputs.replies.contains_key(&call_id), "too early");
     let error = world.wait_for_response::<pb::PutResponse>(id, call_id).unwrap_err();
     assert!(world.now.since(began) < limit + 200, "too late");
+
     for disk in slow {
         world.disks[&disk].defer(false);
     }
@@ -453,35 +488,38 @@ fn set_peer_active(world: &mut TestCluster, from: u64, to: u64, active: bool) {
 
 #[test]
 fn write_timeout_error_names_the_likely_cause() {
-    let (mut world, leader, [a, b]) = three_node_cluster(|_| {});
+    let (mut world, leader, [first, second]) = three_node_cluster(|_| {});
     assert_eq!(Config::new("n", "http://n:1").request_timeout_ms(), 7_000);
     // The election must be so long ago that it cannot be the cause.
     world.run(3_000);
+
     // The leader needs one of the others for a quorum.
-    let lost = timed_out_put(&mut world, leader, [a, b]);
+    let lost = timed_out_put(&mut world, leader, [first, second]);
     assert_eq!(lost, Error::TimeoutDueToConnectionLost);
-    set_peer_active(&mut world, leader, a, true);
-    assert_eq!(timed_out_put(&mut world, leader, [a, b]), Error::Timeout);
+    set_peer_active(&mut world, leader, first, true);
+    assert_eq!(timed_out_put(&mut world, leader, [first, second]), Error::Timeout);
+
     // A connection that was lost meanwhile counts as a new one.
-    for disk in [a, b] {
+    for disk in [first, second] {
         world.disks[&disk].defer(true);
     }
     let call_id = world.start_call(leader, Method::Put, &put_request("k", "v"));
     world.run(1_000);
-    set_peer_active(&mut world, leader, a, false);
-    set_peer_active(&mut world, leader, a, true);
+    set_peer_active(&mut world, leader, first, false);
+    set_peer_active(&mut world, leader, first, true);
     let lost = world.wait_for_response::<pb::PutResponse>(leader, call_id);
     assert_eq!(lost.unwrap_err(), Error::TimeoutDueToConnectionLost);
-    for disk in [a, b] {
+    for disk in [first, second] {
         world.disks[&disk].defer(false);
     }
     world.run(1_000);
+
     // A follower needs the leader, whatever other connections it has.
-    set_peer_active(&mut world, a, b, true);
-    let lost = timed_out_put(&mut world, a, [leader, b]);
+    set_peer_active(&mut world, first, second, true);
+    let lost = timed_out_put(&mut world, first, [leader, second]);
     assert_eq!(lost, Error::TimeoutDueToConnectionLost);
-    set_peer_active(&mut world, a, leader, true);
-    assert_eq!(timed_out_put(&mut world, a, [leader, b]), Error::Timeout);
+    set_peer_active(&mut world, first, leader, true);
+    assert_eq!(timed_out_put(&mut world, first, [leader, second]), Error::Timeout);
     assert_eq!(world.leader(), Some(leader), "all the time");
 }
 
@@ -496,9 +534,11 @@ fn writes_lost_with_the_leader_are_retried_soon_after_the_election() {
 fn lose_the_leader(seed: u64) {
     let (mut world, leader, others) = three_node_cluster(|config| config.seed += seed << 40);
     world.run(3_000);
+
     for from in others {
         world.blocked_links.extend([(leader, from), (from, leader)]);
     }
+
     let mut calls: Vec<(u64, _)> = Vec::new();
     while !others.into_iter().any(|id| world.node(id).is_leader()) {
         for id in others {
@@ -508,12 +548,14 @@ fn lose_the_leader(seed: u64) {
         }
         world.run(100);
     }
+
     let elected = world.now;
     assert!(calls.len() >= 10, "{}", calls.len());
     let count = i64::try_from(calls.len()).unwrap();
     for (id, call_id) in calls {
         world.wait_for_response::<pb::PutResponse>(id, call_id).expect("the retry succeeds");
     }
+
     let limit = 2 * world.configs[&leader].election_ms();
     assert!(world.now.since(elected) < limit, "{} ms", world.now.since(elected));
     assert_eq!(world.put(others[0], "k", "new"), count + 2, "each is applied once");
@@ -525,11 +567,13 @@ fn a_write_for_a_dead_leader_waits_for_the_next_one() {
     for id in others {
         set_peer_active(&mut world, id, leader, true);
     }
+
     world.crash(leader, 1);
     for id in others {
         set_peer_active(&mut world, id, leader, false);
         assert!(world.node(id).has_leader(), "the others do not know yet that it is dead");
     }
+
     let calls = others.map(|id| (id, world.start_call(id, Method::Put, &put_request("k", "v"))));
     for (id, call_id) in calls {
         world.wait_for_response::<pb::PutResponse>(id, call_id).expect("the write is done");
@@ -543,10 +587,12 @@ fn writes_are_forwarded_while_heartbeats_arrive_without_a_stream() {
         set_peer_active(&mut world, id, leader, true);
         set_peer_active(&mut world, id, leader, false);
     }
+
     let began = world.now;
     for id in others {
         world.put(id, "k", "v");
     }
+
     let took = world.now.since(began);
     assert!(took < world.configs[&leader].election_ms(), "{took} ms");
     assert_eq!(world.leader(), Some(leader), "all the time");
@@ -554,20 +600,23 @@ fn writes_are_forwarded_while_heartbeats_arrive_without_a_stream() {
 
 #[test]
 fn write_without_a_leader_fails_with_deadline_exceeded() {
-    let (mut world, leader, [a, b]) = three_node_cluster(|_| {});
-    world.nodes.remove(&a);
-    world.nodes.remove(&b);
-    world.run_until("no leader", |w| !w.node(leader).has_leader());
+    let (mut world, leader, [first, second]) = three_node_cluster(|_| {});
+    world.nodes.remove(&first);
+    world.nodes.remove(&second);
+    world.run_until("no leader", |world| !world.node(leader).has_leader());
+
     let read = pb::RangeRequest { key: bytes("k"), ..Default::default() };
     let began = world.now;
     let write = world.start_call(leader, Method::Put, &put_request("k", "v"));
     let read = world.start_call(leader, Method::Range, &read);
     let cancelled = world.start_call(leader, Method::Put, &put_request("k", "v"));
     world.input(leader, NodeInput::Cancel { id: cancelled });
+
     let lost = world.wait_for_response::<pb::PutResponse>(leader, write);
     assert_eq!(lost.unwrap_err(), Error::DeadlineExceeded);
     let lost = world.wait_for_response::<pb::RangeResponse>(leader, read);
     assert_eq!(lost.unwrap_err(), Error::Timeout);
+
     let took = world.now.since(began);
     assert!((7_000..7_200).contains(&took), "{took} ms");
     let _: pb::RangeResponse = world.call(leader, Method::Range, &serializable("k")).unwrap();
@@ -579,6 +628,7 @@ fn time_to_finish_downgrade(every_ms: Option<u64>) -> Option<u64> {
     let (mut world, leader, others) =
         three_node_cluster(|config| config.downgrade_check_ms = every_ms);
     world.run(3_000);
+
     let set = membershippb::DowngradeInfoSetRequest { enabled: true, ver: "3.7.0".into() };
     let header = CommandHeader { id: 1, ..CommandHeader::default() };
     let data = Command::DowngradeInfoSet(set).encode(&header);
@@ -591,16 +641,20 @@ fn time_to_finish_downgrade(every_ms: Option<u64>) -> Option<u64> {
         }),
     );
     world.deliver_all();
+
     let is_enabled = |world: &mut TestCluster| {
         let status: pb::StatusResponse =
             world.call(leader, Method::Status, &pb::StatusRequest {}).unwrap();
         status.downgrade_info.unwrap().enabled
     };
+
     world.run(20_000);
     assert!(is_enabled(&mut world), "the other members' versions are unknown");
+
     for other in others {
         world.input(leader, NodeInput::PeerVersion { peer: other, version: Some((3, 7)) });
     }
+
     let began = world.now;
     while is_enabled(&mut world) {
         world.run(100);
@@ -614,10 +668,12 @@ fn time_to_finish_downgrade(every_ms: Option<u64>) -> Option<u64> {
 #[test]
 fn own_advertised_version_cannot_raise_the_cluster_version() {
     let (mut world, leader, others) = three_node_cluster(|_| {});
+
     for id in others.into_iter().chain([leader]) {
         world.input(leader, NodeInput::PeerVersion { peer: id, version: Some((3, 8)) });
     }
     world.run(10_000);
+
     let status: pb::StatusResponse =
         world.call(leader, Method::Status, &pb::StatusRequest {}).unwrap();
     assert_eq!(status.storage_version, "3.7.0");
@@ -626,6 +682,7 @@ fn own_advertised_version_cannot_raise_the_cluster_version() {
 #[test]
 fn downgrade_finishes_at_the_next_check() {
     assert_eq!(Config::new("n", "http://n:1").downgrade_check_ms, Some(5_000));
+
     let often = time_to_finish_downgrade(Some(500)).unwrap();
     assert!(often <= 700, "{often} ms");
     // The downgrade begins at the same moment of the interval each time.
@@ -639,10 +696,12 @@ fn lease_call_waits_one_second_for_the_applied_index() {
     let (mut world, leader, [follower, _]) = three_node_cluster(|_| {});
     let grant = pb::LeaseGrantRequest { id: 7, ttl: 600 };
     let _: pb::LeaseGrantResponse = world.call(leader, Method::LeaseGrant, &grant).unwrap();
+
     world.disks[&leader].defer(true);
     world.put(follower, "k", "v");
     world.run(20);
     assert!(apply_gap(&world, leader) > 0);
+
     let began = world.now;
     let ask = pb::LeaseTimeToLiveRequest { id: 7, keys: true };
     let late = world.call::<pb::LeaseTimeToLiveResponse>(leader, Method::LeaseTimeToLive, &ask);
@@ -657,9 +716,10 @@ fn a_long_stream_comes_in_chunks_of_bounded_size() {
     let member = world.run_until_serving();
     let keys = 800;
     let value = "v".repeat(10_000);
-    for n in 0..keys {
-        world.put(member, &format!("k{n:04}"), &value);
+    for i in 0..keys {
+        world.put(member, &format!("k{i:04}"), &value);
     }
+
     let all = pb::RangeRequest { key: bytes("k"), range_end: bytes("l"), ..Default::default() };
     let mut stream = RangeStream::new(&all).unwrap();
     let mut chunks = 0;
@@ -675,6 +735,7 @@ fn a_long_stream_comes_in_chunks_of_bounded_size() {
             StreamStep::Over => break,
         }
     }
+
     assert!(bytes > keys * value.len(), "{bytes}");
 }
 
@@ -687,28 +748,33 @@ fn large_prev_kv_watch_event_does_not_block_writes() {
     for i in 0..KEYS {
         world.put(id, &format!("k{i:05}"), &i.to_string());
     }
+
     let stream = StreamId(1);
     let ask = |world: &mut TestCluster, request| {
         let body =
             prost::Message::encode_to_vec(&pb::WatchRequest { request_union: Some(request) });
         world.input(id, NodeInput::WatchRequest { stream, body: body.into() });
     };
+
     world.input(id, NodeInput::WatchOpen { stream, credentials: world.credentials.clone() });
     for _ in 0..2 {
         world.input(id, NodeInput::WatchRequest { stream, body: watch_request("k", "l", 0) });
     }
     assert_eq!(world.take_watch_responses(id).len(), 2);
+
     let all = pb::DeleteRangeRequest { key: bytes("k"), range_end: bytes("l"), prev_kv: false };
     world.call::<pb::DeleteRangeResponse>(id, Method::DeleteRange, &all).unwrap();
     let revision = world.put(id, "k", "later");
     ask(&mut world, RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
     assert_eq!(world.take_watch_responses(id).len(), 0, "the put did not wait for the watchers");
     assert_eq!(world.node(id).deadline(), world.now, "they are served without a pause");
+
     ask(&mut world, RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 1 }));
     world.run(2_000);
     let [canceled, deleted, later, progress] = &world.take_watch_responses(id)[..] else {
         panic!("not four")
     };
+
     assert!(canceled.canceled && canceled.watch_id == 1);
     let values = deleted.events.iter().map(|event| event.prev_kv.clone().unwrap().value);
     assert!(values.eq((0..KEYS).map(|i| i.to_string())));
@@ -721,6 +787,7 @@ fn large_prev_kv_watch_event_does_not_block_writes() {
 fn compaction_ms(keys: usize, tune: impl Fn(&mut Config)) -> u64 {
     let mut world = TestCluster::new(1, tune);
     let id = world.run_until_serving();
+
     for first in (0..2 * keys).step_by(100) {
         let op = |i| {
             let request =
@@ -734,8 +801,10 @@ fn compaction_ms(keys: usize, tune: impl Fn(&mut Config)) -> u64 {
         world.call::<pb::TxnResponse>(id, Method::Txn, &txn).unwrap();
     }
     world.run(5_000);
+
     let compact = pb::CompactionRequest { revision: world.put(id, "k", "v"), physical: false };
     world.call::<pb::CompactionResponse>(id, Method::Compact, &compact).unwrap();
+
     let began = world.now;
     while world.node(id).store().is_compacting() {
         world.put(id, "k", "v");

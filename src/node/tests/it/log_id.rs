@@ -24,8 +24,11 @@ fn write_keys(world: &mut TestCluster, prefix: &str, count: usize) {
 /// Stops all members, and bootstraps all but `survivor` again.
 fn start_second_log(world: &mut TestCluster, survivor: u64) {
     let ids: Vec<_> = world.nodes.keys().copied().collect();
-    ids.iter().for_each(|id| world.crash(*id, 1));
+    for id in &ids {
+        world.crash(*id, 1);
+    }
     world.deliver_all();
+
     for id in ids.into_iter().filter(|id| *id != survivor) {
         world.disks.insert(id, MemDisk::new());
         world.start(id);
@@ -34,11 +37,13 @@ fn start_second_log(world: &mut TestCluster, survivor: u64) {
 
 fn assert_kept_apart(world: &mut TestCluster, survivor: u64) {
     let leader = world.leader().unwrap();
+
     world.start(survivor);
     world.run(10_000);
     assert!(!world.node(survivor).has_leader());
     assert_eq!(world.get(leader, "new0").as_deref(), Some("v"));
     assert_eq!(world.get(leader, "old0"), None);
+
     for (id, node) in &world.nodes {
         let names_cause = |event: &NodeEvent| format!("{event:?}").contains("another origin");
         assert!(node.outputs.events.iter().any(names_cause), "{id:x}");
@@ -52,8 +57,10 @@ fn survivor_and_second_log_stay_apart_whichever_is_longer_or_compacted() {
             let mut world = TestCluster::new(3, tune);
             write_keys(&mut world, "old", old);
             let survivor = world.leader().unwrap();
+
             start_second_log(&mut world, survivor);
             write_keys(&mut world, "new", new);
+
             assert_kept_apart(&mut world, survivor);
         }
     }
@@ -65,9 +72,11 @@ fn log_id_arrives_with_a_snapshot_and_survives_a_restart() {
     let late = *world.nodes.keys().next().unwrap();
     world.crash(late, 1);
     write_keys(&mut world, "old", 40);
+
     world.start(late);
     world.run(5_000);
     assert!(format!("{:?}", world.nodes[&late].outputs.events).contains("applied snapshot"));
+
     start_second_log(&mut world, late);
     write_keys(&mut world, "new", 3);
     assert_kept_apart(&mut world, late);
@@ -82,25 +91,35 @@ fn survivor_that_returns_during_the_second_bootstrap_shares_no_leader() {
         write_keys(&mut world, "old", 1);
         let survivor = world.leader().unwrap();
         start_second_log(&mut world, survivor);
+
         let ids: Vec<_> = world.nodes.keys().copied().collect();
         let mut left = messages;
         while left > 0 {
             world.now = world.now + 10;
-            ids.iter().for_each(|id| world.input(*id, norn_node::NodeInput::Wake));
+            for id in &ids {
+                world.input(*id, norn_node::NodeInput::Wake);
+            }
             while left > 0 && world.deliver() {
-                left -= usize::from(world.leader().is_some());
+                if world.leader().is_some() {
+                    left -= 1;
+                }
             }
         }
+
         world.start(survivor);
-        world.nodes.values_mut().for_each(|node| node.outputs.may_fail = true);
+        for node in world.nodes.values_mut() {
+            node.outputs.may_fail = true;
+        }
         world.run(10_000);
-        let running = world.nodes.keys().map(|id| world.node(*id)).filter(|it| !it.has_failed());
+
+        let running =
+            world.nodes.keys().map(|id| world.node(*id)).filter(|node| !node.has_failed());
         let followers = running.filter(|node| node.has_leader());
         let first_requests = followers.filter_map(|node| {
-            let mut entries = (4..).map_while(|at| node.raft().entry(norn_raft::Index(at)));
+            let mut entries = (4..).map_while(|index| node.raft().entry(norn_raft::Index(index)));
             entries.find(|entry| !entry.data.is_empty()).map(|entry| entry.data.clone())
         });
-        let origins = std::collections::BTreeSet::from_iter(first_requests);
+        let origins: std::collections::BTreeSet<_> = first_requests.collect();
         assert!(origins.len() <= 1, "after {messages} messages: {origins:?}");
     }
 }
@@ -110,13 +129,16 @@ fn first_request_that_is_never_committed_is_overwritten() {
     let mut world = TestCluster::new(3, |_| {});
     let ids: Vec<_> = world.nodes.keys().copied().collect();
     world.black_holes.extend(&ids);
+
     world.run_until("a leader with a request", |world| {
         world.leader().is_some_and(|id| world.node(id).raft().last_index().0 > 4)
     });
+
     let first = world.leader().unwrap();
     world.blocked_links.extend(ids.iter().flat_map(|id| [(first, *id), (*id, first)]));
     world.black_holes.clear();
     world.run(5_000);
+
     world.blocked_links.clear();
     world.run_until_serving();
     world.put(first, "k", "v");

@@ -55,6 +55,7 @@ fn released_types_still_drive_a_node() {
     let node = Node::open(&mut disk, reader, config, Time::default()).unwrap();
     let mut host = Host::new(node, disk);
     let mut ports = OldPorts::default();
+
     let stream = StreamId(1);
     let body = put_request("k", "v").encode_to_vec().into();
     let inputs = [
@@ -62,9 +63,11 @@ fn released_types_still_drive_a_node() {
         Input::WatchRequest { stream, body: watch_request("k", "", 0) },
         Input::Call { token: CallId(1), method: Method::Put, body, by: Credentials::None },
     ];
+
     for (input, ms) in inputs.into_iter().zip(1..) {
         host.turn(Time::from_ms(ms), [input], &mut ports);
     }
+
     let (completions, replies, watch_responses) = ports.witnessed;
     assert_eq!((ports.replies, ports.watch_responses, replies, watch_responses), (1, 2, 1, 2));
     assert!(completions > 0);

@@ -53,9 +53,11 @@ fn fetch_snapshot_from(world: &mut TestCluster, id: u64, donor: u64) {
     world.run_until("the export", |world| {
         world.nodes[&donor].outputs.replies.contains_key(&call_id)
     });
+
     let name = world.nodes[&donor].outputs.replies[&call_id].clone().unwrap();
     let export = FileName::new(String::from_utf8_lossy(&name));
     let data = world.disks[&donor].read_at(&export, 0, usize::MAX).unwrap();
+
     let file = world.configs[&id].fetched_database_file();
     let disk = world.disks.get_mut(&id).unwrap();
     for op in [
@@ -74,13 +76,16 @@ fn start_without_wal_fails_and_writes_nothing() {
     let id = world.run_until_serving();
     world.put(id, "key", "value");
     world.crash(id, 1);
+
     let mut disk = world.disks[&id].clone();
     let config = Config { wal_dir: FileName::new("elsewhere"), ..world.configs[&id].clone() };
     let reader = disk.clone();
     let before = disk.ops();
     let error = Node::open(&mut disk, reader, config, world.now).err().unwrap();
+
     assert!(error.0.contains("no write-ahead log in elsewhere"), "{error}");
     assert_eq!(disk.ops(), before);
+
     world.start(id);
     world.run_until_serving();
     assert_eq!(world.get(id, "key").as_deref(), Some("value"));
@@ -92,6 +97,7 @@ fn zeroed_wal_sector_is_not_mistaken_for_the_end() {
     let mut world = TestCluster::new(1, |config| config.wal_segment_bytes = 64 << 10);
     let id = world.run_until_serving();
     put_keys(&mut world, id, 0..20);
+
     let last = world.node(id).raft().last_index();
     let wal = files(&world.disks[&id], "member/wal").remove(0);
     let mut refused = 0;
@@ -106,6 +112,7 @@ fn zeroed_wal_sector_is_not_mistaken_for_the_end() {
             }
         }
     }
+
     assert!(refused >= 7, "{refused}");
 }
 
@@ -118,9 +125,11 @@ fn a_rebuild_from_a_complete_wal_survives_a_crash_at_each_step() {
     let id = world.run_until_serving();
     put_keys(&mut world, id, 0..60);
     let hash = world.hash(id);
+
     world.crash(id, 1);
     damage_checkpoint(&world, id);
     assert_eq!(inspect(&world, id).unwrap().repair_source(), Some(RepairSource::Wal));
+
     let before = world.disks[&id].snapshot_image();
     for sync in 1.. {
         let mut disk = before.snapshot_image();
@@ -129,6 +138,7 @@ fn a_rebuild_from_a_complete_wal_survives_a_crash_at_each_step() {
         let config = world.configs[&id].clone();
         let is_done = Node::open(&mut disk, reader, config, world.now).is_ok();
         disk.crash(sync);
+
         world.disks.insert(id, disk);
         world.start(id);
         world.run_until_serving();
@@ -150,17 +160,21 @@ fn a_repair_from_a_peer_survives_a_crash_at_each_step() {
         let id = *world.nodes.keys().find(|id| **id != leader).unwrap();
         put_keys(&mut world, leader, 0..120);
         let persisted = world.node(id).raft().storage().hard_state();
+
         world.crash(id, 1);
         damage_checkpoint(&world, id);
         put_keys(&mut world, leader, 200..200 + missed);
+
         let inspection = inspect(&world, id).unwrap();
         assert!(inspection.missing_state().unwrap().contains("checkpoint: corrupt at byte"));
         assert_eq!(inspection.members().len(), 3);
         fetch_snapshot_from(&mut world, id, leader);
+
         let before = world.disks[&id].snapshot_image();
         // Each iteration rolls the disk back, so keep the member partitioned from the leader.
         world.blocked_links =
             world.nodes.keys().flat_map(|other| [(id, *other), (*other, id)]).collect();
+
         for sync in 1.. {
             let mut disk = before.snapshot_image();
             disk.freeze_at_sync(sync);
@@ -170,6 +184,7 @@ fn a_repair_from_a_peer_survives_a_crash_at_each_step() {
             disk.crash(sync);
             world.disks.insert(id, disk);
             world.start(id);
+
             let found = world.node(id).raft().storage().hard_state();
             assert_eq!((found.term, found.vote), (persisted.term, persisted.vote), "sync {sync}");
             world.run(300);
@@ -179,6 +194,7 @@ fn a_repair_from_a_peer_survives_a_crash_at_each_step() {
                 break;
             }
         }
+
         world.blocked_links.clear();
         world.run(500);
         world.put(id, "after", "the repair");
@@ -192,21 +208,25 @@ fn every_file_is_rewritten_from_memory() {
     let id = world.run_until_serving();
     put_keys(&mut world, id, 0..65);
     let hash = world.hash(id);
+
     for ending in [".wal", ".seg", ".live", ".idx", ".snap", "checkpoint", "identity"] {
         let disk = world.disks[&id].clone();
         let targets = world.node(id).scrub_targets();
         let target =
             targets.iter().rfind(|target| target.file().as_str().ends_with(ending)).unwrap();
+
         // In a segment of the store, this byte is in the header.
         assert!(disk.flip_bit(target.file(), 30, 1));
         assert!(target.verify(&disk).unwrap_err().is_damage(), "{ending}");
         assert_eq!(target.verify_live_revisions(&disk), Ok(()));
+
         rewrite(&mut world, id, target);
         world.run_until("the rewrite", |world| !world.node(id).is_rewriting());
         world.run(200);
         for target in world.node(id).scrub_targets() {
             assert_eq!(target.verify(&disk), Ok(()), "after {ending}");
         }
+
         world.crash(id, 1);
         assert_eq!(inspect(&world, id).unwrap().repair_source(), None, "{ending}");
         world.start(id);
@@ -223,6 +243,7 @@ fn a_leader_with_a_stalled_disk_steps_down_and_revokes_no_renewed_lease() {
     let grant = pb::LeaseGrantRequest { id: 7, ttl: 2 };
     world.call::<pb::LeaseGrantResponse>(stalled, Method::LeaseGrant, &grant).unwrap();
     world.run(1_500);
+
     world.disks[&stalled].defer(true);
     world.put(other, "first", "1");
     for _ in 0..12 {
@@ -230,9 +251,11 @@ fn a_leader_with_a_stalled_disk_steps_down_and_revokes_no_renewed_lease() {
         world.start_call(leader, Method::LeaseKeepAlive, &pb::LeaseKeepAliveRequest { id: 7 });
         world.run(500);
     }
+
     assert!(world.leader().is_some_and(|leader| leader != stalled));
     assert!(world.node(other).lessor().contains(7));
     assert!(world.node(stalled).disk_stall_ms() >= 5_000);
+
     let refused = world.call::<pb::PutResponse>(stalled, Method::Put, &put_request("second", "2"));
     assert_eq!(refused, Err(Error::TimeoutWaitAppliedIndex));
 
@@ -248,10 +271,16 @@ fn the_leader_stays_while_all_disks_stall() {
     let mut world = TestCluster::new(3, |_| {});
     let leader = world.run_until_serving();
     let term = world.node(leader).raft().term();
-    world.disks.values().for_each(|disk| disk.defer(true));
+
+    for disk in world.disks.values() {
+        disk.defer(true);
+    }
     let call_id = world.start_call(leader, Method::Put, &put_request("key", "value"));
     world.run(4_000);
-    world.disks.values().for_each(|disk| disk.defer(false));
+
+    for disk in world.disks.values() {
+        disk.defer(false);
+    }
     world.wait_for_response::<pb::PutResponse>(leader, call_id).unwrap();
     assert_eq!((world.leader(), world.node(leader).raft().term()), (Some(leader), term));
 }
@@ -266,12 +295,14 @@ fn wal_is_kept_until_a_rebuilt_store_has_a_checkpoint() {
     let id = world.run_until_serving();
     put_keys(&mut world, id, 0..60);
     let hash = world.hash(id);
+
     world.crash(id, 1);
     damage_checkpoint(&world, id);
     let config = world.configs.get_mut(&id).unwrap();
     config.snapshot_count = 10_000;
     config.wals_max = 1;
     config.image_debt_bytes = 1 << 30;
+
     let oldest = files(&world.disks[&id], "member/wal").into_iter().min().unwrap();
     // The second start finds the rebuilt store in the page cache.
     for _ in 0..2 {
@@ -281,6 +312,7 @@ fn wal_is_kept_until_a_rebuilt_store_has_a_checkpoint() {
         world.run(500);
         assert!(files(&world.disks[&id], "member/wal").contains(&oldest));
     }
+
     world.crash(id, 2);
     world.start(id);
     world.run_until_serving();
@@ -288,7 +320,7 @@ fn wal_is_kept_until_a_rebuilt_store_has_a_checkpoint() {
 }
 
 /// A later membership change proves an entry committed, although the WAL's commit index is lower.
-/// The checkpoint of that entry used to panic (storm seed 13000273).
+/// The checkpoint of that entry must not panic (storm seed 13000273).
 #[test]
 fn checkpoint_follows_a_commit_index_that_only_the_log_proves() {
     let mut original = TestCluster::new(3, |_| {});
@@ -314,13 +346,16 @@ fn checkpoint_follows_a_commit_index_that_only_the_log_proves() {
     let state = Some(WalHardState { term: 1, ..Default::default() });
     let mut ops = Vec::new();
     wal.append_unencoded(&Save { state, sync: true, ..Save::default() }, entries, &mut ops);
-    ops.iter().for_each(|op| disk.execute(op).unwrap());
+    for op in &ops {
+        disk.execute(op).unwrap();
+    }
+
     world.start(id);
     world.run(500);
-    assert_eq!(Wal::newest_snapshot(&disk, &dir).unwrap().map(|it| it.index), Some(4));
+    assert_eq!(Wal::newest_snapshot(&disk, &dir).unwrap().map(|snapshot| snapshot.index), Some(4));
 }
 
-/// A scrub used to report the empty file as damaged (ruin seed 15000969).
+/// A scrub must not report the empty file as damaged (ruin seed 15000969).
 #[test]
 fn identity_file_that_waits_for_space_is_not_scrubbed() {
     let mut world = TestCluster::new(1, small_segments);
@@ -331,11 +366,13 @@ fn identity_file_that_waits_for_space_is_not_scrubbed() {
     let is_scrubbed = |world: &TestCluster| {
         world.node(id).scrub_targets().iter().any(|target| target.file() == identity.file())
     };
+
     disk.limit_bytes(Some(0));
     rewrite(&mut world, id, &identity);
     world.run_until("the empty file", |_| disk.len(identity.file()) == Ok(Some(0)));
     world.run(500);
     assert!(!is_scrubbed(&world));
+
     disk.limit_bytes(None);
     world.run_until("the rewrite", is_scrubbed);
     assert_eq!(identity.verify(&disk), Ok(()));

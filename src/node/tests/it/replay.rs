@@ -35,10 +35,11 @@ fn add_as_etcd(world: &mut TestCluster, route: (u64, u64), member: Member, kind:
 
 fn propose_as_etcd(
     world: &mut TestCluster,
-    (leader, via): (u64, u64),
+    route: (u64, u64),
     change: ChangeContext,
     kind: ConfChangeKind,
 ) {
+    let (leader, via) = route;
     let id = change.member.id;
     let context = change.to_json().into();
     let data = codec::encode_conf_change(&ConfChange { id, kind, node_id: NodeId(id), context });
@@ -66,6 +67,7 @@ fn assert_rebuild_matches(world: &mut TestCluster, id: u64, peer: u64, tune: imp
     tune(world.configs.get_mut(&id).unwrap());
     world.start(id);
     world.run(2_000);
+
     assert_eq!(world.node(id).members(), world.node(peer).members());
     assert_eq!(world.node(id).table_hashes(), world.node(peer).table_hashes());
     assert_eq!(world.hash(id), world.hash(peer));
@@ -79,11 +81,14 @@ fn rebuild_with_other_settings_yields_the_same_state() {
             config.learners_max = 2;
             config.lease_checkpoint = true;
         });
+
         let added = [1, 2, 3].map(|learner| add_learner(&mut world, followers[0], learner));
         assert_eq!(added, [Ok(()), Ok(()), Err(Error::TooManyLearners)]);
+
         let grant = pb::LeaseGrantRequest { id: 7, ttl: 5 };
         let _: pb::LeaseGrantResponse = world.call(leader, Method::LeaseGrant, &grant).unwrap();
         world.put(leader, "k", &"v".repeat(10_000));
+
         assert_rebuild_matches(&mut world, followers[1], leader, |config| {
             config.learners_max = learners_max;
             config.lease_checkpoint = false;
@@ -104,8 +109,11 @@ fn members_with_different_limits_agree() {
         config.learners_max = 1 + usize::from(config.name == "n1");
     });
     let lenient = *world.configs.iter().find(|(_, config)| config.name == "n1").unwrap().0;
-    [1, 2].into_iter().for_each(|learner| add_learner(&mut world, lenient, learner).unwrap());
+    for learner in [1, 2] {
+        add_learner(&mut world, lenient, learner).unwrap();
+    }
     world.run(500);
+
     assert!([leader].iter().chain(&followers).all(|id| world.node(*id).members().len() == 5));
 }
 
@@ -113,31 +121,39 @@ fn members_with_different_limits_agree() {
 fn rebuild_repeats_the_outcome_of_entries_without_a_limit() {
     for learners_max in [1, 9] {
         let (mut world, leader, followers) = cluster(3, lenient);
+
         add_learner_as_etcd(&mut world, (leader, followers[0]), 101, 1);
         add_learner_as_etcd(&mut world, (leader, followers[0]), 102, 2);
+
         let leader = restart_all(&mut world, |config| config.learners_max = 4);
         let other = *world.nodes.keys().find(|id| **id != leader).unwrap();
         add_learner_as_etcd(&mut world, (leader, other), 103, 2);
+
         let learners = world.node(leader).members().conf_state().learners;
         assert_eq!(learners, [101, 103].map(NodeId));
-        assert_rebuild_matches(&mut world, other, leader, |c| c.learners_max = learners_max);
+        assert_rebuild_matches(&mut world, other, leader, |config| {
+            config.learners_max = learners_max;
+        });
     }
 }
 
 #[test]
 fn rejected_learner_stays_rejected_if_a_voter_gets_its_id() {
     let (mut world, leader, followers) = cluster(3, lenient);
+
     let route = (leader, followers[0]);
     add_learner_as_etcd(&mut world, route, 101, 1);
     add_learner_as_etcd(&mut world, route, 102, 2);
     let voter = Member { id: 102, peer_urls: url(2), ..Member::default() };
     add_as_etcd(&mut world, route, voter, ConfChangeKind::AddNode);
+
     let mut config = Config::new("joiner", &url(2)[0]);
     let members = world.node(leader).members().iter().cloned().collect();
     config.start =
         Start::Join { cluster_id: world.node(leader).cluster_id(), member_id: 102, members };
     world.add(102, config);
     world.run(2_000);
+
     assert!(!world.node(102).is_learner());
     assert_rebuild_matches(&mut world, followers[1], leader, |config| config.learners_max = 9);
 }
@@ -146,6 +162,7 @@ fn rejected_learner_stays_rejected_if_a_voter_gets_its_id() {
 fn joiner_accepts_a_promoted_learner_above_its_own_limit() {
     let (mut world, leader, followers) = cluster(3, |config| config.learners_max = 2);
     let route = (leader, followers[0]);
+
     add_learner_as_etcd(&mut world, route, 101, 1);
     add_learner_as_etcd(&mut world, route, 102, 2);
     propose_as_etcd(
@@ -154,14 +171,17 @@ fn joiner_accepts_a_promoted_learner_above_its_own_limit() {
         ChangeContext { member: Member { id: 102, ..Member::default() }, is_promote: true },
         ConfChangeKind::AddNode,
     );
+
     let voter = Member { id: 103, peer_urls: url(3), ..Member::default() };
     add_as_etcd(&mut world, route, voter, ConfChangeKind::AddNode);
+
     let mut config = Config::new("joiner", &url(3)[0]);
     let members = world.node(leader).members().iter().cloned().collect();
     config.start =
         Start::Join { cluster_id: world.node(leader).cluster_id(), member_id: 103, members };
     world.add(103, config);
     world.run(2_000);
+
     assert_eq!(world.node(leader).members().voters().count(), 5);
     assert_eq!(world.node(103).members().voters().count(), 5);
 }
@@ -170,11 +190,13 @@ fn joiner_accepts_a_promoted_learner_above_its_own_limit() {
 fn rebuild_needs_a_peer_if_no_record_shows_an_outcome() {
     let (mut world, leader, followers) = cluster(3, lenient);
     let id = followers[1];
+
     // The member gets the entry into its WAL, but stops before it applies it.
     world.blocked_links.extend(followers.iter().map(|id| (*id, leader)));
     add_learner_as_etcd(&mut world, (leader, followers[0]), 101, 1);
     world.crash(id, 1);
     damage_checkpoint(&world, id);
+
     let inspection = Inspection::new(world.disks[&id].clone(), &world.configs[&id]).unwrap();
     let reason = inspection.missing_state().unwrap();
     assert!(reason.contains("no record shows whether the learner 65 was accepted"), "{reason}");

@@ -20,6 +20,7 @@ fn put_get_restart() {
     assert_eq!(world.put(id, "foo", "bar"), 2);
     assert_eq!(world.put(id, "foo", "baz"), 3);
     assert_eq!(world.get(id, "foo").as_deref(), Some("baz"));
+
     let hash = world.hash(id);
     for seed in 0..20 {
         world.crash(id, seed);
@@ -28,6 +29,7 @@ fn put_get_restart() {
         assert_eq!(world.get(id, "foo").as_deref(), Some("baz"), "seed {seed}");
         assert_eq!(world.hash(id), hash);
     }
+
     assert_eq!(world.put(id, "a", "1"), 4);
 }
 
@@ -37,10 +39,12 @@ fn read_between_turns_matches_read_in_a_turn() {
     for number in 0..1_500 {
         world.put(id, &format!("k{number:04}"), &format!("{}", number % 7));
     }
+
     let delete = pb::DeleteRangeRequest { key: bytes("k0003"), ..Default::default() };
     let _: pb::DeleteRangeResponse = world.call(id, Method::DeleteRange, &delete).unwrap();
     let compaction = pb::CompactionRequest { revision: 1_000, physical: true };
     let _: pb::CompactionResponse = world.call(id, Method::Compact, &compaction).unwrap();
+
     let key = |key: &str| pb::RangeRequest { key: bytes(key), ..Default::default() };
     let all = || pb::RangeRequest { range_end: bytes("l"), ..key("k") };
     let some = || pb::RangeRequest { range_end: bytes("k0500"), ..key("k0") };
@@ -59,13 +63,17 @@ fn read_between_turns_matches_read_in_a_turn() {
         // By value, descending.
         pb::RangeRequest { sort_order: 2, sort_target: 4, ..some() },
     ];
+
     let long = [
         all(),
         pb::RangeRequest { limit: 1_400, ..all() },
         pb::RangeRequest { sort_order: 2, sort_target: 4, limit: 1, ..all() },
     ];
-    for (request, is_short) in
-        short.iter().map(|r| (r, true)).chain(long.iter().map(|r| (r, false)))
+
+    for (request, is_short) in short
+        .iter()
+        .map(|request| (request, true))
+        .chain(long.iter().map(|request| (request, false)))
     {
         let range = ShortRange::decode(request.encode_to_vec().into()).expect("a valid request");
         assert_eq!(range.is_linearizable(), !request.serializable);
@@ -76,6 +84,7 @@ fn read_between_turns_matches_read_in_a_turn() {
             assert_eq!(direct, world.call(id, Method::Range, request), "{request:?}");
         }
     }
+
     for malformed in [key(""), pb::RangeRequest { sort_order: 9, ..key("k") }] {
         assert!(ShortRange::decode(malformed.encode_to_vec().into()).is_none());
     }
@@ -91,15 +100,17 @@ fn acknowledged_writes_survive_any_crash() {
     });
     let id = world.run_until_serving();
     let mut last = 1;
+
     for round in 0..40u64 {
         for i in 0..7 {
             let key = format!("k{}", (round * 7 + i) % 23);
             last = world.put(id, &key, &format!("{round}.{i}"));
         }
         if round % 5 == 4 {
-            let r = pb::CompactionRequest { revision: last - 9, physical: round % 2 == 0 };
-            let _: pb::CompactionResponse = world.call(id, Method::Compact, &r).unwrap();
+            let compaction = pb::CompactionRequest { revision: last - 9, physical: round % 2 == 0 };
+            let _: pb::CompactionResponse = world.call(id, Method::Compact, &compaction).unwrap();
         }
+
         let hash = world.hash(id);
         world.crash(id, round);
         world.start(id);
@@ -127,18 +138,22 @@ fn large_checkpoint_is_deferred_until_amortized() {
         config.snapshots_max = 1000;
     });
     let id = world.run_until_serving();
+
     for lease in 1..=500 {
-        let r = pb::LeaseGrantRequest { id: lease, ttl: 1000 };
-        let _: pb::LeaseGrantResponse = world.call(id, Method::LeaseGrant, &r).unwrap();
+        let grant = pb::LeaseGrantRequest { id: lease, ttl: 1000 };
+        let _: pb::LeaseGrantResponse = world.call(id, Method::LeaseGrant, &grant).unwrap();
     }
+
     // Earlier checkpoints do not count: the test begins with one that has all leases.
     let before = checkpoint_count(&world, id);
     while checkpoint_count(&world, id) == before {
         put_n_times(&mut world, id, 1);
     }
+
     let with_all = checkpoint_count(&world, id);
     put_n_times(&mut world, id, 50);
     assert_eq!(checkpoint_count(&world, id), with_all, "it would write more than was appended");
+
     put_n_times(&mut world, id, 60);
     assert_eq!(
         checkpoint_count(&world, id),
@@ -154,14 +169,18 @@ fn checkpoint_interval_is_overridden_by_entry_count() {
         config.snapshots_max = 1000;
     });
     let id = world.run_until_serving();
+
     world.run(1_500);
     put_n_times(&mut world, id, 40);
     let first = checkpoint_count(&world, id);
     assert!(first > 0, "the interval has passed and there are ten entries");
+
     put_n_times(&mut world, id, 50);
     assert_eq!(checkpoint_count(&world, id), first, "no time has passed");
+
     put_n_times(&mut world, id, 60);
     assert_eq!(checkpoint_count(&world, id), first + 1, "forced at ten times the snapshot count");
+
     world.run(1_500);
     put_n_times(&mut world, id, 40);
     assert_eq!(checkpoint_count(&world, id), first + 2, "the interval has passed again");
@@ -187,13 +206,16 @@ fn in_memory_log_is_truncated_incrementally() {
         config.catch_up_entries = 10;
     });
     let id = world.run_until_serving();
+
     let first = |world: &TestCluster| world.node(id).raft().storage().first_index().0;
     while first(&world) == 1 {
         assert!(world.node(id).applied() <= entries + 1);
         put_n_times(&mut world, id, 1);
     }
+
     // The put and its completed write were a turn each.
     assert!(first(&world) <= 1 + 2 * 8_192);
+
     let mut steps = Vec::new();
     while world.node(id).deadline() <= world.now {
         let before = first(&world);
@@ -208,8 +230,8 @@ fn in_memory_log_is_truncated_incrementally() {
 fn invalid_requests_return_etcd_errors() {
     let (mut world, id) = single_node();
     let big = "v".repeat(1_572_864 + 1);
-    let many = |n: usize| pb::TxnRequest {
-        success: (0..n)
+    let many = |count: usize| pb::TxnRequest {
+        success: (0..count)
             .map(|i| pb::RequestOp {
                 request: Some(pb::request_op::Request::RequestPut(put_request(
                     &format!("k{i}"),
@@ -219,10 +241,12 @@ fn invalid_requests_return_etcd_errors() {
             .collect(),
         ..Default::default()
     };
+
     let mut refused = |method, request: &dyn Encode| {
         let call_id = world.start_call_bytes(id, method, request.encoded());
         world.wait_for_response::<pb::EmptyResponse>(id, call_id).unwrap_err()
     };
+
     assert_eq!(refused(Method::Put, &put_request("", "v")), Error::EmptyKey);
     assert_eq!(refused(Method::Put, &put_request("k", &big)), Error::RequestTooLarge);
     assert_eq!(refused(Method::Txn, &many(129)), Error::TooManyOps);
@@ -230,6 +254,7 @@ fn invalid_requests_return_etcd_errors() {
     assert_eq!(refused(Method::Range, &future), Error::FutureRevision);
     let lost = pb::PutRequest { lease: 77, ..put_request("k", "v") };
     assert_eq!(refused(Method::Put, &lost), Error::LeaseNotFound);
+
     let _: pb::TxnResponse = world.call(id, Method::Txn, &many(128)).unwrap();
 }
 
@@ -243,16 +268,19 @@ fn leases_expire_with_their_keys_in_one_revision() {
         let request = pb::PutRequest { lease: 9, ..put_request(key, "v") };
         let _: pb::PutResponse = world.call(id, Method::Put, &request).unwrap();
     }
+
     world.input(id, NodeInput::WatchOpen { stream: StreamId(1), credentials: Credentials::None });
     world.input(
         id,
         NodeInput::WatchRequest { stream: StreamId(1), body: watch_request("a", "z", 0) },
     );
+
     world.run(2_000);
     let renew = pb::LeaseKeepAliveRequest { id: 9 };
     let renewed: pb::LeaseKeepAliveResponse =
         world.call(id, Method::LeaseKeepAlive, &renew).unwrap();
     assert_eq!(renewed.ttl, 3);
+
     // The remaining time survives a restart in full: nothing expires early.
     world.crash(id, 3);
     world.start(id);
@@ -262,16 +290,19 @@ fn leases_expire_with_their_keys_in_one_revision() {
         id,
         NodeInput::WatchRequest { stream: StreamId(1), body: watch_request("a", "z", 0) },
     );
+
     world.run(2_900);
     assert_eq!(world.get(id, "a").as_deref(), Some("v"));
     world.run(2_500);
     assert_eq!(world.get(id, "a"), None);
+
     let events: Vec<_> =
-        world.take_watch_responses(id).into_iter().flat_map(|r| r.events).collect();
+        world.take_watch_responses(id).into_iter().flat_map(|response| response.events).collect();
     let seen: Vec<_> = events
         .iter()
-        .map(|e| {
-            (e.r#type, e.kv.as_ref().unwrap().key.clone(), e.kv.as_ref().unwrap().mod_revision)
+        .map(|event| {
+            let kv = event.kv.as_ref().unwrap();
+            (event.r#type, kv.key.clone(), kv.mod_revision)
         })
         .collect();
     let revision = seen[0].2;
@@ -280,7 +311,8 @@ fn leases_expire_with_their_keys_in_one_revision() {
         ["a", "b", "c"].map(|key| (1, bytes(key), revision)),
         "in byte order, in one revision"
     );
-    assert!(events.iter().all(|e| e.prev_kv.is_some()));
+    assert!(events.iter().all(|event| event.prev_kv.is_some()));
+
     let left: pb::LeaseTimeToLiveResponse = world
         .call(id, Method::LeaseTimeToLive, &pb::LeaseTimeToLiveRequest { id: 9, keys: true })
         .unwrap();
@@ -293,6 +325,7 @@ fn watch_delivers_history_then_live_events() {
     for i in 0..3000 {
         world.put(id, &format!("k{:04}", i % 50), &i.to_string());
     }
+
     world.input(id, NodeInput::WatchOpen { stream: StreamId(7), credentials: Credentials::None });
     world.input(
         id,
@@ -300,10 +333,11 @@ fn watch_delivers_history_then_live_events() {
     );
     world.put(id, "k9999", "live");
     world.run(100);
+
     let responses = world.take_watch_responses(id);
     assert!(responses[0].created);
     assert_eq!(revisions(&responses), (2..=3002).collect::<Vec<_>>());
-    for event in responses.iter().flat_map(|r| &r.events) {
+    for event in responses.iter().flat_map(|response| &response.events) {
         let kv = event.kv.as_ref().unwrap();
         assert_eq!(event.prev_kv.is_none(), kv.create_revision == kv.mod_revision);
     }
@@ -315,9 +349,11 @@ fn slow_watcher_has_a_bounded_queue_and_loses_no_events() {
     let stream = StreamId(1);
     world.input(id, NodeInput::WatchOpen { stream, credentials: Credentials::None });
     world.input(id, NodeInput::WatchRequest { stream, body: watch_request("k", "l", 0) });
+
     for i in 0..1000 {
         world.put(id, "k", &i.to_string());
     }
+
     let first = world.take_watch_responses(id);
     assert!(first.len() <= norn_node::RESPONSES_IN_FLIGHT_MAX, "{}", first.len());
     let responses = drain(&mut world, id, stream, first);
@@ -332,9 +368,11 @@ fn slow_watcher_of_large_values_uses_bounded_memory() {
     let stream = StreamId(1);
     world.input(id, NodeInput::WatchOpen { stream, credentials: Credentials::None });
     world.input(id, NodeInput::WatchRequest { stream, body: watch_request("k", "l", 0) });
+
     for _ in 0..120 {
         world.put(id, "k", &"v".repeat(VALUE));
     }
+
     let limits = *world.node(id).watchers().limits();
     let first = world.take_watch_responses(id);
     // Each response has the previous value, too.
@@ -343,6 +381,7 @@ fn slow_watcher_of_large_values_uses_bounded_memory() {
         live >= limits.bytes_in_flight - 3 * VALUE && live < limits.bytes_in_flight + 3 * VALUE,
         "{live}"
     );
+
     let responses = drain(&mut world, id, stream, first);
     for response in &responses {
         let len = response.encoded_len();
@@ -381,20 +420,25 @@ fn watch_from_compacted_revision_is_canceled() {
     for i in 0..10 {
         world.put(id, "k", &i.to_string());
     }
-    let r = pb::CompactionRequest { revision: 8, physical: true };
-    let _: pb::CompactionResponse = world.call(id, Method::Compact, &r).unwrap();
+
+    let compaction = pb::CompactionRequest { revision: 8, physical: true };
+    let _: pb::CompactionResponse = world.call(id, Method::Compact, &compaction).unwrap();
+
     let stream = StreamId(1);
     world.input(id, NodeInput::WatchOpen { stream, credentials: Credentials::None });
     world.input(id, NodeInput::WatchRequest { stream, body: watch_request("k", "", 5) });
     world.run(50);
+
     let responses = world.take_watch_responses(id);
     assert!(responses[0].created && !responses[0].canceled);
     assert!(responses[1].canceled);
     assert_eq!(responses[1].compact_revision, 8);
     assert_eq!(responses[1].header.as_ref().unwrap().revision, 0);
+
     world.input(id, NodeInput::WatchRequest { stream, body: watch_request("k", "", 8) });
     world.run(50);
-    let events: usize = world.take_watch_responses(id).iter().map(|r| r.events.len()).sum();
+    let events: usize =
+        world.take_watch_responses(id).iter().map(|response| response.events.len()).sum();
     assert_eq!(events, 4, "the compacted revision itself can be watched");
 }
 
@@ -402,6 +446,7 @@ fn watch_from_compacted_revision_is_canceled() {
 fn full_quota_raises_the_alarm_and_deletes_still_work() {
     let mut world = TestCluster::new(1, |config| config.quota_bytes = 60_000);
     let id = world.run_until_serving();
+
     let mut refused = None;
     for i in 0..100 {
         let request = put_request(&format!("k{i}"), &"v".repeat(2_000));
@@ -414,10 +459,12 @@ fn full_quota_raises_the_alarm_and_deletes_still_work() {
         }
     }
     assert_eq!(refused, Some(Error::NoSpace));
+
     world.run(200);
     assert_eq!(world.node(id).alarms().count(), 1);
     let small = world.call::<pb::PutResponse>(id, Method::Put, &put_request("a", "b"));
     assert_eq!(small.unwrap_err(), Error::NoSpace);
+
     let delete =
         pb::DeleteRangeRequest { key: bytes("k"), range_end: bytes("l"), ..Default::default() };
     let deleted: pb::DeleteRangeResponse = world.call(id, Method::DeleteRange, &delete).unwrap();
@@ -431,16 +478,19 @@ fn compaction_is_throttled_only_under_client_load() {
         config.compact_pause_ms = 60_000;
     });
     let id = world.run_until_serving();
+
     for i in 0..600 {
         world.put(id, &format!("k{:03}", i % 300), &i.to_string());
     }
-    let r = pb::CompactionRequest { revision: 601, physical: false };
-    let _: pb::CompactionResponse = world.call(id, Method::Compact, &r).unwrap();
+
+    let compaction = pb::CompactionRequest { revision: 601, physical: false };
+    let _: pb::CompactionResponse = world.call(id, Method::Compact, &compaction).unwrap();
     for i in 0..20 {
         world.put(id, "other", &i.to_string());
         world.run(10);
     }
     assert!(world.node(id).counters().keys_compacted < 300);
+
     // Clients are idle from here on.
     world.run(61_000);
     assert_eq!(world.node(id).counters().keys_compacted, 300);
@@ -456,15 +506,18 @@ fn index_image_is_throttled_only_under_client_load() {
         config.work_pause_ms = 60_000;
     });
     let id = world.run_until_serving();
+
     let whole = |world: &TestCluster| {
         let names = world.disks[&id].list(&FileName::new("member/rev")).unwrap();
         names.iter().filter(|name| name.ends_with(".idx")).count()
     };
+
     for i in 0..300 {
         world.put(id, &format!("k{i:03}"), "value");
         world.run(10);
     }
     assert_eq!(whole(&world), 0);
+
     // Clients are idle from here on.
     world.run(61_000);
     assert_eq!(whole(&world), 1);
@@ -475,11 +528,13 @@ fn index_image_is_throttled_only_under_client_load() {
 fn export_is_incremental_and_throttled_under_client_load() {
     let mut world = TestCluster::new(1, |config| config.work_pause_ms = 60_000);
     let id = world.run_until_serving();
+
     let value = "v".repeat(100_000);
     for i in 0..60 {
         world.put(id, &format!("k{i:02}"), &value);
     }
     world.run(61_000);
+
     let exported = |world: &TestCluster| {
         let file = FileName::new("member/snap/tmp-export-1");
         world.disks[&id].len(&file).unwrap().unwrap_or(0)
@@ -493,12 +548,14 @@ fn export_is_incremental_and_throttled_under_client_load() {
             credentials: Credentials::None,
         },
     );
+
     for i in 0..20 {
         world.put(id, "other", &i.to_string());
         world.run(10);
     }
     let first = exported(&world);
     assert!((200_000..700_000).contains(&first), "{first}");
+
     // Clients are idle from here on.
     world.run(61_000);
     let whole = exported(&world);
@@ -514,30 +571,37 @@ fn hash_is_incremental_and_delays_compaction() {
         config.compact_pause_ms = 0;
     });
     let id = world.run_until_serving();
+
     for i in 0..300 {
         world.put(id, &format!("k{:02}", i % 30), &i.to_string());
     }
     let whole = world.hash(id);
+
     let request = pb::HashKvRequest { revision: whole.1 };
     let hash = world.start_call(id, Method::HashKv, &request);
     let all = world.start_call(id, Method::Hash, &pb::HashRequest {});
     world.run(20);
-    let r = pb::CompactionRequest { revision: 250, physical: false };
-    let _: pb::CompactionResponse = world.call(id, Method::Compact, &r).unwrap();
+
+    let compaction = pb::CompactionRequest { revision: 250, physical: false };
+    let _: pb::CompactionResponse = world.call(id, Method::Compact, &compaction).unwrap();
     for i in 0..10 {
         world.put(id, "other", &i.to_string());
     }
     assert_eq!(world.node(id).counters().keys_compacted, 0);
+
     let reply: pb::HashKvResponse = world.wait_for_response(id, hash).unwrap();
     assert_eq!((reply.hash, reply.hash_revision), whole);
     assert_eq!((reply.compact_revision, reply.header.unwrap().revision), (-1, whole.1));
+
     // This hash may be computed between two steps of the delayed compaction.
     let _: pb::HashResponse = world.wait_for_response(id, all).unwrap();
     world.run(1_000);
     assert!(world.node(id).counters().keys_compacted > 200);
+
     let mut hash_all = || world.call::<pb::HashResponse>(id, Method::Hash, &pb::HashRequest {});
     let before = hash_all().unwrap();
     assert_eq!(hash_all().unwrap(), before);
+
     world.put(id, "other", "changed");
     let after: pb::HashResponse = world.call(id, Method::Hash, &pb::HashRequest {}).unwrap();
     assert_ne!(after.hash, before.hash);
@@ -546,15 +610,17 @@ fn hash_is_incremental_and_delays_compaction() {
 /// Listing a million keys takes seconds, or longer for a slow client. Other clients must be served
 /// meanwhile, and the keys that they delete must remain readable for the range.
 #[test]
-fn long_range_reads_one_revision_and_delays_compaction() {
+fn large_range_reads_one_revision_and_delays_compaction() {
     let mut world = TestCluster::new(1, |config| {
         config.compact_records = 10;
         config.compact_pause_ms = 0;
     });
     let id = world.run_until_serving();
+
     for i in 0..300 {
         world.put(id, &format!("k{:02}", i % 50), &i.to_string());
     }
+
     let all = pb::RangeRequest { key: bytes("k"), range_end: bytes("l"), ..Default::default() };
     let by_value = pb::RangeRequest { sort_order: 2, sort_target: 4, ..all.clone() };
     let txn = pb::TxnRequest {
@@ -565,19 +631,23 @@ fn long_range_reads_one_revision_and_delays_compaction() {
             .to_vec(),
         ..Default::default()
     };
+
     let ranges = [all, by_value].map(|range| world.start_call(id, Method::Range, &range));
     let txn = world.start_call(id, Method::Txn, &txn);
     world.run(20);
-    let r = pb::CompactionRequest { revision: 301, physical: false };
-    let _: pb::CompactionResponse = world.call(id, Method::Compact, &r).unwrap();
+
+    let compaction = pb::CompactionRequest { revision: 301, physical: false };
+    let _: pb::CompactionResponse = world.call(id, Method::Compact, &compaction).unwrap();
     for i in 0..50 {
         world.put(id, &format!("k{i:02}"), "new");
     }
-    let r = pb::CompactionRequest { revision: 351, physical: false };
-    let _: pb::CompactionResponse = world.call(id, Method::Compact, &r).unwrap();
+
+    let compaction = pb::CompactionRequest { revision: 351, physical: false };
+    let _: pb::CompactionResponse = world.call(id, Method::Compact, &compaction).unwrap();
     world.run(1_000);
     // No client reads the revisions that the first compaction removed.
     assert_eq!(world.node(id).counters().keys_compacted, 250);
+
     let txn: pb::TxnResponse = world.wait_for_response(id, txn).unwrap();
     assert_eq!((txn.header.unwrap().revision, txn.succeeded), (301, true));
     let of_txn = txn.responses.into_iter().map(|op| match op.response {
@@ -598,6 +668,7 @@ fn long_range_reads_one_revision_and_delays_compaction() {
         }
         assert_eq!(values, expected);
     }
+
     world.run(1_000);
     assert_eq!(world.node(id).counters().keys_compacted, 300);
 }
@@ -609,6 +680,7 @@ fn page_of_a_thousand_keys_is_read_in_one_pass() {
     for i in 0..1_002 {
         world.put(id, &format!("k{i:04}"), "");
     }
+
     for (limit, is_short) in [(1_000, true), (0, false)] {
         let part = pb::RangeRequest {
             key: bytes("k"),
@@ -618,6 +690,7 @@ fn page_of_a_thousand_keys_is_read_in_one_pass() {
         };
         let call_id = world.start_call(id, Method::Range, &part);
         world.run(20);
+
         let running = world.nodes.get_mut(&id).unwrap();
         let range = running.outputs.ranges.get_mut(&call_id).expect("too many keys for a turn");
         let at_once = range.try_read_all(running.host.node(), 1 << 20).unwrap();
@@ -633,15 +706,19 @@ fn compactions_survive_restarts_with_equal_hashes() {
     for i in 0..200 {
         world.put(id, &format!("k{}", i % 17), &i.to_string());
     }
-    let r = pb::CompactionRequest { revision: 150, physical: false };
-    let _: pb::CompactionResponse = world.call(id, Method::Compact, &r).unwrap();
+
+    let compaction = pb::CompactionRequest { revision: 150, physical: false };
+    let _: pb::CompactionResponse = world.call(id, Method::Compact, &compaction).unwrap();
+
     world.crash(id, 1);
     world.start(id);
     world.run_until_serving();
     world.run(1_000);
+
     let old = pb::RangeRequest { key: bytes("k1"), revision: 149, ..Default::default() };
     let error = world.call::<pb::RangeResponse>(id, Method::Range, &old).unwrap_err();
     assert_eq!(error, Error::Compacted);
+
     let at = pb::RangeRequest { key: bytes("k1"), revision: 150, ..Default::default() };
     let reply: pb::RangeResponse = world.call(id, Method::Range, &at).unwrap();
     assert_eq!(reply.count, 1);
@@ -654,14 +731,17 @@ fn a_node_that_cannot_read_its_disk_stops() {
     let id = world.run_until_serving();
     world.put(id, "k", "v");
     world.run(1_000);
+
     world.nodes.get_mut(&id).unwrap().outputs.may_fail = true;
     world.disks[&id].fail_read(1);
     let request = pb::RangeRequest { key: bytes("k"), serializable: true, ..Default::default() };
     let error = world.call::<pb::RangeResponse>(id, Method::Range, &request).unwrap_err();
+
     let file = world.disks[&id].unreadable().unwrap();
     assert!(file.as_str().starts_with("member/rev/"), "{file}");
     assert!(error.to_string().contains(file.as_str()), "{error}");
     assert_eq!(world.nodes[&id].outputs.failed, Some(error.to_string()));
+
     let call_id = world.start_call(id, Method::Range, &request);
     assert!(!world.nodes[&id].outputs.replies.contains_key(&call_id));
 }

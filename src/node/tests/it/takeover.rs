@@ -79,6 +79,7 @@ fn learners_that_were_promoted_are_voters() {
 fn membership_corrections_are_logged() {
     let mut world = cluster_on_disk(FIRST, load_fixture("learners"));
     world.run(10);
+
     let events = &world.nodes[&FIRST].outputs.events;
     let corrected = events.iter().filter(|event| match event {
         NodeEvent::Log { text, fields, .. } => {
@@ -143,6 +144,7 @@ fn takeover_renames_the_database_and_keeps_later_writes() {
     let is_old = |name: &String| name.starts_with("old-etcd-db-at-entry-");
     let there = snap_dir_names(&world.disks[&RESTORED]);
     assert!(there.iter().any(is_old) && !there.contains(&"db".to_owned()), "{there:?}");
+
     world.put(RESTORED, "later", "1");
     for seed in 0..5 {
         world.crash(RESTORED, seed);
@@ -158,18 +160,20 @@ fn imported_store_is_not_rebuilt_from_the_wal_after_the_database_is_removed() {
     let mut world = cluster_on_disk(DEFAULT, load_fixture("killed"));
     world.run_until_serving();
     world.crash(DEFAULT, 0);
+
     let mut disk = world.disks[&DEFAULT].clone();
     let snap_dir = FileName::new("member/snap");
     let old = snap_dir_names(&disk).into_iter().find(|name| name.starts_with("old-etcd-db-"));
     disk.execute(&DiskOp::Remove { file: snap_dir.join(&old.unwrap()) }).unwrap();
     write_file(&mut disk, FileName::new("member/rev/checkpoint"), "corrupt".into());
     disk.execute(&DiskOp::Remove { file: FileName::new("member/rev/identity") }).unwrap();
+
     assert!(!Inspection::can_rebuild_from_wal(&disk, &config()));
     assert!(Inspection::new(disk, &config()).unwrap().missing_state().is_some());
 }
 
-/// An earlier version left the database where it was after a takeover. A stale or damaged one does
-/// not matter.
+/// An earlier version left the database where it was after a takeover. It does not matter whether
+/// that database is stale or damaged.
 #[test]
 fn leftover_etcd_database_is_ignored() {
     let db =
@@ -180,6 +184,7 @@ fn leftover_etcd_database_is_ignored() {
         world.put(RESTORED, "later", "1");
         world.run(1_000);
         world.crash(RESTORED, 1);
+
         let disk = world.disks.get_mut(&RESTORED).unwrap();
         write_file(disk, FileName::new("member/snap/db"), stale);
         world.start(RESTORED);
@@ -222,8 +227,10 @@ fn interrupted_takeover_is_repeated() {
         let opened = Node::open(&mut dying, disk.clone(), config(), Time::from_ms(1));
         is_done = opened.is_ok();
         drop(opened);
+
         let mut disk = dying.disk;
         disk.crash(left as u64);
+
         let mut world = cluster_on_disk(RESTORED, disk);
         world.run_until_serving();
         assert_eq!(world.get(RESTORED, "z12").as_deref(), Some("v"), "{left} operations");
@@ -232,5 +239,6 @@ fn interrupted_takeover_is_repeated() {
         assert_eq!(state.voters, [NodeId(RESTORED)], "{left} operations");
         left += 1;
     }
+
     assert!(left > 20, "{left} operations are less than a takeover takes");
 }

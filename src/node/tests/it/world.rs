@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use norn_node::{
-    CallId, ChunkedRange, Config, Credentials, Error, Host, Member, Method, Node, NodeEvent,
+    CallId, Config, Credentials, Error, Host, LargeRange, Member, Method, Node, NodeEvent,
     NodeInput, Ports, RangeStep, Start, StreamId, Time, WatchAssembler, WatchPart,
 };
 use norn_proto::etcdserverpb as pb;
@@ -52,8 +52,8 @@ pub struct RunningNode {
 pub struct NodeOutputs {
     sent: Vec<Message>,
     pub replies: BTreeMap<CallId, Result<Bytes, Error>>,
-    /// Chunked ranges, which are read when a test finishes the call.
-    pub ranges: BTreeMap<CallId, ChunkedRange>,
+    /// Large ranges, which are read when a test finishes the call.
+    pub ranges: BTreeMap<CallId, LargeRange>,
     pub watch: Vec<(StreamId, pb::WatchResponse)>,
     /// Every part of a streamed watch response, and the responses that are not complete yet.
     pub watch_parts: Vec<(StreamId, WatchPart)>,
@@ -74,7 +74,7 @@ impl Ports for NodeOutputs {
         assert!(self.replies.insert(call_id, result).is_none(), "{call_id:?} got two responses");
     }
 
-    fn range(&mut self, call_id: CallId, range: ChunkedRange) {
+    fn range(&mut self, call_id: CallId, range: LargeRange) {
         assert!(self.ranges.insert(call_id, range).is_none(), "{call_id:?} got two responses");
     }
 
@@ -127,6 +127,7 @@ impl TestCluster {
             network: VecDeque::new(),
             next_call_id: 0,
         };
+
         for member in &members {
             let mut config = Config::new(&member.name, &member.peer_urls[0]);
             config.start = Start::New { members: members.clone(), token: "t".into() };
@@ -135,6 +136,7 @@ impl TestCluster {
             tune(&mut config);
             world.add(member.id, config);
         }
+
         world
     }
 
@@ -149,10 +151,13 @@ impl TestCluster {
         let config = self.configs.get_mut(&id).unwrap();
         config.seed += 1 << 32;
         let config = config.clone();
+
         let node = Node::open(&mut disk, self.disks[&id].clone(), config, self.now).unwrap();
         assert_eq!(node.id(), id);
-        let running =
-            RunningNode { host: Host::streaming(node, disk), outputs: NodeOutputs::default() };
+        let running = RunningNode {
+            host: Host::for_large_reads(node, disk),
+            outputs: NodeOutputs::default(),
+        };
         self.nodes.insert(id, running);
     }
 
@@ -174,6 +179,7 @@ impl TestCluster {
 
     fn collect_outputs(&mut self, id: u64) {
         let outputs = &mut self.nodes.get_mut(&id).unwrap().outputs;
+
         let mut sent: BTreeMap<_, usize> = BTreeMap::new();
         for message in &outputs.sent {
             let bytes: usize = message.entries.iter().map(|entry| entry.data.len()).sum();
@@ -183,10 +189,11 @@ impl TestCluster {
             let most = self.max_bytes_per_turn.entry(pair).or_default();
             *most = bytes.max(*most);
         }
+
         self.network.extend(outputs.sent.drain(..));
         let snapshots: Vec<(Message, FileName)> = outputs
             .events
-            .extract_if(.., |e| matches!(e, NodeEvent::SendSnapshot { .. }))
+            .extract_if(.., |event| matches!(event, NodeEvent::SendSnapshot { .. }))
             .map(|event| match event {
                 NodeEvent::SendSnapshot { message, file } => (message, file),
                 _ => unreachable!(),
@@ -214,11 +221,11 @@ impl TestCluster {
         let to = message.to.0;
         let index = message.snapshot.as_ref().unwrap().index;
         let body = self.disks[&from].read_at(&file, 0, usize::MAX).unwrap();
-        let ok = self.nodes.contains_key(&to)
+        let is_ok = self.nodes.contains_key(&to)
             && !self.blocked_links.contains(&(from, to))
             && !self.refuses_snapshots.contains(&to);
-        self.failed_snapshots += usize::from(!ok);
-        if ok {
+
+        if is_ok {
             use norn_storage::{Disk, DiskOp};
             let file = FileName::new(format!("member/snap/{:016x}.snap.db", index.0));
             let mut disk = self.disks[&to].clone();
@@ -234,9 +241,12 @@ impl TestCluster {
                 disk.execute(&DiskOp::Remove { file: file.clone() }).unwrap();
             }
             self.input(to, NodeInput::SnapshotReceived { message, file });
+        } else {
+            self.failed_snapshots += 1;
         }
+
         self.input(from, NodeInput::ExportDone { file });
-        self.input(from, NodeInput::SnapshotSent { peer: to, is_ok: ok });
+        self.input(from, NodeInput::SnapshotSent { peer: to, is_ok });
     }
 
     /// Delivers messages until there are none.
@@ -249,10 +259,12 @@ impl TestCluster {
         let Some(message) = self.network.pop_front() else { return false };
         let from = message.from.0;
         let to = message.to.0;
+
         let bytes: usize = message.entries.iter().map(|entry| entry.data.len()).sum();
         if bytes + message.context.len() > 1_000 && self.narrow_links.contains(&(from, to)) {
             self.blocked_links.insert((from, to));
         }
+
         let is_large = message.kind == MessageKind::App && !message.entries.is_empty();
         let is_lost = is_large && self.black_holes.contains(&from);
         if self.nodes.contains_key(&to) && !self.blocked_links.contains(&(from, to)) && !is_lost {
@@ -301,11 +313,11 @@ impl TestCluster {
 
     /// Runs until every node has published itself and a leader is ready. Returns the leader.
     pub fn run_until_serving(&mut self) -> u64 {
-        self.run_until("all nodes serve", |w| {
-            w.nodes
-                .keys()
-                .all(|id| w.node(*id).members().member(*id).is_some_and(|m| m.is_started()))
-                && w.leader().is_some_and(|id| w.node(id).lessor().is_primary())
+        self.run_until("all nodes serve", |world| {
+            let is_started =
+                |id: &u64| world.node(*id).members().member(*id).is_some_and(Member::is_started);
+            let is_primary = |id: u64| world.node(id).lessor().is_primary();
+            world.nodes.keys().all(is_started) && world.leader().is_some_and(is_primary)
         });
         self.leader().unwrap()
     }
@@ -324,13 +336,13 @@ impl TestCluster {
         call_id
     }
 
-    /// Whether the response is a chunked range.
-    pub fn is_chunked(&self, id: u64, call_id: CallId) -> bool {
+    /// Whether the response is a large range.
+    pub fn is_large(&self, id: u64, call_id: CallId) -> bool {
         self.nodes[&id].outputs.ranges.contains_key(&call_id)
     }
 
     pub fn has_response(&self, id: u64, call_id: CallId) -> bool {
-        self.is_chunked(id, call_id) || self.nodes[&id].outputs.replies.contains_key(&call_id)
+        self.is_large(id, call_id) || self.nodes[&id].outputs.replies.contains_key(&call_id)
     }
 
     pub fn wait_for_response<M: prost::Message + Default>(
@@ -339,9 +351,10 @@ impl TestCluster {
         call_id: CallId,
     ) -> Result<M, Error> {
         self.run_until("a reply", |world| world.has_response(id, call_id));
+
         let running = self.nodes.get_mut(&id).unwrap();
         let reply = match running.outputs.ranges.remove(&call_id) {
-            Some(range) => read_chunked_range(running.host.node(), range),
+            Some(range) => read_large_range(running.host.node(), range),
             None => running.outputs.replies.remove(&call_id).unwrap(),
         };
         reply.map(|bytes| M::decode(bytes).unwrap())
@@ -405,8 +418,8 @@ pub fn watch_request(key: &str, end: &str, start: i64) -> Bytes {
     request.encode_to_vec().into()
 }
 
-/// Reads a chunked range to its end.
-fn read_chunked_range(node: &Node<MemDisk>, mut range: ChunkedRange) -> Result<Bytes, Error> {
+/// Reads a large range to its end.
+fn read_large_range(node: &Node<MemDisk>, mut range: LargeRange) -> Result<Bytes, Error> {
     let mut length = None;
     let mut all = Vec::new();
     loop {

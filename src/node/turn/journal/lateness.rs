@@ -10,7 +10,7 @@ pub(super) struct Lateness {
     /// Entries up to this one are late if they are applied from now on.
     pub(super) until: Index,
     /// The term and the time of the last message from a leader.
-    liveness: Option<(Term, Time)>,
+    last_contact: Option<(Term, Time)>,
     /// Set while this member catches up: the earliest time at which that can end.
     catching_up: Option<Time>,
     /// A commit index, and when it was received. It reveals a member that lags despite contact.
@@ -29,27 +29,34 @@ impl Lateness {
         if !matches!(message.kind, MessageKind::App | MessageKind::Heartbeat) {
             return;
         }
-        match self.liveness.replace((message.term, now)) {
-            Some((term, at)) if term == message.term => {
-                if now.since(at) > election_ms {
+
+        match self.last_contact.replace((message.term, now)) {
+            Some((term, heard_at)) if term == message.term => {
+                if now.since(heard_at) > election_ms {
                     // After a pause, buffered messages arrive first, and each of them looks new.
                     self.catching_up = Some(now + election_ms / 2);
                 }
             }
             _ => self.catching_up = self.catching_up.or(Some(now)),
         }
+
         if let Some(earliest_end) = self.catching_up {
             self.until = self.until.max(message.commit);
-            // A heartbeat's commit index is limited to what this member has acknowledged.
+
+            // Only an append shows that this member has caught up. A heartbeat's commit index is
+            // limited to what this member has acknowledged.
+            let last_sent = message.entries.last().map_or(message.index, |entry| entry.index);
             let is_complete = message.kind == MessageKind::App
                 && message.index <= last_index
-                && message.commit <= message.entries.last().map_or(message.index, |e| e.index);
+                && message.commit <= last_sent;
             if is_complete && now >= earliest_end {
                 self.catching_up = None;
             }
         }
-        let (commit, at) = self.sample;
-        if now.since(at) > election_ms {
+
+        // Entries that were committed more than an election timeout ago are late in any case.
+        let (commit, sampled_at) = self.sample;
+        if now.since(sampled_at) > election_ms {
             self.until = self.until.max(commit);
             self.sample = (message.commit, now);
         }

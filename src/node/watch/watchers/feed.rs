@@ -51,7 +51,7 @@ impl Watchers {
         self.send_events(events, false, header, (store, values))
     }
 
-    /// Like [`notify`](Self::notify). Of a large revision, it makes only the needed events.
+    /// Like [`notify`](Self::notify). Of a large revision, it builds only the needed events.
     pub(crate) fn notify_changes<V: Values<Error: std::fmt::Display>>(
         &mut self,
         changes: &[Change],
@@ -61,20 +61,21 @@ impl Watchers {
         let is_selection = self.may_stream && changes.len() > MATCHES_MAX.get();
         let events = if is_selection {
             let watchers = self.streams.values().flat_map(|state| state.watchers.values());
-            select_events(changes, watchers.filter(|w| w.is_synced).map(|w| &w.filter.range))
+            let synced = watchers.filter(|watcher| watcher.is_synced);
+            select_events(changes, synced.map(|watcher| &watcher.filter.range))
         } else {
             changes.iter().map(Event::from_change).collect()
         };
         self.send_events(events, is_selection, header, source)
     }
 
-    /// `is_selection`: the events are the result of [`select_events`].
+    /// Sends the events of one revision. `is_selection` is true if [`select_events`] chose them.
     fn send_events<V: Values<Error: std::fmt::Display>>(
         &mut self,
         events: Vec<Event>,
         is_selection: bool,
         header: &Header,
-        (store, values): (&Store, &V),
+        source: (&Store, &V),
     ) -> Result<(), Error> {
         let Some(main) = events.first().map(|event| event.revision.main) else { return Ok(()) };
         assert!(main == header.revision, "events of {main} with a header of {}", header.revision);
@@ -82,27 +83,34 @@ impl Watchers {
             return Ok(());
         }
         debug_assert!(events.iter().all(|event| event.revision.main == main), "{events:?}");
+
         let (mut wanted, is_complete) = self.match_events(&events, is_selection);
         let events = events.into_iter().map(EncodedEvent::new).collect();
-        let mut delivery = self.delivery(events, header, (store, values));
+        let mut delivery = self.delivery(events, header, source);
+
         if is_complete {
             // By watcher, and then in the order of the events.
             wanted.sort_unstable();
         } else {
+            // There are too many matches to list. List the watchers, and search for their events.
             wanted.clear();
             for (stream, state) in &self.streams {
                 let synced = state.watchers.iter().filter(|(_, watcher)| watcher.is_synced);
-                let matching = synced.filter(|(_, w)| !delivery.find(&w.filter.range).is_empty());
+                let matching =
+                    synced.filter(|(_, watcher)| !delivery.find(&watcher.filter.range).is_empty());
                 wanted.extend(matching.map(|(id, _)| ((*stream, *id), 0)));
             }
         }
+
         let mut indexes = Vec::new();
-        for of_stream in wanted.chunk_by(|a, b| a.0.0 == b.0.0) {
-            let stream = of_stream[0].0.0;
+        for of_stream in wanted.chunk_by(|((left, _), _), ((right, _), _)| left == right) {
+            let ((stream, _), _) = of_stream[0];
             let state = self.streams.get_mut(&stream).expect("a listed watcher has a stream");
-            for wanted in of_stream.chunk_by(|a, b| a.0 == b.0) {
-                let id = wanted[0].0;
-                let watcher = state.watchers.get_mut(&id.1).expect("a listed watcher exists");
+
+            for of_watcher in of_stream.chunk_by(|(left, _), (right, _)| left == right) {
+                let (id, _) = of_watcher[0];
+                let (_, watch_id) = id;
+                let watcher = state.watchers.get_mut(&watch_id).expect("a listed watcher exists");
                 assert!(
                     watcher.is_synced && !watcher.is_compacted,
                     "{id:?} is listed: {watcher:?}"
@@ -110,22 +118,25 @@ impl Watchers {
                 if main < watcher.next {
                     continue;
                 }
+
                 let start = watcher.start;
                 debug_assert!(start <= main, "{id:?} wants nothing before {start}, such as {main}");
                 let responses = &mut state.responses;
                 let outbox = &mut self.outbox;
                 if !responses.has_capacity(outbox) {
+                    // The stream is full, so the watcher falls back to reading history.
                     watcher.is_synced = false;
                     state.synced_count -= 1;
                     watcher.next = main;
                     self.synced.remove(&watcher.filter.range, &id);
-                    self.catching_up.insert((stream, main, id.1));
+                    self.catching_up.insert((stream, main, watch_id));
                     continue;
                 }
+
                 let target = Target { id, watcher: &mut *watcher, responses, outbox };
                 let unsent = if is_complete {
                     indexes.clear();
-                    indexes.extend(wanted.iter().map(|(_, i)| *i));
+                    indexes.extend(of_watcher.iter().map(|(_, i)| *i));
                     delivery.send(target, &indexes, false)?
                 } else {
                     delivery.send_matching(target, false)?
@@ -134,7 +145,8 @@ impl Watchers {
                 watcher.next = main + 1;
             }
         }
-        self.event_count += delivery.sent.0;
+
+        self.event_count += delivery.sent_events;
         Ok(())
     }
 
@@ -146,22 +158,22 @@ impl Watchers {
         is_selection: bool,
     ) -> (Vec<(WatcherId, usize)>, bool) {
         let mut wanted: Vec<(WatcherId, usize)> = Vec::new();
-        let is_complete = events.iter().enumerate().all(|(i, event)| {
-            let has_capacity = !is_selection && wanted.len() < MATCHES_MAX.get();
-            if has_capacity {
-                self.synced.for_each_match(&event.key, &mut |watcher| wanted.push((*watcher, i)));
+        for (i, event) in events.iter().enumerate() {
+            if is_selection || wanted.len() >= MATCHES_MAX.get() {
+                return (wanted, false);
             }
-            has_capacity
-        });
-        (wanted, is_complete)
+            self.synced.for_each_match(&event.key, &mut |watcher| wanted.push((*watcher, i)));
+        }
+
+        (wanted, true)
     }
 
     /// Feeds lagging watchers from history in one bounded step. Returns whether more can be done
     /// immediately.
     ///
-    /// The streams take turns in choosing where history is read, and each feeds its oldest watchers
-    /// first, unless it is the turn of the newest beside a long replay. Other streams share the
-    /// step if it covers their oldest watcher.
+    /// The streams take turns in choosing where history is read. Each feeds its oldest watchers
+    /// first, except that during a long replay every other step serves its newest. Other streams
+    /// share the step if it covers their oldest watcher.
     pub fn catch_up<V: Values>(
         &mut self,
         header: &Header,
@@ -175,80 +187,95 @@ impl Watchers {
         let Some((first, from)) = self.choose_history(header, store) else {
             return Ok(!self.can_catch_up.is_empty());
         };
+
         let limits = self.step_limits(first);
-        let (events, upto) = read_history(values, (from, current), &limits, !self.may_stream)?;
+        let (events, upto) = read_history(values, from, current, &limits, !self.may_stream)?;
         assert!(upto <= current, "history up to {upto}, and {current} is current");
         if upto < from.min(current) {
+            // The first revision is being prefetched.
             return Ok(true);
         }
+
         let mut delivery = self.delivery(events, header, (store, values));
         let is_replay = self.may_stream && upto < current;
         if self.may_stream {
             // Previous values can be much larger than the history that was read.
             delivery.response_bytes_max = limits.catch_up_bytes;
         }
+
         let pacer = &mut self.streams.get_mut(&first).expect("a listed stream exists").replay;
         pacer.prefers_newest = is_replay && !pacer.prefers_newest;
+
+        // History that is only readable under a grace is not shared with other streams.
+        let streams_max = if from < store.compacted() { 1 } else { self.can_catch_up.len() };
         let mut stream = first;
         let mut visits = 0;
-        // A grace is not shared.
-        for _ in 0..if from < store.compacted() { 1 } else { self.can_catch_up.len() } {
+        for _ in 0..streams_max {
             let state = self.streams.get_mut(&stream).expect("a listed stream exists");
             let start = if stream == first { from } else { i64::MIN };
             let oldest = (stream, start, i64::MIN);
             let newest = (stream, i64::MAX, i64::MAX);
-            let in_flight = state.responses.in_flight().0;
-            let sent_before = delivery.sent.1;
+            let (in_flight, _) = state.responses.in_flight();
+            let sent_before = delivery.sent_bytes;
             let is_paced = is_replay || (self.may_stream && state.synced_count > 0);
             visits += 1;
+
             while visits <= CATCH_UP_WATCHERS.get()
-                && let Some(&(_, next, id)) = self.catching_up.range(oldest..=newest).next()
+                && let Some(&(_, next, watch_id)) = self.catching_up.range(oldest..=newest).next()
                 && next >= from
                 && (next <= upto || next > current)
             {
-                let id = (stream, id);
-                if !state.may_catch_up(&self.outbox) || delivery.sent.1 >= CATCH_UP_BYTES.get() {
+                let id = (stream, watch_id);
+                if !state.may_catch_up(&self.outbox) || delivery.sent_bytes >= CATCH_UP_BYTES.get()
+                {
                     break;
                 }
+
                 let responses = &mut state.responses;
                 let outbox = &mut self.outbox;
                 visits += 1;
-                let watcher = state.watchers.get_mut(&id.1).expect("a listed watcher exists");
+                let watcher = state.watchers.get_mut(&watch_id).expect("a listed watcher exists");
                 assert!(!watcher.is_synced && !watcher.is_compacted, "{id:?} lags: {watcher:?}");
-                self.catching_up.remove(&(stream, next, id.1));
+                self.catching_up.remove(&(stream, next, watch_id));
+
                 if watcher.next <= upto {
                     let target = Target { id, watcher: &mut *watcher, responses, outbox };
                     let unsent = delivery.send_matching(target, true)?;
                     watcher.next = unsent.unwrap_or(upto + 1);
                 }
+
                 if watcher.next > current {
                     watcher.is_synced = true;
                     state.synced_count += 1;
                     self.synced.insert(watcher.filter.range.clone(), id);
                 } else {
-                    self.catching_up.insert((stream, watcher.next, id.1));
+                    self.catching_up.insert((stream, watcher.next, watch_id));
                     if watcher.next == next {
+                        // The watcher waits for a prefetch, and would be chosen again at once.
                         break;
                     }
                 }
             }
-            if is_paced && delivery.sent.1 > sent_before && !self.graces.contains_key(&stream) {
+
+            if is_paced && delivery.sent_bytes > sent_before && !self.graces.contains_key(&stream) {
                 let quantum = state.replay_quantum(&self.outbox);
-                state.replay.record_step(delivery.sent.1 - sent_before, in_flight, quantum);
+                state.replay.record_step(delivery.sent_bytes - sent_before, in_flight, quantum);
             }
+
             let is_spent =
-                visits >= CATCH_UP_WATCHERS.get() || delivery.sent.1 >= CATCH_UP_BYTES.get();
+                visits >= CATCH_UP_WATCHERS.get() || delivery.sent_bytes >= CATCH_UP_BYTES.get();
             match next_stream(&self.can_catch_up, stream) {
                 Some(next) if !is_spent => stream = next,
                 _ => break,
             }
         }
-        self.event_count += delivery.sent.0;
+
+        self.event_count += delivery.sent_events;
         self.unlist_if_idle(first);
         Ok(!self.can_catch_up.is_empty())
     }
 
-    /// Reading much more than a stream can take would be wasted.
+    /// The limits of a step for this stream. Reading much more than it can take would be wasted.
     fn step_limits(&self, stream: StreamId) -> WatchLimits {
         let mut limits = self.outbox.limits;
         let state = &self.streams[&stream];
@@ -264,29 +291,33 @@ impl Watchers {
 
     /// Unlists a stream that is full, is paused or has caught up. Returns whether it did.
     fn unlist_if_idle(&mut self, stream: StreamId) -> bool {
-        if self.streams[&stream].may_catch_up(&self.outbox) && self.lagging(stream).next().is_some()
-        {
+        let may_catch_up = self.streams[&stream].may_catch_up(&self.outbox);
+        if may_catch_up && self.lagging(stream).next().is_some() {
             return false;
         }
+
         self.graces.remove(&stream);
         self.can_catch_up.remove(&stream)
     }
 
     /// The oldest revision that a stream may be fed in this step.
     fn oldest_readable(&mut self, stream: StreamId, store: &Store) -> i64 {
-        let needs_grace = self.lagging(stream).next().is_some_and(|at| at.0 < store.compacted());
-        if let Some(grace) = self.graces.get_mut(&stream).filter(|grace| grace.steps_left > 0)
+        let needs_grace =
+            self.lagging(stream).next().is_some_and(|(next, _)| next < store.compacted());
+        if let Some(grace) = self.graces.get_mut(&stream)
+            && grace.steps_left > 0
             && needs_grace
         {
             grace.steps_left -= 1;
             return grace.compacted.max(store.purged());
         }
+
         self.graces.remove(&stream);
         store.compacted()
     }
 
     /// Returns the next stream that can catch up, and the revision from which it is fed.
-    /// Watchers whose revisions are compacted are told so on the way.
+    /// Watchers whose revisions are compacted are notified on the way.
     fn choose_history(&mut self, header: &Header, store: &Store) -> Option<(StreamId, i64)> {
         for _ in 0..CATCH_UP_WATCHERS.get() {
             let stream = next_stream(&self.can_catch_up, self.last_caught_up)?;
@@ -294,6 +325,7 @@ impl Watchers {
             if self.unlist_if_idle(stream) {
                 continue;
             }
+
             let compacted = self.oldest_readable(stream, store);
             let is_overtaken = |(next, _): &(i64, i64)| *next < compacted;
             let overtaken = self.lagging(stream).take(CATCH_UP_WATCHERS.get());
@@ -304,20 +336,22 @@ impl Watchers {
                     self.send_ordered(id, last);
                 }
             }
-            let oldest = self.lagging(stream).next().filter(|oldest| !is_overtaken(oldest))?;
-            let newest =
-                self.streams[&stream].replay.prefers_newest.then(|| self.newest_group(stream));
-            return Some((stream, newest.flatten().unwrap_or(oldest.0)));
+
+            let (oldest, _) = self.lagging(stream).next().filter(|oldest| !is_overtaken(oldest))?;
+            let prefers_newest = self.streams[&stream].replay.prefers_newest;
+            let newest = if prefers_newest { self.newest_group(stream) } else { None };
+            return Some((stream, newest.unwrap_or(oldest)));
         }
         None
     }
 
-    /// The first cursor of a stream's newest group. `None`: it has only one group.
+    /// The first cursor of a stream's newest group. `None` if the stream has only one group.
     fn newest_group(&self, stream: StreamId) -> Option<i64> {
         let below = |end| {
             let older = (stream, i64::MIN, i64::MIN)..(stream, end, i64::MIN);
             self.catching_up.range(older).next_back().map(|(_, next, _)| *next)
         };
+
         let mut first = below(i64::MAX)?;
         for _ in 0..CATCH_UP_WATCHERS.get() {
             let older = below(first)?;
@@ -331,16 +365,21 @@ impl Watchers {
 
     /// Stops feeding a watcher whose revisions are compacted. Returns the response that says so.
     fn mark_compacted(&mut self, id: WatcherId, header: &Header, compacted: i64) -> Bytes {
-        let state = self.streams.get_mut(&id.0).expect("a listed watcher has a stream");
-        let watcher = state.watchers.get_mut(&id.1).expect("a listed watcher exists");
-        state.synced_count -= usize::from(watcher.is_synced);
+        let (stream, watch_id) = id;
+        let state = self.streams.get_mut(&stream).expect("a listed watcher has a stream");
+        let watcher = state.watchers.get_mut(&watch_id).expect("a listed watcher exists");
+
+        if watcher.is_synced {
+            state.synced_count -= 1;
+        }
         watcher.is_compacted = true;
         watcher.is_synced = false;
-        self.catching_up.remove(&(id.0, watcher.next, id.1));
+        self.catching_up.remove(&(stream, watcher.next, watch_id));
         self.synced.remove(&watcher.filter.range, &id);
-        encode_response(&Header { revision: 0, ..*header }, id.1, |w| {
-            w.bool(4, true);
-            w.int(5, compacted);
+
+        encode_response(&Header { revision: 0, ..*header }, watch_id, |writer| {
+            writer.bool(4, true);
+            writer.int(5, compacted);
         })
     }
 
@@ -356,46 +395,53 @@ impl Watchers {
             && let Some(stream) = next_stream(&self.outbox.runnable, self.last_streamed)
         {
             self.last_streamed = stream;
-            let state = self.streams.get_mut(&stream).expect("it is listed");
+            let state = self.streams.get_mut(&stream).expect("a listed stream exists");
             let responses = &mut state.responses;
             let has_previews = state.has_previews;
             let capacity = responses.capacity_ahead_of_backlog(&self.outbox);
-            let (id, first) = responses.backlog.first_streamed().expect("it is listed");
+            let (id, first) =
+                responses.backlog.first_streamed().expect("a runnable stream has a backlog");
             if capacity == 0 {
                 self.outbox.runnable.remove(&stream);
                 continue;
             }
+
             steps += 1;
             if !first.survives_purge(store.purged()) {
                 if first.has_begun() {
+                    // A response that is partly sent can neither be completed nor withdrawn.
                     self.outbox.out.push((stream, WatchOutput::Part(WatchPart::Abort)));
                     self.close(stream);
                 } else {
                     let last = self.mark_compacted((stream, id), header, store.compacted());
-                    let state = self.streams.get_mut(&stream).expect("it is listed");
+                    let state = self.streams.get_mut(&stream).expect("a listed stream exists");
                     state.responses.end_watcher((stream, id), last, &mut self.outbox);
                     self.can_catch_up.insert(stream);
                 }
                 continue;
             }
+
             let bytes_max = capacity.max(self.outbox.overshoot_max()).min(PART_BYTES_MAX.get());
             let step = first.step(id, (store, values), bytes_max, has_previews, &mut self.split)?;
             self.split.shrink_to(self.outbox.limits.bytes_in_flight);
             self.event_count += step.events;
-            if let Some(backlog) = self.outbox.backlogged.get_mut(&stream) {
-                backlog.1 = self.outbox.now;
+            if let Some((_, progress_at)) = self.outbox.backlogged.get_mut(&stream) {
+                *progress_at = self.outbox.now;
             }
+
             if let Some(output) = step.output {
                 responses.emit_output(stream, output, &mut self.outbox);
             }
             if step.is_done {
-                responses.change_backlog(stream, &mut self.outbox, |b| b.complete_first());
+                responses
+                    .change_backlog(stream, &mut self.outbox, |backlog| backlog.complete_first());
                 self.can_catch_up.insert(stream);
             }
             if step.would_block && self.outbox.runnable.len() == 1 {
                 break;
             }
         }
+
         Ok(())
     }
 

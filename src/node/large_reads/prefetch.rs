@@ -10,11 +10,11 @@ use norn_mvcc::{KeyRange, Values};
 use norn_proto::etcdserverpb as pb;
 
 use crate::auth::Credentials;
+use crate::backend::ReadView;
 use crate::command::Command;
+use crate::config::Config;
 use crate::ids::CallId;
-use crate::input::Method;
-use crate::state::State;
-use crate::turn::Turn;
+use crate::method::Method;
 use crate::{Error, Reader, Time};
 
 /// Number of keys of one comparison that are prefetched. Few compare more than one.
@@ -26,68 +26,73 @@ const IMMEDIATE_RETRIES: u32 = 3;
 /// the page cache holds would never find all of its values there.
 const APPLY_WAIT_MS_MAX: Knob<u64> = Knob::new(500, 1..=50);
 
+/// A call that is dispatched again once its values may be in the page cache.
 #[derive(Debug)]
-pub(crate) struct ColdCall {
+pub(crate) struct WaitingCall {
     pub(crate) call_id: CallId,
     pub(crate) method: Method,
     pub(crate) body: Bytes,
     pub(crate) credentials: Credentials,
-    pub(crate) retries: Retries,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Retries {
+    /// When the call was first held.
     since: Time,
     count: u32,
     next_at: Time,
 }
 
+/// The calls, and the committed entry, that wait for a prefetch.
 #[derive(Debug, Default)]
-pub(crate) struct ColdCalls {
-    waiting: Vec<ColdCall>,
+pub(crate) struct PrefetchWaits {
+    waiting: Vec<(WaitingCall, Retries)>,
     /// Since when the next committed entry has waited for its values.
     apply_waits_since: Option<Time>,
 }
 
-impl ColdCalls {
+impl PrefetchWaits {
     pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.apply_waits_since.is_none()
     }
 
-    /// Holds the current call for a retry. `earlier` are its retries so far.
+    /// Holds a call for a retry. `earlier` are its retries so far.
     pub(crate) fn hold(
         &mut self,
-        turn: &Turn,
-        (call_id, method, body): (CallId, Method, Bytes),
+        config: &Config,
+        now: Time,
+        call: WaitingCall,
         earlier: Option<Retries>,
     ) -> Result<(), Error> {
-        let (since, count) = earlier.map_or((turn.now, 0), |r| (r.since, r.count + 1));
-        let waited = turn.now.since(since);
-        if waited >= turn.config.request_timeout_ms() {
+        let since = earlier.map_or(now, |retries| retries.since);
+        let count = earlier.map_or(0, |retries| retries.count + 1);
+
+        let waited = now.since(since);
+        if waited >= config.request_timeout_ms() {
             return Err(Error::DeadlineExceeded);
         }
-        if self.waiting.len() >= turn.config.limits.held_proposals {
+        if self.waiting.len() >= config.limits.held_proposals {
             return Err(Error::TooManyRequests);
         }
+
         let backoff = if count < IMMEDIATE_RETRIES { 0 } else { 1 + waited / 8 };
-        let retries = Retries { since, count, next_at: turn.now + backoff };
-        let credentials = turn.credentials.clone();
-        self.waiting.push(ColdCall { call_id, method, body, credentials, retries });
+        let retries = Retries { since, count, next_at: now + backoff };
+        self.waiting.push((call, retries));
         Ok(())
     }
 
-    pub(crate) fn take_due(&mut self, now: Time) -> Vec<ColdCall> {
-        self.waiting.extract_if(.., |call| call.retries.next_at <= now).collect()
+    pub(crate) fn take_due(&mut self, now: Time) -> Vec<(WaitingCall, Retries)> {
+        self.waiting.extract_if(.., |(_, retries)| retries.next_at <= now).collect()
     }
 
     /// When a call or an entry is to be retried.
     pub(crate) fn due(&self, now: Time) -> Option<Time> {
-        let calls = self.waiting.iter().map(|call| call.retries.next_at);
-        calls.chain(self.apply_waits_since).min().map(|at| at.max(now + 1))
+        let calls = self.waiting.iter().map(|(_, retries)| retries.next_at);
+        calls.chain(self.apply_waits_since).min().map(|due| due.max(now + 1))
     }
 
     pub(crate) fn cancel(&mut self, call_id: CallId) {
-        self.waiting.retain(|call| call.call_id != call_id);
+        self.waiting.retain(|(call, _)| call.call_id != call_id);
     }
 
     /// Forgets the entry that waited. Called before each attempt to apply entries.
@@ -95,20 +100,22 @@ impl ColdCalls {
         self.apply_waits_since.take()
     }
 
-    /// Whether a committed command must wait for its values. `since` is when it first had to.
+    /// Whether a committed command must wait for its values. `since` is when it began to wait.
     pub(crate) fn delays_apply<R: Reader>(
         &mut self,
-        (now, since): (Time, Option<Time>),
-        state: &State<R>,
+        now: Time,
+        since: Option<Time>,
+        view: &ReadView<'_, R>,
         command: &Command,
     ) -> Result<bool, Error> {
         let since = since.unwrap_or(now);
         let must_wait = now.since(since) < APPLY_WAIT_MS_MAX.get()
             && match command {
-                Command::Put(r) => put_would_block(state, r)?,
-                Command::Txn(r) => txn_would_block(state, r)?,
+                Command::Put(put) => put_would_block(view, put)?,
+                Command::Txn(txn) => txn_would_block(view, txn)?,
                 _ => false,
             };
+
         self.apply_waits_since = must_wait.then_some(since);
         Ok(must_wait)
     }
@@ -116,49 +123,57 @@ impl ColdCalls {
 
 /// Whether a put needs a value that is not in the page cache. If so, it is prefetched.
 pub(crate) fn put_would_block<R: Reader>(
-    state: &State<R>,
-    r: &pb::PutRequest,
+    view: &ReadView<'_, R>,
+    put: &pb::PutRequest,
 ) -> Result<bool, Error> {
-    Ok((r.ignore_value || r.ignore_lease) && would_block(state, &KeyRange::Key(r.key.clone()))?)
+    let needs_old_value = put.ignore_value || put.ignore_lease;
+    Ok(needs_old_value && would_block(view, &KeyRange::Key(put.key.clone()))?)
 }
 
 /// Like [`put_would_block`], for both branches of a transaction.
 pub(crate) fn txn_would_block<R: Reader>(
-    state: &State<R>,
-    r: &pb::TxnRequest,
+    view: &ReadView<'_, R>,
+    txn: &pb::TxnRequest,
 ) -> Result<bool, Error> {
     use pb::compare::CompareTarget::{Lease, Value};
     use pb::request_op::Request;
+
     // No short circuit, so that all values are prefetched in parallel.
     let mut has_missed = false;
-    for compare in r.compare.iter().filter(|c| [Value as i32, Lease as i32].contains(&c.target)) {
+    let needs_value =
+        |compare: &&pb::Compare| [Value as i32, Lease as i32].contains(&compare.target);
+    for compare in txn.compare.iter().filter(needs_value) {
         let range = KeyRange::new(compare.key.clone(), compare.range_end.clone());
-        has_missed |= would_block(state, &range)?;
+        has_missed |= would_block(view, &range)?;
     }
-    for op in r.success.iter().chain(&r.failure) {
+    for op in txn.success.iter().chain(&txn.failure) {
         has_missed |= match &op.request {
-            Some(Request::RequestPut(put)) => put_would_block(state, put)?,
-            Some(Request::RequestTxn(txn)) => txn_would_block(state, txn)?,
+            Some(Request::RequestPut(put)) => put_would_block(view, put)?,
+            Some(Request::RequestTxn(nested)) => txn_would_block(view, nested)?,
             _ => false,
         };
     }
+
     Ok(has_missed)
 }
 
-fn would_block<R: Reader>(state: &State<R>, range: &KeyRange) -> Result<bool, Error> {
+/// Whether a value of the range is not in the page cache. Such values are prefetched.
+fn would_block<R: Reader>(view: &ReadView<'_, R>, range: &KeyRange) -> Result<bool, Error> {
     let mut revisions = Vec::new();
-    state.store.index().visit_versions(range, i64::MAX, |at| {
-        revisions.push(at.modified);
+    view.store.index().visit_versions(range, i64::MAX, |meta| {
+        revisions.push(meta.modified);
         if revisions.len() < KEYS_MAX.get() {
             ControlFlow::Continue(())
         } else {
             ControlFlow::Break(())
         }
     });
+
     let mut has_missed = false;
     for revision in revisions {
-        let value = state.backend.try_read(revision);
-        has_missed |= value.map_err(|error| Error::Storage(error.to_string()))?.is_none();
+        let value =
+            view.values.try_read(revision).map_err(|error| Error::Storage(error.to_string()))?;
+        has_missed |= value.is_none();
     }
     Ok(has_missed)
 }

@@ -2,20 +2,71 @@
 
 use bytes::Bytes;
 use norn_knobs::Knob;
+use norn_mvcc::{KeyRange, RangeRequest};
 
-use super::layout::Layout;
+use super::layout::{Layout, PairsKind};
 use crate::backend::{LimitedValues, ReadLimits, ReadView, Unread};
+use crate::encoding::convert;
 use crate::encoding::wire::Writer;
 use crate::{Error, Reader};
 
+/// Keys that the host reads in one pass: twice kube-apiserver's page size. They take a quarter of a
+/// millisecond.
+const AT_ONCE_KEYS: Knob<usize> = Knob::new(1_000, 1..=8);
 /// Bytes reserved for the fields around the pairs, per part of the layout.
 const ITEM_CAPACITY: usize = 32;
 /// Upper bound of the tag and length of a pair.
 const PAIR_PREFIX_BYTES: usize = 6;
 
+/// Number of values up to which an attempt costs less than an estimate of their size.
+const FEW_VALUES: Knob<usize> = Knob::new(32, 1..=4);
+
+/// What the host may read in one pass, given its limit on the bytes of values.
+pub(crate) fn at_once_limits(bytes: usize) -> ReadLimits {
+    ReadLimits { keys: AT_ONCE_KEYS.get(), bytes, may_block: false }
+}
+
+/// The result of an attempt to read a response within limits.
+pub(crate) enum Read {
+    Complete(Bytes),
+    Unread(Layout),
+}
+
+pub(crate) fn read_range<R: Reader>(
+    view: &ReadView<'_, R>,
+    request: &RangeRequest,
+    limits: ReadLimits,
+) -> Result<Read, Error> {
+    let is_single_key = matches!(request.range, KeyRange::Key(_));
+    // The most common read needs no scan.
+    if is_single_key {
+        let values = LimitedValues::new(view.values, limits);
+        if let Ok(result) = Unread::split(view.store.range(&values, request))? {
+            let header = view.header_at(result.revision);
+            return Ok(Read::Complete(convert::range_reply(&header, &result)));
+        }
+    }
+
+    let scan = view.store.range_scan(request).map_err(Error::from_infallible)?;
+    let head = convert::header_reply(&view.header_at(scan.revision()));
+    let layout = Layout::flat(head, PairsKind::Range, scan);
+    if is_single_key { Ok(Read::Unread(layout)) } else { read_layout(view, layout, limits) }
+}
+
+pub(crate) fn read_layout<R: Reader>(
+    view: &ReadView<'_, R>,
+    layout: Layout,
+    limits: ReadLimits,
+) -> Result<Read, Error> {
+    match layout.read_at_once(view, limits)? {
+        Ok(response) => Ok(Read::Complete(response)),
+        Err(_) => Ok(Read::Unread(layout)),
+    }
+}
+
 impl Layout {
     /// Reads and encodes the whole response, unless that would block or exceed the limits.
-    pub(crate) fn read_at_once<R: Reader>(
+    pub(super) fn read_at_once<R: Reader>(
         &self,
         view: &ReadView<'_, R>,
         limits: ReadLimits,
@@ -23,10 +74,12 @@ impl Layout {
         if limits.keys < usize::MAX && self.is_known_to_exceed(view, limits) {
             return Ok(Err(Unread::TooLarge));
         }
+
         let values = LimitedValues::new(view.values, limits);
         let mut read = Vec::new();
         let mut keys_left = limits.keys.saturating_add(1);
         let mut capacity = self.0.len() * ITEM_CAPACITY;
+
         for pairs in self.pairs() {
             let mut scan = pairs.scan.clone();
             let mut kvs = Vec::new();
@@ -37,20 +90,24 @@ impl Layout {
                 Ok(false) => return Ok(Err(Unread::TooLarge)),
                 Err(unread) => return Ok(Err(unread)),
             }
+
             if keys_left < usize::MAX {
                 keys_left = keys_left.saturating_sub(kvs.len()).max(1);
             }
             capacity += kvs.iter().map(|kv| kv.len() + PAIR_PREFIX_BYTES).sum::<usize>();
             read.push((scan, kvs));
         }
-        let mut w = Writer::with_capacity(capacity);
+
+        let mut writer = Writer::with_capacity(capacity);
         let mut read = read.into_iter();
-        self.encode(&mut w, &mut |w, pairs| {
+        self.encode(&mut writer, &mut |writer, pairs| {
             let (scan, kvs) = read.next().expect("each scan was read");
-            kvs.iter().for_each(|kv| w.message(pairs.kind.field(), kv));
-            pairs.kind.write_suffix(w, &scan);
+            for kv in &kvs {
+                writer.message(pairs.kind.field(), kv);
+            }
+            pairs.kind.write_suffix(writer, &scan);
         });
-        Ok(Ok(w.finish()))
+        Ok(Ok(writer.finish()))
     }
 
     /// Whether the index shows that reading is pointless, given the store's mean record size.
@@ -61,14 +118,14 @@ impl Layout {
             let count = pairs.scan.keys_to_visit(view.store);
             let request = pairs.scan.request();
             keys += count;
-            values += if request.keys_only || request.count_only { 0 } else { count };
+            if !request.keys_only && !request.count_only {
+                values += count;
+            }
         }
+
         // One more key shows whether there are more than the client's limit.
         keys > limits.keys + 1
             || (values > FEW_VALUES.get()
                 && values * view.values.mean_record_bytes() > 2 * limits.bytes)
     }
 }
-
-/// Number of values up to which an attempt costs less than an estimate of their size.
-const FEW_VALUES: Knob<usize> = Knob::new(32, 1..=4);

@@ -1,19 +1,17 @@
-//! Long responses, which the host reads in chunks between the node's turns.
+//! The public methods of [large reads](crate::large_reads) that need the whole node.
 
 use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
 use norn_storage::revlog::Table;
 use prost::Message as _;
 
-use crate::chunked_range::stream::{RangeStream, StreamStep};
-use crate::chunked_range::{ChunkedRange, RangeStep};
-use crate::chunked_reads::at_once_limits;
+use crate::large_reads::{LargeRange, RangeStep, RangeStream, StreamStep, at_once_limits};
 use crate::{AuthCall, CallId, Error, Method, Node, Reader};
 
-/// The tag and the length of a key in a response.
+/// Bytes of the tag and the length that precede a key in a response.
 const KEY_PREFIX_BYTES: usize = 4;
 
-impl ChunkedRange {
+impl LargeRange {
     /// Runs one bounded step between two turns. An error ends the response.
     pub fn next<R: Reader>(&mut self, node: &Node<R>) -> Result<RangeStep, Error> {
         self.step(&node.state.view())
@@ -48,16 +46,17 @@ impl RangeStream {
 }
 
 impl<R: Reader> Node<R> {
-    /// Makes the node return large responses in [`Ready::ranges`](crate::Ready), to be read in
-    /// chunks. Otherwise a single turn reads them, however long they are.
-    pub fn enable_chunked_ranges(&mut self) {
-        self.chunked_reads.enable_chunking();
+    /// Makes the node return large responses in [`NodeOutput::ranges`](crate::NodeOutput), to be
+    /// read in chunks. Otherwise a single turn reads them, however large they are.
+    pub fn enable_large_ranges(&mut self) {
+        self.large_reads.enable();
     }
 
     /// An estimate of the part of a call's response that grows with the state, and that a turn
     /// builds as a whole. Key-value pairs do not count, because they are read in chunks.
     pub fn whole_response_bytes(&self, method: Method, request: &[u8]) -> usize {
-        let table = |table| self.state.backend.log.table(table).bytes() as usize;
+        let table_bytes = |table| self.state.backend.log.table(table).bytes() as usize;
+
         match method {
             Method::LeaseTimeToLive => match pb::LeaseTimeToLiveRequest::decode(request) {
                 Ok(request) if request.keys => {
@@ -66,21 +65,21 @@ impl<R: Reader> Node<R> {
                 }
                 _ => 0,
             },
-            Method::LeaseLeases => table(Table::Lease),
-            Method::Alarm | Method::Status => table(Table::Alarm),
+            Method::LeaseLeases => table_bytes(Table::Lease),
+            Method::Alarm | Method::Status => table_bytes(Table::Alarm),
             Method::MemberList
             | Method::MemberAdd
             | Method::MemberRemove
-            | Method::MemberUpdate => table(Table::Members),
-            Method::Auth(AuthCall::UserGet | AuthCall::UserList) => table(Table::AuthUsers),
-            Method::Auth(AuthCall::RoleGet | AuthCall::RoleList) => table(Table::AuthRoles),
+            | Method::MemberUpdate => table_bytes(Table::Members),
+            Method::Auth(AuthCall::UserGet | AuthCall::UserList) => table_bytes(Table::AuthUsers),
+            Method::Auth(AuthCall::RoleGet | AuthCall::RoleList) => table_bytes(Table::AuthRoles),
             _ => 0,
         }
     }
 
-    /// Calls whose [`ChunkedRange`] were dropped between the last two turns. The last turn depended
+    /// Calls whose [`LargeRange`] were dropped between the last two turns. The last turn depended
     /// only on these and on its inputs.
     pub fn finished_ranges(&self) -> &[CallId] {
-        self.chunked_reads.finished_calls()
+        self.large_reads.finished_calls()
     }
 }

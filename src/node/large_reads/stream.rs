@@ -6,14 +6,14 @@ use norn_knobs::Knob;
 use norn_mvcc::{RangeRequest, RangeScan, SortOrder, SortTarget};
 use norn_proto::etcdserverpb as pb;
 
+use super::range::{RECORDS_PER_STEP, read_step};
 use crate::backend::ReadView;
-use crate::chunked_range::{RECORDS_PER_STEP, read_step};
 use crate::encoding::convert;
 use crate::encoding::wire::{Header, LengthPrefixFn};
 use crate::{Error, Reader};
 
-/// Keys of the first chunk. The next one has twice as many if this one was short, and half as many
-/// if it was long, as in etcd.
+/// Keys of the first chunk. A small chunk doubles the keys of the next, and a large chunk halves
+/// them, as in etcd.
 const FIRST_KEYS: Knob<usize> = Knob::new(10, 1..=3);
 /// Target size of a chunk, or `Config::request_bytes_max` if that is less. Larger chunks would be
 /// allocated from the system each time, which takes longer than reading the keys.
@@ -54,18 +54,24 @@ pub enum StreamStep {
 impl RangeStream {
     /// Begins a stream. The request is checked as for Range. Sort orders and revision filters are
     /// refused.
-    pub fn new(r: &pb::RangeRequest) -> Result<RangeStream, Error> {
-        let mut request = convert::range_request(r)?;
+    pub fn new(message: &pb::RangeRequest) -> Result<RangeStream, Error> {
+        let mut request = convert::range_request(message)?;
         let is_plain = request.sort_order == SortOrder::None
             || (request.sort_order == SortOrder::Ascend && request.sort_target == SortTarget::Key);
         if !is_plain {
             return Err(Error::RangeStreamSort);
         }
-        let bounds =
-            [r.min_mod_revision, r.max_mod_revision, r.min_create_revision, r.max_create_revision];
+
+        let bounds = [
+            message.min_mod_revision,
+            message.max_mod_revision,
+            message.min_create_revision,
+            message.max_create_revision,
+        ];
         if bounds.iter().any(|bound| *bound != 0) {
             return Err(Error::RangeStreamFilter);
         }
+
         // As in etcd, a sort target without an order sorts a single-chunk response. Multiple chunks
         // are in key order: sorting each one separately would skip keys.
         let sort_target = std::mem::replace(&mut request.sort_target, SortTarget::Key);
@@ -78,8 +84,8 @@ impl RangeStream {
             is_first_chunk: true,
             is_done: false,
             would_block: false,
-            is_serializable: r.serializable,
-            sort_target: Some(sort_target).filter(|target| *target != SortTarget::Key),
+            is_serializable: message.serializable,
+            sort_target: (sort_target != SortTarget::Key).then_some(sort_target),
             head: None,
             request,
         })
@@ -107,24 +113,28 @@ impl RangeStream {
         if self.is_done {
             return Ok(StreamStep::Over);
         }
+
         if self.scan.is_none() {
             let scan = view.store.range_scan(&self.request).map_err(Error::from_infallible)?;
             self.scan = Some((view.header, scan));
         }
-        let Some((header, scan)) = &mut self.scan else { return Ok(StreamStep::Over) };
+        let (header, scan) = self.scan.as_mut().expect("the scan has begun");
         if scan.main() < view.store.compacted() {
             return Err(Error::Compacted);
         }
+
         let bytes = || self.chunk.iter().map(Bytes::len).sum::<usize>();
         debug_assert_eq!(self.chunk_bytes, bytes(), "bytes counted, and bytes of the chunk");
         let before = self.chunk.len();
         let max = self.chunk_keys_max;
         assert!(before < max, "a chunk of at most {max} keys has {before}, and was not sent");
+
         let records = RECORDS_PER_STEP.get().min(max - before);
         let read = read_step(scan, view, records, &mut self.chunk)?;
         self.would_block = read.is_none();
         let is_last = read == Some(true);
         self.chunk_bytes += self.chunk[before..].iter().map(Bytes::len).sum::<usize>();
+
         if is_last {
             self.is_done = true;
             let mut result = norn_mvcc::RangeResult {
@@ -133,31 +143,36 @@ impl RangeStream {
                 count: scan.count(),
                 revision: scan.revision(),
             };
-            if let Some(sort_target) = self.sort_target.filter(|_| self.is_first_chunk) {
+            if let Some(sort_target) = self.sort_target
+                && self.is_first_chunk
+            {
                 let sorted =
                     RangeRequest { sort_target, revision: scan.main(), ..self.request.clone() };
                 result = view.store.range(view.values, &sorted)?;
             }
             return Ok(StreamStep::Message(convert::range_last_chunk(header, &result, self.head)));
         }
+
         // A response with a sort target must be a single chunk whenever it is one in etcd, so
         // etcd's limit applies.
         let target = match self.sort_target {
             Some(_) => chunk_bytes_max,
             None => chunk_bytes_max.min(CHUNK_BYTES.get()),
         };
-        let is_long = self.chunk_bytes >= target.max(CHUNK_BYTES_MAX.get());
+        let is_large = self.chunk_bytes >= target.max(CHUNK_BYTES_MAX.get());
         let is_whole = self.chunk.len() >= self.chunk_keys_max
-            || (is_long && self.chunk_keys_max < usize::MAX);
+            || (is_large && self.chunk_keys_max < usize::MAX);
         if !is_whole {
             return Ok(StreamStep::Later);
         }
+
         let message = convert::range_chunk(&self.chunk, self.head);
         if self.chunk_bytes < target / 2 {
             self.chunk_keys_max *= 2;
         } else if self.chunk_bytes > target * 2 {
             self.chunk_keys_max = (self.chunk_keys_max / 2).max(1);
         }
+
         self.chunk.clear();
         self.chunk_bytes = 0;
         self.is_first_chunk = false;

@@ -1,14 +1,10 @@
-//! Responses whose key-value pairs the host reads between turns: long ranges, large values, and
-//! those that are not in the page cache. Until then a response holds only positions in the index.
+//! A large response, whose key-value pairs the host reads between turns. Until then it holds only
+//! positions in the index.
 //!
 //! ```text
 //!   short? ──> read at once
 //!     └─ no ─> for each scan: sort, measure ──> the length ──> for each scan: read, read ──> done
 //! ```
-
-mod at_once;
-mod layout;
-pub(crate) mod stream;
 
 use std::sync::Arc;
 
@@ -16,14 +12,13 @@ use bytes::Bytes;
 use norn_knobs::Knob;
 use norn_mvcc::{RangeScan, SortTarget};
 
-use self::layout::{Item, Pairs};
-pub(crate) use self::layout::{Layout, PairsKind};
+use super::layout::{Item, Layout, Pairs};
 use crate::backend::{LimitedError, LimitedValues, ReadLimits, ReadView, Unread};
 use crate::encoding::wire::{Writer, field_bytes};
 use crate::{Error, Reader};
 
 /// Records read per step: 0.05 ms, during which all other requests wait.
-pub(crate) const RECORDS_PER_STEP: Knob<usize> = Knob::new(200, 2..=10);
+pub(super) const RECORDS_PER_STEP: Knob<usize> = Knob::new(200, 2..=10);
 /// Number of keys that can be visited in the time it takes to read one record.
 const KEYS_PER_RECORD: usize = 4;
 /// Maximum length of a gRPC message.
@@ -33,18 +28,18 @@ const STEP_BYTES_MAX: Knob<usize> = Knob::new(256 << 10, 30..=1_000);
 /// Memory that sorting takes per key, including the copy that a merge makes.
 const SORTED_KEY_BYTES: usize = 128;
 
-/// A response that is read incrementally. All of it shows the state in which its request ran.
+/// A large response, which is read in steps. All of it shows the state in which its request ran.
 #[derive(Debug)]
-pub struct ChunkedRange {
+pub struct LargeRange {
     layout: Layout,
     /// Index of the current item. The response is complete after the last one.
-    at: usize,
+    position: usize,
     stage: ReadStage,
     records_per_step: usize,
     /// Bytes that remain to be returned, once the length is known.
-    left: u64,
+    bytes_left: u64,
     /// Whether several ranges are sorted. Each is then sorted once to be measured, and again to be
-    /// read, so that only one is in memory at a time.
+    /// read, so that only one sorted range is in memory at a time.
     sorts_twice: bool,
     is_write: bool,
     would_block: bool,
@@ -59,7 +54,7 @@ enum ReadStage {
     Reading,
 }
 
-/// The result of one step of a [`ChunkedRange`].
+/// The result of one step of a [`LargeRange`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RangeStep {
     /// No output yet; more steps are needed.
@@ -73,22 +68,22 @@ pub enum RangeStep {
     Over,
 }
 
-impl ChunkedRange {
+impl LargeRange {
     /// While `guard` lives, compaction keeps the revisions that are still to be read.
-    pub(crate) fn new(
+    pub(super) fn new(
         layout: Layout,
         records_per_step: usize,
         is_write: bool,
         guard: Arc<()>,
-    ) -> ChunkedRange {
+    ) -> LargeRange {
         assert!(records_per_step > 0, "a step must read at least one record");
-        ChunkedRange {
+        LargeRange {
             sorts_twice: layout.pairs().filter(|pairs| pairs.scan.needs_sorting()).count() > 1,
             layout,
-            at: 0,
+            position: 0,
             stage: ReadStage::Preparing,
             records_per_step,
-            left: 0,
+            bytes_left: 0,
             is_write,
             would_block: false,
             _compaction_guard: guard,
@@ -101,16 +96,16 @@ impl ChunkedRange {
         self.would_block
     }
 
-    /// The oldest revision that it reads. A compaction at a later one waits for it.
+    /// The oldest revision that the response reads. A compaction at a later revision waits for it.
     pub fn oldest_revision(&self) -> i64 {
         self.layout.oldest_main()
     }
 
     /// The response without its key-value pairs and without the counts of its ranges.
     pub fn outline(&self) -> Bytes {
-        let mut w = Writer::default();
-        self.layout.encode(&mut w, &mut |_, _| {});
-        w.finish()
+        let mut writer = Writer::default();
+        self.layout.encode(&mut writer, &mut |_, _| {});
+        writer.finish()
     }
 
     pub(crate) fn read_at_once<R: Reader>(
@@ -118,9 +113,11 @@ impl ChunkedRange {
         view: &ReadView<'_, R>,
         limits: ReadLimits,
     ) -> Result<Option<Bytes>, Error> {
-        let is_unread = self.at == 0 && matches!(self.stage, ReadStage::Preparing);
+        let is_unread = self.position == 0 && matches!(self.stage, ReadStage::Preparing);
         assert!(is_unread, "a response is read at once after its first step");
-        let read = self.layout.read_at_once(view, limits).map_err(|e| self.client_error(e))?;
+
+        let read =
+            self.layout.read_at_once(view, limits).map_err(|error| self.client_error(error))?;
         self.would_block = read == Err(Unread::WouldBlock);
         Ok(read.ok())
     }
@@ -135,11 +132,13 @@ impl ChunkedRange {
                 let value_bytes = view.values.mean_record_bytes();
                 return keys * SORTED_KEY_BYTES + RangeScan::sorted_value_bytes(keys, value_bytes);
             }
+
             // Each step sorts its keys, and keeps no more than the limit.
             let steps = keys.div_ceil(self.records_per_step * KEYS_PER_RECORD);
             let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
             keys.min(steps.saturating_mul(limit.unwrap_or(keys))) * SORTED_KEY_BYTES
         });
+
         bytes.max().unwrap_or(0)
     }
 
@@ -165,21 +164,26 @@ impl ChunkedRange {
         if self.is_write && error == Error::Compacted { Error::Timeout } else { error }
     }
 
+    /// Sorts or measures a part of the current scan. After the last scan, returns the length.
     fn measure<R: Reader>(&mut self, view: &ReadView<'_, R>) -> Result<RangeStep, Error> {
         let keys = self.records_per_step * KEYS_PER_RECORD;
-        while self.layout.0.get(self.at).is_some_and(|item| !matches!(item, Item::Pairs(_))) {
-            self.at += 1;
+
+        while self.layout.0.get(self.position).is_some_and(|item| !matches!(item, Item::Pairs(_))) {
+            self.position += 1;
         }
-        let Some(Item::Pairs(pairs)) = self.layout.0.get_mut(self.at) else {
+        let Some(Item::Pairs(pairs)) = self.layout.0.get_mut(self.position) else {
             let length = self.layout.measure();
             self.stage = ReadStage::Reading;
             if length > REPLY_BYTES_MAX {
                 return Err(Error::ReplyTooLong(length));
             }
-            self.at = 0;
-            self.left = length;
+
+            self.position = 0;
+            self.bytes_left = length;
             return Ok(RangeStep::Length(length));
         };
+
+        // A copy of the scan measures the pairs, so that the scan itself can read them later.
         let is_done = within_step(view, keys, |values, keys| match &mut self.stage {
             ReadStage::Measuring(scan) => {
                 let mut add_record = |record: usize| pairs.bytes += field_bytes(record as u64);
@@ -191,6 +195,7 @@ impl ChunkedRange {
             _ if self.sorts_twice => Ok(true),
             _ => pairs.scan.prepare(view.store, values, keys),
         })?;
+
         self.would_block = is_done.is_none();
         if self.would_block {
             let scan = match &mut self.stage {
@@ -206,7 +211,7 @@ impl ChunkedRange {
                     let mut suffix = Writer::default();
                     pairs.kind.write_suffix(&mut suffix, scan);
                     pairs.bytes += suffix.len() as u64;
-                    self.at += 1;
+                    self.position += 1;
                     ReadStage::Preparing
                 }
                 _ => ReadStage::Measuring(Box::new(pairs.scan.clone())),
@@ -217,36 +222,43 @@ impl ChunkedRange {
 
     /// Encodes the items up to the next scan, and some of its pairs.
     fn read<R: Reader>(&mut self, view: &ReadView<'_, R>) -> Result<RangeStep, Error> {
-        let mut w = Writer::default();
-        while let Some(item) = self.layout.0.get_mut(self.at) {
+        let mut writer = Writer::default();
+        while let Some(item) = self.layout.0.get_mut(self.position) {
             match item {
-                Item::Encoded(encoded) => w.raw(encoded),
-                Item::Open { field, bytes } => w.begin_message(*field, *bytes),
+                Item::Encoded(encoded) => writer.raw(encoded),
+                Item::Open { field, bytes } => writer.begin_message(*field, *bytes),
                 Item::Close => {}
                 Item::Pairs(pairs) => {
                     let mut kvs = Vec::new();
                     let read = read_step(&mut pairs.scan, view, self.records_per_step, &mut kvs)?;
-                    w.reserve(kvs.iter().map(|kv| field_bytes(kv.len() as u64) as usize).sum());
-                    kvs.iter().for_each(|kv| w.message(pairs.kind.field(), kv));
+                    writer
+                        .reserve(kvs.iter().map(|kv| field_bytes(kv.len() as u64) as usize).sum());
+                    for kv in &kvs {
+                        writer.message(pairs.kind.field(), kv);
+                    }
+
                     self.would_block = read.is_none();
                     if read == Some(true) {
-                        pairs.kind.write_suffix(&mut w, &pairs.scan);
+                        pairs.kind.write_suffix(&mut writer, &pairs.scan);
                         while !pairs.scan.free_incrementally(self.records_per_step) {}
-                        self.at += 1;
+                        self.position += 1;
                     }
                     break;
                 }
             }
-            self.at += 1;
+            self.position += 1;
         }
-        let bytes = w.len() as u64;
-        let left = self.left;
+
+        let bytes = writer.len() as u64;
+        let left = self.bytes_left;
         assert!(bytes <= left, "{bytes} bytes are read, and {left} more were announced");
-        self.left -= bytes;
-        let is_complete = self.at == self.layout.0.len();
-        assert!(!is_complete || bytes == left, "the response ends {} bytes early", self.left);
-        Ok(match (w.is_empty(), is_complete) {
-            (false, _) => RangeStep::Bytes(w.finish()),
+        self.bytes_left -= bytes;
+
+        let is_complete = self.position == self.layout.0.len();
+        assert!(!is_complete || bytes == left, "the response ends {} bytes early", self.bytes_left);
+
+        Ok(match (writer.is_empty(), is_complete) {
+            (false, _) => RangeStep::Bytes(writer.finish()),
             (true, false) => RangeStep::Later,
             (true, true) => RangeStep::Over,
         })
@@ -266,16 +278,19 @@ impl ChunkedRange {
 
 /// Appends up to `records` more pairs of a scan, within [`STEP_BYTES_MAX`]. Returns whether the
 /// scan is done, or `None` if it stopped at a value that is not in the page cache.
-pub(crate) fn read_step<R: Reader>(
+pub(super) fn read_step<R: Reader>(
     scan: &mut RangeScan,
     view: &ReadView<'_, R>,
     records: usize,
     kvs: &mut Vec<Bytes>,
 ) -> Result<Option<bool>, Error> {
     let before = kvs.len();
-    let is_done = within_step(view, records, |values, records| match kvs.len() > before {
-        true => Ok(false),
-        false => scan.read(view.store, values, records, kvs),
+    let is_done = within_step(view, records, |values, records| {
+        // An attempt that was too large may have read some pairs, which are enough for this step.
+        if kvs.len() > before {
+            return Ok(false);
+        }
+        scan.read(view.store, values, records, kvs)
     })?;
 
     if is_done.is_none() {
@@ -291,6 +306,8 @@ fn within_step<R: Reader>(
     mut records: usize,
     mut step: impl FnMut(&LimitedValues<'_, R>, usize) -> Result<bool, norn_mvcc::Error<LimitedError>>,
 ) -> Result<Option<bool>, Error> {
+    debug_assert!(records > 0, "a step without a record would never end its scan");
+
     loop {
         let bytes = if records > 1 { STEP_BYTES_MAX.get() } else { usize::MAX };
         let values =

@@ -24,7 +24,7 @@ pub(super) enum Item {
 pub(super) struct Pairs {
     pub(super) scan: RangeScan,
     pub(super) kind: PairsKind,
-    /// Their encoded length, as far as it was measured.
+    /// The encoded length of the pairs, as far as it was measured.
     pub(super) bytes: u64,
 }
 
@@ -45,9 +45,9 @@ impl PairsKind {
     }
 
     /// Writes the fields that follow the pairs of a finished scan.
-    pub(super) fn write_suffix(self, w: &mut Writer, scan: &RangeScan) {
+    pub(super) fn write_suffix(self, writer: &mut Writer, scan: &RangeScan) {
         if self == PairsKind::Range {
-            convert::write_range_suffix(w, scan.more(), scan.count());
+            convert::write_range_suffix(writer, scan.more(), scan.count());
         }
     }
 }
@@ -70,10 +70,12 @@ impl Layout {
         let mut scans = scans.into_iter().peekable();
         let mut position = 0;
         let mut layout = Layout::default();
+
         layout.push_txn(header, result, &mut || {
             position += 1;
-            scans.next_if(|(at, _)| *at + 1 == position).map(|(_, scan)| scan)
+            scans.next_if(|(operation, _)| *operation + 1 == position).map(|(_, scan)| scan)
         });
+
         assert!(scans.next().is_none(), "a scan belongs to none of {position} operations");
         layout
     }
@@ -85,29 +87,38 @@ impl Layout {
         next_scan: &mut dyn FnMut() -> Option<RangeScan>,
     ) {
         self.0.push(Item::Encoded(convert::txn_prefix(header, result.succeeded)));
+
         for response in &result.responses {
+            // Each response is a `ResponseOp` in field 3, with one nested message.
             self.0.push(Item::Open { field: 3, bytes: 0 });
             let mut push = |field, kind, head| {
                 self.0.extend([Item::Open { field, bytes: 0 }, Item::Encoded(head)]);
-                let pairs = next_scan().map(|scan| Pairs { scan, kind, bytes: 0 });
-                self.0.extend(pairs.map(|pairs| Item::Pairs(Box::new(pairs))));
+                if let Some(scan) = next_scan() {
+                    self.0.push(Item::Pairs(Box::new(Pairs { scan, kind, bytes: 0 })));
+                }
             };
+
             let header_at = revision_only_header;
             match response {
-                OpResult::Range(r) => {
-                    push(1, PairsKind::Range, convert::header_reply(&header_at(r.revision)));
+                OpResult::Range(range) => {
+                    push(1, PairsKind::Range, convert::header_reply(&header_at(range.revision)));
                 }
-                OpResult::Put(r) => {
-                    push(2, PairsKind::Put, convert::put_reply(&header_at(r.revision), r));
+                OpResult::Put(put) => {
+                    push(2, PairsKind::Put, convert::put_reply(&header_at(put.revision), put));
                 }
-                OpResult::Delete(r) => {
-                    push(3, PairsKind::Delete, convert::delete_reply(&header_at(r.revision), r));
+                OpResult::Delete(delete) => {
+                    push(
+                        3,
+                        PairsKind::Delete,
+                        convert::delete_reply(&header_at(delete.revision), delete),
+                    );
                 }
-                OpResult::Txn(r) => {
+                OpResult::Txn(nested) => {
                     self.0.push(Item::Open { field: 4, bytes: 0 });
-                    self.push_txn(&header_at(0), r, next_scan);
+                    self.push_txn(&header_at(0), nested, next_scan);
                 }
             }
+
             self.0.extend([Item::Close, Item::Close]);
         }
     }
@@ -125,15 +136,20 @@ impl Layout {
     }
 
     /// Encodes the response. `write_pairs` is called for each scan, in order.
-    pub(super) fn encode(&self, w: &mut Writer, write_pairs: &mut dyn FnMut(&mut Writer, &Pairs)) {
-        encode_until_close(&mut self.0.iter(), w, write_pairs);
+    pub(super) fn encode(
+        &self,
+        writer: &mut Writer,
+        write_pairs: &mut dyn FnMut(&mut Writer, &Pairs),
+    ) {
+        encode_until_close(&mut self.0.iter(), writer, write_pairs);
     }
 
     /// Sets the lengths of the nested messages from those of the pairs. Returns the total length.
     pub(super) fn measure(&mut self) -> u64 {
-        // From the end, so that the content of a message comes before its start.
+        // Go backwards, so that the content of a message is measured before its start.
         let mut outer = Vec::new();
         let mut length = 0;
+
         for item in self.0.iter_mut().rev() {
             match item {
                 Item::Encoded(encoded) => length += encoded.len() as u64,
@@ -145,23 +161,25 @@ impl Layout {
                 }
             }
         }
+
+        debug_assert!(outer.is_empty(), "a message is closed, but was not opened");
         length
     }
 }
 
 fn encode_until_close(
     items: &mut std::slice::Iter<'_, Item>,
-    w: &mut Writer,
+    writer: &mut Writer,
     write_pairs: &mut dyn FnMut(&mut Writer, &Pairs),
 ) {
     while let Some(item) = items.next() {
         match item {
-            Item::Encoded(encoded) => w.raw(encoded),
+            Item::Encoded(encoded) => writer.raw(encoded),
             Item::Open { field, .. } => {
-                w.nested(*field, |w| encode_until_close(items, w, write_pairs));
+                writer.nested(*field, |writer| encode_until_close(items, writer, write_pairs));
             }
             Item::Close => return,
-            Item::Pairs(pairs) => write_pairs(w, pairs),
+            Item::Pairs(pairs) => write_pairs(writer, pairs),
         }
     }
 }

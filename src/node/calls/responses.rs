@@ -1,0 +1,89 @@
+//! Responses with key-value pairs. The turn reads a small one, and passes a large one to the host.
+
+use norn_mvcc::{OpResult, RangeRequest, RangeResult, TxnRequest, TxnResult};
+
+use crate::backend::ReadView;
+use crate::ids::CallId;
+use crate::large_reads::{LargeReads, Layout, Read, read_layout, read_range};
+use crate::turn::Turn;
+use crate::turn::counters::OpCounts;
+use crate::turn::dispatch::Dispatch;
+use crate::{Error, Reader};
+
+/// Serves a range, or passes its response to the host.
+pub(crate) fn serve_range<R: Reader>(
+    turn: &mut Turn,
+    view: &ReadView<'_, R>,
+    large_reads: &mut LargeReads,
+    call_id: CallId,
+    request: &RangeRequest,
+) -> Result<Dispatch, Error> {
+    turn.counters.add(&OpCounts::range());
+    let read = read_range(view, request, large_reads.limits(&turn.config));
+    turn.counters.range_calls[usize::from(read.is_ok())] += 1;
+
+    Ok(dispatch(turn, large_reads, call_id, read?, false))
+}
+
+/// Serves a read-only transaction, or passes its response to the host.
+pub(crate) fn serve_txn<R: Reader>(
+    turn: &mut Turn,
+    view: &ReadView<'_, R>,
+    large_reads: &mut LargeReads,
+    call_id: CallId,
+    request: &TxnRequest,
+) -> Result<Dispatch, Error> {
+    let (succeeded, ranges) = request.choose_ranges(view.store, view.values)?;
+    let mut scans = Vec::with_capacity(ranges.len());
+    for (position, range) in ranges.into_iter().enumerate() {
+        let scan = view.store.range_scan(range).map_err(Error::from_infallible)?;
+        scans.push((position, scan));
+    }
+
+    let revision = view.header.revision;
+    let unread = OpResult::Range(RangeResult { revision, ..RangeResult::default() });
+    let result = TxnResult { succeeded, revision, responses: vec![unread; scans.len()] };
+    turn.counters.add(&OpCounts::txn(request, &result));
+
+    let layout = Layout::txn(&view.header, &result, scans);
+    let read = read_layout(view, layout, large_reads.limits(&turn.config))?;
+    Ok(dispatch(turn, large_reads, call_id, read, false))
+}
+
+/// Responds to a write that was just applied, or passes its response to the host.
+pub(crate) fn respond_to_write<R: Reader>(
+    turn: &mut Turn,
+    view: &ReadView<'_, R>,
+    large_reads: &mut LargeReads,
+    call_id: CallId,
+    layout: Layout,
+) {
+    match read_layout(view, layout, large_reads.limits(&turn.config)) {
+        Ok(read) => {
+            if let Dispatch::Respond(response) = dispatch(turn, large_reads, call_id, read, true) {
+                turn.reply(call_id, Ok(response));
+            }
+        }
+        Err(error) => turn.fail_call(call_id, error),
+    }
+}
+
+fn dispatch(
+    turn: &mut Turn,
+    large_reads: &mut LargeReads,
+    call_id: CallId,
+    read: Read,
+    is_write: bool,
+) -> Dispatch {
+    match read {
+        Read::Complete(response) => {
+            large_reads.count_turn_bytes(response.len());
+            Dispatch::Respond(response)
+        }
+        Read::Unread(layout) => {
+            let range = large_reads.begin(&turn.config, turn.now, call_id, layout, is_write);
+            turn.out.ranges.push((call_id, range));
+            Dispatch::Deferred
+        }
+    }
+}
