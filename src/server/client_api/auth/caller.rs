@@ -78,25 +78,14 @@ pub(crate) fn token(headers: &impl Metadata) -> Option<&str> {
 }
 
 /// Credentials of a call: the first token in its metadata, or else the certificate of its
-/// connection. While authentication is off there are none, because no check needs them.
+/// connection. They are read even while authentication is off, because it may be turned on before
+/// the node checks them.
 pub fn credentials(core: &Core, headers: &impl Metadata, extensions: &Extensions) -> Credentials {
-    match core.with_node(|node| node.is_auth_enabled()) {
-        true => stream_credentials(core, headers, extensions),
-        false => Credentials::None,
-    }
-}
-
-/// Credentials of a stream. They are read even while authentication is off, because it may be
-/// turned on before the stream ends.
-pub fn stream_credentials(
-    core: &Core,
-    headers: &impl Metadata,
-    extensions: &Extensions,
-) -> Credentials {
     let Some(token) = token(headers) else {
         return user_from_certificate(core, extensions)
             .map_or(Credentials::None, Credentials::Name);
     };
+
     let claims = core.signed_tokens.as_ref().and_then(|tokens| tokens.claims(token, time::unix()));
     match claims {
         Some(Claims { user, revision }) => Credentials::Signed { user: user.into(), revision },
