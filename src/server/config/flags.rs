@@ -3,6 +3,7 @@
 //! Parsing gives every flag a well-formed string value. [`config`](super) checks that the values
 //! are consistent.
 
+pub(crate) mod arguments;
 mod deprecated;
 pub(super) mod value;
 mod variables;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use norn_go::{parse_boolean, parse_duration_ns, parse_int, parse_uint, quote};
 
+use self::arguments::{Arguments, Syntax, UnexpectedArgument};
 pub(super) use self::deprecated::DeprecatedFlag;
 use self::value::{check, split_urls};
 pub use self::variables::environment;
@@ -278,45 +280,24 @@ pub fn parse_args(
 
 fn parse_command_line(args: &[String]) -> Result<FlagValues, ParseArgsError> {
     let mut values = FlagValues::default();
-    let mut rest = args.iter();
-    while let Some(arg) = rest.next() {
-        let body = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-'));
-        let Some(body) = body.filter(|body| !body.is_empty()) else {
-            // `--` ends the flags, and nothing may follow them.
-            let Some(word) = (if arg == "--" { rest.next() } else { Some(arg) }) else { break };
-            let text = format!("{} is not a valid flag", quote(word.as_bytes()));
-            return Err(ParseArgsError::Invalid(FlagsError::Verify(text)));
-        };
-        if body.starts_with('-') || body.starts_with('=') {
-            return Err(ParseArgsError::Invalid(FlagsError::Usage(format!(
-                "bad flag syntax: {arg}"
-            ))));
-        }
-        let (name, inline) = match body.split_once('=') {
-            Some((name, value)) => (name, Some(value.to_owned())),
-            None => (body, None),
-        };
+    let mut arguments = Arguments::new(Syntax::Go, args);
+    while let Some(argument) = arguments.next_flag().map_err(unexpected_argument)? {
+        let name = argument.name;
         if name == "help" || name == "h" {
             return Err(ParseArgsError::Invalid(FlagsError::Help));
         }
         if IGNORED.contains(&name) {
             continue;
         }
+
         let unknown = || ParseArgsError::Unknown { name: name.to_owned() };
         let known = KnownFlag::find(name, DeprecatedFlag::find).ok_or_else(unknown)?;
         let flag = known.flag();
-        let value = match (flag.kind, inline) {
-            (_, Some(value)) => value,
-            (FlagKind::Bool, None) => "true".to_owned(),
-            (_, None) => match rest.next() {
-                Some(value) => value.clone(),
-                None => {
-                    return Err(ParseArgsError::Invalid(FlagsError::Usage(format!(
-                        "flag needs an argument: -{name}"
-                    ))));
-                }
-            },
+        let Some(value) = arguments.value_of(argument, flag.kind) else {
+            let text = format!("flag needs an argument: -{name}");
+            return Err(ParseArgsError::Invalid(FlagsError::Usage(text)));
         };
+
         if matches!(known, KnownFlag::Deprecated(old) if old.is_unsupported(&value)) {
             return Err(unknown());
         }
@@ -331,6 +312,15 @@ fn parse_command_line(args: &[String]) -> Result<FlagValues, ParseArgsError> {
         known.set(&mut values, value);
     }
     Ok(values)
+}
+
+fn unexpected_argument(error: UnexpectedArgument<'_>) -> ParseArgsError {
+    ParseArgsError::Invalid(match error {
+        UnexpectedArgument::NotAFlag(arg) => {
+            FlagsError::Verify(format!("{} is not a valid flag", quote(arg.as_bytes())))
+        }
+        UnexpectedArgument::Malformed(arg) => FlagsError::Usage(format!("bad flag syntax: {arg}")),
+    })
 }
 
 pub fn parse_feature_gates(text: &str) -> Result<BTreeMap<String, bool>, GateError> {

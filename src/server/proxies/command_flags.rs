@@ -1,5 +1,5 @@
-//! Flag parsing for `nornd gateway` and `nornd grpc-proxy`: one table each, with etcd's error
-//! messages.
+//! The commands `nornd gateway` and `nornd grpc-proxy`: one table of flags each, with the error
+//! messages of etcd's proxies. The server's [`Arguments`] splits their command lines.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use norn_go::{
 };
 
 use super::error::{FlagError, ProxyError, ValueError};
+use crate::config::flags::arguments::{Arguments, Syntax, UnexpectedArgument};
 use crate::config::flags::{Flag, FlagKind, nearest_of};
 
 /// Flags in CSV format, whose values add up if they are repeated.
@@ -28,45 +29,28 @@ impl CommandFlags {
     /// An unknown flag, or a missing or invalid value.
     pub fn parse(table: &'static [Flag], args: &[String]) -> Result<CommandFlags, FlagError> {
         let mut values: Vec<String> = table.iter().map(|flag| flag.default.to_owned()).collect();
-        let mut args = args.iter();
         let mut given = BTreeSet::new();
-        while let Some(arg) = args.next() {
-            let flag_text =
-                arg.strip_prefix("--").ok_or_else(|| FlagError::UnknownArgument(arg.clone()))?;
-            let (name, value) = match flag_text.split_once('=') {
-                Some((name, value)) => (name, Some(value.to_owned())),
-                None => (flag_text, None),
+
+        let mut arguments = Arguments::new(Syntax::Cobra, args);
+        while let Some(argument) = arguments.next_flag().map_err(unknown_argument)? {
+            let Some(index) = table.iter().position(|flag| flag.name == argument.name) else {
+                let nearest = nearest_of(argument.name, table.iter().map(|flag| flag.name));
+                return Err(FlagError::Unknown { name: argument.name.to_owned(), nearest });
             };
-            let Some(index) = table.iter().position(|flag| flag.name == name) else {
-                let names = table.iter().map(|flag| flag.name);
-                let nearest = nearest_of(name, names);
-                return Err(FlagError::Unknown { name: name.to_owned(), nearest });
-            };
-            let name = table[index].name;
-            let value = match value {
-                Some(value) => value,
-                None if table[index].kind == FlagKind::Bool => "true".to_owned(),
-                None => args.next().cloned().ok_or(FlagError::MissingValue { name })?,
-            };
-            let problem = match table[index].kind {
-                FlagKind::Bool => parse_boolean(&value).err().map(ValueError::Bool),
-                FlagKind::Duration if parse_duration_ns(&value).is_none() => {
-                    parse_unsigned_duration(&value).err().map(ValueError::Duration)
-                }
-                FlagKind::Int if parse_int(&value).is_none() && parse_uint(&value).is_none() => {
-                    Some(ValueError::Number)
-                }
-                FlagKind::Uint if parse_uint(&value).is_none() => Some(ValueError::Number),
-                _ if LISTS.contains(&name) => parse_list(&value).err().map(ValueError::List),
-                _ => None,
-            };
-            if let Some(source) = problem {
+            let flag = &table[index];
+            let name = flag.name;
+
+            let value =
+                arguments.value_of(argument, flag.kind).ok_or(FlagError::MissingValue { name })?;
+            if let Some(source) = find_problem(flag, &value) {
                 return Err(FlagError::InvalidValue { name, value, source });
             }
+
             let is_repeated = !given.insert(name);
-            values[index] = match is_repeated && LISTS.contains(&name) {
-                true => format!("{},{value}", values[index]),
-                false => value,
+            values[index] = if is_repeated && LISTS.contains(&name) {
+                format!("{},{value}", values[index])
+            } else {
+                value
             };
         }
         Ok(CommandFlags { table, values })
@@ -100,6 +84,27 @@ impl CommandFlags {
     /// A negative duration counts as zero.
     pub fn duration(&self, name: &str) -> Duration {
         parse_unsigned_duration(self.str(name)).unwrap_or_default()
+    }
+}
+
+fn unknown_argument(error: UnexpectedArgument<'_>) -> FlagError {
+    let (UnexpectedArgument::NotAFlag(arg) | UnexpectedArgument::Malformed(arg)) = error;
+    FlagError::UnknownArgument(arg.to_owned())
+}
+
+/// Why a value is invalid for a flag, if it is.
+fn find_problem(flag: &Flag, value: &str) -> Option<ValueError> {
+    match flag.kind {
+        FlagKind::Bool => parse_boolean(value).err().map(ValueError::Bool),
+        FlagKind::Duration if parse_duration_ns(value).is_none() => {
+            parse_unsigned_duration(value).err().map(ValueError::Duration)
+        }
+        FlagKind::Int if parse_int(value).is_none() && parse_uint(value).is_none() => {
+            Some(ValueError::Number)
+        }
+        FlagKind::Uint if parse_uint(value).is_none() => Some(ValueError::Number),
+        _ if LISTS.contains(&flag.name) => parse_list(value).err().map(ValueError::List),
+        _ => None,
     }
 }
 
