@@ -58,7 +58,8 @@ pub fn to_protobuf(descriptor: &MessageDescriptor, json: &Json) -> Result<Bytes,
     Ok(message::read_message(descriptor, json)?.encode_to_vec().into())
 }
 
-/// Writes an encoded message as JSON.
+/// Writes an encoded message as JSON, with `prost-reflect`. The server does not use this function:
+/// it has a writer that works in chunks, and for which this function is the test oracle.
 ///
 /// # Errors
 /// The bytes are not a message of this type.

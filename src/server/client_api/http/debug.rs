@@ -27,21 +27,25 @@ const PPROF_PAGES: &[(&str, &str)] = &[
     ("profile", "CPU profile, over the seconds given as ?seconds=N: go tool pprof reads it"),
     ("symbol", "Looks up no program counters: profiles have names"),
 ];
+
 /// Serves a debug page. `None` if there is no such page.
 pub async fn serve_page(core: &Core, config: &MemberConfig, uri: &Uri) -> Option<Response<Body>> {
     let path = uri.path();
     if path == "/debug/vars" {
         return Some(page(200, "application/json; charset=utf-8", expvar_json(core)));
     }
+
     let is_tracing = matches!(path, "/debug/requests" | "/debug/events") && config.is_debugging;
     if is_tracing {
         let rows = if path == "/debug/requests" { request_table_rows(core) } else { String::new() };
         return Some(page(200, HTML, html_table(path, &rows)));
     }
+
     let name = path.strip_prefix(PPROF)?;
     if !config.pprof && !config.is_debugging {
         return None;
     }
+
     Some(match name {
         "" => page(200, HTML, pprof_index()),
         "cmdline" => page(200, PLAIN, arguments().join("\0")),
@@ -51,11 +55,11 @@ pub async fn serve_page(core: &Core, config: &MemberConfig, uri: &Uri) -> Option
         // Traces exist only in Go's runtime.
         "trace" => page(501, PLAIN, format!("Norn makes no trace: there is {PPROF}profile.\n")),
         name => {
-            let moment = InstantProfile::take(name, core)?;
+            let snapshot = InstantProfile::take(name, core)?;
             if wants_text(uri.query().unwrap_or_default()) {
-                page(200, PLAIN, moment.to_text())
+                page(200, PLAIN, snapshot.to_text())
             } else {
-                attachment(name, moment.to_pprof())
+                attachment(name, snapshot.to_pprof())
             }
         }
     })
@@ -70,15 +74,17 @@ pub async fn profile(query: &str) -> Response<Body> {
         let text = format!("profile duration exceeds {PROFILE_SECONDS_MAX} seconds\n");
         return page(400, PLAIN, text);
     }
-    let taken = match Sampling::begin() {
+
+    let sampled = match Sampling::begin() {
         Err(error) => Err(error),
         Ok(sampling) => {
             time::sleep(Duration::from_secs(seconds)).await;
             sampling.into_file().await
         }
     };
-    match taken {
-        Ok(taken) => attachment("profile", taken),
+
+    match sampled {
+        Ok(file) => attachment("profile", file),
         Err(error) => {
             let mut response =
                 page(500, PLAIN, format!("Could not enable CPU profiling: {error}\n"));
@@ -146,10 +152,11 @@ fn expvar_json(core: &Core) -> String {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     let limit = limit.unwrap_or(u64::MAX);
     let resident = proc_status_bytes("VmRSS:");
-    let own = proc_status_bytes("RssAnon:");
-    let memory = json!({ "Alloc": own, "Sys": resident, "HeapAlloc": own, "HeapInuse": own });
+    let heap = proc_status_bytes("RssAnon:");
+    let memory = json!({ "Alloc": heap, "Sys": resident, "HeapAlloc": heap, "HeapInuse": heap });
     let arguments = Value::from(arguments());
     let raft = raft_status_json(core);
+
     format!(
         "{{\n\"cmdline\": {arguments},\n\"file_descriptor_limit\": {limit},\n\"memstats\": {memory},\n\
          \"raft.status\": {raft}\n}}\n"
@@ -165,6 +172,7 @@ fn raft_status_json(core: &Core) -> String {
             Role::Candidate => "StateCandidate",
             Role::PreCandidate => "StatePreCandidate",
         };
+
         let mut progress = Map::new();
         if status.role == Role::Leader {
             for (id, peer) in node.raft().progress() {
@@ -179,6 +187,7 @@ fn raft_status_json(core: &Core) -> String {
                 progress.insert(format!("{:x}", id.0), peer);
             }
         }
+
         let hex = |id: norn_raft::NodeId| format!("{:x}", id.0);
         let hard = status.hard_state;
         format!(

@@ -115,8 +115,8 @@ fn strip_version(path: &str) -> Option<String> {
 /// The service and method of a path.
 pub fn method_for_path(path: &str) -> Option<(&'static str, &'static str)> {
     let path = strip_version(path)?;
-    let entry = BINDINGS.iter().find(|(bound, _, _)| *bound == path)?;
-    Some((entry.1, entry.2))
+    let (_, service, method) = BINDINGS.iter().find(|(bound, _, _)| *bound == path)?;
+    Some((service, method))
 }
 
 pub async fn serve<B>(core: &Rc<Core>, request: Request<B>) -> Response<Body>
@@ -130,7 +130,8 @@ where
         while let Some(Ok(_)) = body.frame().await {}
         head.method = method;
     }
-    let (descriptors, at) = match find_method(&head) {
+
+    let (descriptors, route_index) = match find_method(&head) {
         Ok(found) => found,
         Err(status) => return error_response(&status),
     };
@@ -140,7 +141,8 @@ where
             return error_response(&Status::new(Code::InvalidArgument, error.to_string()));
         }
     };
-    let (sender, given) = mpsc::channel(REQUEST_BUFFER);
+
+    let (sender, messages) = mpsc::channel(REQUEST_BUFFER);
     let remote = RemoteAddress::of(&head.extensions);
     // This keeps the account of an HTTP/1.1 connection for the whole call.
     let client = core.client_at(remote);
@@ -151,23 +153,30 @@ where
     } else {
         match requests.read_unary().await {
             // The channel is empty, so this cannot fail.
-            Ok(question) => drop(sender.try_send(question)),
+            Ok(message) => drop(sender.try_send(message)),
             Err(status) => return error_response(&status),
         }
     }
+
     if deadline == Some(Duration::ZERO) {
         return error_response(&Error::DeadlineExceeded.into());
     }
+
     let needs_leader = headers.get(grpc::HAS_LEADER).is_some_and(|value| value == "true");
     let certificate = TlsPeerIdentity::common_name_of(&head.extensions);
-    let framing = match head.extensions.get::<AllowsOwnChunks>() {
-        _ if !descriptors.answers_many => Framing::Single,
-        Some(_) => Framing::Chunks,
-        None => Framing::Lines,
+    let framing = if !descriptors.answers_many {
+        Framing::Single
+    } else if head.extensions.get::<AllowsOwnChunks>().is_some() {
+        Framing::Chunks
+    } else {
+        Framing::Lines
     };
     let needs_previews = framing == Framing::Chunks;
     let caller = grpc::InProcessCaller { remote, certificate, accepts_parts: true, needs_previews };
-    match grpc::call_from(core, (at, caller), given, &headers, deadline, needs_leader).await {
+
+    match grpc::call_from(core, (route_index, caller), messages, &headers, deadline, needs_leader)
+        .await
+    {
         Ok(Reply::Message(message)) => {
             unary_response(JsonResponses::from_message(message, descriptors.answer, client)).await
         }
@@ -194,21 +203,25 @@ fn find_method(head: &http::request::Parts) -> Result<(MethodTypes, usize), Stat
     if head.method != Method::POST {
         return Err(Status::new(Code::Unimplemented, "Method Not Allowed"));
     }
+
     let descriptors = MethodTypes::lookup(service, method);
-    let at = grpc::route(&format!("/{service}/{method}"));
+    let route_index = grpc::route(&format!("/{service}/{method}"));
     let missing = || Status::new(Code::Internal, format!("{service}/{method} has no descriptor"));
-    descriptors.zip(at.ok()).ok_or_else(missing)
+    descriptors.zip(route_index.ok()).ok_or_else(missing)
 }
 
 /// The method in `X-HTTP-Method-Override`. It applies only to forms, whose clients can only send
 /// POST.
 fn overridden_method(head: &http::request::Parts) -> Option<Method> {
     let is_form = head.headers.get(CONTENT_TYPE).is_some_and(|value| value == FORM);
-    let other = head.headers.get("x-http-method-override").filter(|other| !other.is_empty())?;
-    let is_override = is_form && head.method == Method::POST;
-    // An invalid method becomes one that is not POST, and so the request is refused.
-    let name = other.to_str().unwrap_or("-").to_ascii_uppercase();
-    is_override.then(|| Method::from_bytes(name.as_bytes()).unwrap_or(Method::TRACE))
+    if !is_form || head.method != Method::POST {
+        return None;
+    }
+    let name = head.headers.get("x-http-method-override").filter(|name| !name.is_empty())?;
+
+    // An invalid method becomes TRACE, so the request is refused like any other that is not a POST.
+    let name = name.to_str().unwrap_or("-").to_ascii_uppercase();
+    Some(Method::from_bytes(name.as_bytes()).unwrap_or(Method::TRACE))
 }
 
 /// A client's headers for gRPC: the deadline, the token, and all headers with the prefix
@@ -230,6 +243,8 @@ pub enum MetadataError {
     TooManyHeaders,
 }
 
+/// Extracts the gRPC metadata from the headers of an HTTP request.
+///
 /// # Errors
 /// A timeout or a binary header is malformed, or there are too many headers.
 pub fn read_metadata(given: &HeaderMap) -> Result<GatewayMetadata, MetadataError> {
@@ -247,6 +262,7 @@ pub fn read_metadata(given: &HeaderMap) -> Result<GatewayMetadata, MetadataError
         }
         headers.try_append(name, value.clone()).map_err(|_| MetadataError::TooManyHeaders)?;
     }
+
     let timeout = given.get("grpc-timeout").filter(|text| !text.is_empty());
     let text = String::from_utf8_lossy(timeout.map_or(b"0n", |text| text.as_bytes()));
     let nanos = timeout_ns(&text).ok_or_else(|| MetadataError::Timeout(text.to_string()))?;
@@ -271,16 +287,15 @@ fn timeout_ns(text: &str) -> Option<i64> {
 }
 
 fn check_binary(name: &HeaderName, value: &HeaderValue) -> Result<(), MetadataError> {
-    let engine = match value.len() % 4 {
-        0 => &BASE64_STANDARD,
-        _ => &BASE64_STANDARD_NO_PAD,
-    };
+    let engine =
+        if value.len().is_multiple_of(4) { &BASE64_STANDARD } else { &BASE64_STANDARD_NO_PAD };
+
     let at = match engine.decode(value.as_bytes()) {
         Ok(_) => return Ok(()),
         Err(DecodeError::InvalidByte(at, _) | DecodeError::InvalidLastSymbol(at, _)) => at,
         Err(_) => value.len(),
     };
-    // Go writes header names in this form.
+    // The error names the header as Go does, with each word capitalized.
     let words = name.as_str().split('-').map(|word| {
         let (first, rest) = word.split_at(word.len().min(1));
         first.to_ascii_uppercase() + rest
@@ -371,7 +386,7 @@ fn error_response_with_body(status: &Status, text: &Bytes) -> Response<Body> {
 
 /// The HTTP status for a gRPC code.
 fn http_status(code: u8) -> StatusCode {
-    StatusCode::from_u16(match code {
+    let status = match code {
         0 => 200,
         1 => 499,
         3 | 9 | 11 => 400,
@@ -384,8 +399,9 @@ fn http_status(code: u8) -> StatusCode {
         14 => 503,
         16 => 401,
         _ => 500,
-    })
-    .unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+    };
+
+    StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
 #[cfg(test)]
@@ -410,10 +426,10 @@ mod tests {
 
     #[test]
     fn timeouts_are_parsed_as_in_go() {
-        assert_eq!((timeout_ns("5S"), timeout_ns("-2u")), (Some(5_000_000_000), Some(-2_000)));
-        assert_eq!(
-            (timeout_ns("S"), timeout_ns("5"), timeout_ns("x"), timeout_ns("é")),
-            (None, None, None, None)
-        );
+        assert_eq!(timeout_ns("5S"), Some(5_000_000_000));
+        assert_eq!(timeout_ns("-2u"), Some(-2_000));
+        for malformed in ["S", "5", "x", "é"] {
+            assert_eq!(timeout_ns(malformed), None, "{malformed}");
+        }
     }
 }

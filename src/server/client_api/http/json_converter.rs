@@ -7,8 +7,7 @@ use prost_reflect::MessageDescriptor;
 use super::own_chunks::{CHUNK_END, chunk_head};
 use crate::connections::reply::FRAME_HEAD_BYTES;
 use crate::event_loop::PREVIEW_FLAG;
-use crate::formats::json;
-use crate::formats::json::transcoder::{MalformedMessage, Transcoder};
+use crate::formats::json::transcoder::{self, MalformedMessage, Transcoder};
 
 /// Size at which a piece of output ends. A shorter response is never divided.
 const PIECE_BYTES: Knob<usize> = Knob::new(32 << 10, 16..=200);
@@ -33,9 +32,7 @@ pub(super) enum Framing {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ConvertError {
     #[error(transparent)]
-    Small(#[from] json::EncodeError),
-    #[error(transparent)]
-    Large(#[from] MalformedMessage),
+    Malformed(#[from] MalformedMessage),
     #[error("the length of a response is not known")]
     NoPreview,
 }
@@ -106,9 +103,11 @@ impl Converter {
 
     /// Takes the message of a unary call, without a length prefix.
     pub(super) fn set_only_message(&mut self, message: Bytes) {
-        self.state = match message.len() {
-            length if length <= INLINE_BYTES_MAX.get() => State::Small(length),
-            length => self.begin_large(length),
+        let length = message.len();
+        self.state = if length <= INLINE_BYTES_MAX.get() {
+            State::Small(length)
+        } else {
+            self.begin_large(length)
         };
         self.input = message;
     }
@@ -132,7 +131,8 @@ impl Converter {
         std::mem::take(&mut self.out)
     }
 
-    /// Returns whether the output is ready to be sent. Otherwise more input is needed.
+    /// Converts input. Returns whether the output is ready to be sent. Otherwise more input is
+    /// needed.
     pub(super) fn fill_chunk(&mut self) -> Result<bool, ConvertError> {
         let is_ready = self.convert();
         if self.input.is_empty() {
@@ -146,9 +146,12 @@ impl Converter {
         loop {
             match &mut self.state {
                 State::Prefix => {
-                    let prefix =
-                        (self.out.len() < PIECE_BYTES.get()).then(|| self.take(FRAME_HEAD_BYTES));
-                    let Some(prefix) = prefix.flatten() else { return Ok(!self.out.is_empty()) };
+                    if self.out.len() >= PIECE_BYTES.get() {
+                        return Ok(true);
+                    }
+                    let Some(prefix) = self.take(FRAME_HEAD_BYTES) else {
+                        return Ok(!self.out.is_empty());
+                    };
                     self.state = self.begin_frame(prefix)?;
                     continue;
                 }
@@ -160,13 +163,12 @@ impl Converter {
                 }
                 &mut State::Small(length) => {
                     let Some(message) = self.take(length) else { return Ok(!self.out.is_empty()) };
-                    let mut text = json::from_protobuf(&self.descriptor, message)?;
-                    if self.framing != Framing::Single {
-                        text = json::escaped_for_html(text);
-                    }
+                    let is_stream = self.framing != Framing::Single;
+                    let text =
+                        transcoder::convert_whole(self.descriptor.clone(), message, is_stream)?;
                     self.write_chunk_head(text.len());
                     self.begin_line();
-                    self.out.extend_from_slice(text.as_bytes());
+                    self.out.extend_from_slice(&text);
                     self.end_line();
                 }
                 State::Large(transcoder) => {
@@ -185,17 +187,22 @@ impl Converter {
         let flags = prefix.get_u8();
         let length = prefix.get_u32() as usize;
         let measurer = || Measurer::new(self.descriptor.clone(), length);
+
         if flags == PREVIEW_FLAG {
             return Ok(State::Preview(measurer()));
         }
         if length <= INLINE_BYTES_MAX.get() {
             return Ok(State::Small(length));
         }
+
         self.response_start = self.out.len();
         if self.framing == Framing::Chunks {
-            let bytes = match self.input.len() >= length {
-                true => measurer().measure(&mut self.input.slice(..length))?,
-                false => self.previewed_bytes.take(),
+            // A chunk begins with its length. That is measured here if the whole message has
+            // arrived, and otherwise comes from the preview.
+            let bytes = if self.input.len() >= length {
+                measurer().measure(&mut self.input.slice(..length))?
+            } else {
+                self.previewed_bytes.take()
             };
             self.write_chunk_head(bytes.ok_or(ConvertError::NoPreview)?);
         }
@@ -236,6 +243,8 @@ impl Converter {
         if self.pending.is_empty() && self.input.len() >= count {
             return Some(self.input.split_to(count));
         }
+
+        // The bytes are spread over several inputs, and are collected in `pending`.
         let available = self.input.len().min(count - self.pending.len());
         self.pending.extend_from_slice(&self.input.split_to(available));
         (self.pending.len() == count).then(|| std::mem::take(&mut self.pending).into())

@@ -55,6 +55,7 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
         let length = head.headers.get(CONTENT_LENGTH);
         let client = core.client_at(RemoteAddress::of(&head.extensions));
         let is_admitted = head.extensions.get::<AdmittedByTransport>().is_some();
+
         JsonRequests {
             core: Rc::clone(core),
             body,
@@ -64,7 +65,8 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
             values: JsonSplitter::default(),
             json_bytes_max,
             upload: Upload::default(),
-            // As a request, it could keep the transport from admitting its own remainder.
+            // The text is charged as unread. Charged as a request, it could keep the transport from
+            // admitting the rest of the same message.
             admitted: is_admitted.then(|| client.account.charge(Use::Unread, 0)),
             client,
         }
@@ -75,6 +77,7 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
     pub(super) async fn read_unary(mut self) -> Result<Bytes, Status> {
         self.reserve_for(self.content_length.unwrap_or(0)).await;
         let request = self.next_request().await?;
+
         self.values = JsonSplitter::default();
         while !self.has_ended {
             self.read().await?;
@@ -85,8 +88,10 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
     /// Reads the requests of a stream one by one, until the body ends or a request is invalid.
     pub(super) async fn forward_stream(mut self, to: mpsc::Sender<Bytes>) {
         while let Ok(Some(request)) = self.next_request().await {
-            if self.values.buffered_len() <= LARGE_BYTES.get() {
-                self.admitted.iter_mut().for_each(|charge| charge.resize(0));
+            if self.values.buffered_len() <= LARGE_BYTES.get()
+                && let Some(charge) = &mut self.admitted
+            {
+                charge.resize(0);
             }
             if to.send(request).await.is_err() {
                 return;
@@ -102,6 +107,7 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
                 poll_fn(|cx| self.upload.poll_admit(account, request.len(), cx)).await;
                 return Ok(Some(self.upload.finish(account, request)));
             }
+
             if self.has_ended {
                 return Ok(None);
             }
@@ -109,6 +115,7 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
                 // The final length is unknown here, so the error names the limit of the JSON text.
                 check_len(self.json_bytes_max, message_bytes_max(&self.core))?;
             }
+
             self.reserve_for(self.values.buffered_len()).await;
             data = self.read().await?;
         }
@@ -120,8 +127,10 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
             return;
         }
         if let Some(charge) = &mut self.admitted {
-            return charge.resize(bytes);
+            charge.resize(bytes);
+            return;
         }
+
         let bytes = self.json_bytes_max.min(self.content_length.unwrap_or(usize::MAX));
         poll_fn(|cx| self.upload.poll_reserve(&self.client.account, bytes, cx)).await;
     }
@@ -134,6 +143,7 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
                 return Err(Status::new(Code::Unavailable, upload::STALLED));
             }
         };
+
         self.has_ended = frame.is_none();
         let frame =
             frame.transpose().map_err(|_| Status::new(Code::Canceled, "the client has gone"))?;
@@ -148,17 +158,22 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
         let mut values = std::mem::take(&mut self.values);
         let descriptor = self.descriptor.clone();
         let has_ended = self.has_ended;
+
         let parsing = async move {
             values.push(&data);
-            let value = if has_ended { values.last_json() } else { values.next_json() }
-                .map_err(invalid_argument)?;
-            let request = value
-                .map(|value| json::to_protobuf(&descriptor, &value))
-                .transpose()
-                .map_err(invalid_argument)?;
-            // An empty splitter would keep the buffer of a large request.
-            Ok::<_, Status>((request, Some(values).filter(|values| values.buffered_len() > 0)))
+            let value = if has_ended { values.last_json() } else { values.next_json() };
+            let request = match value.map_err(invalid_argument)? {
+                Some(value) => {
+                    Some(json::to_protobuf(&descriptor, &value).map_err(invalid_argument)?)
+                }
+                None => None,
+            };
+
+            // An empty splitter is dropped, because it would keep the buffer of a large request.
+            let values = if values.buffered_len() > 0 { Some(values) } else { None };
+            Ok::<_, Status>((request, values))
         };
+
         let parsed = if is_small { parsing.await } else { run_on_helper(parsing).await };
         let (request, values) = parsed?;
         self.values = values.unwrap_or_default();

@@ -31,7 +31,7 @@ const COUNTED_BYTES_MIN: Knob<usize> = Knob::new(4 << 10, 16..=200);
 pub(super) struct JsonResponses {
     source: Body,
     framing: Framing,
-    /// `None` while a helper thread has it.
+    /// The converter, or `None` while a helper thread has it.
     converter: Option<Box<Converter>>,
     client: Rc<Client>,
     /// Covers the chunk that is being filled.
@@ -93,20 +93,23 @@ impl JsonResponses {
                     run_on_helper(async move { (converter.fill_chunk(), converter) }).await;
                 is_ready
             };
+
             let converter = self.converter.insert(converter);
             if is_ready.map_err(|error| Status::new(Code::Internal, error.to_string()))? {
                 self.is_within_response = !converter.is_between_responses();
                 let mut text = converter.take_output();
                 self.buffered.resize(0);
+
+                // A small chunk needs no permit. A large chunk holds one until it is sent.
                 if text.len() < COUNTED_BYTES_MIN.get() {
-                    return Ok(Some(
-                        self.client.account.charge_buffer(Use::Responses, text.into()),
-                    ));
+                    let chunk = self.client.account.charge_buffer(Use::Responses, text.into());
+                    return Ok(Some(chunk));
                 }
                 text.shrink_to_fit();
                 let _charge = self.client.account.charge(Use::Responses, text.len());
                 return Ok(Some(Bytes::from_owner(UnsentChunk { text, _charge, _permit: permit })));
             }
+
             self.buffered.resize(converter.buffered_bytes());
             match poll_fn(|cx| self.source.poll_part(cx)).await {
                 Some(BodyPart::Message(bytes) | BodyPart::Raw(bytes)) => converter.input = bytes,
@@ -117,8 +120,8 @@ impl JsonResponses {
         }
     }
 
-    /// The remaining chunks. A failure between responses becomes a line. One within a response
-    /// becomes [`BodyPart::End`], at which the transport aborts the response.
+    /// The remaining chunks. A failure between responses becomes a line of JSON. A failure within a
+    /// response becomes [`BodyPart::End`], at which the transport aborts the response.
     pub(super) fn into_parts(self) -> impl Stream<Item = BodyPart> {
         stream::unfold(Some(self), async |responses| {
             let mut responses = responses?;
@@ -130,7 +133,8 @@ impl JsonResponses {
         })
     }
 
-    /// `None` if the call has only one response, which is complete.
+    /// The line that reports a failure after the last response. A unary call has none, because its
+    /// only response is complete.
     fn last_line(&self, status: &Status) -> Option<Bytes> {
         let line = error_line(status);
         match self.framing {

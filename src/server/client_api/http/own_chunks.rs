@@ -105,7 +105,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for SharedStream<S> {
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut shared = self.0.borrow_mut();
         shared.flushes += 1;
-        shared.waiting.take().into_iter().for_each(Waker::wake);
+        if let Some(waker) = shared.waiting.take() {
+            waker.wake();
+        }
+
         Pin::new(&mut shared.stream).poll_flush(cx)
     }
 
@@ -130,16 +133,20 @@ impl<S: AsyncWrite + Unpin> DirectWriter<S> {
     /// Writes `unwritten`, after the head.
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut shared = self.stream.0.borrow_mut();
+
+        // The head has been written once hyper has flushed after the first poll.
         if *self.flushes_before_head.get_or_insert(shared.flushes) == shared.flushes {
             shared.waiting = Some(cx.waker().clone());
             return Poll::Pending;
         }
+
         while !self.unwritten.is_empty() {
             match ready!(Pin::new(&mut shared.stream).poll_write(cx, &self.unwritten))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 count => self.unwritten.advance(count),
             }
         }
+
         // Even an empty slice keeps its buffer, and the charge for it.
         self.unwritten = Bytes::new();
         Poll::Ready(Ok(()))

@@ -17,12 +17,13 @@ pub fn without_v3beta(path: &str) -> String {
 
 /// The error response for a path with invalid escapes. `None` if the path is valid.
 pub fn reject_invalid(uri: &Uri) -> Option<Response<Body>> {
-    let is_plain = percent_decode(uri.path()).is_some();
-    (!is_plain).then(|| {
-        let mut response = page(400, PLAIN, "400 Bad Request");
-        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-        response
-    })
+    if percent_decode(uri.path()).is_some() {
+        return None;
+    }
+
+    let mut response = page(400, PLAIN, "400 Bad Request");
+    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    Some(response)
 }
 
 /// The redirect for a path that is not canonical, if one is needed. `subtree` is a served directory
@@ -39,8 +40,12 @@ pub fn redirect_to_canonical(
         _ if clean != path => escape_path(&clean),
         _ => return None,
     };
-    let query = uri.query().filter(|query| !query.is_empty());
-    let to = query.map_or_else(|| to.clone(), |query| format!("{to}?{query}"));
+
+    let to = match uri.query() {
+        Some(query) if !query.is_empty() => format!("{to}?{query}"),
+        _ => to,
+    };
+
     let is_get = *method == Method::GET;
     let link = format!("<a href=\"{}\">Temporary Redirect</a>.\n\n", html_escaped(&to));
     let mut response =
@@ -48,6 +53,7 @@ pub fn redirect_to_canonical(
     if !is_get && *method != Method::HEAD {
         response.headers_mut().remove(CONTENT_TYPE);
     }
+
     if let Ok(to) = HeaderValue::from_str(&to) {
         response.headers_mut().insert(LOCATION, to);
     }
@@ -60,10 +66,13 @@ fn clean_path(path: &str) -> String {
     for segment in path.split('/') {
         match segment {
             "" | "." => {}
-            ".." => drop(segments.pop()),
+            ".." => {
+                segments.pop();
+            }
             segment => segments.push(segment),
         }
     }
+
     let end = if path.ends_with('/') && !segments.is_empty() { "/" } else { "" };
     format!("/{}{end}", segments.join("/"))
 }
@@ -96,9 +105,9 @@ pub fn query_values(query: &str, name: &str) -> Vec<String> {
     let pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
     // Go drops pairs that it cannot decode, and pairs with a semicolon.
     let pairs = pairs.filter(|(key, value)| !key.contains(';') && !value.contains(';'));
-    let plain = |text: &str| percent_decode(&text.replace('+', " "));
+    let decode = |text: &str| percent_decode(&text.replace('+', " "));
     pairs
-        .filter_map(|(key, value)| Some((plain(key)?, plain(value)?)))
+        .filter_map(|(key, value)| Some((decode(key)?, decode(value)?)))
         .filter(|(key, _)| key == name)
         .map(|(_, value)| value)
         .collect()
@@ -123,18 +132,15 @@ mod tests {
             assert_eq!(clean_path(path), clean, "{path}");
         }
         assert_eq!(percent_decode("/r%61nge%2f"), Some("/range/".to_owned()));
-        assert_eq!(
-            (percent_decode("/%6"), percent_decode("/%zz"), percent_decode("/%+1")),
-            (None, None, None)
-        );
+        for malformed in ["/%6", "/%zz", "/%+1"] {
+            assert_eq!(percent_decode(malformed), None, "{malformed}");
+        }
     }
 
     #[test]
     fn malformed_query_parameters_are_dropped() {
         let query = "a=1&b=%32+x&a=3;&a=%z&a&ab=4";
-        assert_eq!(
-            (query_values(query, "a"), query_values(query, "b")),
-            (vec!["1".into(), "".into()], vec!["2 x".into()])
-        );
+        assert_eq!(query_values(query, "a"), ["1", ""]);
+        assert_eq!(query_values(query, "b"), ["2 x"]);
     }
 }

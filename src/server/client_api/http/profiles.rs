@@ -58,15 +58,16 @@ impl InstantProfile {
 
 /// Bytes in use by purpose. All memory that the node does not count is one row.
 fn memory_rows(core: &Core) -> Vec<(String, i64)> {
-    let held = core.with_node(|node| node.resource_usage());
-    let mut rows: Vec<(String, i64)> = held
+    let usage = core.with_node(|node| node.resource_usage());
+    let mut rows: Vec<(String, i64)> = usage
         .iter()
-        .filter(|held| held.is_bytes)
-        .map(|held| (held.what.to_owned(), i64::try_from(held.count).unwrap_or(i64::MAX)))
+        .filter(|usage| usage.is_bytes)
+        .map(|usage| (usage.what.to_owned(), i64::try_from(usage.count).unwrap_or(i64::MAX)))
         .collect();
+
     let known: i64 = rows.iter().map(|(_, bytes)| bytes).sum();
-    let own = i64::try_from(proc_status_bytes("RssAnon:")).unwrap_or(i64::MAX);
-    rows.push(("index of keys, and all else".to_owned(), own.saturating_sub(known).max(0)));
+    let anonymous = i64::try_from(proc_status_bytes("RssAnon:")).unwrap_or(i64::MAX);
+    rows.push(("index of keys, and all else".to_owned(), anonymous.saturating_sub(known).max(0)));
     rows
 }
 

@@ -35,6 +35,7 @@ where
     if let Some(refused) = reject_unlisted_host(config, &request) {
         return refused;
     }
+
     let origin = allowed_origin(config, request.headers());
     let is_gateway_path = config.gateway && gateway::is_gateway_path(request.uri().path());
     if is_gateway_path
@@ -43,6 +44,7 @@ where
     {
         return page(400, PLAIN, format!("{COMMON_NAME_IGNORED}\n"));
     }
+
     let subtree = config.gateway.then_some(gateway::PATH_PREFIX);
     let redirect = paths::redirect_to_canonical(request.method(), request.uri(), subtree);
     let mut response = if request.method() == HttpMethod::OPTIONS {
@@ -58,6 +60,7 @@ where
     } else {
         serve_status_endpoints(&core, &request).await
     };
+
     // CORS headers are meaningless after an upgrade to a WebSocket.
     if let Some(origin) = origin
         && response.status() != StatusCode::SWITCHING_PROTOCOLS
@@ -79,17 +82,21 @@ fn reject_unlisted_host<B>(config: &MemberConfig, request: &Request<B>) -> Optio
     if request.extensions().get::<TlsPeerIdentity>().is_some() {
         return None;
     }
+
     let named = request.headers().get(HOST).and_then(|host| host.to_str().ok());
-    let host = named.or(request.uri().authority().map(|a| a.as_str())).unwrap_or_default();
+    let host =
+        named.or(request.uri().authority().map(|authority| authority.as_str())).unwrap_or_default();
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => host,
     };
+
     let is_listed =
         |listed: &String| ["*", name, name.trim_matches(['[', ']'])].contains(&&**listed);
     if config.host_whitelist.is_empty() || config.host_whitelist.iter().any(is_listed) {
         return None;
     }
+
     let text = format!(
         "A request for the host {name:?}, which --host-whitelist does not name, is refused: \
          against DNS rebinding. Start the server with --host-whitelist={name} to allow it.\n"
@@ -97,8 +104,8 @@ fn reject_unlisted_host<B>(config: &MemberConfig, request: &Request<B>) -> Optio
     Some(page(421, PLAIN, text))
 }
 
-/// etcd's error for a client certificate at the gateway. The gateway is a client of its own, so the
-/// certificate's user would be ignored.
+/// etcd's error for a client certificate at the gateway. etcd's gateway is a separate gRPC client,
+/// so the user in the certificate would be ignored.
 const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
 
 /// The value of `Access-Control-Allow-Origin`. `None` if the origin is not allowed.
@@ -107,6 +114,7 @@ fn allowed_origin(config: &MemberConfig, headers: &HeaderMap) -> Option<HeaderVa
     if config.cors.is_empty() || allows("*") {
         return Some(HeaderValue::from_static("*"));
     }
+
     let origin = headers.get(ORIGIN)?;
     origin.to_str().is_ok_and(allows).then(|| origin.clone())
 }
@@ -157,6 +165,7 @@ fn parse_probe_path(path: &str) -> Option<(&'static str, Option<&str>)> {
         None => (path, None),
         Some((kind, check)) => (kind, Some(check)),
     };
+
     let kind = ["livez", "readyz"].into_iter().find(|known| *known == kind)?;
     let is_known =
         check.is_none_or(|check| probe_checks(kind).unwrap_or_default().contains(&check));
@@ -196,11 +205,12 @@ async fn health(core: &Rc<Core>, query: &str) -> Response<Body> {
         None if !is_serializable && !core.with_node(|node| node.has_leader()) => {
             Some("RAFT NO LEADER".to_owned())
         }
-        None => probe_read(core, is_serializable)
-            .await
-            .err()
-            .map(|error| format!("RANGE ERROR:{error}")),
+        None => match probe_read(core, is_serializable).await {
+            Ok(_) => None,
+            Err(error) => Some(format!("RANGE ERROR:{error}")),
+        },
     };
+
     core.health_metrics.record_health(reason.is_none());
     match reason {
         None => page(200, PLAIN, "{\"health\":\"true\",\"reason\":\"\"}"),
@@ -235,6 +245,7 @@ async fn probe_read(core: &Rc<Core>, is_serializable: bool) -> Result<Bytes, Err
         }
         return core.call(Method::Barrier, Bytes::new()).await;
     }
+
     let request = pb::RangeRequest {
         key: Bytes::from_static(&[0]),
         limit: 1,
@@ -254,7 +265,7 @@ async fn serve_probe(
     let excluded = paths::query_values(query, "exclude");
     let is_verbose = !paths::query_values(query, "verbose").is_empty();
     let mut lines = String::new();
-    let mut failed = false;
+    let mut has_failed = false;
     for check in probe_checks(kind).unwrap_or_default() {
         // A check that is named in the path is not excluded.
         let is_selected = match only {
@@ -264,36 +275,50 @@ async fn serve_probe(
         if !is_selected {
             continue;
         }
+
         let result = match *check {
             "data_corruption" => match first_active_alarm(core, |name| name != "CORRUPT") {
                 Some(_) => Err("alarm activated: CORRUPT".to_owned()),
                 None => Ok(()),
             },
-            "non_learner" => match core.with_node(|node| node.is_learner()) {
-                true => Err("not supported for learner".to_owned()),
-                false => Ok(()),
-            },
-            "linearizable_read" => {
-                probe_read(core, false).await.map(drop).map_err(|e| e.to_string())
+            "non_learner" => {
+                if core.with_node(|node| node.is_learner()) {
+                    Err("not supported for learner".to_owned())
+                } else {
+                    Ok(())
+                }
             }
-            _ => probe_read(core, true).await.map(drop).map_err(|e| e.to_string()),
+            "linearizable_read" => {
+                probe_read(core, false).await.map(drop).map_err(|error| error.to_string())
+            }
+            _ => probe_read(core, true).await.map(drop).map_err(|error| error.to_string()),
         };
+
         core.health_metrics.record_check(kind, check, result.is_ok());
         match result {
             Ok(()) => lines.push_str(&format!("[+]{check} ok\n")),
             Err(error) => {
-                failed = true;
+                has_failed = true;
                 lines.push_str(&format!("[-]{check} failed: {error}\n"));
             }
         }
     }
+
     if kind == "readyz" {
-        // A probe that names a check asks for nothing else.
-        let waiting = core.status.probe_line().filter(|_| failed || only.is_none());
-        failed |= waiting.is_some() && core.status.awaits_authentication.get();
-        lines.extend(waiting.or_else(|| core.status.finding_line()).filter(|_| failed));
+        // What the member waits for does not fail a probe that names a check, but is shown if that
+        // check fails.
+        let waiting = core.status.probe_line().filter(|_| has_failed || only.is_none());
+        if waiting.is_some() && core.status.awaits_authentication.get() {
+            has_failed = true;
+        }
+
+        let explanation = waiting.or_else(|| core.status.finding_line());
+        if has_failed && let Some(explanation) = explanation {
+            lines.push_str(&explanation);
+        }
     }
-    let mut response = if failed {
+
+    let mut response = if has_failed {
         core.log.error("Health check error", &[("output", (&lines).into())]);
         page(503, PLAIN, lines + "\n")
     } else if is_verbose {
@@ -301,6 +326,7 @@ async fn serve_probe(
     } else {
         page(200, PLAIN, "ok\n")
     };
+
     response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
 }

@@ -76,6 +76,7 @@ pub fn handshake<B>(request: &Request<B>) -> Response<Body> {
     if request.method() != Method::GET {
         return error_response(StatusCode::METHOD_NOT_ALLOWED);
     }
+
     // HTTP/1.0 has no upgrades.
     let key = headers.get(SEC_WEBSOCKET_KEY).filter(|key| is_valid_key(key));
     let is_supported = header_contains(headers, SEC_WEBSOCKET_VERSION, "13")
@@ -83,6 +84,7 @@ pub fn handshake<B>(request: &Request<B>) -> Response<Body> {
     let Some(key) = key.filter(|_| is_supported) else {
         return error_response(StatusCode::BAD_REQUEST);
     };
+
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     response.extensions_mut().insert(UpgradedCall {
@@ -91,13 +93,17 @@ pub fn handshake<B>(request: &Request<B>) -> Response<Body> {
         remote: request.extensions().get().copied(),
         tls_peer: request.extensions().get().cloned(),
     });
+
     let response_headers = response.headers_mut();
     response_headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
     response_headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
     if let Ok(accept) = HeaderValue::from_str(&accept_key(key.as_bytes())) {
         response_headers.insert(SEC_WEBSOCKET_ACCEPT, accept);
     }
-    if headers.get(SEC_WEBSOCKET_PROTOCOL).is_some_and(|p| p.as_bytes().starts_with(b"Bearer")) {
+    if headers
+        .get(SEC_WEBSOCKET_PROTOCOL)
+        .is_some_and(|protocol| protocol.as_bytes().starts_with(b"Bearer"))
+    {
         response_headers.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("Bearer"));
     }
     response
@@ -130,8 +136,10 @@ fn forwarded_headers(headers: &HeaderMap) -> HeaderMap {
         let token = protocols.split_once("Bearer,").map(|(_, token)| token.trim_matches(' '));
         token.map(|token| format!("Bearer {token}")).unwrap_or_default()
     });
+
     let mut cookies = text(COOKIE).unwrap_or_default().split(';');
     let cookie = cookies.find_map(|cookie| cookie.trim().strip_prefix("token="));
+
     let mut forwarded = HeaderMap::new();
     if let Some(token) = cookie.map(|token| format!("Bearer {token}")).or(protocol)
         && let Ok(token) = HeaderValue::from_str(&token)
@@ -159,16 +167,19 @@ pub async fn serve<S>(
         .write_buffer_size(0)
         .max_message_size(Some(bytes_max))
         .max_frame_size(Some(bytes_max));
+
     let client = core.client_at(call.remote.map(|remote| remote.0));
     let stream = AdmittedStream::new(stream, client, bytes_max);
     let mut socket =
         WebSocketStream::from_partially_read(stream, buffered.to_vec(), Role::Server, Some(config))
             .await;
+
     runtime::select! {
         () = relay_messages(&core, &mut socket, call) => {}
         _ = stop.wait_for(|stop| *stop) => {}
     }
-    // A client that sent a close frame has had its reply. Others get none.
+
+    // A client that sent a close frame has had its reply. Other clients get no close frame.
     let _ = socket.get_mut().shutdown().await;
 }
 
@@ -181,6 +192,7 @@ async fn relay_messages<S>(
 {
     let (inbound, body) = mpsc::channel(INBOUND_BUFFER);
     let (frames, mut outbound) = mpsc::channel(OUTBOUND_BUFFER);
+
     let mut request = Request::new(Body::Stream(body));
     *request.method_mut() = Method::POST;
     *request.uri_mut() = call.uri;
@@ -192,6 +204,7 @@ async fn relay_messages<S>(
         request.extensions_mut().insert(tls_peer);
     }
     request.extensions_mut().insert(AdmittedByTransport);
+
     let mut responding = pin!(run_call(core, request, frames));
     let mut is_done = false;
     // A message that waits for channel capacity.
@@ -217,7 +230,7 @@ async fn relay_messages<S>(
                     received = Some(stream.client.account.charge_buffer(Use::Unread, line));
                 }
                 Some(Ok(Message::Close(_))) => {
-                    // The library replies to the client's close frame while we keep reading.
+                    // The library replies to the client's close frame during these reads.
                     while let Some(Ok(_)) = socket.next().await {}
                     return;
                 }
@@ -251,10 +264,12 @@ async fn run_call(core: &Rc<Core>, request: Request<Body>, frames: mpsc::Sender<
             // After a failure within a line, the message stays incomplete.
             _ => return,
         };
+
         while !text.is_empty() {
             let line_end = text.iter().position(|byte| *byte == b'\n');
             let payload = text.slice(..line_end.unwrap_or(text.len()));
             text = line_end.map_or_else(Bytes::new, |at| text.slice(at + 1..));
+
             let is_final = line_end.is_some() || body.is_end_stream();
             let opcode = OpCode::Data(if is_continued { Data::Continue } else { Data::Text });
             is_continued = !is_final;
@@ -307,11 +322,11 @@ mod tests {
             let forwarded = forwarded_headers(&headers);
             forwarded.get(AUTHORIZATION).map(|token| token.to_str().unwrap().to_owned())
         };
-        let is = |token: &str| Some(token.to_owned());
-        assert_eq!(token(SEC_WEBSOCKET_PROTOCOL, "Bearer, a.b"), is("Bearer a.b"));
-        assert_eq!(token(SEC_WEBSOCKET_PROTOCOL, "Bearer,a.b"), is("Bearer a.b"));
-        assert_eq!(token(SEC_WEBSOCKET_PROTOCOL, "chat"), is(""));
-        assert_eq!(token(COOKIE, "a=b; token=c"), is("Bearer c"));
+        let some = |token: &str| Some(token.to_owned());
+        assert_eq!(token(SEC_WEBSOCKET_PROTOCOL, "Bearer, a.b"), some("Bearer a.b"));
+        assert_eq!(token(SEC_WEBSOCKET_PROTOCOL, "Bearer,a.b"), some("Bearer a.b"));
+        assert_eq!(token(SEC_WEBSOCKET_PROTOCOL, "chat"), some(""));
+        assert_eq!(token(COOKIE, "a=b; token=c"), some("Bearer c"));
         assert_eq!(token(COOKIE, "a=b"), None);
     }
 }

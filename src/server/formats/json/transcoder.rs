@@ -1,6 +1,8 @@
-//! Converts an encoded message to JSON in chunks, so that neither has to be in memory as a whole.
-//! The text is that of [`from_protobuf`](super::from_protobuf) if the fields are encoded in
-//! ascending order.
+//! Writes every JSON response. It converts an encoded message in chunks, so that neither the
+//! message nor its text has to be in memory as a whole.
+//!
+//! The fields must be encoded in ascending order, as prost and the node encode them. The text is
+//! then that of [`from_protobuf`](super::from_protobuf), with which the tests compare it.
 
 use std::io::Write as _;
 
@@ -18,6 +20,18 @@ const BASE64_GROUP: usize = 3;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the response is not a valid message of its type")]
 pub(crate) struct MalformedMessage;
+
+/// Converts a message that is in memory as a whole.
+pub(crate) fn convert_whole(
+    descriptor: MessageDescriptor,
+    mut message: Bytes,
+    escapes_html: bool,
+) -> Result<Vec<u8>, MalformedMessage> {
+    let mut text = Vec::new();
+    let mut transcoder = Transcoder::begin(descriptor, message.len(), escapes_html, &mut text);
+    let has_ended = transcoder.convert(&mut message, &mut text, usize::MAX)?;
+    if has_ended { Ok(text) } else { Err(MalformedMessage) }
+}
 
 pub(crate) struct Transcoder {
     /// The messages that have begun and not ended, outermost first.
@@ -295,13 +309,25 @@ mod tests {
             {
                 let descriptor = method.output();
                 let message = Bytes::from(sample(&descriptor, variant, 0).encode_to_vec());
-                let expected =
-                    escaped_for_html(from_protobuf(&descriptor, message.clone()).unwrap());
+                let unescaped = from_protobuf(&descriptor, message.clone()).unwrap();
+                let whole = convert_whole(descriptor.clone(), message.clone(), false).unwrap();
+                assert_eq!(String::from_utf8(whole).unwrap(), unescaped);
+
+                let expected = escaped_for_html(unescaped);
                 for step in [1, 2, 5, 64, 1 << 20] {
                     assert_eq!(transcode(&descriptor, &message, step), expected, "{step}");
                 }
             }
         }
+    }
+
+    #[test]
+    fn whole_message_may_be_empty_but_not_truncated() {
+        let descriptor = POOL.get_message_by_name("mvccpb.KeyValue").unwrap();
+        let convert =
+            |message| convert_whole(descriptor.clone(), Bytes::from_static(message), false);
+        assert_eq!(convert(b""), Ok(b"{}".to_vec()));
+        assert_eq!(convert(b"\x10"), Err(MalformedMessage));
     }
 
     #[test]

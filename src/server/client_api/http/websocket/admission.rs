@@ -28,7 +28,8 @@ impl<S> AdmittedStream<S> {
     }
 
     pub(super) fn on_message(&mut self) {
-        (self.received, self.upload) = Default::default();
+        self.received = 0;
+        self.upload = Upload::default();
     }
 
     /// Pings and pongs may come between the frames of a message, and take no memory.
@@ -50,11 +51,14 @@ impl<S: AsyncRead + Unpin> AsyncRead for AdmittedStream<S> {
         if this.upload.poll_evicted(cx).is_ready() {
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, upload::STALLED)));
         }
-        let before = buf.filled().len();
-        let read = Pin::new(&mut this.stream).poll_read(cx, buf);
-        this.received += buf.filled().len() - before;
-        this.upload.on_data(buf.filled().len() - before);
-        read
+
+        let filled_before = buf.filled().len();
+        let result = Pin::new(&mut this.stream).poll_read(cx, buf);
+        let read_bytes = buf.filled().len() - filled_before;
+
+        this.received += read_bytes;
+        this.upload.on_data(read_bytes);
+        result
     }
 }
 
