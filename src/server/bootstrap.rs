@@ -30,9 +30,9 @@ use crate::platform::runtime::{task, time};
 
 /// Timeout for asking a peer whether it knows this member.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout for the same query before bootstrapping a new cluster. A running cluster responds
-/// faster, and the other initial members are not up yet. Each initial member is queried again
-/// before the node accepts its messages.
+/// Timeout for the same query before bootstrapping a new cluster. A running cluster responds faster
+/// than this, and the other initial members of a new cluster may not be up yet. Each initial member
+/// is queried again before the node accepts its messages.
 const PRECHECK_TIMEOUT: Duration = Duration::from_millis(100);
 /// Timeout for asking whether a downgrade is in progress. The leader must confirm with a quorum
 /// first. When the second member joins there is no quorum without it, so no response can arrive
@@ -54,13 +54,16 @@ pub async fn choose_start(
     if is_initialized {
         return Ok(new_cluster_start(config).into());
     }
+
     if let Some(applicant) = applicant {
         check_initial_cluster(config).await?;
         return Ok(applicant.find_cluster(dialer).await);
     }
+
     if !config.is_new_cluster {
         return Ok(join(config, dialer).await?.into());
     }
+
     check_initial_cluster(config).await?;
     check_not_bootstrapped(config, dialer).await?;
     Ok(new_cluster_start(config).into())
@@ -75,33 +78,30 @@ fn initial_members(config: &MemberConfig) -> Vec<Member> {
     listed.map(|(name, urls)| Member::new(name, urls.clone(), &config.token, None)).collect()
 }
 
-/// Checks that the entry of this member in `--initial-cluster` has the URLs that it advertises.
+/// Checks that the entry of this member in `--initial-cluster` has the URLs that it advertises, and
+/// that all listed members have different IDs.
 async fn check_initial_cluster(config: &MemberConfig) -> Result<(), BootstrapError> {
-    let name = &config.name;
-    let text = &config.initial_cluster_text;
-    let own = own_urls(config)?;
-    let is_same = same_address::urls_match(own, &config.advertise_peer_urls).await;
-    for url in own.iter().filter(|_| !is_same) {
-        if !config.advertise_peer_urls.contains(url) {
+    let listed = own_urls(config)?;
+    let advertised = &config.advertise_peer_urls;
+    if !same_address::urls_match(listed, advertised).await {
+        if let Some(url) = listed.iter().find(|url| !advertised.contains(url)) {
             return Err(BootstrapError::UrlNotAdvertised {
-                name: name.clone(),
+                name: config.name.clone(),
                 url: url.clone(),
-                advertised: config.advertise_peer_urls.clone(),
+                advertised: advertised.clone(),
             });
         }
-    }
-    for url in config.advertise_peer_urls.iter().filter(|_| !is_same) {
-        if !own.contains(url) {
+        if let Some(url) = advertised.iter().find(|url| !listed.contains(url)) {
             return Err(BootstrapError::UrlNotListed {
                 url: url.clone(),
-                initial_cluster: text.clone(),
+                initial_cluster: config.initial_cluster_text.clone(),
             });
         }
     }
-    let mut ids = BTreeMap::new();
-    for (name, urls) in &config.initial_cluster {
-        let id = Member::new(name, urls.clone(), &config.token, None).id;
-        if ids.insert(id, name).is_some() {
+
+    let mut ids = BTreeSet::new();
+    for Member { id, .. } in initial_members(config) {
+        if !ids.insert(id) {
             return Err(BootstrapError::DuplicateId { id });
         }
     }
@@ -116,6 +116,7 @@ fn own_urls(config: &MemberConfig) -> Result<&Vec<String>, BootstrapError> {
     })
 }
 
+/// The peer URLs of the other members in `--initial-cluster`, sorted.
 pub(crate) fn other_urls(config: &MemberConfig) -> Vec<String> {
     let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
     let mut urls: Vec<String> = others.flat_map(|(_, urls)| urls.clone()).collect();
@@ -131,8 +132,8 @@ fn parse_members(body: &[u8]) -> Option<Vec<Member>> {
 enum PeerKnowledge {
     /// The peer is unreachable or has no member list yet.
     Unavailable,
-    /// This member has never published its client URLs to the peer. Holds the peer's cluster ID
-    /// and members, and the [`initial_state`] of its log if it has named it.
+    /// This member has never published its client URLs to the peer. Holds the peer's cluster ID and
+    /// members, and the [`initial_state`] of the peer's log if the peer has sent it.
     NeverStarted { cluster: u64, members: Vec<Member>, initial_state: Option<u64> },
     /// A member with this ID has run before, in the cluster `cluster`.
     AlreadyStarted { cluster: u64 },
@@ -154,9 +155,11 @@ async fn query_peer(
     let cluster = dialer::cluster_id(&headers);
     let initial_state = initial_state::from_headers(&headers);
     let Some(members) = parse_members(&body) else { return PeerKnowledge::Unavailable };
+
     let is_awaited = |member: &Member| !has_run(member) && sorted(&member.peer_urls) == sorted(own);
-    // The list of a cluster that has never run is only its members' flags, which may be wrong.
+    // The members of a cluster that has never run come only from flags, which may be wrong.
     let was_added = members.iter().any(has_run) && members.iter().any(is_awaited);
+
     match members.iter().find(|member| member.id == id) {
         Some(member) if has_run(member) => PeerKnowledge::AlreadyStarted { cluster },
         None if was_added => PeerKnowledge::AddedToCluster(members),
@@ -195,8 +198,9 @@ fn joining_flags(config: &MemberConfig, members: &[Member]) -> String {
     format!("--initial-cluster-state=existing --initial-cluster={}", entries.join(","))
 }
 
-/// Refuses to bootstrap beside the listed member at `url`, which has another cluster with this ID
-/// and these members. A new token shows that the operator means to replace that cluster.
+/// Refuses to bootstrap beside the listed member at `url`, which belongs to another cluster with
+/// this ID and these members. The bootstrap is allowed if the tokens differ, because a new token
+/// shows that the operator means to replace that cluster.
 async fn check_other_cluster(
     config: &MemberConfig,
     dialer: &Dialer,
@@ -204,17 +208,18 @@ async fn check_other_cluster(
     cluster: u64,
     members: &[Member],
 ) -> Result<(), BootstrapError> {
-    // The address may have passed to a stranger, even between the two requests.
+    // The address may have passed to an unrelated server, even between the two requests.
     let is_listed_there = |member: &Member| {
         let listed = config.initial_cluster.get(&member.name).into_iter().flatten();
         has_run(member) && listed.chain(&member.peer_urls).any(|other| other == url)
     };
+
     let is_conflict = members.iter().any(is_listed_there)
         && protocol::cluster_with_same_token(dialer, config, url).await == Some(cluster);
-    match is_conflict {
-        true => Err(BootstrapError::OtherCluster { url: url.clone() }),
-        false => Ok(()),
+    if is_conflict {
+        return Err(BootstrapError::OtherCluster { url: url.clone() });
     }
+    Ok(())
 }
 
 /// Refuses to bootstrap if another initial member knows that this member has run before, which
@@ -225,10 +230,11 @@ async fn check_not_bootstrapped(
 ) -> Result<(), BootstrapError> {
     let own = own_urls(config)?;
     let id = Member::new(&config.name, own.clone(), &config.token, None).id;
-    let ours = cluster_id(initial_members(config).iter().map(|member| member.id));
+    let own_cluster = cluster_id(initial_members(config).iter().map(|member| member.id));
+
     for url in other_urls(config) {
         match query_peer(dialer, &url, id, own, PRECHECK_TIMEOUT).await {
-            PeerKnowledge::NeverStarted { cluster, members, .. } if cluster != ours => {
+            PeerKnowledge::NeverStarted { cluster, members, .. } if cluster != own_cluster => {
                 check_other_cluster(config, dialer, &url, cluster, &members).await?;
             }
             PeerKnowledge::AlreadyStarted { .. } => {
@@ -245,11 +251,11 @@ async fn check_not_bootstrapped(
 
 /// Runs the bootstrap check: asks each peer, once it is reachable, whether this member has run
 /// before. This continues until a leader has written to the log. The node ignores messages from a
-/// peer until that peer has denied it, so a member that lost its disk cannot vote even if all
-/// members start at once.
+/// peer until that peer has confirmed that this member is new, so a member that lost its disk
+/// cannot vote even if all members start at once.
 ///
-/// The peers are those of the membership, and any that have joined since. The flags may list
-/// others.
+/// The peers are the members of the node's cluster, including any that join meanwhile. The flags
+/// may list other servers.
 pub fn spawn_bootstrap_checks(core: &Rc<Core>, config: &Rc<MemberConfig>) {
     let core = Rc::clone(core);
     let config = Rc::clone(config);
@@ -260,12 +266,9 @@ pub fn spawn_bootstrap_checks(core: &Rc<Core>, config: &Rc<MemberConfig>) {
             let is_needed = core.with_node(Node::needs_bootstrap_check);
             for id in core.transport.peer_urls().into_keys() {
                 if is_needed && asked.insert(id) {
-                    task::spawn_local(ask_peer(
-                        Rc::clone(&core),
-                        Rc::clone(&config),
-                        id,
-                        Rc::clone(&reported),
-                    ));
+                    let ask =
+                        ask_peer(Rc::clone(&core), Rc::clone(&config), id, Rc::clone(&reported));
+                    task::spawn_local(ask);
                 }
             }
             time::sleep(RETRY_DELAY).await;
@@ -276,15 +279,21 @@ pub fn spawn_bootstrap_checks(core: &Rc<Core>, config: &Rc<MemberConfig>) {
 /// The members' URLs according to the peers that have responded. The local log may be outdated.
 type ReportedUrls = Rc<RefCell<BTreeMap<u64, BTreeSet<String>>>>;
 
+/// Asks one peer whether this member has run before, until the peer's response settles the check or
+/// the check is no longer needed.
 async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64, reported: ReportedUrls) {
     let own = core.transport.id();
     let own_urls = &config.advertise_peer_urls;
     let is_ours = |cluster| cluster == core.transport.cluster_id();
+
     for attempt in 0_usize.. {
         let Some(origin) = core.with_node(Node::log_origin) else { return };
+
+        // The attempts go through all URLs that are known for the peer.
         let mut urls = core.transport.peer_urls().remove(&peer).unwrap_or_default();
         urls.extend(reported.borrow().get(&peer).into_iter().flatten().cloned());
         let Some(url) = urls.iter().nth(attempt % urls.len().max(1)) else { return };
+
         let known = query_peer(&core.transport.dialer, url, own, own_urls, MEMBERS_TIMEOUT).await;
         let input = match known {
             PeerKnowledge::NeverStarted { cluster, members, initial_state: Some(theirs) }
@@ -317,31 +326,34 @@ async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64, reported:
                     reason: must_join_error(&config, &members).to_string(),
                 }
             }
-            known => {
-                let check = match known {
-                    PeerKnowledge::NeverStarted { cluster, members, .. }
-                        if origin != LogOrigin::Restore =>
-                    {
-                        let dialer = &core.transport.dialer;
-                        check_other_cluster(&config, dialer, url, cluster, &members).await
+            PeerKnowledge::NeverStarted { cluster, members, .. }
+                if origin != LogOrigin::Restore =>
+            {
+                let dialer = &core.transport.dialer;
+                match check_other_cluster(&config, dialer, url, cluster, &members).await {
+                    Err(error) => NodeInput::BootstrapRejected { reason: error.to_string() },
+                    Ok(()) => {
+                        time::sleep(RETRY_DELAY).await;
+                        continue;
                     }
-                    _ => Ok(()),
-                };
-                // A member of an earlier cluster at this URL knows nothing about our votes.
-                let Err(error) = check else {
-                    time::sleep(RETRY_DELAY).await;
-                    continue;
-                };
-                NodeInput::BootstrapRejected { reason: error.to_string() }
+                }
+            }
+            // The peer is unavailable, or belongs to another cluster and so knows nothing about
+            // this member's votes.
+            _ => {
+                time::sleep(RETRY_DELAY).await;
+                continue;
             }
         };
-        return core.enqueue(input);
+
+        core.enqueue(input);
+        return;
     }
 }
 
-/// Handles an initial member at `url` whose log begins with another state. Returns the error if
-/// this member must give way: it has nothing to lose, or the cluster has already chosen the other
-/// state. Otherwise it only keeps ignoring that peer.
+/// Handles an initial member at `url` whose log begins with another state. Returns an error if this
+/// member must stop: it has nothing to lose, or the cluster has already chosen the other state.
+/// Otherwise this member only keeps ignoring that peer.
 fn on_other_initial_state(
     core: &Core,
     url: &str,
@@ -376,14 +388,16 @@ pub fn check_directory(
 ) -> Result<(), BootstrapError> {
     let urls = sorted(&config.advertise_peer_urls);
     let Some(owner) = members.member(id) else { return Ok(()) };
-    let Some(configured) = members.iter().find(|m| sorted(&m.peer_urls) == urls) else {
+    let Some(configured) = members.iter().find(|member| sorted(&member.peer_urls) == urls) else {
         return check_not_cloned(config, owner);
     };
+
     // Both the name and the URLs may change. The directory belongs to someone else if the
     // configured URLs are another member's and the stored name is not ours.
     if configured.id == id || !owner.is_started() || owner.name == config.name {
         return Ok(());
     }
+
     Err(BootstrapError::ForeignDirectory {
         data_dir: config.data_dir.clone(),
         owner_id: id,
@@ -415,8 +429,8 @@ fn check_not_cloned(config: &MemberConfig, owner: &Member) -> Result<(), Bootstr
     Ok(())
 }
 
-/// Joins a cluster: asks it for its members, and finds this one among them. A peer that lags has an
-/// outdated list, so the first one that matches the flags counts.
+/// Joins a cluster: asks the peers for its members, and finds this member among them. A peer that
+/// lags has an outdated list, so the first list that matches the flags counts.
 async fn join(config: &MemberConfig, dialer: &Dialer) -> Result<Start, BootstrapError> {
     let own = own_urls(config)?;
     let mut mismatch = None;
@@ -432,13 +446,15 @@ async fn join(config: &MemberConfig, dialer: &Dialer) -> Result<Start, Bootstrap
                 continue;
             }
         };
+
+        // Any peer may know that this member has run before, even if the first peer does not.
         for url in other_urls(config) {
-            if let PeerKnowledge::AlreadyStarted { .. } =
-                query_peer(dialer, &url, member_id, own, MEMBERS_TIMEOUT).await
-            {
+            let known = query_peer(dialer, &url, member_id, own, MEMBERS_TIMEOUT).await;
+            if let PeerKnowledge::AlreadyStarted { .. } = known {
                 return Err(lost_data_error(member_id, config));
             }
         }
+
         check_versions(&other_urls(config), dialer).await?;
         return Ok(Start::Join { cluster_id, member_id, members });
     }
@@ -452,6 +468,7 @@ async fn find_self(
     members: &[Member],
 ) -> Result<u64, BootstrapError> {
     let own = own_urls(config)?;
+
     if members.len() != config.initial_cluster.len() {
         return Err(BootstrapError::MemberCount { cluster_id, hint: join_hint(config, members) });
     }
@@ -465,6 +482,7 @@ async fn find_self(
             });
         }
     }
+
     let mut local = None;
     for member in members {
         if same_address::urls_match(&member.peer_urls, own).await {
@@ -475,6 +493,7 @@ async fn find_self(
         let hint = join_hint(config, members);
         return Err(BootstrapError::NotAMember { name: config.name.clone(), hint });
     };
+
     if has_run(member) {
         return Err(lost_data_error(member.id, config));
     }
@@ -487,6 +506,7 @@ fn join_hint(config: &MemberConfig, members: &[Member]) -> String {
     if members.iter().any(|member| sorted(&member.peer_urls) == own) {
         return format!("Start it with {}", joining_flags(config, members));
     }
+
     format!(
         "The cluster does not know this member: add it first (nornctl member add {} --peer-urls={}). The command prints the flags to start \
          it with",
@@ -510,29 +530,32 @@ fn sorted(urls: &[String]) -> Vec<String> {
     urls
 }
 
+/// Checks that this binary may join the cluster of the members at `urls`.
 async fn check_versions(urls: &[String], dialer: &Dialer) -> Result<(), BootstrapError> {
     let mut has_responded = false;
     for url in urls {
-        let result = time::timeout(DOWNGRADE_QUERY_TIMEOUT, dialer.get(url, "/downgrade/enabled"));
-        if let Ok(Ok((200, body))) = result.await
+        let query = time::timeout(DOWNGRADE_QUERY_TIMEOUT, dialer.get(url, "/downgrade/enabled"));
+        if let Ok(Ok((200, body))) = query.await
             && body == "true"
         {
             return Err(BootstrapError::Downgrading);
         }
-        if let Ok((200, body)) = dialer.get(url, "/version").await {
-            has_responded = true;
-            let json: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
-            let cluster = json.get("etcdcluster").and_then(|v| v.as_str()).unwrap_or_default();
-            if norn_node::parse_version(cluster) > norn_node::parse_version(SERVER_VERSION) {
-                return Err(BootstrapError::NewerCluster { version: cluster.to_owned() });
-            }
-            if server_version(&body).is_none() {
-                return Err(BootstrapError::UnknownVersion { url: url.clone() });
-            }
+
+        let Ok((200, body)) = dialer.get(url, "/version").await else { continue };
+        has_responded = true;
+        let json: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+        let cluster =
+            json.get("etcdcluster").and_then(serde_json::Value::as_str).unwrap_or_default();
+        if norn_node::parse_version(cluster) > norn_node::parse_version(SERVER_VERSION) {
+            return Err(BootstrapError::NewerCluster { version: cluster.to_owned() });
+        }
+        if server_version(&body).is_none() {
+            return Err(BootstrapError::UnknownVersion { url: url.clone() });
         }
     }
-    match has_responded {
-        true => Ok(()),
-        false => Err(BootstrapError::NoVersion { urls: urls.to_vec() }),
+
+    if !has_responded {
+        return Err(BootstrapError::NoVersion { urls: urls.to_vec() });
     }
+    Ok(())
 }

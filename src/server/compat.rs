@@ -184,7 +184,7 @@ impl crate::api::grpc::framing::MessageReader {
 }
 
 impl core::Core {
-    #[deprecated(note = "long responses are no longer produced on the node thread")]
+    #[deprecated(note = "large responses are no longer produced on the node thread")]
     pub async fn make_piece<T>(&self, piece: impl FnOnce() -> T) -> T {
         runtime::task::yield_now().await;
         piece()

@@ -84,15 +84,19 @@ impl Server {
     pub fn start_with_flags(flags: impl IntoIterator<Item = String>) -> Result<Server, StartError> {
         let flags: Vec<String> = flags.into_iter().collect();
         let mut values = flags::parse(&flags, [])?;
+
+        // A configuration file replaces etcd's flags.
         if !values.text("config-file").is_empty() {
             values = file::load(values.text("config-file"), &values).map_err(|error| {
                 let (ConfigFileError::Verify(text) | ConfigFileError::Line(text)) = error;
                 FlagsError::Verify(text)
             })?;
         }
+
         let text = |name| values.text(name);
         let rotation = values.bool("enable-log-rotation").then(|| text("log-rotation-config-json"));
         let log = Log::open(text("log-level"), text("log-format"), text("log-outputs"), rotation)?;
+
         Ok(Self::start_with_config(MemberConfig::from_flags(&values)?, log))
     }
 
@@ -107,11 +111,13 @@ impl Server {
             commands: Cell::new(Some(command_receiver)),
             links: Arc::clone(&links),
         };
+
         let name = format!("norn {}", config.name);
         let run = move || serve::run_embedded(config, log, owner);
-        let thread = std::thread::Builder::new().name(name).spawn(run);
-        let thread = Some(thread.expect("failed to spawn the server thread"));
-        Server { thread, events, stop, commands, links, resume: None }
+        let spawned = std::thread::Builder::new().name(name).spawn(run);
+        let thread = spawned.expect("failed to spawn the server thread");
+
+        Server { thread: Some(thread), events, stop, commands, links, resume: None }
     }
 
     /// Waits until clients are served, and returns the addresses.
@@ -121,7 +127,7 @@ impl Server {
     pub fn wait_until_ready(&mut self, timeout: Duration) -> Result<Vec<String>, RunError> {
         match self.events.recv_timeout(timeout) {
             Ok(ServerEvent::Serving(addresses)) => Ok(addresses),
-            Ok(ServerEvent::Failed(why)) => Err(why),
+            Ok(ServerEvent::Failed(error)) => Err(error),
             Err(RecvTimeoutError::Timeout) => Err(RunError::NotReady { timeout }),
             Err(RecvTimeoutError::Disconnected) => Err(RunError::Ended),
         }
@@ -134,17 +140,20 @@ impl Server {
     /// The reason, if the server had failed before.
     pub fn shut_down(mut self) -> Result<(), RunError> {
         self.stop_and_join();
-        let failure = self.events.try_iter().find_map(|events| match events {
-            ServerEvent::Failed(why) => Some(why),
-            ServerEvent::Serving(_) => None,
-        });
-        failure.map_or(Ok(()), Err)
+
+        for event in self.events.try_iter() {
+            if let ServerEvent::Failed(error) = event {
+                return Err(error);
+            }
+        }
+        Ok(())
     }
 
     /// Stops the server at once, like `kill -9`: other members are not notified, and open calls get
     /// no response.
     pub fn kill(mut self) {
         self.resume();
+        // A send error means that the server has ended already.
         let _ = self.commands.send(FaultCommand::Kill);
         self.join();
     }
@@ -154,11 +163,14 @@ impl Server {
         if self.resume.is_some() {
             return;
         }
-        let (has_begun, begins) = channel();
-        let (resume, over) = channel();
-        let _ = self.commands.send(FaultCommand::Pause(PauseRequest { has_begun, resume: over }));
+
+        let (has_begun, begun) = channel();
+        let (resume, resumed) = channel();
+        let request = PauseRequest { has_begun, resume: resumed };
+        let _ = self.commands.send(FaultCommand::Pause(request));
+
         // An error means that the server has ended.
-        if begins.recv().is_ok() {
+        if begun.recv().is_ok() {
             self.resume = Some(resume);
         }
     }
@@ -215,6 +227,7 @@ mod tests {
         ]);
         let mut server = Server::start_with_flags(flags).unwrap();
         let address = server.wait_until_ready(TIMEOUT).unwrap().remove(0);
+
         (server, address)
     }
 
@@ -231,6 +244,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let other_dir = tempfile::tempdir().unwrap();
         let (other, other_address) = start(other_dir.path());
+
         for panic in panics {
             // Each start also shows that the previous server has released the data directory.
             let (mut server, _) = start(dir.path());
@@ -239,6 +253,7 @@ mod tests {
             assert!(error.contains("panicked: on purpose"), "{error}");
             server.join();
         }
+
         TcpStream::connect(other_address).expect("the other server still listens");
         other.shut_down().unwrap();
     }

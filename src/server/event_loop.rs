@@ -16,13 +16,13 @@ mod attribution;
 mod auditing;
 mod call_context;
 mod calls;
-pub(crate) mod chunked_reads;
 mod clients;
 mod driver;
 mod exports;
 mod history;
 mod inbox;
 mod io_thread_reads;
+pub(crate) mod large_reads;
 mod metrics;
 mod node_events;
 mod outputs;
@@ -45,10 +45,10 @@ use std::time::Duration;
 use norn_flight::Recorder;
 use norn_node::{Host, Node, NodeInput, Time};
 
-use self::chunked_reads::ChunkedReads;
 use self::clients::Clients;
 use self::driver::EventLoop;
 use self::history::History;
+use self::large_reads::LargeReads;
 use crate::config::MemberConfig;
 use crate::connections::threads::IoThreadPool;
 use crate::connections::threads::shared_node::SharedNode;
@@ -69,7 +69,7 @@ use crate::telemetry::spans::RequestTracer;
 use crate::telemetry::wait_status::WaitStatus;
 
 pub(crate) use self::call_context::CallContext;
-pub(crate) use self::chunked_reads::streamed_calls::UnaryResponse;
+pub(crate) use self::large_reads::streamed_calls::UnaryResponse;
 pub(crate) use self::repairs::Repairs;
 pub use self::responder::UnaryResponder;
 pub(crate) use self::watch_sender::PREVIEW_FLAG;
@@ -90,7 +90,7 @@ pub struct Core {
     event_loop: EventLoop,
     clients: Clients,
     pub wake: Arc<Notify>,
-    chunked_reads: ChunkedReads,
+    large_reads: LargeReads,
     pub log: Rc<Log>,
     pub disk_metrics: Arc<DiskMetrics>,
     pub grpc_metrics: RefCell<GrpcMetrics>,
@@ -139,7 +139,8 @@ impl Core {
         Core::with_status(host, (wake, started), log, disk_metrics, transport, config, status)
     }
 
-    /// Like [`Core::with_config`], for a member that has had a status while it waited.
+    /// Like [`Core::with_config`], but keeps the status that the member has reported while it
+    /// waited to start.
     pub(crate) fn with_status(
         host: Host<Disk, Reader>,
         (wake, started): (Arc<Notify>, Instant),
@@ -153,11 +154,12 @@ impl Core {
         let slow_reads = SlowReads::new(slow_log.threshold());
         let (node, disk) = host.into_parts();
         let node = SharedNode::with_slow_reads(node, slow_reads);
+
         Rc::new(Core {
             event_loop: EventLoop::new(node, disk, Arc::clone(&wake), started),
             clients: Clients::new(config, &log),
             wake,
-            chunked_reads: ChunkedReads::default(),
+            large_reads: LargeReads::default(),
             log,
             disk_metrics,
             grpc_metrics: RefCell::new(GrpcMetrics::new(config.metrics_extensive)),
@@ -206,7 +208,7 @@ impl Core {
     pub(crate) fn start_recording(&self, recorder: Recorder) {
         // A replay could not tell which reads had missed the page cache.
         runtime::disk::disable_prefetch(&self.reader());
-        self.event_loop.outputs.borrow_mut().flight = Some(Box::new(recorder));
+        self.event_loop.start_recording(recorder);
     }
 
     pub(crate) fn telemetry(&self) -> Option<&Rc<RequestTracer>> {
@@ -222,20 +224,22 @@ impl Core {
         // The inputs of a watch stream must stay in order, so they share its connection's queue.
         let client = match &input {
             NodeInput::WatchRequest { stream, .. } | NodeInput::WatchClose { stream } => {
-                self.watch_client(*stream)
+                self.event_loop.watch_client(*stream)
             }
             _ => None,
         };
-        self.input_from(&client.unwrap_or_else(|| self.client_at(None)), input);
+
+        let client = client.unwrap_or_else(|| self.client_at(None));
+        self.input_from(&client, input);
     }
 
     pub fn with_node<T>(&self, f: impl FnOnce(&Node<Reader>) -> T) -> T {
-        self.event_loop.node.read(f)
+        self.event_loop.node().read(f)
     }
 
     /// The node, for reads on other threads.
     pub(crate) fn shared_node(&self) -> Arc<SharedNode> {
-        Arc::clone(&self.event_loop.node)
+        Arc::clone(self.event_loop.node())
     }
 
     pub fn phase(&self) -> watch::Receiver<Phase> {
@@ -247,6 +251,7 @@ impl Core {
         let mut sleep = pin!(time::sleep(Duration::ZERO));
         loop {
             let deadline = self.turn();
+
             if let Phase::Failed(_) = &*self.phase.borrow() {
                 return;
             }
@@ -270,13 +275,13 @@ impl Core {
 
     /// Returns another handle for reading the disk.
     pub fn reader(&self) -> Reader {
-        self.event_loop.disk.borrow().reader()
+        self.event_loop.reader()
     }
 
     /// Stops the flight recorder and waits for the disk to finish its work.
     pub fn close(&self) {
-        self.event_loop.outputs.borrow_mut().flight = None;
-        self.event_loop.disk.borrow_mut().close();
+        self.event_loop.stop_recording();
+        self.event_loop.with_disk(Disk::close);
     }
 }
 

@@ -43,12 +43,12 @@ pub(crate) const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(300);
 const MEMBER_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time after which an HTTP/1 connection without a memory budget is closed if its client reads
-/// nothing of a response. It is short on metrics listeners, whose few permits the probes need, and
-/// whose pages are small.
+/// nothing of a response. Metrics listeners have a shorter timeout: their pages are small, and
+/// health probes need their few permits.
 pub(crate) const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(300);
 const METRICS_WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Limits for draining the rest of a rejected request: the longest pause, which is Go's, and the
-/// whole time on a client listener, in which a link of 10 Mbit/s carries 75 MB.
+/// Limits for draining the rest of a rejected request. The first is the longest pause, as in Go.
+/// The second is the total time on a client listener, in which a link of 10 Mbit/s carries 75 MB.
 const LINGER_PAUSE: Duration = Duration::from_millis(500);
 const LINGER: Duration = Duration::from_secs(60);
 
@@ -127,15 +127,14 @@ impl ListenerContext {
         if is_secure && !options.has_certificate() {
             return Err(ListenError::NoCertificate { address: address(url).to_owned() });
         }
-        let tls = is_secure
-            .then(|| Acceptor::with_verification(options, serves, verification))
-            .transpose()?;
-        Ok(ListenerContext {
-            listener: bind(url, reuse_port).await?,
-            serves,
-            tls,
-            takes_plain_text: false,
-        })
+        let tls = if is_secure {
+            Some(Acceptor::with_verification(options, serves, verification)?)
+        } else {
+            None
+        };
+        let listener = bind(url, reuse_port).await?;
+
+        Ok(ListenerContext { listener, serves, tls, takes_plain_text: false })
     }
 }
 
@@ -143,11 +142,13 @@ async fn bind(url: &str, reuse_port: bool) -> Result<Listener, ListenError> {
     if let Some(path) = socket_path(url) {
         return Listener::bind_socket_file(path).map_err(ListenError::Unix);
     }
+
     let address = socket_address(url);
     let port = address.rsplit_once(':').map_or("", |(_, port)| port);
     if !port.is_empty() && port.parse::<u16>().is_err() {
         return Err(ListenError::InvalidPort { port: port.to_owned() });
     }
+
     let bound = Listener::bind_with_reuse(&address, reuse_port).await;
     bound.map_err(|source| match source.kind() {
         io::ErrorKind::AddrInUse => ListenError::AddressInUse { address },
@@ -165,16 +166,19 @@ pub async fn accept_connections(
 ) {
     let context = Rc::new(context);
     let handshake_rate = RateLimiter::default();
+
     for count in 1_usize.. {
         if count.is_multiple_of(connection_limiter::ACCEPT_BATCH_MAX) {
             task::yield_now().await;
         }
-        // A flood of connections would keep this thread busy, and delay the clients that it has.
+
+        // A flood of new connections would keep this thread busy, and delay the connected clients.
         let is_client_listener =
             !matches!(context.serves, ListenerKind::Peers | ListenerKind::Metrics);
         if context.tls.is_some() || (is_client_listener && core.has_light_client()) {
             handshake_rate.throttle().await;
         }
+
         let permit = runtime::select! {
             permit = limiter.acquire() => permit,
             _ = stop.wait_for(|stop| *stop) => return,
@@ -183,6 +187,7 @@ pub async fn accept_connections(
             accepted = context.listener.accept() => accepted,
             _ = stop.wait_for(|stop| *stop) => return,
         };
+
         match accepted {
             Ok(stream) => {
                 // Otherwise every reply waits for the client's delayed acknowledgement.
@@ -190,17 +195,12 @@ pub async fn accept_connections(
                 if is_client_listener {
                     let _ = stream.limit_unsent(KERNEL_UNSENT_BYTES);
                 }
+
                 let core = Rc::clone(&core);
                 let config = Rc::clone(&config);
                 let context = Rc::clone(&context);
-                task::spawn_local(serve_connection(
-                    core,
-                    stream,
-                    context,
-                    config,
-                    stop.clone(),
-                    permit,
-                ));
+                let stop = stop.clone();
+                task::spawn_local(serve_connection(core, stream, context, config, stop, permit));
             }
             Err(_) => time::sleep(ACCEPT_RETRY).await,
         }
@@ -217,12 +217,15 @@ async fn serve_connection(
 ) {
     let serves = context.serves;
     let _counted = core.count_connection(serves, stream.remote_address());
-    // Metrics listeners have few permits, and a probe that gets none restarts the member.
+
+    // Metrics listeners have few permits, and a health probe that gets none restarts the member. So
+    // when permits are scarce, a connection gets little time and no keep-alive.
     let is_scarce = serves == ListenerKind::Metrics && permit.is_scarce();
     let is_plain = context.takes_plain_text
         && !time::timeout(header_timeout(serves, is_scarce), stream.begins_with_tls())
             .await
             .unwrap_or(false);
+
     let (stream, tls_peer) = match &context.tls {
         None => (MaybeTlsStream::plain(stream), None),
         Some(_) if is_plain => (MaybeTlsStream::plain(stream), None),
@@ -237,45 +240,37 @@ async fn serve_connection(
             (stream, Some(tls_peer))
         }
     };
+
     // The listener closes when the last reference to its context is dropped. That must happen when
     // it stops accepting, not when its last connection ends.
     drop(context);
     permit.wait_for_batch_slot().await;
+
     let remote = stream.remote_address().map(RemoteAddress);
     let (mut stream, flush) = WriteBuffer::new(stream);
     let is_secure = tls_peer.is_some();
     let Some(is_http2) = speaks_http2(serves, &mut stream).await else { return };
+
     // Boxed, so that a connection in its handshake is not as large as the largest future that it
     // may become.
     if is_http2 {
         drop(stream);
-        Box::pin(http2::serve_connection(
-            core,
-            flush.into_parts(),
-            tls_peer,
-            serves,
-            &config,
-            stop,
-        ))
-        .await;
+        let parts = flush.into_parts();
+        Box::pin(http2::serve_connection(core, parts, tls_peer, serves, &config, stop)).await;
     } else {
-        let served = Box::pin(serve_http1(
-            Rc::clone(&core),
-            config,
-            stream,
-            (remote, tls_peer),
-            (serves, is_scarce),
-            stop,
-        ));
+        let connection = Http1Connection { remote, tls_peer, serves, is_scarce };
+        let served = Box::pin(serve_http1(Rc::clone(&core), config, stream, connection, stop));
         flush.run_with_stall_timer(served, || write_stall(&core, serves, remote)).await;
     }
+
     if is_secure {
         permit.throttle_tls_close().await;
     }
     permit.wait_for_batch_slot().await;
 }
 
-/// `None` if the client was idle for too long, or has disconnected.
+/// Whether the connection uses HTTP/2. Returns `None` if the client was idle for too long, or has
+/// disconnected.
 async fn speaks_http2(
     serves: ListenerKind,
     stream: &mut WriteBuffer<MaybeTlsStream>,
@@ -284,7 +279,8 @@ async fn speaks_http2(
         ListenerKind::GrpcOnly => Some(true),
         ListenerKind::HttpOnly | ListenerKind::Metrics | ListenerKind::Peers => Some(false),
         ListenerKind::GrpcAndHttp => {
-            time::timeout(HEADER_TIMEOUT, stream.begins_with(HTTP2_PREFACE)).await.ok()?.ok()
+            let sniffed = time::timeout(HEADER_TIMEOUT, stream.begins_with(HTTP2_PREFACE)).await;
+            sniffed.ok()?.ok()
         }
     }
 }
@@ -295,7 +291,7 @@ async fn write_stall(core: &Rc<Core>, serves: ListenerKind, remote: Option<Remot
         ListenerKind::Peers => time::sleep(WRITE_STALL_TIMEOUT).await,
         ListenerKind::Metrics => time::sleep(METRICS_WRITE_STALL_TIMEOUT).await,
         // A client may pause for as long as nobody needs its memory.
-        _ => core.client_at(remote.map(|at| at.0)).account.wait_for_eviction().await,
+        _ => core.client_at(remote.map(|address| address.0)).account.wait_for_eviction().await,
     }
 }
 
@@ -303,26 +299,37 @@ fn header_timeout(serves: ListenerKind, is_scarce: bool) -> Duration {
     if serves == ListenerKind::Peers || is_scarce { MEMBER_HEADER_TIMEOUT } else { HEADER_TIMEOUT }
 }
 
+/// What is known about an HTTP/1 connection before its first request.
+struct Http1Connection {
+    remote: Option<RemoteAddress>,
+    tls_peer: Option<TlsPeerIdentity>,
+    serves: ListenerKind,
+    /// Whether the listener is short of permits.
+    is_scarce: bool,
+}
+
 async fn serve_http1(
     core: Rc<Core>,
     config: Rc<MemberConfig>,
     stream: WriteBuffer<MaybeTlsStream>,
-    (remote, tls_peer): (Option<RemoteAddress>, Option<TlsPeerIdentity>),
-    (serves, is_scarce): (ListenerKind, bool),
+    connection: Http1Connection,
     mut stop: watch::Receiver<bool>,
 ) {
+    let Http1Connection { remote, tls_peer, serves, is_scarce } = connection;
+
     // The WebSocket call that the connection becomes when HTTP has ended.
     let upgrade = Rc::new(RefCell::new(None));
-    let node = Rc::clone(&core);
-    let kept = Rc::clone(&upgrade);
+    let service_core = Rc::clone(&core);
+    let service_upgrade = Rc::clone(&upgrade);
+
     let shared = SharedStream::new(stream);
     let (stream, probes) = HalfCloseStream::new(shared.clone());
     let service = service_fn(move |mut request: Request<Incoming>| {
         let probe = probes.begin(&request);
         add_connection_info(&mut request, remote, tls_peer.as_ref());
-        let core = Rc::clone(&node);
+        let core = Rc::clone(&service_core);
         let config = Rc::clone(&config);
-        let upgrade = Rc::clone(&kept);
+        let upgrade = Rc::clone(&service_upgrade);
         let stream = shared.clone();
         Box::pin(async move {
             let mut response = match serves {
@@ -338,8 +345,10 @@ async fn serve_http1(
             Ok::<_, Infallible>(stream.respond(response))
         })
     });
+
     let builder = http1_builder(serves, is_scarce);
     let mut served = builder.serve_connection(TokioIo::new(stream), service);
+
     // Errors at the end of a connection concern only its client.
     let ended = runtime::select! {
         ended = poll_fn(|cx| served.poll_without_shutdown(cx)) => ended,
@@ -348,6 +357,7 @@ async fn serve_http1(
             poll_fn(|cx| served.poll_without_shutdown(cx)).await
         }
     };
+
     let parts = served.into_parts();
     let mut stream = parts.io.into_inner().into_inner();
     let call = upgrade.borrow_mut().take();

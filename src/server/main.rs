@@ -17,20 +17,23 @@ use norn_server::serve::{self, ProcessExit};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() {
-    // In this order, so that a closed pipe is recognized before it counts as a panic.
+    // The hooks are installed in this order so that a closed pipe is recognized before it counts as
+    // a panic.
     panic_hook::install();
     go::exit_on_broken_pipe();
     go::ignore_unused_signals();
     disable_huge_pages();
-    let started = go::utf8_arguments().and_then(|args| Ok((args, flags::environment()?)));
-    let end = match started {
+
+    let input = go::utf8_arguments().and_then(|args| Ok((args, flags::environment()?)));
+    let exit = match input {
         Ok((args, variables)) => run(&args, variables),
         Err(error) => {
             eprintln!("{error}");
             ProcessExit::Code(2)
         }
     };
-    match end {
+
+    match exit {
         ProcessExit::Code(code) => std::process::exit(code),
         ProcessExit::Signal(signal) => {
             // This call returns only if the signal cannot end the process.
@@ -40,48 +43,52 @@ fn main() {
     }
 }
 
-/// Disables transparent huge pages. The first touch of one costs as much as that of 512 small
-/// pages. On a virtual machine with overcommitted memory it took five milliseconds, in which no
-/// client was served. Huge pages had no measurable benefit.
+/// Disables transparent huge pages. The first touch of a huge page costs as much as that of 512
+/// small pages. On a virtual machine with overcommitted memory it took five milliseconds, in which
+/// no client was served. Huge pages had no measurable benefit.
 fn disable_huge_pages() {
     // Old kernels do not know this call. Then huge pages stay on.
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 
-fn run(all: &[String], variables: Vec<(String, String)>) -> ProcessExit {
-    if let Some((_, [command, rest @ ..])) = all.split_first() {
+/// Runs the command that `args` name. The first argument is the name of the program.
+fn run(args: &[String], variables: Vec<(String, String)>) -> ProcessExit {
+    if let [_, command, rest @ ..] = args {
         match command.as_str() {
             "gateway" => return ProcessExit::Code(tcp_gateway::run(rest)),
             "grpc-proxy" => return ProcessExit::Code(grpc_proxy::run(rest)),
             _ => {}
         }
     }
+
     go::exit_on_signals_as_init(go::Handled::Shutdown);
-    let values = match flags::parse_args(&all[1..], variables) {
+    let values = match flags::parse_args(&args[1..], variables) {
         Ok(values) => values,
         Err(ParseArgsError::Invalid(FlagsError::Usage(text))) => return usage_error(&text, None),
         Err(ParseArgsError::Invalid(FlagsError::Help)) => {
             print!("{}", flags::usage());
             return ProcessExit::Code(0);
         }
-        Err(ParseArgsError::Invalid(flags_error)) => return log_flags_error(&flags_error, all),
+        Err(ParseArgsError::Invalid(flags_error)) => return log_flags_error(&flags_error, args),
         Err(ref error @ ParseArgsError::Unknown { ref name }) => {
             let suggestion = || flags::nearest(name).map(|flag| format!("Did you mean --{flag}?"));
             return usage_error(&error.to_string(), removed_flag_advice(name).or_else(suggestion));
         }
         Err(error) => return usage_error(&error.to_string(), None),
     };
+
     if values.bool("version") {
         print_version();
         return ProcessExit::Code(0);
     }
+
     let (values, file) = match values.text("config-file") {
         "" => (values, None),
         path => match config_file::load(path, &values) {
             Ok(loaded) => (loaded, Some(path.to_owned())),
             Err(ConfigFileError::Verify(error)) => {
-                return log_flags_error(&FlagsError::Verify(error), all);
+                return log_flags_error(&FlagsError::Verify(error), args);
             }
             Err(ConfigFileError::Line(text)) => {
                 eprintln!("{text}");
@@ -89,22 +96,21 @@ fn run(all: &[String], variables: Vec<(String, String)>) -> ProcessExit {
             }
         },
     };
+
     let text = |name| values.text(name);
     let rotation = values.bool("enable-log-rotation").then(|| text("log-rotation-config-json"));
-    let log = Log::open(text("log-level"), text("log-format"), text("log-outputs"), rotation);
-    let log = match log {
+    let opened = Log::open(text("log-level"), text("log-format"), text("log-outputs"), rotation);
+    let log = match opened {
         Ok(log) => log,
         Err(error) => {
             eprintln!("{error}");
-            return ProcessExit::Code(if matches!(error, LogError::UnknownLevel(_)) {
-                2
-            } else {
-                1
-            });
+            let code = if matches!(error, LogError::UnknownLevel(_)) { 2 } else { 1 };
+            return ProcessExit::Code(code);
         }
     };
     panic_hook::log_to(&log);
-    let Some(mut config) = configure(&values, file.as_ref(), all, &log) else {
+
+    let Some(mut config) = configure(&values, file.as_ref(), args, &log) else {
         return ProcessExit::Code(1);
     };
     config.connections_max = open_files::raise_limit();
@@ -120,25 +126,29 @@ fn print_version() {
     println!("Norn Commit: {}", norn_server::COMMIT);
 }
 
-/// Validates the flags, and logs them with all warnings. `None` if they are invalid.
+/// Validates the flags, and logs them with all warnings. Returns `None` if they are invalid.
 fn configure(
     values: &FlagValues,
     file: Option<&String>,
-    all: &[String],
+    args: &[String],
     log: &Log,
 ) -> Option<MemberConfig> {
     for (level, text, field, value) in &values.notes {
         let level = if *level == "warn" { Level::Warn } else { Level::Info };
         log.line(level, None, text, &[(field, value.into())]);
     }
+
     let host = default_host::detect();
     let config = MemberConfig::from_flags_with_host(values, host);
-    if let (Some(path), Ok(_)) = (file, &config) {
+    if let Some(path) = file
+        && config.is_ok()
+    {
         let text = "loaded server configuration, other configuration command line flags and environment \
                     variables will be ignored if provided";
         log.info(text, &[("path", path.into())]);
     }
-    log.info("Running: ", &[("args", all.into())]);
+    log.info("Running: ", &[("args", args.into())]);
+
     let mut config = match config {
         Ok(config) => config,
         Err(error) => {
@@ -146,9 +156,11 @@ fn configure(
             return None;
         }
     };
+
     for warning in &config.warnings {
         log.warn(warning, &[]);
     }
+
     if let Some(tracing) = &mut config.tracing {
         let warnings = match go::utf8_env_vars("OTEL_") {
             Ok(variables) => tracing.apply_env(variables),
@@ -166,8 +178,9 @@ fn configure(
 
 /// Logs a flag error that etcd reports through its log. The flags cannot be trusted, so the logger
 /// uses its defaults.
-fn log_flags_error(flags_error: &FlagsError, all: &[String]) -> ProcessExit {
+fn log_flags_error(flags_error: &FlagsError, args: &[String]) -> ProcessExit {
     let Ok(log) = Log::open("info", "json", "default", None) else { return ProcessExit::Code(1) };
+
     match flags_error {
         FlagsError::Conflict(variable) => {
             let text = "conflicting environment variable is shadowed by corresponding command-line \
@@ -176,7 +189,7 @@ fn log_flags_error(flags_error: &FlagsError, all: &[String]) -> ProcessExit {
             log.line(Level::Fatal, None, text, &fields);
         }
         FlagsError::Verify(error) | FlagsError::Usage(error) => {
-            log.info("Running: ", &[("args", all.into())]);
+            log.info("Running: ", &[("args", args.into())]);
             log.warn("failed to verify flags", &[("error", error.into())]);
         }
         FlagsError::Help => {}

@@ -15,7 +15,7 @@ use norn_raft::codec;
 use prost::Message;
 
 use crate::bootstrap::initial_state;
-use crate::client_api::auth::stream_credentials;
+use crate::client_api::auth::credentials;
 use crate::client_api::http::routes;
 use crate::connections::dialer::{self, CLUSTER_ID};
 use crate::connections::reply::{Body, JSON, PLAIN, page};
@@ -38,6 +38,7 @@ pub async fn serve(core: Rc<Core>, request: Request<Incoming>) -> Response<Body>
         Ok(()) => route(&core, &method, &path, request).await,
         Err(refused) => *refused,
     };
+
     response.headers_mut().insert(CLUSTER_ID, hex_header(core.transport.cluster_id()));
     if path.starts_with("/raft/stream/") {
         // Rejections need this header too. Without it etcd ignores the status, so a removed member
@@ -54,23 +55,25 @@ async fn route(
     path: &str,
     request: Request<Incoming>,
 ) -> Response<Body> {
-    let is = |wanted: HttpMethod| *method == wanted;
+    let is_method = |wanted: HttpMethod| *method == wanted;
     match path {
-        "/version" if is(HttpMethod::GET) => page(200, JSON, version_json(core)),
-        "/members" if is(HttpMethod::GET) => serve_members(core),
-        "/raft/probing" if is(HttpMethod::GET) => {
+        "/version" if is_method(HttpMethod::GET) => page(200, JSON, version_json(core)),
+        "/members" if is_method(HttpMethod::GET) => serve_members(core),
+        "/raft/probing" if is_method(HttpMethod::GET) => {
             let now = norn_go::timestamp(time::unix());
             page(200, JSON, format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n"))
         }
-        "/raft" if is(HttpMethod::POST) => serve_raft_message(core, request).await,
-        "/raft/snapshot" if is(HttpMethod::POST) => {
+        "/raft" if is_method(HttpMethod::POST) => serve_raft_message(core, request).await,
+        "/raft/snapshot" if is_method(HttpMethod::POST) => {
             snapshots::receive_database(core, request).await
         }
-        "/leases" if is(HttpMethod::POST) => serve_lease_renewal(core, request).await,
-        "/leases/internal" if is(HttpMethod::POST) => serve_lease_time_to_live(core, request).await,
-        "/members/hashkv" if is(HttpMethod::GET) => hash_kv(core, request).await,
-        "/downgrade/enabled" if is(HttpMethod::GET) => downgrade_enabled(core).await,
-        transfer::PATH if is(HttpMethod::GET) => transfer::serve(core, &request),
+        "/leases" if is_method(HttpMethod::POST) => serve_lease_renewal(core, request).await,
+        "/leases/internal" if is_method(HttpMethod::POST) => {
+            serve_lease_time_to_live(core, request).await
+        }
+        "/members/hashkv" if is_method(HttpMethod::GET) => hash_kv(core, request).await,
+        "/downgrade/enabled" if is_method(HttpMethod::GET) => downgrade_enabled(core).await,
+        transfer::PATH if is_method(HttpMethod::GET) => transfer::serve(core, &request),
         transfer::PATH
         | "/version"
         | "/members"
@@ -83,13 +86,13 @@ async fn route(
         | "/downgrade/enabled" => page(405, PLAIN, "Method Not Allowed\n"),
         _ => {
             if let Some(rest) = path.strip_prefix("/raft/stream/") {
-                if !is(HttpMethod::GET) {
+                if !is_method(HttpMethod::GET) {
                     return page(405, PLAIN, "Method Not Allowed\n");
                 }
                 return serve_stream(core, rest, &request);
             }
             if let Some(id) = path.strip_prefix("/members/promote/") {
-                if !is(HttpMethod::POST) {
+                if !is_method(HttpMethod::POST) {
                     return page(405, PLAIN, "Method Not Allowed\n");
                 }
                 return promote(core, id, request.headers()).await;
@@ -178,6 +181,7 @@ fn check_versions(core: &Core, headers: &HeaderMap) -> Result<(), Box<Response<B
     let version = text("X-Server-Version").map_or(Some((2, 0)), parse_version);
     let min_cluster = text("X-Min-Cluster-Version").map_or(Some((2, 0)), parse_version);
     let own = parse_version(SERVER_VERSION);
+
     if version < Some((3, 0)) || min_cluster > own || parse_version(CLUSTER_VERSION) > own {
         let from = text("X-Server-From").and_then(|id| u64::from_str_radix(id, 16).ok());
         core.transport.log_drop(&core.log, from.unwrap_or(0), "incompatible version");
@@ -197,7 +201,7 @@ fn record_sender(core: &Core, headers: &HeaderMap) {
         core.transport.add_unknown_peer(from, urls);
     }
 
-    // A member makes a request before it can ask for a snapshot, so this is current by then.
+    // A member makes a request before it can ask for a snapshot, so the node learns this in time.
     if core.transport.has_peer(from) {
         let accepts = headers.contains_key(resumable::ACCEPTS_SEGMENTS);
         core.enqueue(NodeInput::PeerAcceptsSegments { peer: from, accepts });
@@ -210,15 +214,11 @@ fn serve_stream(core: &Rc<Core>, path: &str, request: &Request<Incoming>) -> Res
         return *refused;
     }
     record_sender(core, headers);
-    let parsed = path.split_once('/').and_then(|(kind, id)| {
-        let kind = match kind {
-            "msgapp" => StreamKind::MsgApp,
-            "message" => StreamKind::Message,
-            _ => return None,
-        };
-        Some((kind, u64::from_str_radix(id, 16).ok()?))
-    });
-    let Some((kind, from)) = parsed else { return page(404, PLAIN, "invalid path\n") };
+
+    let Some((kind, from)) = parse_stream_path(path) else {
+        return page(404, PLAIN, "invalid path\n");
+    };
+
     if core.transport.is_removed(from) {
         return page(410, PLAIN, "removed member\n");
     }
@@ -227,9 +227,11 @@ fn serve_stream(core: &Rc<Core>, path: &str, request: &Request<Incoming>) -> Res
         core.transport.log_id_mismatch(&core.log, from, to.unwrap_or_default());
         return page(412, PLAIN, "to field mismatch\n");
     }
+
     let Some(parts) = core.transport.attach(from, kind) else {
         return page(404, PLAIN, "error sender not found\n");
     };
+
     let local = format!("{:x}", core.transport.id());
     let remote = format!("{from:x}");
     let fields = [
@@ -238,9 +240,10 @@ fn serve_stream(core: &Rc<Core>, path: &str, request: &Request<Incoming>) -> Res
         ("remote-peer-id", (&remote).into()),
     ];
     core.log.info(STREAM_ESTABLISHED, &fields);
-    // The stream carries every later write.
+    // The stream carries every later write, so it is audited like a download of the data.
     let download = PeerDownload::new("PeerStream", request.extensions(), Some(from));
     core.audit_download(&download, "started", false);
+
     let mut response = Response::new(Body::Stream(parts));
     response.headers_mut().insert(FAST_FAILOVER, HeaderValue::from_static("1"));
     let version = HeaderValue::from_static(env!("CARGO_PKG_VERSION"));
@@ -248,6 +251,19 @@ fn serve_stream(core: &Rc<Core>, path: &str, request: &Request<Incoming>) -> Res
     response
 }
 
+/// The kind of a stream and the ID of the member that requests it, from `<kind>/<ID>`.
+fn parse_stream_path(path: &str) -> Option<(StreamKind, u64)> {
+    let (kind, id) = path.split_once('/')?;
+    let kind = match kind {
+        "msgapp" => StreamKind::MsgApp,
+        "message" => StreamKind::Message,
+        _ => return None,
+    };
+
+    Some((kind, u64::from_str_radix(id, 16).ok()?))
+}
+
+/// Reads a body of at most `max` bytes. The error is the HTTP status for the response.
 async fn read_body(request: Request<Incoming>, max: usize) -> Result<Bytes, u16> {
     let body = http_body_util::Limited::new(request.into_body(), max);
     match body.collect().await {
@@ -262,6 +278,7 @@ async fn serve_raft_message(core: &Rc<Core>, request: Request<Incoming>) -> Resp
         return *refused;
     }
     record_sender(core, request.headers());
+
     let body = match read_body(request, POST_BYTES_MAX).await {
         Ok(body) => body,
         Err(status) => {
@@ -269,20 +286,24 @@ async fn serve_raft_message(core: &Rc<Core>, request: Request<Incoming>) -> Resp
             return page(status, PLAIN, "error reading raft message\n");
         }
     };
+
     let len = body.len();
     let Ok(message) = codec::decode_message(body) else {
         core.transport.log_drop(&core.log, 0, "a POST is not a raft message");
         return page(400, PLAIN, "error unmarshalling raft message\n");
     };
+
     if let Some(refused) = check_addresses(core, &message) {
         return refused;
     }
+
     if core.transport.has_peer(message.from.0) {
         core.transport.metrics.received(message.from.0, len);
     }
-    match message.kind.is_local() {
-        true => core.transport.log_drop(&core.log, message.from.0, "its type is local to a member"),
-        false => core.enqueue(NodeInput::Message(message)),
+    if message.kind.is_local() {
+        core.transport.log_drop(&core.log, message.from.0, "its type is local to a member");
+    } else {
+        core.enqueue(NodeInput::Message(message));
     }
     empty_response(204)
 }
@@ -317,6 +338,7 @@ async fn serve_lease_renewal(core: &Rc<Core>, request: Request<Incoming>) -> Res
         Ok(body) => body,
         Err(status) => return page(status, PLAIN, "error reading body\n"),
     };
+
     match core.call(Method::LeaseKeepAlive, body).await {
         Ok(reply) => {
             let Ok(reply) = pb::LeaseKeepAliveResponse::decode(reply) else {
@@ -325,6 +347,7 @@ async fn serve_lease_renewal(core: &Rc<Core>, request: Request<Incoming>) -> Res
             if reply.ttl <= 0 {
                 return page(404, PLAIN, "lease not found\n");
             }
+
             let reply = pb::LeaseKeepAliveResponse { header: None, ..reply };
             page(200, "application/protobuf", reply.encode_to_vec())
         }
@@ -338,11 +361,12 @@ async fn serve_lease_time_to_live(core: &Rc<Core>, request: Request<Incoming>) -
         Ok(body) => body,
         Err(status) => return page(status, PLAIN, "error reading body\n"),
     };
-    let Some(inner) =
-        leasepb::LeaseInternalRequest::decode(body).ok().and_then(|r| r.lease_time_to_live_request)
-    else {
+
+    let request = leasepb::LeaseInternalRequest::decode(body).ok();
+    let Some(inner) = request.and_then(|request| request.lease_time_to_live_request) else {
         return page(400, PLAIN, "error unmarshalling request\n");
     };
+
     match core.call(Method::LeaseTimeToLive, inner.encode_to_vec().into()).await {
         Ok(reply) => {
             let Ok(reply) = pb::LeaseTimeToLiveResponse::decode(reply) else {
@@ -351,6 +375,7 @@ async fn serve_lease_time_to_live(core: &Rc<Core>, request: Request<Incoming>) -
             if reply.granted_ttl == 0 {
                 return page(404, PLAIN, "lease not found\n");
             }
+
             let header = Some(pb::ResponseHeader::default());
             let reply = pb::LeaseTimeToLiveResponse { header, ..reply };
             let reply = leasepb::LeaseInternalResponse { lease_time_to_live_response: Some(reply) };
@@ -366,9 +391,10 @@ async fn promote(core: &Rc<Core>, id: &str, headers: &HeaderMap) -> Response<Bod
     let Ok(id) = id.parse::<u64>() else {
         return page(400, PLAIN, "member id is not a number\n");
     };
+
     let body = pb::MemberPromoteRequest { id }.encode_to_vec().into();
     // The certificate of this connection is a peer's, and names no user.
-    let by = stream_credentials(core, headers, &http::Extensions::new());
+    let by = credentials(core, headers, &http::Extensions::new());
     match core.call_as(by, Method::MemberPromote, body).await {
         Ok(_) => page(200, JSON, members_json(core)),
         Err(error @ Error::MemberNotFound) => page(404, PLAIN, format!("{error}\n")),
@@ -384,6 +410,7 @@ async fn hash_kv(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> 
         Ok(body) => body,
         Err(status) => return page(status, PLAIN, "error reading body\n"),
     };
+
     let json: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
     let revision = json.get("revision").and_then(serde_json::Value::as_i64).unwrap_or(0);
     let body = pb::HashKvRequest { revision }.encode_to_vec().into();
@@ -394,6 +421,7 @@ async fn hash_kv(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> 
     let Ok(reply) = pb::HashKvResponse::decode(reply) else {
         return page(500, PLAIN, "bad reply\n");
     };
+
     let json = serde_json::json!({
         "header": { "revision": reply.header.unwrap_or_default().revision },
         "hash": reply.hash,

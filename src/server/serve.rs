@@ -52,8 +52,8 @@ enum RunOutcome {
     Exit(ProcessExit),
     /// The store is damaged, and the next start repairs it.
     Restart,
-    /// What the start was based on no longer holds: the member's first cluster can never have a
-    /// leader, or its directory has changed. The next start decides anew.
+    /// The start has become invalid: the member's first cluster can never have a leader, or its
+    /// data directory has changed. The next start decides anew.
     StartOver,
     Removed,
 }
@@ -63,6 +63,7 @@ enum RunOutcome {
 struct ProcessState {
     disk_metrics: Arc<DiskMetrics>,
     has_restarted: bool,
+    /// Whether a peer has told this process that its member was removed.
     is_removed: bool,
     /// Kept so that a signal that arrives between two runs is not lost.
     signals: Option<ShutdownSignals>,
@@ -74,33 +75,31 @@ pub fn run_member(mut config: MemberConfig, log: Log) -> ProcessExit {
     let mut process = ProcessState::default();
     loop {
         // Each run has its own runtime. Dropping it drops all tasks, listeners and files.
-        let ran = runtime::block_on(run_once(
-            Rc::new(config.clone()),
-            Rc::clone(&log),
-            None,
-            &mut process,
-        ));
-        match ran.map_err(ServeError::Runtime).flatten() {
-            Ok(RunOutcome::Exit(end)) => return end,
+        let run = run_once(Rc::new(config.clone()), Rc::clone(&log), None, &mut process);
+        let outcome = runtime::block_on(run).map_err(ServeError::Runtime).flatten();
+
+        match outcome {
+            Ok(RunOutcome::Exit(exit)) => return exit,
             Ok(RunOutcome::StartOver) => process.is_removed = false,
-            // A supervisor would restart it forever.
+            // The member stays idle instead of exiting, because a supervisor would restart it
+            // forever.
             Ok(RunOutcome::Removed) if config.auto_mode().is_some() => process.is_removed = true,
             Ok(RunOutcome::Removed) => return ProcessExit::Code(0),
-            Ok(RunOutcome::Restart)
-                if process.disk_metrics.repair.record_restart() <= REPAIR_RESTARTS_MAX =>
-            {
-                log.warn("restarting to repair the store", &[]);
-                // The cluster may have gained members since the flag took effect.
-                process.has_restarted = true;
-                config.force_new_cluster = false;
-            }
             Ok(RunOutcome::Restart) => {
-                let error = format!(
-                    "the store is damaged again after {REPAIR_RESTARTS_MAX} repairs in a row: replace the disk of {}",
-                    config.data_dir.display()
-                );
-                log.line(Level::Fatal, None, "server stopped", &[("error", (&error).into())]);
-                return ProcessExit::Code(1);
+                let restarts = process.disk_metrics.repair.record_restart();
+                if restarts > REPAIR_RESTARTS_MAX {
+                    let error = format!(
+                        "the store is damaged again after {REPAIR_RESTARTS_MAX} repairs in a row: replace the disk of {}",
+                        config.data_dir.display()
+                    );
+                    log.line(Level::Fatal, None, "server stopped", &[("error", (&error).into())]);
+                    return ProcessExit::Code(1);
+                }
+
+                log.warn("restarting to repair the store", &[]);
+                process.has_restarted = true;
+                // The cluster may have gained members since the flag took effect.
+                config.force_new_cluster = false;
             }
             Err(error) => return fatal(&log, &error),
         }
@@ -117,6 +116,7 @@ pub(crate) fn run_embedded(config: MemberConfig, log: Log, owner: EmbedderLink) 
             () = owner.run_until_killed() => Ok(RunOutcome::Exit(ProcessExit::Code(0))),
         }
     });
+
     match served.map_err(ServeError::Runtime).flatten() {
         Ok(RunOutcome::Exit(_) | RunOutcome::Removed) => {}
         Ok(RunOutcome::StartOver) => owner.report_failure(RunError::StartOverRequired),
@@ -134,7 +134,8 @@ pub async fn serve_member(config: Rc<MemberConfig>, log: Rc<Log>) -> ProcessExit
     serve_once(config, log, ProcessState::default()).await
 }
 
-/// Runs what [`run_member`] goes on with after a member with `auto` or `join` was removed.
+/// Runs the idle state in which [`run_member`] continues after a member with `auto` or `join` was
+/// removed.
 #[doc(hidden)]
 pub async fn serve_removed_member(config: Rc<MemberConfig>, log: Rc<Log>) -> ProcessExit {
     serve_once(config, log, ProcessState { is_removed: true, ..ProcessState::default() }).await
@@ -146,7 +147,7 @@ async fn serve_once(
     mut process: ProcessState,
 ) -> ProcessExit {
     match run_once(config, Rc::clone(&log), None, &mut process).await {
-        Ok(RunOutcome::Exit(end)) => end,
+        Ok(RunOutcome::Exit(exit)) => exit,
         Ok(RunOutcome::Removed) => ProcessExit::Code(0),
         Ok(RunOutcome::StartOver) => ProcessExit::Code(1),
         Ok(RunOutcome::Restart) => {
@@ -175,23 +176,27 @@ async fn run_once(
 ) -> Result<RunOutcome, ServeError> {
     const CANCELLED: RunOutcome = RunOutcome::Exit(ProcessExit::Code(0));
     let started = Instant::now();
+
     let mut trigger = ShutdownTrigger { owner, signals: &mut process.signals };
     // The default action of a signal terminates a starting process, unless it is PID 1 of a
     // container or has already installed handlers.
     if std::process::id() == 1 {
         trigger.catch_signals().map_err(ServeError::Runtime)?;
     }
+
     // Running without locked memory is better than not running.
     if config.locks_memory
         && let Err(error) = runtime::lock_all_memory()
     {
         log.warn("memory is not locked", &[("error", (&error.to_string()).into())]);
     }
+
     let (listeners, tls, mut dialer) = Listeners::open(&config, &log).await?;
     if let Some(owner) = owner {
         dialer = dialer.with_links(Arc::clone(&owner.links));
     }
 
+    // Open the data directory and the node. With `auto` and `join`, the ports respond meanwhile.
     let applicant = Applicant::new(&config, &log);
     let verification = config.cert_verification();
     let opening = Opening {
@@ -207,6 +212,8 @@ async fn run_once(
         _ = trigger.requested() => return Ok(CANCELLED),
     };
     let Some(member) = member else { return Ok(RunOutcome::StartOver) };
+
+    // Start the node, and let the peers reach it.
     let OpenedMember { core, config, .. } = &member;
     let _audit_log = core.start_audit_log(config)?;
     member.start(&tls)?;
@@ -214,6 +221,7 @@ async fn run_once(
     let (stop, stopped) = watch::channel(false);
     let client_listeners = listeners.serve_peers(core, config, stopped);
 
+    // Clients are served only once the member has caught up.
     let clients = client_listeners.listeners.iter();
     let reached = runtime::select! {
         reached = member.wait_until_ready() => reached?,
@@ -226,6 +234,7 @@ async fn run_once(
     if let Some(exit) = shutdown::outcome_for_phase(core, config, &reached, owner).await {
         return Ok(shutdown::close_after_failure(core, exit));
     }
+
     // Install the signal handlers before logging "serving client traffic": operators may stop the
     // server as soon as they see that line.
     trigger.catch_signals().map_err(ServeError::Runtime)?;
@@ -234,6 +243,7 @@ async fn run_once(
         Some(owner) => owner.report_serving(addresses),
         None => systemd::notify_and_log(&log),
     }
+
     shutdown::run_until_stopped(core, config, &stop, trigger)
         .await
         .map_err(ServeError::RestartMarkers)

@@ -1,8 +1,9 @@
 //! The memory that is held for one connection.
 //!
-//! For each [`Use`] a connection may hold half of what is free, its *share*. So the heaviest one
-//! waits first, and memory remains for the others. One that holds next to nothing may also draw on
-//! a *reserve*, so that a message of any size can proceed, and no use can block another.
+//! For each [`Use`] a connection may hold half of what is free, its *share*. So the heaviest
+//! connection waits first, and memory remains for the others. A connection that holds next to
+//! nothing may also draw on a *reserve*, so that a message of any size can proceed, and no use can
+//! block another.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -23,11 +24,11 @@ use crate::platform::runtime::{self, time};
 pub(crate) const READ_BYTES: Knob<usize> = Knob::new(2 << 20, 100..=2_000);
 /// The reserve of each use is this fraction of the budget.
 const RESERVE_DIVISOR: usize = 6;
-/// Size from which a buffer is charged by itself, which costs an allocation. The estimate for a
-/// stream covers smaller ones.
+/// Size from which a buffer gets a charge of its own, which costs an allocation. The estimate for a
+/// stream covers smaller buffers.
 const CHARGED_BYTES_MIN: Knob<usize> = Knob::new(1 << 10, 1..=64);
-/// Interval at which a connection that is over its share checks whether that has grown. Waking all
-/// of them at each release would cost more than the requests that release it.
+/// Interval at which a connection that is over its share checks whether the share has grown. Waking
+/// all such connections at each release would cost more than the requests that release the memory.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
@@ -35,26 +36,30 @@ pub(crate) struct Account {
     pub(super) budget: Arc<MemoryBudget>,
     pub(crate) remote: Option<SocketAddr>,
     pub(super) held: Totals,
+    /// Is notified when the connection releases memory.
     released: Notify,
-    /// Not 0 while a task waits for memory.
+    /// Number of the connection's tasks that wait for memory.
     pub(super) waiting: AtomicUsize,
+    /// For each use, the order in which the connection's reservations are served.
     queues: [Semaphore; USES.len()],
+    /// The same for further chunks of responses that have begun.
     next_chunk_queue: Semaphore,
+    /// The connection's oldest large response holds the only permit.
     oldest_response: Arc<Semaphore>,
-    /// The part of its responses that is reserved for calls that have yet to run.
+    /// The bytes of [`Use::Responses`] that are reserved for calls that have yet to run.
     promised: AtomicUsize,
     /// Number of requests that have their memory, and wait for the client's data.
     pub(super) uploads: AtomicUsize,
-    /// Number of its responses that a compaction waits for.
+    /// Number of the connection's responses that a compaction waits for.
     pub(crate) blocked_compactions: AtomicUsize,
-    /// Its HTTP/2 connection's progress, and the bytes that it has counted. They outlive a
-    /// migration to another thread.
+    /// The progress of the HTTP/2 connection, and the bytes that were counted as progress. Both are
+    /// kept here so that they outlive a migration to another thread.
     pub(super) stall: Mutex<StallDetector>,
     pub(super) transferred: AtomicU64,
     pub(super) is_evicted: AtomicBool,
 }
 
-/// The first place in one of a connection's queues.
+/// The first position in one of a connection's queues.
 pub(crate) struct Turn<'a> {
     account: &'a Arc<Account>,
     what: Use,
@@ -89,28 +94,29 @@ impl Account {
         self.budget.report(action, what, self.remote);
     }
 
-    /// Whether the connection's responses are within its share, with this many more bytes. Those
-    /// that are only promised do not count, or a call would wait for its own response.
+    /// Whether the connection's responses are within its share, with this many more bytes.
+    /// Responses that are only promised do not count, or a call would wait for its own response.
     pub(crate) fn fits(&self, bytes: usize) -> bool {
         let held = self.held.of(Use::Responses).saturating_sub(self.promised.load(Relaxed)) + bytes;
         held <= SHARE_MIN.get() || held <= self.budget.share()
     }
 
-    /// Waits until the connection may start a call, whose response is small or is reserved itself.
+    /// Waits until the connection may start a call. The call's response is either small or has a
+    /// reservation of its own.
     pub(crate) async fn wait_to_start_call(&self) {
         self.report(Action::Wait, Use::Responses);
         let _waiting = Counted::new(&self.waiting);
         wait_until(&self.released, || self.fits(0)).await;
     }
 
-    /// Whether a long response may read a chunk while earlier ones are unsent.
+    /// Whether a large response may read a chunk while earlier ones are unsent.
     pub(crate) fn may_read_ahead(&self) -> bool {
         self.held.of(Use::Streaming) <= self.budget.share() / 2
     }
 
     /// Whether the connection may create a watcher. Watchers do not end by themselves, so a client
-    /// cannot wait for their memory, and only other watchers count. All of them get half of the
-    /// budget at most.
+    /// cannot wait for their memory, and only the memory of other watchers counts. All watchers
+    /// together get at most half of the budget.
     pub(crate) fn admits_watcher(&self) -> bool {
         let held = self.held.of(Use::Watchers);
         let used = self.budget.used.of(Use::Watchers);
@@ -142,35 +148,40 @@ impl Account {
         PromisedResponse(charge)
     }
 
-    /// Resolves when the caller's long response is the connection's oldest, which it is until the
-    /// permit is dropped.
+    /// Resolves when the caller's large response is the connection's oldest. It stays the oldest
+    /// until the permit is dropped.
     pub(crate) async fn become_oldest_response(self: Arc<Account>) -> OwnedSemaphorePermit {
         Arc::clone(&self.oldest_response).acquire_owned().await.expect("it is never closed")
     }
 
-    /// Reserves a chunk of the oldest response, beyond the share. A client may read its streams one
-    /// after the other, while the chunks of the later ones fill that.
+    /// Reserves a chunk of the oldest response, even beyond the share. A client may read its
+    /// streams one after the other, while the chunks of its later streams fill the share.
     pub(crate) async fn reserve_for_oldest(self: &Arc<Account>) -> Charge {
         let _waiting = Counted::new(&self.waiting);
         wait_until(&self.released, || !self.budget.is_low()).await;
         self.charge(Use::Streaming, READ_BYTES.get())
     }
 
-    /// Reserves another chunk of a response that has begun. It must not queue behind those that
-    /// wait for it to end, and it may exceed the share while half of the budget is free.
+    /// Reserves another chunk of a response that has begun. The response must not queue behind the
+    /// responses that wait for it to end, and it may exceed the share while half of the budget is
+    /// free.
     pub(crate) async fn reserve_next_chunk(self: &Arc<Account>) -> (SemaphorePermit<'_>, Charge) {
         let budget = &self.budget;
         let bytes = READ_BYTES.get();
         let turn = self.next_chunk_queue.acquire().await.expect("it is never closed");
+
         let may_take = || {
-            budget.free() > (2 * (self.held.of(Use::Streaming) + bytes)).min(budget.limit / 2)
-                || budget.used.of(Use::Streaming) < budget.limit / RESERVE_DIVISOR * 2
+            let needed = 2 * (self.held.of(Use::Streaming) + bytes);
+            let has_enough_free = budget.free() > needed.min(budget.limit / 2);
+            let fits_reserve = budget.used.of(Use::Streaming) < budget.limit / RESERVE_DIVISOR * 2;
+            has_enough_free || fits_reserve
         };
         if !may_take() {
             self.report(Action::Wait, Use::Streaming);
             let _waiting = Counted::new(&self.waiting);
             wait_until(&self.released, may_take).await;
         }
+
         (turn, self.charge(Use::Streaming, bytes))
     }
 
@@ -191,26 +202,32 @@ impl Account {
 }
 
 impl Turn<'_> {
-    /// Waits until the connection may take this memory, and charges it. Over its share it waits for
-    /// its own memory. Otherwise it joins the budget's queue, so connections are served round
-    /// robin.
+    /// Waits until the connection may take this memory, and charges it. A connection that is over
+    /// its share waits until it releases memory itself. Any other connection joins the budget's
+    /// queue, so connections are served round robin.
     pub(crate) async fn reserve(&self, bytes: usize) -> Charge {
         let account = self.account;
         let what = self.what;
         let budget = &self.account.budget;
+
         let is_light = || account.held.of(what) < SHARE_MIN.get();
         let may_take = || {
             let total = account.held.of(what).saturating_add(bytes);
             total <= budget.share().min(budget.free() / 2)
                 || (is_light() && budget.used.of(what) < budget.limit / RESERVE_DIVISOR)
         };
+
         if budget.queued.of(what) == 0 && may_take() {
             return account.charge(what, bytes);
         }
+
         account.report(Action::Wait, what);
         let _waiting = Counted::new(&account.waiting);
         loop {
             wait_until(&account.released, || is_light() || may_take()).await;
+
+            // The connection leaves the budget's queue again if it becomes heavy meanwhile, so that
+            // it does not hold up the others.
             let _queued = Counted::new(&budget.queued.0[what as usize]);
             let _first = budget.queues[what as usize].acquire().await;
             wait_until(&budget.released, || !is_light() || may_take()).await;
@@ -221,8 +238,10 @@ impl Turn<'_> {
     }
 }
 
+/// Waits until `is_done`, checking at each notification and at least every [`RECHECK_INTERVAL`].
 async fn wait_until(released: &Notify, is_done: impl Fn() -> bool) {
     loop {
+        // The wait is registered before the check, so that a release in between is not missed.
         let mut released = pin!(released.notified());
         released.as_mut().enable();
         if is_done() {
@@ -235,6 +254,7 @@ async fn wait_until(released: &Notify, is_done: impl Fn() -> bool) {
     }
 }
 
+/// The reservation for the response of a call that has yet to run.
 pub(crate) struct PromisedResponse(Charge);
 
 impl Drop for PromisedResponse {
@@ -273,10 +293,13 @@ impl Charge {
         if bytes == before {
             return;
         }
+
         let Account { budget, held, released, waiting, .. } = &*self.account;
         for totals in [held, &budget.used] {
+            // The addition wraps around to a subtraction if the charge shrinks.
             totals.0[self.what as usize].fetch_add(bytes.wrapping_sub(before), Relaxed);
         }
+
         if bytes < before && waiting.load(Relaxed) > 0 {
             released.notify_waiters();
         }

@@ -1,5 +1,5 @@
 //! The memory budget: one limit on what the member holds for all of its clients, and the metrics
-//! and log lines that say when it slows one down.
+//! and log lines that show when the budget slows a client down.
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
@@ -16,7 +16,8 @@ use crate::platform::runtime::time::Instant;
 
 /// Bytes that a connection may always hold. Its small calls therefore never wait for memory.
 pub(super) const SHARE_MIN: Knob<usize> = Knob::new(128 << 10, 200..=2_000);
-/// Upper limit of a share. More would not make a client faster, even at 10 Gbit/s and 200 ms.
+/// Upper limit of a share. More memory would not make a client faster, even on a link with 10
+/// Gbit/s and a round trip of 200 ms.
 const SHARE_MAX: Knob<usize> = Knob::new(256 << 20, 2_000..=20_000);
 /// Interval at which each [`Action`] is logged, except the closing of a connection.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -35,7 +36,7 @@ pub(crate) enum Use {
     Requests,
     /// Whole responses until they are sent.
     Responses,
-    /// Chunks of long responses.
+    /// Chunks of large responses.
     Streaming,
     Sorts,
     Watchers,
@@ -74,6 +75,7 @@ const ACTIONS: [(&str, &str); 5] = [
     ("close", "closed a stalled connection because --memory-budget is exhausted"),
 ];
 
+/// One counter for each use.
 #[derive(Debug, Default)]
 pub(super) struct Totals(pub(super) [AtomicUsize; USES.len()]);
 
@@ -87,9 +89,16 @@ impl Totals {
     }
 }
 
-/// One lock for each use. It is granted in the order of the requests for it.
+/// One lock for each use. A lock is granted in the order in which it was requested.
 pub(super) fn queues() -> [Semaphore; USES.len()] {
     std::array::from_fn(|_| Semaphore::new(1))
+}
+
+/// How often an action was taken, and when it was last logged.
+#[derive(Debug, Default)]
+struct ActionRecord {
+    count: AtomicU64,
+    logged_at: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug)]
@@ -98,12 +107,13 @@ pub(crate) struct MemoryBudget {
     /// `--max-concurrent-streams`.
     pub(super) streams_max: u32,
     pub(super) used: Totals,
-    /// Connections that wait for the memory of others, and their number.
+    /// The queues of the connections that wait for the memory of others.
     pub(super) queues: [Semaphore; USES.len()],
+    /// The number of connections in each queue.
     pub(super) queued: Totals,
     pub(super) released: Notify,
     pub(super) log: Option<Log>,
-    actions: [(AtomicU64, Mutex<Option<Instant>>); ACTIONS.len()],
+    actions: [ActionRecord; ACTIONS.len()],
 }
 
 impl MemoryBudget {
@@ -139,7 +149,8 @@ impl MemoryBudget {
         self.free() > self.limit / 2
     }
 
-    /// Whether others need what a client holds: little is free, or they wait for the same use.
+    /// Whether other clients need what one client holds: little is free, or they wait for memory of
+    /// the same use.
     pub(super) fn needs(&self, held: &Totals) -> bool {
         let mut uses = self.queued.0.iter().zip(&held.0);
         self.is_low()
@@ -153,38 +164,47 @@ impl MemoryBudget {
     }
 
     pub(super) fn count(&self, action: Action) {
-        self.actions[action as usize].0.fetch_add(1, Relaxed);
+        self.actions[action as usize].count.fetch_add(1, Relaxed);
     }
 
+    /// Counts an action, and logs it unless the same action was logged recently.
     pub(super) fn report(&self, action: Action, what: Use, remote: Option<SocketAddr>) {
-        let (_, logged_at) = &self.actions[action as usize];
         self.count(action);
+
         let Some(log) = &self.log else { return };
-        let mut logged_at = logged_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let record = &self.actions[action as usize];
+        let mut logged_at = record.logged_at.lock().unwrap_or_else(PoisonError::into_inner);
         if action != Action::Close && logged_at.is_some_and(|at| at.elapsed() < LOG_INTERVAL) {
             return;
         }
         *logged_at = Some(Instant::now());
+
         let remote = remote.map(|remote| remote.to_string()).unwrap_or_default();
         let used = format!("{} of {}", self.used.sum(), self.limit);
-        let what = ("use", USES[what as usize].into());
-        let fields = [("remote", (&remote).into()), what, ("used-bytes", (&used).into())];
-        log.warn(ACTIONS[action as usize].1, &fields);
+        let fields = [
+            ("remote", (&remote).into()),
+            ("use", USES[what as usize].into()),
+            ("used-bytes", (&used).into()),
+        ];
+        let (_, message) = ACTIONS[action as usize];
+        log.warn(message, &fields);
     }
 
     pub(crate) fn write_metrics(&self, page: &mut MetricsPage) {
         let help = "The limit on memory that is held for clients.";
         page.gauge("norn_memory_budget_bytes", help, self.limit as f64);
+
         let help = "Memory that is held for clients.";
         let mut family = page.gauges("norn_memory_budget_used_bytes", help);
         for (name, bytes) in USES.iter().zip(&self.used.0) {
             family.sample(&[("use", name)], bytes.load(Relaxed) as f64);
         }
         drop(family);
+
         let help = "Times that a connection was slowed down, rejected or closed for its memory.";
         let mut family = page.counters("norn_memory_budget_backpressure_total", help);
-        for ((name, _), (count, _)) in ACTIONS.iter().zip(&self.actions) {
-            family.sample(&[("action", name)], count.load(Relaxed) as f64);
+        for ((name, _), record) in ACTIONS.iter().zip(&self.actions) {
+            family.sample(&[("action", name)], record.count.load(Relaxed) as f64);
         }
     }
 }

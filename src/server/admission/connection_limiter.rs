@@ -45,13 +45,14 @@ impl Default for RateLimiter {
 }
 
 impl RateLimiter {
-    /// Waits for the next interval if this one's limit is reached.
+    /// Waits for the next interval if the limit of the current interval is reached.
     pub async fn throttle(&self) {
         let now = Instant::now();
         if now - self.began.get() >= RATE_INTERVAL {
             self.began.set(now);
             self.passed.set(0);
         }
+
         if self.passed.get() >= TLS_CONNECTIONS_PER_INTERVAL {
             // After this pause the interval is over, so the next caller starts a new one.
             time::sleep(RATE_INTERVAL).await;
@@ -120,10 +121,10 @@ mod tests {
     #[test]
     fn rate_limiter_spreads_connections_over_intervals() {
         let passed = crate::platform::runtime::block_on(async {
-            let pace = RateLimiter::default();
+            let limiter = RateLimiter::default();
             let began = Instant::now();
             for _ in 0..5 * TLS_CONNECTIONS_PER_INTERVAL {
-                pace.throttle().await;
+                limiter.throttle().await;
             }
             Instant::now() - began
         });

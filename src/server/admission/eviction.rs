@@ -8,7 +8,7 @@ use super::stall::{CHECK_INTERVAL, StallDetector};
 use crate::platform::runtime::time;
 
 impl Account {
-    /// Whether a client that has stalled must go.
+    /// Whether a client that has stalled must be evicted. If so, this reports the eviction.
     pub(super) fn evicts_stalled(&self) -> bool {
         let is_needed = self.held.sum() >= SHARE_MIN.get() && self.budget.needs(&self.held);
         if is_needed {
@@ -21,14 +21,15 @@ impl Account {
 
     /// Closes the client's HTTP/2 connection.
     pub(crate) fn evict(&self, reason: &'static str) {
-        if let (false, Some(log)) = (self.is_evicted.swap(true, Relaxed), &self.budget.log) {
+        let was_evicted = self.is_evicted.swap(true, Relaxed);
+        if !was_evicted && let Some(log) = &self.budget.log {
             let remote = self.remote.map(|remote| remote.to_string()).unwrap_or_default();
             self.budget.count(Action::Close);
             log.warn(reason, &[("remote", (&remote).into())]);
         }
     }
 
-    /// Resolves when an HTTP/1.1 connection must be closed. Drop it when the client reads.
+    /// Resolves when an HTTP/1.1 connection must be closed. Drop the future when the client reads.
     pub(crate) async fn wait_for_eviction(&self) {
         let mut stall = StallDetector::default();
         loop {

@@ -2,10 +2,10 @@
 //! of each user. A request costs one unit, and more for its bytes and those of its response.
 //!
 //! A connection with few calls at a time is *light*: its client waits for each response, so latency
-//! matters to it. While there is one, a turn takes only a small batch from the others. Their
-//! backlog then waits here, instead of in the log ahead of the light connection's next call.
-//! Connections that *flood* the member are also limited in rate, or they would keep its cores and
-//! its disk busy.
+//! matters to it. While a light connection is active, a turn takes only a small batch from the
+//! other connections. Their backlog then waits here, instead of in the log ahead of the light
+//! connection's next call. Connections that *flood* the member are also limited in rate, or they
+//! would keep its cores and its disk busy.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -23,12 +23,14 @@ use super::weak_map::WeakMap;
 const BYTES_PER_UNIT: Knob<usize> = Knob::new(4 << 10, 64..=512);
 /// Units that a connection or a user may spend before the next one's turn.
 const QUANTUM: Knob<i64> = Knob::new(32, 1..=3);
-/// Limit of a debt, which bounds the rounds that one very large response costs.
+/// Limit of a negative credit. It bounds the number of rounds that one very large response costs
+/// its connection.
 const DEBT_MAX: i64 = 4_096;
 /// Units per turn. Together with the connections' work between turns, this takes about a tenth of a
 /// heartbeat interval. With 250, the throughput of a thousand clients dropped by 10%.
 const TURN_UNITS: Knob<i64> = Knob::new(1_000, 1..=8);
-/// The same for connections that are not light, while one is: less than an fsync takes.
+/// Units per turn for heavy connections while a light connection is active. They take less time
+/// than an fsync.
 const CONTENDED_TURN_UNITS: Knob<i64> = Knob::new(32, 1..=3);
 /// Number of concurrent calls from which a connection is not light.
 const HEAVY_CALLS: usize = 4;
@@ -38,13 +40,13 @@ const FLOOD_CALLS: Knob<usize> = Knob::new(512, 4..=8);
 /// Units per millisecond for all floods together, while a connection is light. That is about the
 /// peak write throughput of etcd.
 const FLOOD_UNITS_PER_MS: Knob<i64> = Knob::new(24, 1..=3);
-/// How long a connection stays heavy, and how long a light one keeps the batches small.
+/// How long a connection stays heavy, and how long a light connection keeps the batches small.
 const CLASS_MS: u64 = 250;
 /// Number of calls of one connection that the node works on at a time. With an fsync of 10 ms, that
 /// is 200,000 writes per second.
 const IN_FLIGHT_MAX: usize = 2_048;
 
-/// Whose share of the member a connection uses.
+/// The owner of the share of the member that a connection uses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
     User(Arc<str>),
@@ -54,6 +56,7 @@ enum Owner {
     Server,
 }
 
+/// The connections of one owner.
 #[derive(Debug, Default)]
 struct Group {
     credit: Cell<i64>,
@@ -70,7 +73,7 @@ pub(crate) struct Client {
     /// The group, and the credentials from which it was determined.
     group: RefCell<Option<(Credentials, Rc<Group>)>>,
     queue: RefCell<VecDeque<NodeInput>>,
-    /// Whether it is in its group's list, or waits to return there.
+    /// Whether the connection is in its group's list, or waits to return there.
     is_scheduled: Cell<bool>,
     credit: Cell<i64>,
     /// Number of calls that are queued or in the node.
@@ -129,6 +132,7 @@ impl Client {
         }
     }
 
+    /// Takes units from the credit of the connection, and from that of its group.
     fn spend(&self, units: i64) {
         let spend = |credit: &Cell<i64>| credit.set((credit.get() - units).max(-DEBT_MAX));
         spend(&self.credit);
@@ -142,6 +146,7 @@ impl Client {
         self.taken.get() + self.queue.borrow().len() as u64
     }
 
+    /// Whether the first `pushed` inputs have left the queue.
     pub(crate) fn has_taken(&self, pushed: u64) -> bool {
         self.taken.get() >= pushed
     }
@@ -163,9 +168,9 @@ pub(crate) struct FairQueue {
     groups: WeakMap<Owner, Group>,
     /// Connections that wait for some of their calls to complete.
     saturated: Vec<Rc<Client>>,
-    /// Flooding connections that wait for the next millisecond, and the units left for them in this
-    /// one.
+    /// Flooding connections that wait for the next millisecond.
     paced: Vec<Rc<Client>>,
+    /// The units that are left for flooding connections in this millisecond.
     flood_units: i64,
     /// The time of the last turn.
     now: Time,
@@ -192,8 +197,8 @@ impl FairQueue {
         self.now < self.contended_until
     }
 
-    /// Assigns an idle connection to the user of these credentials. `user` is only called if they
-    /// have changed.
+    /// Assigns an idle connection to the user of these credentials. `user` is called only if the
+    /// credentials have changed.
     pub(crate) fn identify(
         &mut self,
         client: &Client,
@@ -205,9 +210,13 @@ impl FairQueue {
         if group.as_ref().is_some_and(|(known, _)| is_fixed || known == by) {
             return;
         }
-        let owner = match client.is_server {
-            true => Owner::Server,
-            false => user().map_or(Owner::Host(client.remote.map(|at| at.ip())), Owner::User),
+
+        let owner = if client.is_server {
+            Owner::Server
+        } else if let Some(name) = user() {
+            Owner::User(name)
+        } else {
+            Owner::Host(client.remote.map(|address| address.ip()))
         };
         *group = Some((by.clone(), self.groups.get_or_insert(owner, Group::default)));
     }
@@ -217,6 +226,7 @@ impl FairQueue {
         if client.group.borrow().is_none() {
             self.identify(client, &Credentials::None, || None);
         }
+
         let is_call = matches!(input, NodeInput::Call { .. });
         let mut queue = client.queue.borrow_mut();
         queue.push_back(input);
@@ -224,23 +234,29 @@ impl FairQueue {
             client.heavy_until.set(self.now + CLASS_MS);
         }
         drop(queue);
+
         if client.heavy_until.get() <= self.now {
             self.has_light = true;
             if is_call && !client.is_server {
                 self.contended_until = self.now + CLASS_MS;
             }
         }
-        if !client.is_scheduled.replace(true) {
+
+        let was_scheduled = client.is_scheduled.replace(true);
+        if !was_scheduled {
             self.activate(Rc::clone(client));
         }
     }
 
-    /// Lets a connection with queued inputs compete again. It keeps its debt, but saves no credit.
+    /// Lets a connection with queued inputs compete again. The connection keeps its debt, but
+    /// cannot save up credit.
     pub(crate) fn activate(&mut self, client: Rc<Client>) {
         let refill =
             |credit: &Cell<i64>| credit.set((credit.get() + QUANTUM.get()).min(QUANTUM.get()));
         refill(&client.credit);
-        self.has_light |= client.heavy_until.get() <= self.now;
+        if client.heavy_until.get() <= self.now {
+            self.has_light = true;
+        }
         if let Some(group) = self.append(client) {
             refill(&group.credit);
         }
@@ -255,18 +271,26 @@ impl FairQueue {
         is_wanted: impl Fn(CallId) -> bool,
     ) -> Vec<Rc<Client>> {
         let resumed: Vec<_> =
-            self.saturated.extract_if(.., |c| !c.has_too_many_in_flight()).collect();
-        resumed.into_iter().for_each(|client| self.activate(client));
+            self.saturated.extract_if(.., |client| !client.has_too_many_in_flight()).collect();
+        for client in resumed {
+            self.activate(client);
+        }
+
         // Connections are classified as of the last turn, when their inputs were queued.
         let queued_at = std::mem::replace(&mut self.now, now);
         let is_contended = queued_at < self.contended_until;
-        // Timers fire up to a millisecond late.
-        if let elapsed @ 1.. = now.since(queued_at).min(2) {
-            self.flood_units = self.flood_units.min(0) + FLOOD_UNITS_PER_MS.get() * elapsed as i64;
-            std::mem::take(&mut self.paced)
-                .into_iter()
-                .for_each(|client| drop(self.append(client)));
+
+        // Floods get units for at most two milliseconds at once, because timers fire up to a
+        // millisecond late.
+        let elapsed_ms = now.since(queued_at).min(2);
+        if elapsed_ms > 0 {
+            let refill = FLOOD_UNITS_PER_MS.get() * elapsed_ms as i64;
+            self.flood_units = self.flood_units.min(0) + refill;
+            for client in std::mem::take(&mut self.paced) {
+                self.append(client);
+            }
         }
+
         let mut left = TURN_UNITS.get();
         let mut heavy_left = if is_contended { CONTENDED_TURN_UNITS.get() } else { left };
         let mut blocked = Vec::new();
@@ -287,16 +311,28 @@ impl FairQueue {
             } else if !client.is_server && !client.account.fits(0) {
                 blocked.push(client);
             } else {
-                let most = if is_heavy { left.min(heavy_left) } else { left };
-                let most = if is_flood { most.min(self.flood_units) } else { most };
-                let most = most.min(client.credit.get()).min(group.credit.get());
-                let spent = take_from(&client, most, inputs, &is_wanted);
+                let mut units_max = left.min(client.credit.get()).min(group.credit.get());
+                if is_heavy {
+                    units_max = units_max.min(heavy_left);
+                }
+                if is_flood {
+                    units_max = units_max.min(self.flood_units);
+                }
+
+                let spent = take_from(&client, units_max, inputs, &is_wanted);
                 left -= spent;
-                self.flood_units -= if is_flood { spent } else { 0 };
-                heavy_left -= if is_heavy { spent } else { 0 };
+                if is_heavy {
+                    heavy_left -= spent;
+                }
+                if is_flood {
+                    self.flood_units -= spent;
+                }
+
                 has_more = !client.queue.borrow().is_empty();
                 client.is_scheduled.set(has_more);
             }
+
+            // A connection that was emptied or set aside leaves the front of its group's list.
             if !has_more {
                 let mut active = group.active.borrow_mut();
                 active.pop_front();
@@ -305,27 +341,45 @@ impl FairQueue {
                 }
             }
         }
-        self.has_light &= !self.active.is_empty();
-        passed_over.into_iter().for_each(|client| drop(self.append(client)));
+
+        if self.active.is_empty() {
+            self.has_light = false;
+        }
+        for client in passed_over {
+            self.append(client);
+        }
         blocked
     }
 
-    /// Appends a connection to its group's list. Returns the group if that makes it active.
+    /// Appends a connection to its group's list. Returns the group if this has made the group
+    /// active.
     fn append(&mut self, client: Rc<Client>) -> Option<Rc<Group>> {
-        let group = Rc::clone(&client.group.borrow().as_ref().expect("it was identified").1);
+        let group = match &*client.group.borrow() {
+            Some((_, group)) => Rc::clone(group),
+            None => unreachable!("a connection is identified before its first input is queued"),
+        };
         group.active.borrow_mut().push_back(client);
-        let is_first = group.active.borrow().len() == 1;
-        is_first.then_some(group).inspect(|group| self.active.push_back(Rc::clone(group)))
+
+        let was_active = group.active.borrow().len() > 1;
+        if was_active {
+            return None;
+        }
+        self.active.push_back(Rc::clone(&group));
+        Some(group)
     }
 
-    /// Rotates both levels until the first connection of the first group may spend.
+    /// Rotates the groups and their connections until the first connection of the first group has
+    /// credit.
     fn next_client(&mut self) -> Option<(Rc<Group>, Rc<Client>)> {
         let group = Rc::clone(rotate_to_credit(&mut self.active, |group| &group.credit)?);
-        let client = Rc::clone(rotate_to_credit(&mut group.active.borrow_mut(), |c| &c.credit)?);
+        let client =
+            Rc::clone(rotate_to_credit(&mut group.active.borrow_mut(), |client| &client.credit)?);
         Some((group, client))
     }
 }
 
+/// Rotates a round until its first entry has credit. Each entry that is passed over gains a
+/// quantum.
 fn rotate_to_credit<T>(
     round: &mut VecDeque<Rc<T>>,
     credit: impl Fn(&T) -> &Cell<i64>,
@@ -340,16 +394,17 @@ fn rotate_to_credit<T>(
     }
 }
 
-/// Takes inputs until `most` units are spent. Returns how many were.
+/// Takes inputs of one connection until `units_max` units are spent. Returns the units that were
+/// spent.
 fn take_from(
     client: &Client,
-    most: i64,
+    units_max: i64,
     inputs: &mut Vec<NodeInput>,
     is_wanted: impl Fn(CallId) -> bool,
 ) -> i64 {
     let mut queue = client.queue.borrow_mut();
     let mut spent = 0;
-    while spent < most
+    while spent < units_max
         && let Some(input) = queue.pop_front()
     {
         client.taken.set(client.taken.get() + 1);
@@ -363,6 +418,8 @@ fn take_from(
         }
         inputs.push(input);
     }
+
+    // A burst must not leave a large buffer behind.
     if queue.is_empty() && queue.capacity() > IN_FLIGHT_MAX {
         *queue = VecDeque::new();
     }
@@ -373,7 +430,9 @@ fn take_from(
 impl Drop for FairQueue {
     fn drop(&mut self) {
         // A group and its active connections refer to each other.
-        self.active.iter().for_each(|group| group.active.borrow_mut().clear());
+        for group in &self.active {
+            group.active.borrow_mut().clear();
+        }
     }
 }
 
@@ -407,13 +466,13 @@ mod tests {
         fn push(&mut self, client: &Rc<Client>, label: u64, count: usize, bytes: usize) {
             for _ in 0..count {
                 self.calls.push(client.begin_call());
-                let call_id = CallId(label);
-                let method = Method::Put;
-                let body = vec![0; bytes].into();
-                self.queue.push(
-                    client,
-                    NodeInput::Call { id: call_id, method, body, credentials: Credentials::None },
-                );
+                let call = NodeInput::Call {
+                    id: CallId(label),
+                    method: Method::Put,
+                    body: vec![0; bytes].into(),
+                    credentials: Credentials::None,
+                };
+                self.queue.push(client, call);
             }
         }
 
@@ -421,8 +480,9 @@ mod tests {
         fn turn<const N: usize>(&mut self) -> ([usize; N], Vec<Rc<Client>>) {
             self.now = self.now + 1;
             let mut inputs = Vec::new();
-            let mut counts = [0; N];
             let blocked = self.queue.take(self.now, &mut inputs, |_| true);
+
+            let mut counts = [0; N];
             for input in inputs {
                 let NodeInput::Call { id: call_id, .. } = input else { unreachable!() };
                 counts[call_id.0 as usize] += 1;
@@ -446,6 +506,7 @@ mod tests {
         let one = bench.connect("one");
         bench.push(&one, 1, 1_000, 0);
         bench.end_contention();
+
         let ([many, one], _) = bench.turn();
         assert!(
             many + one == 1_000 && many.abs_diff(one) <= QUANTUM.get() as usize,
@@ -461,6 +522,7 @@ mod tests {
         bench.push(&events, 0, 1_000, 9 * BYTES_PER_UNIT.get());
         bench.push(&leases, 1, 1_000, 0);
         bench.end_contention();
+
         let ([events, leases], _) = bench.turn();
         assert!((48..=52).contains(&events) && leases >= 480, "{events} and {leases}");
     }
@@ -474,6 +536,7 @@ mod tests {
         bench.push(&lists, 0, 1_000, 0);
         bench.push(&gets, 1, 1_000, 0);
         bench.end_contention();
+
         let ([lists, gets], _) = bench.turn();
         assert!(lists <= QUANTUM.get() as usize && gets >= 990, "{lists} and {gets}");
     }
@@ -487,9 +550,11 @@ mod tests {
         }
         let quiet = bench.connect("a");
         bench.push(&quiet, 1, 1, 0);
+
         let small = CONTENDED_TURN_UNITS.get() as usize;
         assert_eq!(bench.turn().0, [small, 1]);
         assert_eq!(bench.turn().0, [small, 0]);
+
         bench.now = bench.now + CLASS_MS;
         bench.turn::<2>();
         assert_eq!(bench.turn().0, [TURN_UNITS.get() as usize, 0]);
@@ -502,9 +567,11 @@ mod tests {
         let quiet = bench.connect("a");
         bench.push(&flood, 0, 3 * FLOOD_CALLS.get(), 0);
         bench.push(&quiet, 1, 1, 0);
+
         assert_eq!(bench.turn().0, [FLOOD_UNITS_PER_MS.get() as usize, 1]);
         assert!(!bench.queue.has_runnable());
         assert_eq!(bench.queue.deadline(), Some(bench.now + 1));
+
         bench.end_contention();
         assert_eq!(bench.turn().0, [TURN_UNITS.get() as usize, 0]);
     }
@@ -515,13 +582,17 @@ mod tests {
         let client = bench.connect("a");
         bench.push(&client, 0, 2 * IN_FLIGHT_MAX, 0);
         bench.end_contention();
+
         let taken: usize = (0..9).map(|_| bench.turn::<1>().0[0]).sum();
         assert!(taken == IN_FLIGHT_MAX && !bench.queue.has_runnable(), "{taken}");
+
         bench.calls.truncate(IN_FLIGHT_MAX);
         assert!(bench.queue.has_runnable());
+
         let unread = client.account.charge(Use::Responses, 32 << 20);
         let ([taken], mut blocked) = bench.turn();
         assert!(taken == 0 && blocked.len() == 1 && !bench.queue.has_runnable());
+
         drop(unread);
         bench.queue.activate(blocked.remove(0));
         assert_eq!(bench.turn().0, [TURN_UNITS.get() as usize]);

@@ -12,49 +12,58 @@ use super::stall::StallDetector;
 
 /// Charges are rounded down to this, so that most requests do not write to the shared counters.
 const GRANULARITY: Knob<usize> = Knob::new(32 << 10, 16..=500);
-/// The receive windows of a new connection. They grow if its link needs that.
+/// The receive windows of a new connection. They grow if the connection's link needs larger ones.
 const INITIAL_WINDOW: u32 = 256 << 10;
 /// Memory of a stream that waits for its turn, with its throttled window.
 const STREAM_BYTES: usize = 8 << 10;
 /// Streams that a connection may always open, so that its watches do not block its calls.
 const STREAMS_MIN: u32 = 1_000;
-/// From this number no limit is announced, as with etcd.
+/// From this number of streams on, no limit is announced, as with etcd.
 const STREAMS_UNLIMITED_FROM: u32 = 60_000;
 const BUFFERS: [Use; 4] = [Use::Streams, Use::Unread, Use::Responses, Use::Events];
 
 impl Account {
-    /// Lowers the limits of a new connection. A client can use them up before it learns of a
+    /// Lowers the limits of a new connection. A client can use its limits up before it learns of a
     /// throttle, and they cannot be taken back.
     pub(crate) fn initial_limits(&self, limits: Limits) -> Limits {
-        let streams = Some(self.spare_streams()).filter(|count| *count < STREAMS_UNLIMITED_FROM);
+        let spare = self.spare_streams();
+        let streams_max =
+            if spare < STREAMS_UNLIMITED_FROM { spare.max(STREAMS_MIN) } else { u32::MAX };
+
         Limits {
-            streams_max: limits.streams_max.min(streams.unwrap_or(u32::MAX).max(STREAMS_MIN)),
+            streams_max: limits.streams_max.min(streams_max),
             stream_window: limits.stream_window.min(INITIAL_WINDOW),
             connection_window: INITIAL_WINDOW,
             ..limits
         }
     }
 
+    /// The number of further streams for which the connection has memory.
     fn spare_streams(&self) -> u32 {
         let bytes = self.budget.free().saturating_sub(self.held.of(Use::Streams)) / 2;
         u32::try_from(bytes / STREAM_BYTES).unwrap_or(u32::MAX)
     }
 
-    /// Whether the limits have failed to bound a connection. Many connections can use theirs at
-    /// once, until streams alone take the budget. Or its client ignores the throttle.
+    /// Whether the limits have failed to bound a connection. That happens if many connections use
+    /// their limits at once, until streams alone take the budget, or if the client ignores the
+    /// throttle.
     fn must_refuse_streams(&self, limits: &Limits) -> bool {
         let limit = self.budget.limit;
         let used = self.budget.used.of(Use::Streams);
         let allowed = limit.saturating_add(limit / 4).saturating_sub(used) / 4;
+        let has_too_many_streams =
+            used >= limit && self.held.of(Use::Streams) > allowed.max(SHARE_MIN.production());
+
         let unread_max = limit.saturating_add(2 * limits.connection_window as usize);
-        (used >= limit && self.held.of(Use::Streams) > allowed.max(SHARE_MIN.production()))
-            || self.held.of(Use::Unread) > unread_max
+        let ignores_throttle = self.held.of(Use::Unread) > unread_max;
+
+        has_too_many_streams || ignores_throttle
     }
 }
 
 pub(crate) struct Meter {
     account: Arc<Account>,
-    /// One for each of [`BUFFERS`].
+    /// One charge for each of [`BUFFERS`].
     charges: [Charge; 4],
     /// [`Connection::transferred_bytes`] at the last check.
     checked: u64,
@@ -76,42 +85,51 @@ impl Meter {
         self.account.is_evicted.load(Relaxed)
     }
 
-    /// Returns whether there may be new frames to write.
+    /// Updates the charges and the connection's limits. Returns whether there may be new frames to
+    /// write.
     pub(crate) fn update(&mut self, connection: &mut Connection) -> bool {
         let usage = connection.memory_usage();
         let output_before = connection.output().len();
+
         let streams = usage.streams - usage.unread;
         let unsent = usage.unsent - usage.streaming;
         let buffers = [streams, usage.unread, unsent, usage.streaming];
         let rounded = buffers.map(|bytes| bytes / GRANULARITY.get() * GRANULARITY.get());
-        self.charges.iter_mut().zip(rounded).for_each(|(charge, bytes)| charge.resize(bytes));
+        for (charge, bytes) in self.charges.iter_mut().zip(rounded) {
+            charge.resize(bytes);
+        }
+
         let account = &self.account;
         let before = connection.backpressure();
         let share = account.budget.share();
         let inbound = [Use::Streams, Use::Unread, Use::Uploads, Use::Requests];
         let inbound: usize = inbound.into_iter().map(|what| account.held.of(what)).sum();
-        // The threshold for ending a throttle is lower, so that it is stable.
+        // A throttle ends at a lower threshold than it begins, so that it does not flap.
         let threshold = if before == Backpressure::Off { share } else { share / 3 * 2 };
-        let level = match inbound > threshold {
-            true if account.must_refuse_streams(connection.limits()) => Backpressure::Refuse,
-            true => Backpressure::Throttle,
-            false => Backpressure::Off,
+        let level = if inbound <= threshold {
+            Backpressure::Off
+        } else if account.must_refuse_streams(connection.limits()) {
+            Backpressure::Refuse
+        } else {
+            Backpressure::Throttle
         };
+
         if level > before {
-            let is_refusal = level == Backpressure::Refuse;
-            account
-                .report(if is_refusal { Action::Reject } else { Action::Throttle }, Use::Streams);
+            let action =
+                if level == Backpressure::Refuse { Action::Reject } else { Action::Throttle };
+            account.report(action, Use::Streams);
         }
         if level != before {
             connection.set_backpressure(level);
         }
+
         connection.allow_window(share / 4);
         connection.reserve_window(account.held.of(Use::Uploads));
         self.raise_stream_limit(connection, usage.stream_count as u32);
         connection.output().len() > output_before
     }
 
-    /// Raises the limit by an eighth or more, before the client has to wait for that.
+    /// Raises the limit on streams by an eighth or more, before the client reaches it.
     fn raise_stream_limit(&mut self, connection: &mut Connection, open: u32) {
         let account = &self.account;
         let limit = connection.limits().streams_max;
@@ -120,10 +138,12 @@ impl Meter {
             self.is_at_stream_limit = false;
             return;
         }
+
         let possible = open.saturating_add(account.spare_streams());
         if possible > limit.saturating_add(limit / 8) {
             connection.raise_stream_limit(possible.min(configured));
-        } else if open >= limit && !std::mem::replace(&mut self.is_at_stream_limit, true) {
+        } else if open >= limit && !self.is_at_stream_limit {
+            self.is_at_stream_limit = true;
             account.report(Action::LimitStreams, Use::Streams);
         }
     }
@@ -138,8 +158,9 @@ impl Meter {
             || self.account.held.sum() >= SHARE_MIN.get()
     }
 
-    /// Returns whether the connection must be closed. `unflushed`: bytes of its output that are in
-    /// a buffer before the socket. They count when they leave it, which a slow link spreads out.
+    /// Checks the client's progress, and returns whether the connection must be closed. `unflushed`
+    /// is the number of output bytes that are in a buffer before the socket. They count as progress
+    /// only when they leave that buffer, which takes time on a slow link.
     pub(crate) fn check(&mut self, connection: &Connection, unflushed: usize) -> bool {
         let account = &self.account;
         let mut stall = account.stall.lock().unwrap_or_else(PoisonError::into_inner);
@@ -147,6 +168,8 @@ impl Meter {
         let transferred = self.checked.saturating_sub(unflushed as u64);
         let before = account.transferred.fetch_max(transferred, Relaxed);
         stall.on_transfer(transferred.saturating_sub(before) as usize);
+
+        // A client for which the member is not waiting cannot stall.
         if connection.memory_usage().unsent == 0 && account.uploads.load(Relaxed) == 0 {
             *stall = StallDetector::default();
             return false;

@@ -8,7 +8,7 @@ pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const PROGRESS_BYTES: usize = 32 << 10;
 const CHECKS_MAX: u32 = 10;
 /// Limit of a socket's unsent bytes. The kernel wakes a writer when half of them are sent. Without
-/// it, the buffer grows to megabytes, and a client that reads 100 kB/s shows no progress.
+/// this limit, the buffer grows to megabytes, and a client that reads 100 kB/s shows no progress.
 pub(crate) const KERNEL_UNSENT_BYTES: u32 = 2 * PROGRESS_BYTES as u32;
 
 #[derive(Debug, Default)]
@@ -25,8 +25,8 @@ impl StallDetector {
         }
     }
 
-    /// Called once per interval while the member waits for the client.
-    /// Returns whether it is stalled.
+    /// Returns whether the client is stalled. Call this once per interval while the member waits
+    /// for the client.
     pub(super) fn check(&mut self) -> bool {
         self.checks = self.checks.saturating_add(1);
         self.checks >= CHECKS_MAX

@@ -1,7 +1,8 @@
 //! Admission of large request messages, for gRPC, JSON and WebSocket: their buffer is reserved
 //! before their data is read. Flow control holds back the clients of those that wait.
 //!
-//! The memory for serving a message is reserved when it is complete, so a slow client holds none.
+//! The memory for serving a message is reserved only when the message is complete, so a slow client
+//! holds none of that memory.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -32,10 +33,14 @@ type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;
 pub(crate) enum Upload {
     #[default]
     Unreserved,
+    /// The message waits for the memory of its buffer.
     Waiting(LocalFuture<Charge>),
+    /// The buffer has its memory, and the data is arriving.
     Reserved(Box<Reservation>),
-    /// It is complete, and waits for the memory to be served. Until then it keeps its buffer's.
+    /// The message is complete, and waits for the memory to be served. Until then it keeps the
+    /// memory of its buffer.
     Complete(LocalFuture<Charge>),
+    /// The message may be served.
     Admitted(Charge),
 }
 
@@ -59,8 +64,8 @@ impl Drop for Reservation {
 }
 
 impl Upload {
-    /// Resolves when the message's buffer has this much memory. Returns whether it has only just
-    /// got it.
+    /// Resolves when the message's buffer has this much memory. Returns whether this call has
+    /// obtained the memory.
     pub(crate) fn poll_reserve(
         &mut self,
         account: &Arc<Account>,
@@ -72,6 +77,7 @@ impl Upload {
         }
         let Upload::Waiting(reserving) = self else { return Poll::Ready(false) };
         let charge = ready!(reserving.as_mut().poll(cx));
+
         account.uploads.fetch_add(1, Relaxed);
         let stall = StallDetector::default();
         *self = Upload::Reserved(Box::new(Reservation { charge, stall, next_check: None }));
@@ -85,11 +91,12 @@ impl Upload {
         len: usize,
         cx: &mut Context<'_>,
     ) -> Poll<()> {
+        // The charge for the buffer, if the message has yet to ask for the memory to be served.
         let buffer = match self {
             Upload::Unreserved if len <= LARGE_BYTES.get() => return Poll::Ready(()),
             Upload::Complete(_) | Upload::Admitted(_) => None,
             Upload::Reserved(reservation) => Some(reservation.charge.split_off()),
-            _ => Some(account.charge(Use::Uploads, 0)),
+            Upload::Unreserved | Upload::Waiting(_) => Some(account.charge(Use::Uploads, 0)),
         };
         if let Some(buffer) = buffer {
             let reserving = Arc::clone(account).reserve(Use::Requests, request_bytes(len));
@@ -98,8 +105,10 @@ impl Upload {
                 reserving.await
             }));
         }
+
         if let Upload::Complete(reserving) = self {
-            *self = Upload::Admitted(ready!(reserving.as_mut().poll(cx)));
+            let charge = ready!(reserving.as_mut().poll(cx));
+            *self = Upload::Admitted(charge);
         }
         Poll::Ready(())
     }
@@ -120,8 +129,8 @@ impl Upload {
         }
     }
 
-    /// Resolves when the request must fail with [`STALLED`]. An HTTP/2 connection checks that for
-    /// all of its streams.
+    /// Resolves when the request must fail with [`STALLED`]. An HTTP/2 connection does not need
+    /// this, because it checks the progress of all its streams together.
     pub(crate) fn poll_evicted(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Upload::Reserved(reservation) = self else { return Poll::Pending };
         let Reservation { charge, stall, next_check } = &mut **reservation;
@@ -136,6 +145,7 @@ impl Upload {
     }
 }
 
+/// The memory that serving a request of `len` bytes takes.
 fn request_bytes(len: usize) -> usize {
     if len > LARGE_BYTES.get() { COPIES * len } else { len }
 }

@@ -21,16 +21,19 @@ impl<K: Ord, V> WeakMap<K, V> {
         if let Some(value) = self.entries.get(&key).and_then(Weak::upgrade) {
             return value;
         }
+
         let value = Rc::new(make());
         self.insert(key, &value);
         value
     }
 
     pub(crate) fn insert(&mut self, key: K, value: &Rc<V>) {
+        // Pruning only when the map has doubled costs constant time per insertion, on average.
         if self.entries.len() >= self.prune_at {
             self.entries.retain(|_, value| value.strong_count() > 0);
             self.prune_at = 2 * self.entries.len() + 1;
         }
+
         self.entries.insert(key, Rc::downgrade(value));
     }
 }

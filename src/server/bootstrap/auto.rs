@@ -7,7 +7,8 @@
 //! ```
 //!
 //! An empty server generates a member ID, and keeps it in memory until a cluster lists it. So an ID
-//! belongs to at most one data directory, and one that is initialized never reports empty again.
+//! belongs to at most one data directory, and a server never reports an empty directory under an ID
+//! that was initialized.
 
 mod decision;
 pub(crate) mod directory_watch;
@@ -51,9 +52,9 @@ const BACKOFF_MAX: Duration = Duration::from_millis(250);
 /// How a node starts.
 pub(crate) struct Entry {
     pub(crate) start: Start,
-    /// The peers that it must reach before its log contains them.
+    /// The peers that the node must reach before its log contains them.
     pub(crate) remotes: Vec<Member>,
-    /// The cluster from which the one that it joins was restored or recovered.
+    /// The cluster from which the cluster that the node joins was restored or recovered.
     pub(crate) source: Option<Source>,
 }
 
@@ -75,19 +76,20 @@ pub(crate) struct Applicant {
     pub(crate) status: Rc<WaitStatus>,
     /// The generated ID, while the data directory is empty.
     id: Cell<Option<u64>>,
-    /// The server that may bootstrap a cluster with that ID in it.
+    /// The ID of the server that may bootstrap a cluster with the generated ID in it.
     claimed_by: Cell<Option<u64>>,
-    /// What it says about itself while it has data, and waits.
+    /// The report with which a server that has data responds to queries while it waits.
     held: RefCell<Option<Report>>,
     own_urls: OwnUrls,
-    /// The record with which the start begins again. A full disk may have kept it from the file.
+    /// The lineage with which the start begins again. A full disk may have kept it from being
+    /// saved.
     pub(crate) lineage: Cell<Option<Lineage>>,
     /// Set once the data directory is inspected.
     pub(crate) directory: OnceCell<DirectoryWatch>,
 }
 
 impl Applicant {
-    /// `None` with `new` and `existing`.
+    /// Returns `None` with `--initial-cluster-state=new` and `existing`.
     pub(crate) fn new(config: &Rc<MemberConfig>, log: &Rc<Log>) -> Option<Rc<Applicant>> {
         config.auto_mode()?;
 
@@ -115,8 +117,9 @@ impl Applicant {
         let id = generate_member_id(runtime::seed());
         let text = "the data directory is empty; generated a member ID";
         self.log.info(text, &[("local-member-id", (&format!("{id:x}")).into())]);
+
         self.id.set(Some(id));
-        self.claimed_by.take();
+        self.claimed_by.set(None);
         id
     }
 
@@ -142,7 +145,7 @@ impl Applicant {
         query.check(&self.config, self.held.borrow().as_ref())?;
         self.own_urls.record_arrival(&query.url);
 
-        // What was inspected may no longer be true.
+        // The result of the inspection is void if the directory has changed since.
         if self.has_directory_changed().await {
             return Err(Refusal::NotRunning);
         }
@@ -153,7 +156,8 @@ impl Applicant {
 
         let mut id = self.id.get().ok_or(Refusal::NotRunning)?;
         if let Sender { id: claimant, claims: true } = query.sender {
-            // Two servers with the first name must not both count this one towards a quorum.
+            // Two servers that both have the first listed name must not both count this server
+            // towards a quorum, so the second gets another ID.
             if self.claimed_by.get().is_some_and(|earlier| earlier != claimant) {
                 id = self.generate_id();
             }
@@ -178,7 +182,7 @@ impl Applicant {
         self.status.set("querying the listed members");
 
         let survey = self.survey(dialer);
-        let mut confirming = None::<Vec<Member>>;
+        let mut confirming: Option<Vec<Member>> = None;
         let mut backoff = INITIAL_BACKOFF;
 
         loop {
@@ -187,18 +191,23 @@ impl Applicant {
             let round = survey.query(sender).await;
 
             let own = EmptyMember { name, id, list, may_bootstrap: self.may_bootstrap() };
-            let decision = decision::decide(&own, &round, confirming.take().as_deref());
+            let confirmed = confirming.take();
+            let decision = decision::decide(&own, &round, confirmed.as_deref());
             let is_allowed = self.may_act_on(&decision, dialer).await;
 
-            // A claim may have changed the ID meanwhile.
+            // A peer's claim may have changed the ID during the round.
             if self.id.get() != Some(id) {
                 continue;
             }
 
+            if !is_allowed {
+                pause(&mut backoff).await;
+                continue;
+            }
+
             match decision {
-                _ if !is_allowed => {}
                 Decision::Bootstrap(members) => {
-                    self.id.take();
+                    self.id.set(None);
                     return Start::New { members, token: token.clone() }.into();
                 }
                 Decision::Join(cluster) => return self.join(id, cluster, &round),
@@ -212,7 +221,9 @@ impl Applicant {
                         backoff = INITIAL_BACKOFF;
                     }
                 }
-                Decision::GenerateId => _ = self.generate_id(),
+                Decision::GenerateId => {
+                    self.generate_id();
+                }
                 Decision::Wait(reason) => self.status.set(reason),
                 Decision::Blocked => self.explain_block(dialer, id, &round).await,
             }
@@ -221,8 +232,8 @@ impl Applicant {
         }
     }
 
-    /// Says what an empty member waits for. The newest log may be on a member that is not listed,
-    /// such as a standby, so it also queries the members that its peers know.
+    /// Reports what an empty member waits for. The newest log may be on a member that is not
+    /// listed, such as a standby, so this also queries the members that the peers know.
     async fn explain_block(&self, dialer: &Dialer, id: u64, listed: &Round) {
         let mut survey = self.survey(dialer);
         survey.skip_listed();
@@ -246,8 +257,9 @@ impl Applicant {
         survey
     }
 
-    /// Whether the directory is still empty, and the member's URLs lead to it if nobody else would
-    /// check that. A leader dials a joiner before each step.
+    /// Whether the member may act on a decision: its directory must still be empty, and its URLs
+    /// must lead to this process. A member that joins through the leader need not check its URLs,
+    /// because the leader dials them before each step.
     async fn may_act_on(&self, decision: &Decision, dialer: &Dialer) -> bool {
         let MemberConfig { name, initial_cluster: list, .. } = &*self.config;
 
@@ -264,9 +276,9 @@ impl Applicant {
         !self.has_directory_changed().await
     }
 
-    /// Ends the time as an empty member, to start as the member `id` of a running cluster.
+    /// Stops reporting an empty directory, to start as the member `id` of a running cluster.
     fn join(&self, id: u64, cluster: Cluster, round: &Round) -> Entry {
-        self.id.take();
+        self.id.set(None);
 
         let is_member = |report: &&Report| {
             report.is_running() && report.cluster().is_some_and(|other| other.id == cluster.id)
@@ -283,25 +295,32 @@ impl Applicant {
         let dialer = &core.transport.dialer;
         let mut phase = core.phase();
         let mut backoff = INITIAL_BACKOFF;
+
         loop {
+            let is_serving = *phase.borrow_and_update() == Phase::Serving;
+            let awaits_promotion =
+                is_generated_member_id(id) && core.with_node(|node| node.is_learner());
+            if is_serving && !awaits_promotion {
+                self.status.clear();
+                return;
+            }
+
             let cluster = report::own_cluster(core, id);
             let member = |id| cluster.members.iter().find(|member| member.id == id);
-            let is_serving = *phase.borrow_and_update() == Phase::Serving;
             let step = async {
-                match (member(id), member(cluster.leader)) {
-                    _ if cluster.leader == 0 => self.wait_for_leader(core).await,
-                    (Some(own), Some(leader)) if is_serving => {
-                        self.ask(dialer, &leader.peer_urls, id, &own.peer_urls).await;
-                    }
-                    _ => self.status.set("catching up with the leader"),
+                if cluster.leader == 0 {
+                    self.wait_for_leader(core).await;
+                } else if is_serving
+                    && let Some(own) = member(id)
+                    && let Some(leader) = member(cluster.leader)
+                {
+                    self.ask(dialer, &leader.peer_urls, id, &own.peer_urls).await;
+                } else {
+                    self.status.set("catching up with the leader");
                 }
                 pause(&mut backoff).await;
             };
-            if is_serving
-                && !(is_generated_member_id(id) && core.with_node(|node| node.is_learner()))
-            {
-                return self.status.clear();
-            }
+
             runtime::select! {
                 () = step => {}
                 _ = phase.changed() => backoff = INITIAL_BACKOFF,
@@ -309,19 +328,24 @@ impl Applicant {
         }
     }
 
+    /// Queries the list while the node has no leader, to find out whether it can still get one.
     async fn wait_for_leader(&self, core: &Core) {
         let id = core.transport.id();
         let round = self.survey(&core.transport.dialer).query(Sender { id, claims: false }).await;
         let cluster = report::own_cluster(core, id);
 
-        // A sole member has left the others, whose record is of another history with the same ID.
+        // A sole member has left the others. They have the same cluster ID but another history, so
+        // their removal of this member does not count.
         let is_alone = matches!(&cluster.members[..], [only] if only.id == id);
 
-        // Raft's peers would tell it, but it knows none until it has received their entries.
+        // Raft's peers would tell this member of its removal, but it knows no peers until it has
+        // received their entries.
         let mut peers = round.values().flatten().filter_map(Report::cluster);
         if !is_alone && peers.any(|peer| peer.id == cluster.id && peer.has_removed_sender) {
-            return core.mark_removed();
+            core.mark_removed();
+            return;
         }
+
         // An initial member has no members yet until its first write is complete.
         let has_applied = core.with_node(|node| node.applied() >= node.raft().committed().0);
         if has_applied && decision::must_start_over(&cluster, &self.config.initial_cluster, &round)
@@ -333,7 +357,7 @@ impl Applicant {
         }
     }
 
-    /// Asks the leader for the next step. Returns whether it has agreed.
+    /// Asks the leader for the next step. Returns whether the leader has agreed.
     async fn ask(&self, dialer: &Dialer, leader: &[String], id: u64, own: &[String]) -> bool {
         let join = |_: &str| Join {
             id,
@@ -342,6 +366,7 @@ impl Applicant {
             version: SERVER_VERSION.to_owned(),
         };
         let response: Result<(), _> = protocol::post(dialer, leader, JOIN_PATH, join).await;
+
         match &response {
             Ok(()) => self.status.set("the leader is admitting this member"),
             Err(error) => self.status.set(format!("cannot join through the leader at {error}")),

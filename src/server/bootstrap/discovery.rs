@@ -61,6 +61,7 @@ pub async fn resolve_initial_cluster(
             (discover_from_registry(config, registry, log).await?, registry.token.clone())
         }
     };
+
     Ok(MemberConfig {
         initial_cluster: norn_go::urls::parse_cluster(&text)?,
         initial_cluster_text: text,
@@ -76,6 +77,7 @@ async fn discover_from_dns(
     log: &Rc<Log>,
 ) -> Result<String, DiscoveryError> {
     let targets = norn_dns::discover("etcd-server", service_name, domain)?;
+
     let mut members = Vec::new();
     let mut unnamed = 0;
     let mut has_own = false;
@@ -85,29 +87,44 @@ async fn discover_from_dns(
             _ => target.host.clone(),
         };
         let url = format!("{scheme}://{host}:{}", target.port);
+
         let mut is_own = false;
         for own in &config.advertise_peer_urls {
-            is_own |=
-                same_address::urls_match(std::slice::from_ref(own), std::slice::from_ref(&url))
-                    .await;
+            if same_address::urls_match(std::slice::from_ref(own), std::slice::from_ref(&url)).await
+            {
+                is_own = true;
+            }
         }
+
+        // The records have no names, so the other members are numbered.
         let name = if is_own {
             has_own = true;
             config.name.clone()
         } else {
+            let name = unnamed.to_string();
             unnamed += 1;
-            (unnamed - 1).to_string()
+            name
         };
+
         log.info(
             "got bootstrap from DNS for etcd-server",
             &[("host", (&target.host).into()), ("url", (&url).into()), ("name", (&name).into())],
         );
         members.push(format!("{name}={url}"));
     }
+
     if !has_own {
         return Err(DiscoveryError::NotInRecords { name: config.name.clone() });
     }
     Ok(members.join(","))
+}
+
+/// A member's entry in the discovery service.
+struct Registration {
+    /// The member's ID in hexadecimal.
+    id: String,
+    /// The member's part of `--initial-cluster`: `name=url`.
+    entry: String,
 }
 
 /// This cluster's key prefix in the discovery service.
@@ -123,31 +140,37 @@ impl DiscoveryClient<'_> {
     }
 
     async fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, DiscoveryError> {
-        let mut wait = Duration::from_secs(1);
+        let mut backoff = Duration::from_secs(1);
         for _ in 0..RETRIES_MAX {
             let reason = match self.cluster.call(&method::RANGE, request).await {
                 Ok(reply) => return Ok(reply),
                 Err(error) => error.to_string(),
             };
-            let backoff = format!("{wait:?}");
-            let fields = [("reason", (&reason).into()), ("backoff", (&backoff).into())];
+
+            let backoff_text = format!("{backoff:?}");
+            let fields = [("reason", (&reason).into()), ("backoff", (&backoff_text).into())];
             self.log.warn("retry connecting to discovery service", &fields);
-            time::sleep(wait).await;
-            wait = (wait * 2).min(MAX_BACKOFF);
+            time::sleep(backoff).await;
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
         Err(DiscoveryError::TooManyRetries)
     }
 
+    /// The number of initial members, as the operator has configured it.
     async fn size(&self) -> Result<usize, DiscoveryError> {
         let key = self.key("_config/size").into();
         let reply = self.range(&pb::RangeRequest { key, ..Default::default() }).await?;
-        let size = reply.kvs.first().ok_or(DiscoveryError::NoSize)?;
-        let size = std::str::from_utf8(&size.value).ok().and_then(|text| text.trim().parse().ok());
-        size.filter(|size| *size > 0).ok_or(DiscoveryError::InvalidSize)
+        let kv = reply.kvs.first().ok_or(DiscoveryError::NoSize)?;
+
+        let text = std::str::from_utf8(&kv.value).map_err(|_| DiscoveryError::InvalidSize)?;
+        match text.trim().parse() {
+            Ok(size) if size > 0 => Ok(size),
+            _ => Err(DiscoveryError::InvalidSize),
+        }
     }
 
-    /// The registered members in order: the id in hexadecimal, and `name=url`.
-    async fn members(&self) -> Result<Vec<(String, String)>, DiscoveryError> {
+    /// The members in the order in which they have registered.
+    async fn members(&self) -> Result<Vec<Registration>, DiscoveryError> {
         let prefix = self.key("members/");
         let request = pb::RangeRequest {
             // `0` is the character after `/`, so this key ends the range of all keys with the
@@ -158,11 +181,15 @@ impl DiscoveryClient<'_> {
             sort_order: SortOrder::Ascend as i32,
             ..Default::default()
         };
+
+        let reply = self.range(&request).await?;
+
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let member = |kv: &norn_proto::mvccpb::KeyValue| {
-            (text(&kv.key[prefix.len().min(kv.key.len())..]), text(&kv.value))
+        let registration = |kv: &norn_proto::mvccpb::KeyValue| {
+            let id = kv.key.get(prefix.len()..).unwrap_or_default();
+            Registration { id: text(id), entry: text(&kv.value) }
         };
-        Ok(self.range(&request).await?.kvs.iter().map(member).collect())
+        Ok(reply.kvs.iter().map(registration).collect())
     }
 }
 
@@ -175,15 +202,19 @@ async fn discover_from_registry(
     log.info("Bootstrapping cluster using v3 discovery", &[("endpoints", (&endpoints).into())]);
     let discovery =
         DiscoveryClient { registry, cluster: RegistryClient::new(registry).await?, log };
+
     let own = Member::new(&config.name, config.advertise_peer_urls.clone(), &registry.token, None);
     let own_id = format!("{:x}", own.id);
     let size = discovery.size().await?;
+    // Only the first `size` registrations make up the cluster.
     let is_registered =
-        |members: &[(String, String)]| members.iter().take(size).any(|(id, _)| *id == own_id);
+        |members: &[Registration]| members.iter().take(size).any(|member| member.id == own_id);
+
     let mut members = discovery.members().await?;
     if members.len() >= size && !is_registered(&members) {
         return Err(DiscoveryError::ClusterFull);
     }
+
     if !is_registered(&members) {
         let urls = config.advertise_peer_urls.iter().map(|url| format!("{}={url}", config.name));
         let request = pb::PutRequest {
@@ -195,6 +226,7 @@ async fn discover_from_registry(
         log.info("register member itself succeeded", &[("memberId", (&own_id).into())]);
         members = discovery.members().await?;
     }
+
     while members.len() < size {
         let found = i64::try_from(members.len()).unwrap_or(i64::MAX);
         let needed = i64::try_from(size).unwrap_or(i64::MAX);
@@ -205,10 +237,12 @@ async fn discover_from_registry(
         time::sleep(POLL_INTERVAL).await;
         members = discovery.members().await?;
     }
+
+    // Other members may have registered between this member's check and its registration.
     if !is_registered(&members) {
         return Err(DiscoveryError::ClusterFull);
     }
     let initial_members: Vec<String> =
-        members.into_iter().take(size).map(|(_, text)| text).collect();
+        members.into_iter().take(size).map(|member| member.entry).collect();
     Ok(initial_members.join(","))
 }

@@ -2,7 +2,7 @@
 //!
 //! Raft compares entries only by index and term, and a restore with the same members and token
 //! yields the same IDs and first entries as a bootstrap. So initial members compare a hash of that
-//! state before they accept each other's messages. It travels in a header of `/members`.
+//! state before they accept each other's messages. The hash is sent in a header of `/members`.
 
 use http::{HeaderMap, HeaderName};
 use norn_node::{Node, Reader};
@@ -18,6 +18,8 @@ const INITIAL_TERM: Term = Term(1);
 
 /// The initial state of a node that has just been opened, if its files still show it.
 pub(crate) fn find<R: Reader>(node: &Node<R>) -> Option<u64> {
+    // Once a leader has written to the log, only a log that begins at index 1 is known to have
+    // begun with an empty store.
     if node.log_origin().is_none() {
         return (node.raft().first_index() == Index(1)).then_some(EMPTY);
     }
@@ -27,20 +29,21 @@ pub(crate) fn find<R: Reader>(node: &Node<R>) -> Option<u64> {
         return Some(EMPTY);
     }
 
-    // A sole member sends a snapshot to every other, so it need not read all its keys for this.
+    // A sole member sends a snapshot to every member that joins, so it need not read all its keys
+    // for a hash.
     if node.members().len() < 2 {
         return None;
     }
 
-    // The revision also covers a bump. The users have a revision of their own.
+    // The revision also reflects `--bump-revision`. Users and roles have a revision of their own.
     let revisions = revision.cast_unsigned() ^ node.auth_revision().rotate_left(24);
     let keys = node.hash(0).ok()?.hash;
 
     Some((revisions.rotate_left(32) ^ u64::from(keys)).max(EMPTY + 1))
 }
 
-/// Whether a peer's log could be continued from this one's beginning. Once that is compacted, the
-/// peer gets a snapshot, which replaces whatever state it has.
+/// Whether a peer's log could be continued from the beginning of this member's log. Once that
+/// beginning is compacted, the peer gets a snapshot, which replaces whatever state it has.
 pub(crate) fn is_relevant<R: Reader>(node: &Node<R>) -> bool {
     let raft = node.raft();
     let has_beginning = raft.term_at(raft.first_index().prev()) <= Some(INITIAL_TERM);
@@ -48,7 +51,7 @@ pub(crate) fn is_relevant<R: Reader>(node: &Node<R>) -> bool {
     has_beginning && raft.last_index() > Index::ZERO
 }
 
-/// The initial state that a peer has named. `None` from etcd, and from Norn 0.3.0.
+/// The initial state that a peer has sent. etcd and Norn 0.3.0 send none.
 pub(crate) fn from_headers(headers: &HeaderMap) -> Option<u64> {
     u64::from_str_radix(headers.get(HEADER)?.to_str().ok()?, 16).ok()
 }

@@ -6,14 +6,14 @@ use norn_storage::{Disk, DiskError, DiskOp, DiskRead, FileName};
 
 use crate::log::Log;
 
-/// The file has one membership. A longer one is not ours.
+/// The file holds little more than a list of members, so a longer file was not written by Norn.
 const FILE_BYTES_MAX: usize = 1 << 20;
 
 fn file() -> FileName {
     FileName::new("member").join(LINEAGE_FILE)
 }
 
-/// Reads the record. A start does not depend on it, so one that is unreadable counts as absent.
+/// Reads the lineage. A start does not depend on it, so an unreadable file counts as absent.
 pub(crate) fn read(disk: &impl DiskRead, log: &Log) -> Option<Lineage> {
     let file = file();
     let len = usize::try_from(disk.len(&file).ok()??).ok()?;
@@ -23,14 +23,17 @@ pub(crate) fn read(disk: &impl DiskRead, log: &Log) -> Option<Lineage> {
         .map_err(|error| error.to_string())
         .and_then(|json| Lineage::from_json(&json).map_err(|error| error.to_string()));
 
-    let warn = |error: &String| {
-        let fields = [("file", file.as_str().into()), ("error", error.into())];
-        log.warn("ignoring the record of where this cluster comes from", &fields);
-    };
-    parsed.inspect_err(warn).ok()
+    match parsed {
+        Ok(lineage) => Some(lineage),
+        Err(error) => {
+            let fields = [("file", file.as_str().into()), ("error", (&error).into())];
+            log.warn("ignoring the record of where this cluster comes from", &fields);
+            None
+        }
+    }
 }
 
-/// Replaces the record atomically. No batch may be in flight.
+/// Replaces the lineage atomically. No batch may be in flight.
 pub(crate) fn write(disk: &mut impl Disk, lineage: &Lineage) -> Result<(), DiskError> {
     let file = file();
     let temporary = FileName::new(format!("{file}.tmp"));
@@ -47,7 +50,7 @@ pub(crate) fn write(disk: &mut impl Disk, lineage: &Lineage) -> Result<(), DiskE
     ops.iter().try_for_each(|op| disk.execute(op))
 }
 
-/// Like [`write`], for a start. A full disk must not prevent one.
+/// Like [`write`], but only logs a full disk, which must not prevent a start.
 pub(crate) fn write_if_space(
     disk: &mut impl Disk,
     lineage: &Lineage,

@@ -1,6 +1,6 @@
-//! Keeps looking at the peers of a running member, whenever something is wrong: it has no leader,
-//! or it has met another cluster. It then reports what to do, or stops the member if that cluster
-//! has taken the place of its own.
+//! Surveys the peers of a running member whenever something is wrong: the member has no leader, or
+//! has met another cluster. The monitor then reports what to do, or stops the member if the other
+//! cluster has replaced the member's own.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -46,9 +46,9 @@ pub(crate) async fn run(core: Rc<Core>, config: Rc<MemberConfig>) {
 
         // An ordinary election is over before anything is reported.
         let is_leaderless = led_at.elapsed() > Duration::from_millis(election_timeout);
-        let is_look_due =
+        let is_survey_due =
             surveyed_at.elapsed() >= STRANGERS_INTERVAL && lists_strangers(&core, &config);
-        if !is_leaderless && encounters.recent().is_empty() && !is_look_due {
+        if !is_leaderless && encounters.recent().is_empty() && !is_survey_due {
             core.status.set_finding(None);
             continue;
         }
@@ -62,7 +62,8 @@ pub(crate) async fn run(core: Rc<Core>, config: Rc<MemberConfig>) {
         {
             let reason = format!("cluster {:x} has taken the place of this one", successor.cluster);
             core.history.lineage.borrow_mut().successor = Some(successor);
-            return core.enqueue(NodeInput::Fail { reason });
+            core.enqueue(NodeInput::Fail { reason });
+            return;
         }
 
         record_other_clusters(&core, &config, &situation).await;
@@ -71,8 +72,8 @@ pub(crate) async fn run(core: Rc<Core>, config: Rc<MemberConfig>) {
     }
 }
 
-/// Whether the list names a server that is not a member. With etcd's states, it is not kept
-/// current.
+/// Whether `--initial-cluster` names a server that is not a member. With `new` and `existing`,
+/// operators do not keep that list current, so it is ignored.
 fn lists_strangers(core: &Core, config: &MemberConfig) -> bool {
     let is_member = |urls: &Vec<String>| {
         core.with_node(|node| {
@@ -99,7 +100,8 @@ async fn survey(core: &Core, config: &MemberConfig) -> Situation {
         Some(Origin { url: own_urls(config).pop(), ..Origin::of_cluster(before.cluster) });
     survey.add_members(&before.members, before.member);
 
-    // The URL of an encounter is only what its sender claims, so no other member dials it.
+    // The URL of an encounter is only what its sender claims. Only a member that has bootstrapped
+    // alone, and is still alone, dials it.
     if has_bootstrapped_alone(core) && before.members.len() == 1 {
         for url in core.transport.encounters.recent().into_iter().filter_map(|(_, url)| url) {
             survey.add("", &[url]);
@@ -108,7 +110,7 @@ async fn survey(core: &Core, config: &MemberConfig) -> Situation {
 
     let mut situation = survey.run(Directory::Data(before)).await;
 
-    // The survey may have taken seconds.
+    // The survey may have taken seconds, so the member's own data is read again.
     let own = own_data();
     for peer in &mut situation.peers {
         let member = own.members.iter().find(|member| member.is_at(&peer.peer_urls));
@@ -120,6 +122,7 @@ async fn survey(core: &Core, config: &MemberConfig) -> Situation {
     situation
 }
 
+/// Records each available peer that belongs to another cluster as an encounter.
 async fn record_other_clusters(core: &Core, config: &MemberConfig, situation: &Situation) {
     let own = situation.own.data().expect("the member has data");
 
@@ -134,19 +137,19 @@ async fn record_other_clusters(core: &Core, config: &MemberConfig, situation: &S
         let Some(data) = peer.data().filter(is_other) else { continue };
         core.transport.encounters.record(data.cluster, peer.peer_urls.first().cloned());
 
-        // With the same ID, the peer has no reason to look at this member unless it is told.
+        // A peer with the same cluster ID has no reason to survey this member unless it is told.
         if data.cluster == own.cluster {
             let url = own_urls(config).pop();
             let origin = Origin { cluster: own.cluster, url, is_foreign: true };
             let sender = Sender { id: own.member, claims: false };
 
             let dialer = &core.transport.dialer;
-            _ = protocol::query(dialer, config, &peer.peer_urls, sender, Some(&origin)).await;
+            let _ = protocol::query(dialer, config, &peer.peer_urls, sender, Some(&origin)).await;
         }
     }
 }
 
-/// What the operator should know. `None`: all is well.
+/// What the operator should know, or `None` if all is well.
 fn finding(core: &Core, situation: &Situation, was_leaderless: bool) -> Option<Advice> {
     let has_leader = situation.own.data().is_some_and(|own| own.has_leader);
     let encounters = core.transport.encounters.recent();
@@ -159,13 +162,14 @@ fn finding(core: &Core, situation: &Situation, was_leaderless: bool) -> Option<A
     // The other cluster may not be among the peers.
     if has_leader || advice.remedy == Remedy::RepairConnections {
         for (cluster, url) in encounters {
-            advice.finding += &match url {
+            let note = match url {
                 _ if cluster == core.transport.cluster_id() => {
                     "; a peer has the same cluster ID, but another history".to_owned()
                 }
                 Some(url) => format!("; cluster {cluster:x} is at {url}"),
                 None => format!("; cluster {cluster:x} has dialled this member"),
             };
+            advice.finding.push_str(&note);
         }
     }
 

@@ -41,7 +41,7 @@ pub(crate) struct Query {
 /// The cluster of a sender that has data.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct Origin {
-    /// Its ID, or that of the cluster from which the sender was recovered.
+    /// The ID of the sender's cluster, or of the cluster from which the sender was recovered.
     pub(crate) cluster: u64,
     /// A peer URL of the sender, if it is a running member.
     pub(crate) url: Option<String>,
@@ -60,11 +60,11 @@ impl Origin {
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub(crate) struct Sender {
     pub(crate) id: u64,
-    /// Whether it is about to bootstrap a cluster with the receiver in it.
+    /// Whether the sender is about to bootstrap a cluster with the receiver in it.
     pub(crate) claims: bool,
 }
 
-/// What a server says about itself.
+/// What a server reports about itself.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) struct Report {
     pub(crate) id: u64,
@@ -86,7 +86,7 @@ pub(crate) struct Details {
     pub(crate) source: Option<Source>,
     pub(crate) data_dir: String,
     pub(crate) wal_dir: Option<String>,
-    /// Whether it has `--initial-root-password-file`.
+    /// Whether the server has `--initial-root-password-file`.
     pub(crate) enables_auth: bool,
 }
 
@@ -101,11 +101,13 @@ pub(crate) enum Directory {
 pub(crate) struct Cluster {
     pub(crate) id: u64,
     pub(crate) members: Vec<Member>,
-    /// 0 if the member knows none.
+    /// The ID of the leader, or 0 if the member knows none.
     pub(crate) leader: u64,
     pub(crate) term: u64,
-    /// Whether the member's log is a leader's or a restored one, and so may hold data.
+    /// Whether a leader or a restore has written to the member's log, which may therefore hold
+    /// data.
     pub(crate) is_used: bool,
+    /// Whether the sender of the query was removed from this cluster.
     pub(crate) has_removed_sender: bool,
 }
 
@@ -145,7 +147,7 @@ pub(crate) struct Join {
     pub(crate) version: String,
 }
 
-/// Why a server does not respond to a request. The text travels to the sender.
+/// Why a server refuses a request. The text is sent to the sender of the request.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Refusal {
     #[error("the request is malformed")]
@@ -186,13 +188,13 @@ pub(crate) struct PeerError {
 /// What a request without a result shows about the peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
-    /// Nothing: no server has responded.
+    /// No server has responded, so nothing is known.
     Silent,
-    /// It is opening its data directory.
+    /// The peer is opening its data directory.
     Starting,
-    /// It has another token or URL, or has another reason to refuse.
+    /// The peer has another token or URL, or has another reason to refuse.
     Refused,
-    /// It does not know the request, like etcd.
+    /// The peer does not know the request, like etcd.
     Etcd,
 }
 
@@ -203,9 +205,10 @@ impl PeerError {
 }
 
 impl Query {
-    /// Checks that the query is meant for a server with this configuration. `own` is its report.
+    /// Checks that the query is meant for a server with this configuration. `own` is that server's
+    /// report.
     pub(crate) fn check(&self, config: &MemberConfig, own: Option<&Report>) -> Result<(), Refusal> {
-        // With etcd's states, the members of one cluster need not have the same token.
+        // With `new` and `existing`, the members of one cluster need not have the same token.
         let is_related = |origin: &Origin| own.is_some_and(|own| own.knows(origin.cluster));
         if self.token != config.token && !self.origin.as_ref().is_some_and(is_related) {
             return Err(Refusal::Token);
@@ -244,7 +247,8 @@ async fn exchange(
     path: &str,
     body: &impl Serialize,
 ) -> Result<(u16, Bytes, u64), DialError> {
-    dialer.exchange(url, dialer::request("POST", url, path).body(Full::new(to_json(body)))?).await
+    let request = dialer::request("POST", url, path).body(Full::new(to_json(body)))?;
+    dialer.exchange(url, request).await
 }
 
 /// The cluster ID of the server at `url`, if that server is known to have this member's token.
@@ -255,6 +259,7 @@ pub(crate) async fn cluster_with_same_token(
 ) -> Option<u64> {
     let sender = Sender { id: 0, claims: false };
     let query = Query { url: url.to_owned(), token: config.token.clone(), sender, origin: None };
+
     match exchange(dialer, url, QUERY_PATH, &query).await {
         Ok((200 | 409, _, cluster)) => Some(cluster),
         _ => None,
@@ -279,7 +284,8 @@ pub(crate) async fn post<Q: Serialize, R: DeserializeOwned>(
             Ok((401 | 409, text, _)) => {
                 let text = String::from_utf8_lossy(&text).into_owned();
                 let is_starting = text == Refusal::NotRunning.to_string();
-                (if is_starting { Failure::Starting } else { Failure::Refused }, text)
+                let failure = if is_starting { Failure::Starting } else { Failure::Refused };
+                (failure, text)
             }
             Ok((404, ..)) => {
                 (Failure::Etcd, "it runs etcd or Norn 0.2, which admit no members".to_owned())

@@ -27,6 +27,7 @@ impl RegistryClient {
         if let Some((name, password)) = &registry.user {
             options = options.user(name, password);
         }
+
         let client = options.client()?;
         client.authenticate().await?;
         Ok(RegistryClient(client))

@@ -1,4 +1,4 @@
-//! What a member says about itself, while it runs and before its node is open.
+//! What a member reports about itself, while it runs and before its node is open.
 
 use norn_advice::{Activity, Lineage, Position};
 use norn_node::{Inspection, LogOrigin, Reader};
@@ -50,7 +50,7 @@ pub(crate) fn of_running(core: &Core, config: &MemberConfig, sender: u64) -> Rep
     Report { id: core.transport.id(), directory, details: Some(details) }
 }
 
-/// The report of a member whose node is not open. `None`: its directory is empty.
+/// The report of a member whose node is not open, or `None` if its directory is empty.
 pub(crate) fn of_inspected<R: Reader>(
     inspection: &Inspection<R>,
     config: &MemberConfig,

@@ -3,14 +3,16 @@
 
 use std::net::IpAddr;
 
-use crate::platform::runtime::net::resolve;
 use norn_go::urls::{address, host, socket_path};
+
+use crate::platform::runtime::net::resolve;
 
 /// Whether two lists have the same URLs in any order, or URLs with the same addresses.
 pub async fn urls_match(some: &[String], others: &[String]) -> bool {
     if some.len() != others.len() {
         return false;
     }
+
     let mut some = some.to_vec();
     let mut others = others.to_vec();
     some.sort();
@@ -27,19 +29,25 @@ async fn resolve_all(urls: &[String]) -> Vec<String> {
     resolved
 }
 
+/// A form of the URL in which equal addresses are equal strings. A URL that cannot be resolved is
+/// returned as it is.
 async fn resolve_url(url: &str) -> String {
     let name = host(url);
     // `localhost` is a different machine on every host, so it is compared literally, as etcd does.
     if socket_path(url).is_some() || name == "localhost" {
         return url.to_owned();
     }
+
     let ip = match name.parse::<IpAddr>() {
         Ok(ip) => Some(ip),
         Err(_) => preferred_address(resolve(name).await),
     };
+
+    let Some(ip) = ip else { return url.to_owned() };
+
     let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
     let port = address(url).rsplit_once(':').map_or("", |(_, port)| port);
-    ip.map_or_else(|| url.to_owned(), |ip| format!("{scheme} {} {port}", ip.to_canonical()))
+    format!("{scheme} {} {port}", ip.to_canonical())
 }
 
 /// The address that Go picks from several: the first IPv4 address, or else the first of all.
@@ -54,8 +62,10 @@ mod tests {
     #[test]
     fn equivalent_ip_spellings_match() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let same =
-            |a: &str, b: &str| runtime.block_on(urls_match(&[a.to_owned()], &[b.to_owned()]));
+        let same = |one: &str, other: &str| {
+            runtime.block_on(urls_match(&[one.to_owned()], &[other.to_owned()]))
+        };
+
         assert!(same(
             "http://[2001:db8:0:f7:0e5f:7a4b:72e8:fa3a]:1",
             "http://[2001:db8:0:f7:e5f:7a4b:72e8:fa3a]:1"

@@ -18,11 +18,12 @@ use crate::platform::runtime::time;
 /// How long a round waits for the other members once a leader has responded, if that is all that
 /// the caller needs. A machine that is down would delay every round by the dial timeout.
 const ROUND_GRACE: Duration = Duration::from_millis(250);
-/// Timeout for each request to a peer that sends no report. Without a leader, one of them hangs.
+/// Timeout for each request to a peer that sends no report. One of these requests hangs if the peer
+/// has no leader.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The advice names a directory after the time, rounded to this. A text that changed every second
-/// would be logged every second.
+/// The advice names a directory after the current time, rounded down to this period. A text that
+/// changed every second would be logged every second.
 const SUFFIX_PERIOD_SECONDS: u64 = 60;
 
 /// The responses of the peers, by name.
@@ -53,14 +54,16 @@ impl<'a> Survey<'a> {
         self.targets.clear();
     }
 
-    /// Adds a peer, unless its URLs are already known. Without a name, it is called by its URL.
+    /// Adds a peer, unless one of its URLs is already known. A peer without a unique name is named
+    /// after its first URL.
     pub(crate) fn add(&mut self, name: &str, urls: &[String]) {
+        let Some(first) = urls.first() else { return };
         let own_urls = own_urls(self.config);
         let listed = self.config.initial_cluster.values();
         let mut known = self.targets.values().chain(listed).flatten().chain(&own_urls);
-        let Some(first) = urls.first().filter(|_| !known.any(|url| urls.contains(url))) else {
+        if known.any(|url| urls.contains(url)) {
             return;
-        };
+        }
 
         let is_taken = name == self.config.name
             || self.targets.contains_key(name)
@@ -76,8 +79,8 @@ impl<'a> Survey<'a> {
         }
     }
 
-    /// Adds the members of the ancestors in which this member has taken over a URL. A rehearsal
-    /// runs at other URLs, and so never queries its source.
+    /// Adds the members of those ancestors in which this member has taken over a URL. A rehearsal
+    /// of a restore runs at other URLs, and so never queries its source.
     pub(crate) fn add_replaced_members(&mut self, source: &Source) {
         let own_urls = own_urls(self.config);
 
@@ -95,7 +98,9 @@ impl<'a> Survey<'a> {
             round.insert(name.clone(), Err(PeerError::silent(&urls.join(","), "no response")));
             pending.push(async move {
                 let origin = self.origin.as_ref();
-                (name, protocol::query(self.dialer, self.config, urls, sender, origin).await)
+                let response =
+                    protocol::query(self.dialer, self.config, urls, sender, origin).await;
+                (name, response)
             });
         }
 
@@ -127,20 +132,20 @@ impl<'a> Survey<'a> {
     pub(crate) async fn complete(&self, own: Directory, round: &Round) -> Situation {
         let mut situation = self.situation(own, round);
 
-        let probes =
-            situation.peers.iter_mut().zip(round.values()).map(async |(peer, response)| {
-                if let Err(error @ PeerError { failure: Failure::Refused | Failure::Etcd, .. }) =
-                    response
-                {
-                    peer.directory = self.probe(error).await;
-                }
-            });
+        let peers = situation.peers.iter_mut().zip(round.values());
+        let probes = peers.map(async |(peer, response)| {
+            if let Err(error) = response
+                && matches!(error.failure, Failure::Refused | Failure::Etcd)
+            {
+                peer.directory = self.probe(error).await;
+            }
+        });
         join_all(probes).await;
 
         situation
     }
 
-    /// What a round shows.
+    /// The situation that the responses of a round show.
     pub(crate) fn situation(&self, own: Directory, round: &Round) -> Situation {
         let config = self.config;
         let mut server = Server::new(&config.name, &own_urls(config), own);
@@ -174,7 +179,7 @@ impl<'a> Survey<'a> {
 
         let mut peer = Server::new(name, &self.targets[name], directory);
         peer.is_listed = self.config.initial_cluster.contains_key(name);
-        if let Some(details) = response.as_ref().ok().and_then(|report| report.details.as_ref()) {
+        if let Ok(Report { details: Some(details), .. }) = response {
             peer.data_dir = Some(details.data_dir.clone());
             peer.wal_dir.clone_from(&details.wal_dir);
         }
@@ -184,7 +189,7 @@ impl<'a> Survey<'a> {
     fn directory(&self, report: &Report) -> Directory {
         let Some(mut data) = data_of(report) else { return Directory::Empty { member: report.id } };
 
-        // A peer may still take this member for its leader, although it has just failed.
+        // A peer may still take this member for its leader, although this member has just failed.
         let leader = report.cluster().map_or(0, |cluster| cluster.leader);
         let own_urls = own_urls(self.config);
         let is_own = |member: &advice::Member| member.id == leader && member.is_at(&own_urls);
@@ -196,8 +201,8 @@ impl<'a> Survey<'a> {
         Directory::Data(data)
     }
 
-    /// Asks a server that sends no report for its members, and whether it has a leader. The latter
-    /// follows from a request that needs a linearizable read.
+    /// Asks a server that sends no report for its members, and whether it has a leader. The server
+    /// has a leader if it responds to a request that needs a linearizable read.
     async fn probe(&self, error: &PeerError) -> Directory {
         let get = async |path| {
             let response = self.dialer.get_with_cluster(&error.url, path);
@@ -208,14 +213,15 @@ impl<'a> Survey<'a> {
         let (members, barrier) = join(get("/members"), get("/downgrade/enabled")).await;
         let has_leader = barrier.is_some();
 
-        // With etcd's states, members need not have the same token.
-        let is_mistake = error.failure == Failure::Refused && self.config.auto_mode().is_some();
-        let members = members.filter(|_| !is_mistake).and_then(|(json, cluster)| {
-            Some((serde_json::from_slice::<Vec<Member>>(&json).ok()?, cluster))
-        });
-        let Some((members, cluster)) = members else {
-            return Directory::Refused { cause: error.to_string(), has_leader };
-        };
+        let refused = || Directory::Refused { cause: error.to_string(), has_leader };
+
+        // A refusal is a mistake in the flags only with `auto` and `join`. With `new` and
+        // `existing`, members need not have the same token.
+        if error.failure == Failure::Refused && self.config.auto_mode().is_some() {
+            return refused();
+        }
+        let Some((json, cluster)) = members else { return refused() };
+        let Ok(members) = serde_json::from_slice::<Vec<Member>>(&json) else { return refused() };
 
         let at_url = members.iter().find(|member| member.peer_urls.contains(&error.url));
         let mut data = Data::default();
@@ -229,7 +235,7 @@ impl<'a> Survey<'a> {
     }
 }
 
-/// The peer URLs of this member, in its list and as it advertises them.
+/// The peer URLs of this member in `--initial-cluster`, or the advertised URLs if it is not listed.
 pub(crate) fn own_urls(config: &MemberConfig) -> Vec<String> {
     config.initial_cluster.get(&config.name).unwrap_or(&config.advertise_peer_urls).clone()
 }
@@ -240,7 +246,7 @@ pub(crate) fn absolute(path: &Path) -> String {
     path.to_string_lossy().trim_end_matches('/').to_owned()
 }
 
-/// What a report says about the data. `None`: the server is empty.
+/// What a report says about the server's data, or `None` if the server is empty.
 pub(crate) fn data_of(report: &Report) -> Option<Data> {
     let cluster = report.cluster()?;
 

@@ -1,8 +1,8 @@
-//! Tells a gRPC channel from an HTTP/2 client that only wants one response.
+//! Distinguishes a gRPC channel from an HTTP/2 client that only wants one response.
 //!
 //! A channel waits for the server's SETTINGS, and then counts the member as ready. Probes send
 //! their request right after the preface (RFC 9113, section 3.4), and `norn-client` sends a PING.
-//! It fails over by itself when a member rejects a call.
+//! That client fails over by itself when a member rejects a call.
 
 use std::time::Duration;
 
@@ -36,13 +36,16 @@ pub(super) async fn sends_request_first(
     time::timeout(REQUEST_TIMEOUT, request).await.unwrap_or(false)
 }
 
+/// Whether a HEADERS or PING frame follows the preface. A frame begins with three bytes of length,
+/// and its type.
 fn has_request(bytes: &[u8]) -> bool {
     let mut at = PREFACE_BYTES;
-    while let Some([a, b, c, kind, ..]) = bytes.get(at..) {
+    while let Some([len_high, len_middle, len_low, kind, ..]) = bytes.get(at..) {
         if matches!(*kind, HEADERS_FRAME | PING_FRAME) {
             return true;
         }
-        at += FRAME_HEADER_BYTES + u32::from_be_bytes([0, *a, *b, *c]) as usize;
+        at +=
+            FRAME_HEADER_BYTES + u32::from_be_bytes([0, *len_high, *len_middle, *len_low]) as usize;
     }
     false
 }

@@ -30,9 +30,7 @@ use self::counted::{CancelOnDrop, MeteredStream};
 use self::framing::MessageReader;
 use self::request_stream::MessageSource;
 pub use self::request_stream::RequestStream;
-use crate::client_api::auth::{
-    Caller, ExpiringToken, Rpc, credentials, passwords, stream_credentials, token,
-};
+use crate::client_api::auth::{Caller, ExpiringToken, Rpc, credentials, passwords, token};
 use crate::connections::compression::{Compression, FromHeaders as _};
 use crate::connections::grpc_deadline::Deadline;
 use crate::connections::grpc_methods::{GrpcMethod, METHODS, Route};
@@ -42,7 +40,7 @@ use crate::connections::reply::{Body, Status};
 use crate::connections::tls::TlsPeerIdentity;
 use crate::connections::traffic::RemoteAddress;
 use crate::connections::{grpc_head, grpc_timeout};
-use crate::event_loop::{Core, UnaryResponder, UnaryResponse};
+use crate::event_loop::{CallContext, Core, UnaryResponder, UnaryResponse};
 use crate::telemetry::metrics::{CLIENT_API_VERSION, StartedCall};
 // The alias makes `tokio::select!` work with the simulation's runtime, too.
 use crate::platform::runtime as tokio;
@@ -72,60 +70,83 @@ pub fn accept(
     respond: Responder,
 ) {
     if core.is_removed() {
-        return refuse_stream_after_goaway(respond);
+        refuse_stream_after_goaway(respond);
+        return;
     }
+
     let http2_stream::Request { head, body } = request;
     let head = &*head;
     if let Err(invalid) = grpc_head::check(head) {
-        return invalid.send(respond);
+        invalid.send(respond);
+        return;
     }
     let deadline = match grpc_timeout::read(head) {
-        Ok(Some(Duration::ZERO)) => return send_status(respond, &Error::DeadlineExceeded.into()),
+        Ok(Some(Duration::ZERO)) => {
+            send_status(respond, &Error::DeadlineExceeded.into());
+            return;
+        }
         Ok(deadline) => deadline,
-        Err(status) => return grpc_head::InvalidHead::malformed(status).send(respond),
+        Err(status) => {
+            grpc_head::InvalidHead::malformed(status).send(respond);
+            return;
+        }
     };
-    if let Some(own) = extensions::Extension::at(head.path()) {
+
+    // Norn's own methods have no route, and are not counted in etcd's metrics.
+    if let Some(extension) = extensions::Extension::at(head.path()) {
         let caller = Caller { core: Rc::clone(core), by: credentials(core, head, extensions) };
         match Compression::of(head) {
             Ok(compression) => {
                 let frames = MessageReader::new(core, compression);
-                tokio::task::spawn_local(own.serve(caller, frames, body, deadline, respond));
+                tokio::task::spawn_local(extension.serve(caller, frames, body, deadline, respond));
             }
             Err(status) => send_status(respond, &status),
         }
         return;
     }
-    let at = match route(&String::from_utf8_lossy(head.path())) {
-        Ok(at) => at,
-        Err(status) => return send_status(respond, &status),
-    };
-    let call = match start_call(core, at, head) {
-        Ok(call) => call,
-        Err((call, status)) => {
-            return UnaryResponder { respond, call }.finish(&core.grpc_metrics, Err(status));
+
+    let route_index = match route(&String::from_utf8_lossy(head.path())) {
+        Ok(route_index) => route_index,
+        Err(status) => {
+            send_status(respond, &status);
+            return;
         }
     };
+    let call = match start_call(core, route_index, head) {
+        Ok(call) => call,
+        Err((call, status)) => {
+            UnaryResponder { respond, call }.finish(&core.grpc_metrics, Err(status));
+            return;
+        }
+    };
+
     let needs_leader = head.value(HAS_LEADER.as_str()) == Some(b"true");
     let response = UnaryResponder { respond, call };
     if needs_leader && !core.with_node(|node| node.has_leader()) {
-        return response.finish(&core.grpc_metrics, Err(Error::NoLeader.into()));
+        response.finish(&core.grpc_metrics, Err(Error::NoLeader.into()));
+        return;
     }
+
     let compression = match Compression::of(head) {
         Ok(compression) => compression,
-        Err(status) => return response.finish(&core.grpc_metrics, Err(status)),
+        Err(status) => {
+            response.finish(&core.grpc_metrics, Err(status));
+            return;
+        }
     };
+
     let source = MessageSource::Client { frames: MessageReader::new(core, compression), body };
-    let stream_request = request_stream(core, at, source, head, extensions);
-    match METHODS[at].route {
+    let stream_request = request_stream(core, route_index, source, head, extensions);
+    match METHODS[route_index].route {
         Route::Unary(method) if core.response_reservation(method, &[]).is_none() => {
-            let GrpcMethod { service, name, .. } = METHODS[at];
+            let GrpcMethod { service, name, .. } = METHODS[route_index];
             let telemetry = core.telemetry();
-            let span = telemetry.and_then(|t| t.sample(head, (service, name)));
+            let span = telemetry.and_then(|tracer| tracer.sample(head, (service, name)));
             serve_unary(method, stream_request, deadline, response, span);
         }
         _ => {
             let stream_request =
-                RequestStream { span: sample_call(core, at, head), ..stream_request };
+                RequestStream { span: sample_call(core, route_index, head), ..stream_request };
             let served = serve_in_task(stream_request, response, needs_leader, deadline);
             tokio::task::spawn_local(served);
         }
@@ -140,20 +161,18 @@ fn request_stream(
     headers: &impl Metadata,
     extensions: &Extensions,
 ) -> RequestStream {
-    let (by, expiring) = match METHODS[route].route {
-        Route::Watch | Route::KeepAlive => (
-            stream_credentials(core, headers, extensions),
-            ExpiringToken::from_metadata(core, headers),
-        ),
-        _ => (credentials(core, headers, extensions), None),
+    let caller = Caller { core: Rc::clone(core), by: credentials(core, headers, extensions) };
+    let expiring = match METHODS[route].route {
+        Route::Watch | Route::KeepAlive => ExpiringToken::from_metadata(core, headers),
+        _ => None,
     };
-    let caller = Caller { core: Rc::clone(core), by };
     let remote = RemoteAddress::of(extensions);
     let certificate = TlsPeerIdentity::common_name_of(extensions);
     let forwarded_token = match METHODS[route].route {
         Route::Promote => token(headers).map(Box::from),
         _ => None,
     };
+
     RequestStream {
         caller,
         route,
@@ -172,7 +191,9 @@ fn request_stream(
 fn sample_call(core: &Core, route: usize, headers: &impl Metadata) -> Option<CallSpan> {
     let tracer = core.telemetry()?;
     let GrpcMethod { service, name, .. } = METHODS[route];
-    Some(CallSpan::new(tracer, tracer.sample(headers, (service, name))?))
+    let sampled = tracer.sample(headers, (service, name))?;
+
+    Some(CallSpan::new(tracer, sampled))
 }
 
 /// Records the status of a call in its span. A stream gets its status when it ends.
@@ -188,36 +209,38 @@ fn end_span(span: Option<&CallSpan>, result: &Result<Reply, Status>) {
 /// are rejected first.
 fn start_call(
     core: &Core,
-    at: usize,
+    route_index: usize,
     headers: &impl Metadata,
 ) -> Result<StartedCall, (StartedCall, Status)> {
     let mut metrics = core.grpc_metrics.borrow_mut();
-    let call = metrics.record_started(at);
-    if !is_allowed_on_learner(at) && core.with_node(|node| node.is_learner()) {
+    let call = metrics.record_started(route_index);
+    if !is_allowed_on_learner(route_index) && core.with_node(|node| node.is_learner()) {
         return Err((call, Error::NotSupportedForLearner.into()));
     }
+
     let version = match headers.value(CLIENT_API_VERSION) {
         None => "unknown",
         Some(bytes) => {
             std::str::from_utf8(bytes).map_err(|_| (call, Error::InvalidClientApiVersion.into()))?
         }
     };
-    metrics.record_client_version(!METHODS[at].is_unary(), version);
+    metrics.record_client_version(!METHODS[route_index].is_unary(), version);
     Ok(call)
 }
 
 /// Whether a learner serves this method. The node checks that a range is serializable.
-fn is_allowed_on_learner(at: usize) -> bool {
+fn is_allowed_on_learner(route_index: usize) -> bool {
     matches!(
-        (METHODS[at].service, METHODS[at].name),
+        (METHODS[route_index].service, METHODS[route_index].name),
         ("etcdserverpb.KV", "Range") | ("etcdserverpb.Maintenance", "Status" | "Snapshot")
     )
 }
 
-/// Index in `ROUTES` for a path.
+/// The index in [`METHODS`] of the method that a path names.
 pub fn route(path: &str) -> Result<usize, Status> {
     let path = path.strip_prefix('/').unwrap_or_default();
     let (service, method) = path.split_once('/').unwrap_or((path, ""));
+
     let known = METHODS.iter().position(|known| known.name == method && known.service == service);
     known.ok_or_else(|| {
         let knows_service = METHODS.iter().any(|known| known.service == service);
@@ -230,33 +253,34 @@ pub fn route(path: &str) -> Result<usize, Status> {
     })
 }
 
+/// Submits a plain unary request to the node. It needs a task only if its message is late.
 fn serve_unary(
     method: Method,
     mut stream_request: RequestStream,
-    deadline: Option<Duration>,
+    timeout: Option<Duration>,
     response: UnaryResponder,
     span: Option<spans::SampledRequest>,
 ) {
+    let submit = move |rpc: Rpc, message, timeout, response| {
+        let deadline = rpc.core.deadline_after(timeout);
+        let context = CallContext { deadline, span: span.map(Box::new), ..rpc.context };
+        rpc.core.submit_in(context, method, message, response);
+    };
+
     // The message usually arrives together with the headers.
     match stream_request.poll_unary(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(Ok(message)) => {
-            let Rpc { core, context } = stream_request.into_rpc();
-            core.submit_in(context, method, message, deadline, response, span);
-        }
+        Poll::Ready(Ok(message)) => submit(stream_request.into_rpc(), message, timeout, response),
         Poll::Ready(Err(status)) => {
             response.finish(&stream_request.caller.grpc_metrics, Err(status));
         }
         Poll::Pending => {
-            let deadline = Deadline::after(deadline);
+            let deadline = Deadline::after(timeout);
             tokio::task::spawn_local(async move {
                 let message = deadline.run(poll_fn(|cx| stream_request.poll_unary(cx))).await;
-                let deadline = deadline.remaining();
-                let Rpc { core, context } = stream_request.into_rpc();
+                let rpc = stream_request.into_rpc();
                 match message {
-                    Ok(message) => {
-                        core.submit_in(context, method, message, deadline, response, span);
-                    }
-                    Err(status) => response.finish(&core.grpc_metrics, Err(status)),
+                    Ok(message) => submit(rpc, message, deadline.remaining(), response),
+                    Err(status) => response.finish(&rpc.core.grpc_metrics, Err(status)),
                 }
             });
         }
@@ -273,14 +297,17 @@ async fn serve_in_task(
     let UnaryResponder { mut respond, call } = response;
     let core = Rc::clone(&stream_request.caller.core);
     let span = stream_request.span.clone();
+
     let deadline = Deadline::after(deadline);
     let served = deadline.run(dispatch(stream_request, needs_leader));
     let result = tokio::select! {
         result = served => result,
         () = http2_stream::cancelled(&mut respond) => {
-            return core.grpc_metrics.borrow_mut().record_handled(call, Code::Canceled as u8);
+            core.grpc_metrics.borrow_mut().record_handled(call, Code::Canceled as u8);
+            return;
         }
     };
+
     end_span(span.as_ref(), &result);
     match result {
         Ok(Reply::Message(message)) => {
@@ -288,7 +315,8 @@ async fn serve_in_task(
         }
         Ok(Reply::Stream(body)) => {
             let body = MeteredStream::body(core, call, deadline.limit(body), span);
-            // This task has the size of the largest call, and a stream may last for months.
+            // The stream gets a task of its own, because it may last for months, and this task's
+            // future is as large as that of the largest call.
             tokio::task::spawn_local(deadline.send(respond, body));
         }
         Err(status) => UnaryResponder { respond, call }.finish(&core.grpc_metrics, Err(status)),
@@ -305,23 +333,30 @@ async fn dispatch(mut stream_request: RequestStream, needs_leader: bool) -> Resu
     let route = METHODS[stream_request.route].route;
     match route {
         Route::Watch => {
-            return Ok(stream_request.attribute_stream(|r| streams::watch(r, needs_leader)));
+            return Ok(
+                stream_request.attribute_stream(|requests| streams::watch(requests, needs_leader))
+            );
         }
         Route::KeepAlive => {
-            return Ok(stream_request.attribute_stream(|r| streams::keep_alive(r, needs_leader)));
+            return Ok(stream_request
+                .attribute_stream(|requests| streams::keep_alive(requests, needs_leader)));
         }
         _ => {}
     }
+
     let message = poll_fn(|cx| stream_request.poll_unary(cx)).await?;
     let _span = stream_request.span.as_ref().map(|span| span.operation(&message));
+
     let RequestStream { caller, remote, route: at, .. } = &stream_request;
     let began = Instant::now();
     let request_bytes = message.len();
-    // A lock or a campaign may wait for long, and must not keep the memory of its request.
+    // A lock or a campaign may wait for a long time, and must not keep the memory of its request.
     let kept = if matches!(route, Route::Recipe(_)) { Bytes::new() } else { message.clone() };
     let result = serve_message(&stream_request, route, message).await;
     let result = result.map(|reply| stream_request.attribute_reply(kept, reply));
-    // The node's turn logs a plain request. A stream, like a contended lock, is expected to last.
+
+    // A plain request that is slow is logged by the node's turn. Streams and recipes, such as a
+    // contended lock, are expected to last. The remaining calls are logged here.
     if METHODS[*at].is_unary() && !matches!(route, Route::Unary(_) | Route::Recipe(_)) {
         let response_bytes = match &result {
             Ok(Reply::Message(response)) => Some(response.len()),
@@ -349,11 +384,13 @@ async fn serve_message(
         Route::TimeToLive => rpc.response_reservation(Method::LeaseTimeToLive, &message),
         _ => None,
     };
-    // The response is charged in its place as soon as it is returned.
+
+    // The reservation lasts until the response is returned, which is then charged instead.
     let _reserved = match response_bytes {
         Some(bytes) => Some(Arc::clone(&request.client().account).promise_response(bytes).await),
         None => None,
     };
+
     Ok(match route {
         Route::Unary(method) if request.accepts_parts => {
             match rpc.call_streamed(rpc.context.clone(), method, message).await? {
@@ -364,19 +401,19 @@ async fn serve_message(
         Route::Unary(method) => Reply::Message(rpc.call(method, message).await?),
         Route::TimeToLive => Reply::Message(leader_calls::time_to_live(rpc, message).await?),
         Route::Downgrade => Reply::Message(leader_calls::downgrade(rpc, message).await?),
-        Route::Promote => Reply::Message(
-            leader_calls::promote(rpc, message, request.forwarded_token.as_deref()).await?,
-        ),
+        Route::Promote => {
+            let token = request.forwarded_token.as_deref();
+            Reply::Message(leader_calls::promote(rpc, message, token).await?)
+        }
         Route::HealthCheck => Reply::Message(health::check(message)?),
         Route::HealthList => Reply::Message(Bytes::from_static(health::LIST)),
         Route::Recipe(recipe) => {
             Reply::Message(locks_and_elections::run(rpc, recipe, message).await?)
         }
-        Route::Observe => Reply::Stream(locks_and_elections::observer::observe(
-            &request.client().account,
-            rpc,
-            message,
-        )?),
+        Route::Observe => {
+            let account = &request.client().account;
+            Reply::Stream(locks_and_elections::observer::observe(account, rpc, message)?)
+        }
         Route::HealthWatch => Reply::Stream(health::watch(&rpc.core, message)?),
         Route::RangeStream => Reply::Stream(streams::range(rpc, message).await?),
         Route::Snapshot => {
@@ -415,13 +452,13 @@ pub async fn call(
 /// The client of a call that did not arrive over gRPC.
 pub(crate) struct InProcessCaller {
     pub(crate) remote: Option<SocketAddr>,
-    /// The CommonName of its certificate. It is reported, and is not a credential.
+    /// The CommonName of the client's certificate. It is reported, and is not a credential.
     pub(crate) certificate: Option<Arc<str>>,
-    /// Whether it takes gRPC frames that are divided into body parts in any way. A long response of
-    /// a unary call is then a [`Reply::Stream`].
+    /// Whether the client accepts gRPC frames that are divided into body parts in any way. A large
+    /// response of a unary call is then a [`Reply::Stream`].
     pub(crate) accepts_parts: bool,
-    /// Whether it must see each response of a stream as a whole before it passes any of it on. A
-    /// response is then either within one body part, or follows its preview.
+    /// Whether the client must see each response of a stream as a whole before it passes any of it
+    /// on. A response is then either within one body part, or follows its preview.
     pub(crate) needs_previews: bool,
 }
 
@@ -441,6 +478,7 @@ pub(crate) async fn call_from(
             return Err(status);
         }
     };
+
     let stream_request =
         request_stream(core, at, MessageSource::Channel(messages), headers, &Extensions::new());
     let span = sample_call(core, at, headers);
@@ -453,6 +491,7 @@ pub(crate) async fn call_from(
         span: span.clone(),
         ..stream_request
     };
+
     let deadline = Deadline::after(deadline);
     let served = async {
         if needs_leader && !core.with_node(|node| node.has_leader()) {
@@ -460,10 +499,12 @@ pub(crate) async fn call_from(
         }
         deadline.run(dispatch(stream_request, needs_leader)).await
     };
+
     // The gateway drops this future when its client disconnects.
     let pending = CancelOnDrop::new(core, call);
     let result = served.await;
     pending.disarm();
+
     end_span(span.as_ref(), &result);
     let mut metrics = core.grpc_metrics.borrow_mut();
     match &result {
@@ -475,6 +516,7 @@ pub(crate) async fn call_from(
         Err(status) => metrics.record_handled(call, status.code),
     }
     drop(metrics);
+
     Ok(match result? {
         Reply::Stream(body) => {
             Reply::Stream(MeteredStream::body(Rc::clone(core), call, deadline.limit(body), span))

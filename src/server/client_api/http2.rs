@@ -16,6 +16,7 @@ use norn_grpc::keepalive::KeepaliveConfig;
 use norn_grpc::{Connection, Limits, Reason, Time};
 use norn_knobs::Knob;
 
+use super::eager_client;
 use crate::admission::fair_queue::Client;
 use crate::client_api::grpc;
 use crate::client_api::http::routes;
@@ -28,7 +29,6 @@ use crate::connections::tls::{MaybeTlsStream, TlsPeerIdentity};
 use crate::connections::traffic::{ListenerKind, RemoteAddress};
 use crate::event_loop::Core;
 // The alias makes tokio's macros work with the simulation's runtime, too.
-use super::eager_client;
 use crate::platform::runtime as tokio;
 use crate::platform::runtime;
 use crate::platform::runtime::sync::watch;
@@ -81,8 +81,8 @@ impl Http2Limits {
 /// Serves a connection until either side closes it. `read` holds the bytes read to detect the
 /// protocol. `tls_peer` is the peer's identity, if the connection uses TLS.
 ///
-/// Where etcd serves gRPC and HTTP on one port with TLS, Go's HTTP server has the connection, and
-/// that one allows any number of pings.
+/// With TLS on a port for both gRPC and HTTP, any number of pings is allowed. In etcd, Go's HTTP
+/// server has such a connection, and it does not limit pings.
 pub async fn serve_connection(
     core: Rc<Core>,
     (mut wire, mut read): (MaybeTlsStream, Vec<u8>),
@@ -94,10 +94,12 @@ pub async fn serve_connection(
     if core.closes_channels() && !eager_client::sends_request_first(&mut wire, &mut read).await {
         return;
     }
+
     let mut limits = Http2Limits::from(&**config);
     if tls_peer.is_some() && serves == ListenerKind::GrpcAndHttp {
         limits.keepalive_min = Duration::ZERO;
     }
+
     let mut extensions = Extensions::new();
     if let Some(tls_peer) = tls_peer {
         extensions.insert(tls_peer);
@@ -105,18 +107,22 @@ pub async fn serve_connection(
     if let Some(address) = wire.remote_address() {
         extensions.insert(RemoteAddress(address));
     }
+
     let client = core.connect_client(wire.remote_address());
-    let server = Rc::clone(&core);
+    let accepting_core = Rc::clone(&core);
     let config = Rc::clone(config);
-    let accept = move |request, respond| accept(&server, &config, request, &extensions, respond);
-    let served = Some(Rc::clone(&client));
+    let accept =
+        move |request, respond| accept(&accepting_core, &config, request, &extensions, respond);
+    let budgeted_client = Some(Rc::clone(&client));
+
     let stop = async {
         runtime::select! {
             _ = stop.wait_for(|stop| *stop) => {}
             () = core.wait_until_channel_closes(client.remote) => {}
         }
     };
-    serve_client((wire, read), limits, stop, core.threads(), Rc::new(accept), served).await;
+    serve_client((wire, read), limits, stop, core.threads(), Rc::new(accept), budgeted_client)
+        .await;
 }
 
 /// A connection whose requests are served on this thread.
@@ -178,19 +184,23 @@ async fn serve_client(
     let limits = client.as_ref().map_or(limits, |client| client.account.initial_limits(limits));
     let link = ConnectionHandle::for_client(Connection::new(limits, Time::ZERO), client);
     link.with(|connection| connection.receive(&read, Time::ZERO));
+
     let served = async {
         let owner = LocalConnection { link: &link, accept: &accept, threads, seen: Cell::new(0) };
-        while let (DriveOutcome::CalledAway, Some(threads)) =
-            (drive_metered(&owner, &mut wire, began, link.account()).await, threads)
-        {
+        // The connection may move to an I/O thread and back any number of times.
+        loop {
+            let outcome = drive_metered(&owner, &mut wire, began, link.account()).await;
+            let (DriveOutcome::CalledAway, Some(threads)) = (outcome, threads) else { return };
+
             let moving = threads.migrate(&link, wire, began, Rc::clone(&accept));
             let Some(back) = moving.await else { return };
             wire = back;
-            // If it cannot be registered with this thread's reactor, its previous thread keeps
-            // delivering its readiness events.
+            // If the socket cannot be registered with this thread's reactor, its previous thread
+            // keeps delivering its readiness events.
             let _ = wire.register_here();
         }
     };
+
     let mut served = pin!(served);
     let mut stopped = pin!(stop);
     let mut is_shutting_down = false;
@@ -202,6 +212,7 @@ async fn serve_client(
         served.as_mut().poll(cx)
     })
     .await;
+
     link.close();
 }
 
@@ -213,12 +224,16 @@ fn accept(
     mut respond: Responder,
 ) {
     if grpc::has_grpc_content_type(&*request.head) {
-        return grpc::accept(core, request, extensions, respond);
+        grpc::accept(core, request, extensions, respond);
+        return;
     }
+
     let Some(mut request) = request.into_http() else {
-        return respond.reset(Reason::ProtocolError);
+        respond.reset(Reason::ProtocolError);
+        return;
     };
     *request.extensions_mut() = extensions.clone();
+
     let core = Rc::clone(core);
     let config = Rc::clone(config);
     tokio::task::spawn_local(async move {

@@ -23,7 +23,7 @@ pub struct LocalClientRuntime {
 }
 
 impl LocalClientRuntime {
-    /// `seed` starts the random numbers. Each client needs another one.
+    /// Creates a runtime whose random numbers start from `seed`. Each client needs its own seed.
     pub fn new(seed: u64) -> LocalClientRuntime {
         LocalClientRuntime { began: Instant::now(), rng_state: Mutex::new(seed) }
     }

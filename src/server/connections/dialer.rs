@@ -43,6 +43,8 @@ pub struct Dialer {
 }
 
 impl Dialer {
+    /// Creates a dialer with these TLS options.
+    ///
     /// # Errors
     /// See [`PeerTlsConnector::from_options`].
     pub fn from_options(options: &tls::Options) -> Result<Dialer, tls::SetupError> {
@@ -77,6 +79,8 @@ impl Dialer {
         Dialer { tls, links, local: self.local, connect_timeout: Some(connect_timeout) }
     }
 
+    /// Connects to a member, with TLS if its URL asks for that.
+    ///
     /// # Errors
     /// The member cannot be reached, or one side does not trust the other's certificate.
     pub async fn dial(&self, url: &str) -> Result<MaybeTlsStream, DialError> {
@@ -100,10 +104,10 @@ impl Dialer {
 
             let stream = connect.await?;
             stream.set_nodelay(true)?;
-            match tls::is_tls_url(url) {
-                true => Ok(self.tls.connect(&without_zone(host(url)), stream).await?),
-                false => Ok(MaybeTlsStream::plain(stream)),
+            if !tls::is_tls_url(url) {
+                return Ok(MaybeTlsStream::plain(stream));
             }
+            Ok(self.tls.connect(&without_zone(host(url)), stream).await?)
         };
 
         time::timeout(DIAL_TIMEOUT, dialled).await.map_err(timed_out)?
@@ -116,16 +120,19 @@ impl Dialer {
         B::Data: Send,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        let (sender, connection) = http1::handshake(TokioIo::new(self.dial(url).await?)).await?;
+        let stream = self.dial(url).await?;
+        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+
         let links = Arc::clone(&self.links);
         let url = url.to_owned();
         task::spawn_local(async move {
-            // The user of the connection sees its end.
+            // The error is ignored here, because the user of the connection sees it too.
             runtime::select! {
                 _ = connection => {}
                 () = links.until_cut(&url) => {}
             }
         });
+
         Ok(sender)
     }
 
@@ -141,7 +148,8 @@ impl Dialer {
     }
 
     pub async fn get(&self, url: &str, path: &str) -> Result<(u16, Bytes), DialError> {
-        self.get_with_cluster(url, path).await.map(|(status, body, _)| (status, body))
+        let (status, body, _) = self.get_with_cluster(url, path).await?;
+        Ok((status, body))
     }
 
     /// Like [`get`](Self::get), but also returns the responder's cluster id.

@@ -111,6 +111,7 @@ impl GrpcClient {
         if keepalive.without_calls {
             options = options.keep_alive_always();
         }
+
         let client = options.client()?;
         let filter = EndpointFilter::default();
         let failures = LogThrottle::default();
@@ -149,14 +150,17 @@ impl GrpcClient {
         })
     }
 
-    /// Sends new calls to other members than these. Their calls in flight are retried if that is
-    /// safe. The others, and their streams, end with `Unavailable`.
+    /// Sends new calls to other members than those at `urls`. Calls in flight at these members are
+    /// retried if that is safe. Their other calls, and their streams, end with `Unavailable`.
     pub fn avoid(&self, urls: &[String]) {
         let mut allowed = self.endpoints();
         allowed.retain(|url| !urls.contains(url));
-        // Without a quorum, any member still serves watches and serializable reads.
+        // The filter is dropped if it would exclude all members: without a quorum, any member still
+        // serves watches and serializable reads.
         let has_choice = (1..self.endpoint_count()).contains(&allowed.len());
-        if self.filter.allow(has_choice.then_some(allowed)) && has_choice {
+
+        let has_changed = self.filter.allow(has_choice.then_some(allowed));
+        if has_changed && has_choice {
             let text = "avoiding members that have no leader or do not respond";
             self.log.warn(text, &[("endpoints", (&urls.join(",")).into())]);
         }
@@ -169,8 +173,12 @@ impl GrpcClient {
     /// The URL of the member for the next HTTP request, chosen round-robin.
     pub fn next_url(&self) -> String {
         let client = self.client.borrow();
-        self.next_endpoint.set(self.next_endpoint.get().wrapping_add(1));
-        client.endpoints()[self.next_endpoint.get() % client.endpoints().len()].clone()
+
+        let next = self.next_endpoint.get().wrapping_add(1);
+        self.next_endpoint.set(next);
+
+        let endpoints = client.endpoints();
+        endpoints[next % endpoints.len()].clone()
     }
 
     /// Sends the next call to another member.
@@ -222,6 +230,7 @@ impl GrpcClient {
             // etcd clients match on this message, and then retry writes too.
             return Status::new(Code::Unavailable, NOT_SENT);
         }
+
         match error.status() {
             Some(status) => Status { code: status.code as u8, message: status.message.clone() },
             None => Status::new(Code::Internal, error.to_string()),
@@ -231,8 +240,9 @@ impl GrpcClient {
 
 /// Converts our TLS options into those of the client library.
 pub fn client_tls(options: &tls::Options) -> Tls {
-    let own = if options.dialling.is_empty() { &options.own } else { &options.dialling };
-    let tls = Tls::new().ca_file(&options.trusted_ca_file).certificate(&own.cert, &own.key);
+    let key_pair = if options.dialling.is_empty() { &options.own } else { &options.dialling };
+    let tls =
+        Tls::new().ca_file(&options.trusted_ca_file).certificate(&key_pair.cert, &key_pair.key);
     if options.trusts_everybody { tls.insecure_skip_verify() } else { tls }
 }
 

@@ -48,6 +48,7 @@ impl Deadline {
         if self.0.is_none() {
             return body;
         }
+
         let mut open = Some((body, Box::pin(self.exceeded_by(DEADLINE_GRACE))));
         Body::from_stream(poll_fn(move |cx| {
             let Some((body, exceeded)) = &mut open else { return Poll::Ready(None) };

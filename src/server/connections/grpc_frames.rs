@@ -16,7 +16,8 @@ use crate::connections::reply::Status;
 /// Bytes of a message that are read without a reservation. They fit into a throttled window, and a
 /// client that sends only a prefix holds nothing.
 const UNRESERVED_BYTES: Knob<usize> = Knob::new(1 << 10, 16..=500);
-/// The same for a compressed message: a lease renewal, which must not wait.
+/// The length up to which a compressed message needs no reservation for its expansion. It covers a
+/// lease renewal, which must not wait.
 const UNRESERVED_GZIP_BYTES: usize = 48;
 /// The highest compression ratio of DEFLATE. The length in a gzip trailer may be false.
 const GZIP_RATIO_MAX: usize = 1_032;
@@ -42,10 +43,12 @@ impl MessageReader {
             {
                 self.0.reserve();
             }
+
             if let Some(next) = self.0.next_message().transpose() {
                 let charged = next.map(|message| body.charge_message(message));
                 return Poll::Ready(Some(charged.map_err(Status::from)));
             }
+
             match ready!(body.poll_data(cx)) {
                 Some(data) => self.0.push(data.map_err(cancelled)?),
                 None => return Poll::Ready(None),
@@ -59,11 +62,16 @@ impl MessageReader {
         let buffered = self.0.buffered();
         let bytes_max = self.0.bytes_max();
         let len = self.0.next_len().filter(|len| *len <= bytes_max)?;
+
         let missing = (PREFIX_BYTES + len).saturating_sub(buffered.len());
-        match missing {
-            1.. => (buffered.len() >= UNRESERVED_BYTES.get()).then_some((len, missing)),
-            0 if buffered[0] == 0 || len <= UNRESERVED_GZIP_BYTES => Some((len, 0)),
-            0 => Some((bytes_max.min(len * GZIP_RATIO_MAX), 0)),
+        if missing > 0 {
+            return (buffered.len() >= UNRESERVED_BYTES.get()).then_some((len, missing));
         }
+
+        let is_compressed = buffered[0] != 0;
+        if is_compressed && len > UNRESERVED_GZIP_BYTES {
+            return Some((bytes_max.min(len * GZIP_RATIO_MAX), 0));
+        }
+        Some((len, 0))
     }
 }

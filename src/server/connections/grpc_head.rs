@@ -34,6 +34,7 @@ pub fn check(head: &RequestHead) -> Result<(), InvalidHead> {
         let status = Status::new(Code::InvalidArgument, text);
         return Err(InvalidHead { http_status: StatusCode::UNSUPPORTED_MEDIA_TYPE, status });
     }
+
     if head.method() != b"POST" {
         let method = quote(head.method());
         let text = format!("Received a HEADERS frame with :method {method} which should be POST");

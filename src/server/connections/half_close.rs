@@ -38,13 +38,16 @@ pub(crate) struct Probes(Rc<Cell<Phase>>);
 pub(crate) struct Probe(Rc<Cell<Phase>>);
 
 impl Probes {
-    /// A probe is a request that changes nothing, and whose handler needs no more input.
+    /// Notes that a request has arrived. Returns a guard if it is a probe: a request that changes
+    /// nothing, and whose handler needs no more input.
     pub(crate) fn begin(&self, request: &Request<impl http_body::Body>) -> Option<Probe> {
         let is_probe = request.method().is_safe() && request.body().is_end_stream();
-        is_probe.then(|| {
-            self.0.set(Phase::Handling);
-            Probe(Rc::clone(&self.0))
-        })
+        if !is_probe {
+            return None;
+        }
+
+        self.0.set(Phase::Handling);
+        Some(Probe(Rc::clone(&self.0)))
     }
 }
 
@@ -78,13 +81,14 @@ impl<S: AsyncRead + Unpin> AsyncRead for HalfCloseStream<S> {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let before = buf.filled().len();
+        let filled_before = buf.filled().len();
         let read = ready!(Pin::new(&mut self.stream).poll_read(cx, buf));
         let has_ended = match &read {
-            Ok(()) => buf.filled().len() == before,
+            Ok(()) => buf.filled().len() == filled_before,
             // TLS without `close_notify`.
             Err(error) => error.kind() == io::ErrorKind::UnexpectedEof,
         };
+
         if has_ended && self.phase.get() != Phase::Idle {
             let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(RESPONSE_WAIT_MAX)));
             ready!(deadline.as_mut().poll(cx));
@@ -119,6 +123,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for HalfCloseStream<S> {
         ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
         if self.phase.get() == Phase::Writing {
             self.phase.set(Phase::Idle);
+
+            // A read is waiting for the deadline, and can now report the end of the input.
             if self.deadline.take().is_some() {
                 cx.waker().wake_by_ref();
             }

@@ -23,16 +23,16 @@ pub use crate::compat::in_connections_http2_driver::*;
 
 /// Bytes that are read at a time.
 const READ_BYTES: Knob<usize> = Knob::new(16 << 10, 16..=500);
-/// The same while a large request arrives, in multiples of that. A frame that a read splits is
-/// copied once more.
+/// Reads are this many times larger while a large request arrives, because a frame that a read
+/// splits is copied once more.
 const UPLOAD_READ_FACTOR: usize = 4;
-/// Number of reads of that size before yielding to other connections.
+/// Number of reads of [`READ_BYTES`] after which the task yields to other connections.
 const READS_MAX: Knob<usize> = Knob::new(16, 1..=3);
 /// Maximum number of slices in one vectored write.
 const IO_SLICES_MAX: usize = 16;
 
 thread_local! {
-    /// On the stack, each of its pages would be probed for each read.
+    /// The buffer for reads. On the stack, each of its pages would be probed for each read.
     static READ_BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -82,39 +82,48 @@ pub(crate) async fn drive_metered(
     account: Option<&Arc<Account>>,
 ) -> DriveOutcome {
     let mut meter = account.map(|account| owner.with(|connection| Meter::new(account, connection)));
-    let mut check = pin!(sleep(Duration::ZERO));
+    let mut stall_check = pin!(sleep(Duration::ZERO));
     let mut is_check_due = false;
     let mut timer = pin!(sleep(Duration::ZERO));
+
     poll_fn(|cx| {
         // This task needs no wakeups while it is running.
         owner.set_writer(None);
         if meter.as_ref().is_some_and(Meter::is_evicted) {
             return Poll::Ready(DriveOutcome::Closed);
         }
+
+        // Run the connection's own timers, such as its keepalive.
         while timer.as_mut().poll(cx).is_ready() {
             let next = owner.with(|connection| connection.handle_timeout(began.elapsed()));
             let Some(next) = next else { return Poll::Ready(DriveOutcome::Closed) };
             timer.as_mut().reset(began + next);
         }
+
+        // Close a connection that has stalled while the memory budget needs its memory.
         if let Some(meter) = &mut meter
             && is_check_due
-            && check.as_mut().poll(cx).is_ready()
+            && stall_check.as_mut().poll(cx).is_ready()
         {
             is_check_due = false;
             if owner.with(|connection| meter.check(connection, wire.unflushed_bytes())) {
                 return Poll::Ready(DriveOutcome::Closed);
             }
         }
+
+        // Write, read and dispatch, until the socket would block or other connections are due.
         let mut reads = 0;
         let mut read_bytes = READ_BYTES.get();
         loop {
             let mut written = poll_write(owner, wire, cx);
+            // The meter may change the windows, which produces more output.
             if let Some(meter) = &mut meter
                 && owner.with(|connection| meter.update(connection))
                 && matches!(written, Poll::Ready(Ok(())))
             {
                 written = poll_write(owner, wire, cx);
             }
+
             if let Poll::Ready(Err(_)) = written {
                 return Poll::Ready(DriveOutcome::Closed);
             }
@@ -127,11 +136,13 @@ pub(crate) async fn drive_metered(
                 let _ = ready!(written);
                 return Pin::new(&mut *wire).poll_shutdown(cx).map(|_| DriveOutcome::Closed);
             }
+
             if reads >= READS_MAX.get() {
                 cx.waker().wake_by_ref();
                 break;
             }
-            let len = match poll_read(owner, wire, (began, read_bytes), cx) {
+
+            let len = match poll_read(owner, wire, began, read_bytes, cx) {
                 Poll::Ready(Ok(0) | Err(_)) => return Poll::Ready(DriveOutcome::Closed),
                 Poll::Ready(Ok(len)) => len,
                 Poll::Pending => 0,
@@ -140,10 +151,13 @@ pub(crate) async fn drive_metered(
             if len == 0 && !has_requests {
                 break;
             }
+
+            // A full read that begins no request is part of a large body.
             let is_upload = len == read_bytes && !has_requests;
             read_bytes = READ_BYTES.get() * if is_upload { UPLOAD_READ_FACTOR } else { 1 };
             reads += len.div_ceil(READ_BYTES.get()).max(1);
         }
+
         if owner.is_called_away() {
             return Poll::Ready(DriveOutcome::CalledAway);
         }
@@ -152,10 +166,11 @@ pub(crate) async fn drive_metered(
             && owner.with(|connection| meter.needs_check(connection))
         {
             is_check_due = true;
-            check.as_mut().reset(Instant::now() + CHECK_INTERVAL);
-            // Registers this task. The interval has only just begun.
-            let _ = check.as_mut().poll(cx);
+            stall_check.as_mut().reset(Instant::now() + CHECK_INTERVAL);
+            // This poll only registers the task's waker, because the interval has just begun.
+            let _ = stall_check.as_mut().poll(cx);
         }
+
         owner.set_writer(Some(cx.waker().clone()));
         Poll::Pending
     })
@@ -166,13 +181,15 @@ pub(crate) async fn drive_metered(
 fn poll_read(
     owner: &impl ConnectionOwner,
     wire: &mut MaybeTlsStream,
-    (began, len): (Instant, usize),
+    began: Instant,
+    len: usize,
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<usize>> {
     if !owner.with(|connection| connection.wants_input()) {
-        // The client must read first. Then this task is woken to write.
+        // The client must first read its responses. This task is then woken by the write.
         return Poll::Pending;
     }
+
     READ_BUFFER.with_borrow_mut(|buffer| {
         buffer.resize(buffer.len().max(len), 0);
         let mut bytes = ReadBuf::new(&mut buffer[..len]);
@@ -199,6 +216,7 @@ fn poll_write(
         }
         Poll::Ready(io::Result::Ok(()))
     }))?;
+
     // TLS buffers records that the socket did not accept, possibly from an earlier call.
     Pin::new(wire).poll_flush(cx)
 }
@@ -236,9 +254,11 @@ mod tests {
             header_bytes_max: 1 << 10,
             keepalive: KeepaliveConfig { ping_min: never, interval: never, timeout: never },
         };
+
         let owner = RefCell::new(Connection::new(limits, Time::ZERO));
         let len = owner.borrow().output().len();
         assert!(len > 1, "a server begins with its settings");
+
         let (socket, mut client) = duplex(1);
         let mut wire = BufWriter::new(socket);
         let cx = &mut Context::from_waker(Waker::noop());

@@ -30,8 +30,8 @@ const COPIED_MAX: Knob<usize> = Knob::new(16 << 10, 16..=500);
 /// Response bytes that may be in flight to another thread, so that the client's windows stay full
 /// while capacity notifications travel back.
 pub const IN_FLIGHT_BYTES_MAX: usize = 64 << 10;
-/// The same while memory is short: one frame. Thousands of stalled streams would each hold the
-/// rest.
+/// The limit that replaces [`IN_FLIGHT_BYTES_MAX`] while memory is short: one frame. Otherwise
+/// thousands of stalled streams would each hold the full amount.
 pub(super) const IN_FLIGHT_BYTES_MIN: usize = 16 << 10;
 
 /// A handle to a connection. Clones refer to the same connection.
@@ -61,10 +61,19 @@ enum Location {
     Closed,
 }
 
+/// The tasks that wait on one stream: for request data, and for send capacity.
 #[derive(Debug, Default)]
 struct StreamWakers {
     data: Option<Waker>,
     capacity: Option<Waker>,
+}
+
+/// Which of a stream's tasks to wake.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wake {
+    Reader,
+    Writer,
+    Both,
 }
 
 /// This thread's view of a connection that another thread owns.
@@ -88,11 +97,12 @@ impl std::fmt::Debug for RemoteConnection {
 
 #[derive(Debug, Default)]
 struct RemoteStream {
+    /// Whether the whole request body has arrived.
     inbound: VecDeque<Bytes>,
     is_read: bool,
     /// Response bytes sent since the last capacity notification.
     in_flight: usize,
-    /// Request bytes that were reported as consumed before they were.
+    /// Request bytes that were reported as consumed before they were read.
     released_ahead: usize,
 }
 
@@ -101,15 +111,16 @@ impl HandleState {
     fn wake_tasks(&mut self) {
         let Location::Local(connection) = &mut self.location else { return };
         for change in connection.drain_events() {
-            let (id, data, capacity) = match change {
-                StreamEvent::Readable(id) => (id, true, false),
-                StreamEvent::Writable(id) => (id, false, true),
-                StreamEvent::Reset(id) => (id, true, true),
+            let (id, which) = match change {
+                StreamEvent::Readable(id) => (id, Wake::Reader),
+                StreamEvent::Writable(id) => (id, Wake::Writer),
+                StreamEvent::Reset(id) => (id, Wake::Both),
             };
             if let Some(waiting) = self.waiting.get_mut(&id) {
-                waiting.wake(data, capacity);
+                waiting.wake(which);
             }
         }
+
         if !connection.output().is_empty()
             && let Some(writer) = self.writer.take()
         {
@@ -117,19 +128,23 @@ impl HandleState {
         }
     }
 
-    fn wake(&mut self, stream: u32, data: bool, capacity: bool) {
+    fn wake(&mut self, stream: u32, which: Wake) {
         if let Some(waiting) = self.waiting.get_mut(&stream) {
-            waiting.wake(data, capacity);
+            waiting.wake(which);
         }
     }
 }
 
 impl StreamWakers {
-    fn wake(&mut self, data: bool, capacity: bool) {
-        if let Some(task) = self.data.take_if(|_| data) {
+    fn wake(&mut self, which: Wake) {
+        if which != Wake::Writer
+            && let Some(task) = self.data.take()
+        {
             task.wake();
         }
-        if let Some(task) = self.capacity.take_if(|_| capacity) {
+        if which != Wake::Reader
+            && let Some(task) = self.capacity.take()
+        {
             task.wake();
         }
     }
@@ -145,9 +160,9 @@ impl RemoteConnection {
 }
 
 fn to_owned_fields(fields: &[Field<'_>]) -> Fields {
-    let each =
+    let to_owned =
         |(name, value): &Field<'_>| (Bytes::copy_from_slice(name), Bytes::copy_from_slice(value));
-    fields.iter().map(each).collect()
+    fields.iter().map(to_owned).collect()
 }
 
 fn borrow_fields(fields: &Fields) -> Vec<Field<'_>> {
@@ -158,8 +173,10 @@ fn borrow_fields(fields: &Fields) -> Vec<Field<'_>> {
 pub fn send_unary(connection: &mut Connection, stream: u32, message: Bytes) {
     let head = frame_head(message.len());
     if message.len() < COPIED_MAX.get() {
-        return connection.send_unary_response(stream, &[GRPC], [&head, &message], &[STATUS_OK]);
+        connection.send_unary_response(stream, &[GRPC], [&head, &message], &[STATUS_OK]);
+        return;
     }
+
     connection.send_headers(stream, 200, &[GRPC], false);
     connection.send(stream, Bytes::copy_from_slice(&head));
     connection.send(stream, message);
@@ -213,12 +230,14 @@ impl ConnectionHandle {
         connection: Connection,
         client: Option<Rc<Client>>,
     ) -> ConnectionHandle {
-        let location = Location::Local(Box::new(connection));
-        let waiting = BTreeMap::new();
-        let carried_over = BTreeMap::new();
-        let state =
-            Rc::new(RefCell::new(HandleState { location, writer: None, waiting, carried_over }));
-        ConnectionHandle { state, client }
+        let state = HandleState {
+            location: Location::Local(Box::new(connection)),
+            writer: None,
+            waiting: BTreeMap::new(),
+            carried_over: BTreeMap::new(),
+        };
+
+        ConnectionHandle { state: Rc::new(RefCell::new(state)), client }
     }
 
     pub(crate) fn client(&self) -> Option<&Rc<Client>> {
@@ -238,6 +257,7 @@ impl ConnectionHandle {
         let Location::Local(connection) = &mut state.location else {
             panic!("only the thread of a connection drives it");
         };
+
         let result = change(connection);
         state.wake_tasks();
         result
@@ -252,7 +272,7 @@ impl ConnectionHandle {
         let mut state = self.state.borrow_mut();
         state.location = Location::Closed;
         for mut waiting in std::mem::take(&mut state.waiting).into_values() {
-            waiting.wake(true, true);
+            waiting.wake(Wake::Both);
         }
     }
 
@@ -265,6 +285,8 @@ impl ConnectionHandle {
     ) -> Option<Connection> {
         let mut state = self.state.borrow_mut();
         let Location::Local(connection) = &state.location else { return None };
+
+        // This thread keeps a mirror of each open stream, with the data that it has not read yet.
         let open = connection.open_streams();
         let mut streams: BTreeMap<u32, RemoteStream> =
             open.map(|id| (id, RemoteStream::default())).collect();
@@ -273,10 +295,14 @@ impl ConnectionHandle {
                 mirror.inbound = inbound;
             }
         }
+
         let remote = RemoteConnection { id, sender, streams, held: None };
         let location = std::mem::replace(&mut state.location, Location::Remote(remote));
-        // Tasks that waited for capacity poll again.
-        state.waiting.values_mut().for_each(|waiting| waiting.wake(false, true));
+        // Capacity is measured differently for a remote connection, so the writers poll again.
+        for waiting in state.waiting.values_mut() {
+            waiting.wake(Wake::Writer);
+        }
+
         match location {
             Location::Local(connection) => Some(*connection),
             _ => None,
@@ -300,13 +326,18 @@ impl ConnectionHandle {
         else {
             return;
         };
+
         for command in remote.held.into_iter().flatten() {
             execute_command(&mut connection, command, now);
         }
+
         let unread = remote.streams.into_iter().filter(|(_, mirror)| !mirror.inbound.is_empty());
         state.carried_over = unread.map(|(stream, mirror)| (stream, mirror.inbound)).collect();
         state.location = Location::Local(Box::new(connection));
-        state.waiting.values_mut().for_each(|waiting| waiting.wake(true, true));
+
+        for waiting in state.waiting.values_mut() {
+            waiting.wake(Wake::Both);
+        }
         state.wake_tasks();
     }
 
@@ -314,13 +345,13 @@ impl ConnectionHandle {
     pub fn handle_event(&self, event: ConnectionEvent) {
         let mut state = self.state.borrow_mut();
         let Location::Remote(remote) = &mut state.location else { return };
-        let (stream, data, capacity) = match event {
+
+        let (stream, which) = match event {
             ConnectionEvent::Request { stream, data, is_read, .. } => {
                 let inbound =
                     if data.is_empty() { VecDeque::new() } else { VecDeque::from([data]) };
-                remote
-                    .streams
-                    .insert(stream, RemoteStream { inbound, is_read, ..Default::default() });
+                let mirror = RemoteStream { inbound, is_read, ..Default::default() };
+                remote.streams.insert(stream, mirror);
                 return;
             }
             ConnectionEvent::Data { stream, data, is_read } => {
@@ -329,23 +360,24 @@ impl ConnectionHandle {
                     mirror.inbound.push_back(data);
                 }
                 mirror.is_read = is_read;
-                (stream, true, false)
+                (stream, Wake::Reader)
             }
             ConnectionEvent::Room { stream } => {
                 let Some(mirror) = remote.streams.get_mut(&stream) else { return };
                 mirror.in_flight = 0;
-                (stream, false, true)
+                (stream, Wake::Writer)
             }
             ConnectionEvent::Gone { stream } => {
                 remote.streams.remove(&stream);
-                (stream, true, true)
+                (stream, Wake::Both)
             }
             ConnectionEvent::Closed
             | ConnectionEvent::Returned(_)
             | ConnectionEvent::MayRead { .. }
             | ConnectionEvent::Answered(_) => return,
         };
-        state.wake(stream, data, capacity);
+
+        state.wake(stream, which);
     }
 
     /// The next part of a request's body.
@@ -354,15 +386,18 @@ impl ConnectionHandle {
         if let Some(data) = state.carried_over.get_mut(&stream).and_then(VecDeque::pop_front) {
             return Poll::Ready(Inbound::Data(data));
         }
+
         let next = match &mut state.location {
             Location::Local(connection) => connection.read_data(stream),
             Location::Remote(remote) => remote.read_data(stream),
             Location::Closed => Inbound::Gone,
         };
+
         if next == Inbound::Later {
             state.waiting.entry(stream).or_default().data = Some(task.clone());
             return Poll::Pending;
         }
+
         state.wake_tasks();
         Poll::Ready(next)
     }
@@ -374,6 +409,7 @@ impl ConnectionHandle {
         {
             mirror.released_ahead += bytes;
         }
+
         self.run_or_send(
             stream,
             false,
@@ -389,13 +425,15 @@ impl ConnectionHandle {
         let has_capacity = match &mut state.location {
             Location::Local(connection) => connection.has_send_capacity(stream),
             Location::Remote(remote) => {
-                let is_short =
-                    self.account().is_some_and(|of| of.budget().has_many_stalled_streams());
+                let is_short = self
+                    .account()
+                    .is_some_and(|account| account.budget().has_many_stalled_streams());
                 let bytes_max = if is_short { IN_FLIGHT_BYTES_MIN } else { IN_FLIGHT_BYTES_MAX };
                 remote.streams.get(&stream).map(|mirror| mirror.in_flight < bytes_max)
             }
             Location::Closed => None,
         };
+
         match has_capacity {
             None => Poll::Ready(Err(())),
             Some(true) => Poll::Ready(Ok(())),
@@ -431,6 +469,7 @@ impl ConnectionHandle {
         if !is_open {
             return Poll::Ready(());
         }
+
         *slot(state.waiting.entry(stream).or_default()) = Some(task.clone());
         Poll::Pending
     }
@@ -467,6 +506,7 @@ impl ConnectionHandle {
         {
             mirror.in_flight += data.len();
         }
+
         self.run_or_send(
             stream,
             false,
@@ -501,10 +541,11 @@ impl ConnectionHandle {
         let mut state = self.state.borrow_mut();
         // A task that is still reading the request must see that it is closed.
         if let Some(mut waiting) = state.waiting.remove(&stream) {
-            waiting.wake(true, false);
+            waiting.wake(Wake::Reader);
         }
         state.carried_over.remove(&stream);
         drop(state);
+
         self.run_or_send(
             stream,
             true,
@@ -525,24 +566,24 @@ impl ConnectionHandle {
         state.wake_tasks();
     }
 
-    /// Runs an action on a local stream, or sends it as a command to a remote one. `is_last` is
-    /// true if it ends the stream.
+    /// Runs `act` on a local stream, or sends `command` to the thread of a remote stream. Either of
+    /// them gets `argument`. `is_last` is true if the action ends the stream.
     fn run_or_send<T>(
         &self,
         stream: u32,
         is_last: bool,
-        with: T,
+        argument: T,
         act: impl FnOnce(&mut Connection, T),
         command: impl FnOnce(T) -> ConnectionCommand,
     ) {
         let mut state = self.state.borrow_mut();
         match &mut state.location {
-            Location::Local(connection) => act(connection, with),
+            Location::Local(connection) => act(connection, argument),
             Location::Remote(remote) if remote.streams.contains_key(&stream) => {
                 if is_last {
                     remote.streams.remove(&stream);
                 }
-                remote.send_command(command(with));
+                remote.send_command(command(argument));
             }
             Location::Remote(_) | Location::Closed => return,
         }
@@ -555,6 +596,7 @@ impl RemoteConnection {
         let Some(mirror) = self.streams.get_mut(&stream) else { return Inbound::Gone };
         match mirror.inbound.pop_front() {
             Some(data) => {
+                // Bytes that were released ahead must not be reported a second time.
                 let bytes = data.len().saturating_sub(mirror.released_ahead);
                 mirror.released_ahead -= data.len() - bytes;
                 if !mirror.is_read && bytes > 0 {

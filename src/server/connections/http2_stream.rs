@@ -46,8 +46,8 @@ pub struct Request {
 }
 
 impl Request {
-    /// The request as HTTP libraries know it. `None`: its path or method is invalid, or it has more
-    /// header names than a `HeaderMap` holds.
+    /// Converts the request to the type of the `http` crate. Returns `None` if its path or method
+    /// is invalid, or if it has more header names than a `HeaderMap` holds.
     pub fn into_http(self) -> Option<http::Request<RequestBody>> {
         let content_length =
             self.head.content_length.map(|bytes| bytes.min(RELEASED_BYTES_MAX) as usize);
@@ -55,17 +55,20 @@ impl Request {
         *request.version_mut() = http::Version::HTTP_2;
         *request.method_mut() = http::Method::from_bytes(self.head.method()).ok()?;
         *request.uri_mut() = http::Uri::try_from(self.head.path()).ok()?;
+
         // One byte of HPACK can repeat a field of 4 kB. Repetitions share their text, and so must
         // their copies.
         let mut values = BTreeMap::new();
         for (name, value) in self.head.iter() {
             let name = if name == b":authority" { b"host" } else { name };
             let value = values.entry(value).or_insert_with(|| HeaderValue::from_bytes(value).ok());
-            if let (Ok(name), Some(value)) = (http::HeaderName::from_lowercase(name), value.clone())
+            if let Ok(name) = http::HeaderName::from_lowercase(name)
+                && let Some(value) = value.clone()
             {
                 request.headers_mut().try_append(name, value).ok()?;
             }
         }
+
         Some(request)
     }
 }
@@ -102,8 +105,9 @@ impl RequestBody {
         self.link.client()
     }
 
-    /// Resolves when more of a message of up to `len` bytes may be read, or served if none of it is
-    /// `missing`. Returns whether its buffer has only just been reserved.
+    /// Resolves when the memory budget allows reading more of a message of up to `len` bytes, or
+    /// serving it if no bytes are `missing`. Returns whether its buffer has only just been
+    /// reserved.
     pub(super) fn poll_reserve(
         &mut self,
         len: usize,
@@ -111,6 +115,7 @@ impl RequestBody {
         cx: &mut Context<'_>,
     ) -> Poll<Result<bool, RequestCancelled>> {
         let Some(client) = self.link.client() else { return Poll::Ready(Ok(false)) };
+
         let reserved = match missing {
             0 => self.upload.poll_admit(&client.account, len, cx).map(|()| false),
             _ => self.upload.poll_reserve(&client.account, len, cx),
@@ -119,6 +124,7 @@ impl RequestBody {
             let closed = self.link.poll_closed_as_reader(self.stream, cx.waker());
             return closed.map(|()| Err(RequestCancelled));
         };
+
         if is_new {
             self.link.release_ahead(self.stream, missing);
         }
@@ -209,7 +215,8 @@ impl Responder {
         self.link.finish(self.stream, &header_fields(trailers));
     }
 
-    /// Whether the client has cancelled the call or disconnected. No task may be waiting for it.
+    /// Whether the client has cancelled the call or disconnected. No task may be waiting on the
+    /// stream, because this replaces its waker.
     pub(crate) fn is_cancelled(&self) -> bool {
         self.link.poll_closed(self.stream, std::task::Waker::noop()).is_ready()
     }
@@ -270,17 +277,18 @@ pub async fn send(respond: Responder, response: Response<Body>) {
     let (mut head, body) = response.into_parts();
     let status = head.status.as_u16();
     if body.is_end_stream() {
-        return respond.send_headers(status, &head.headers, true);
+        respond.send_headers(status, &head.headers, true);
+        return;
     }
+
     let mut body = pin!(body);
     let first = poll_fn(|cx| match respond.poll_closed(cx) {
         Poll::Ready(()) => Poll::Ready(Err(())),
         Poll::Pending => body.as_mut().poll_frame(cx).map(Ok),
     });
-    let mut next = match first.await {
-        Err(()) => return,
-        Ok(next) => next,
-    };
+    let Ok(mut next) = first.await else { return };
+
+    // A body that ends before any data is sent as one frame, with the trailers in the headers.
     let trailers = match &next {
         Some(Ok(frame)) => frame.trailers_ref().cloned(),
         Some(Err(never)) => match *never {},
@@ -288,26 +296,38 @@ pub async fn send(respond: Responder, response: Response<Body>) {
     };
     if let Some(trailers) = trailers {
         head.headers.extend(trailers);
-        return respond.send_headers(status, &head.headers, true);
+        respond.send_headers(status, &head.headers, true);
+        return;
     }
+
     respond.send_headers(status, &head.headers, false);
     loop {
-        let Some(Ok(frame)) = next else { return respond.finish(&HeaderMap::new()) };
+        let Some(Ok(frame)) = next else {
+            respond.finish(&HeaderMap::new());
+            return;
+        };
         let data = match frame.into_data() {
             Ok(data) => data,
             // The gateway's clients do not read trailers, and must see that the response failed.
             Err(_) if head.headers.get(CONTENT_TYPE).is_some_and(|value| value == JSON) => {
-                return respond.reset(Reason::InternalError);
+                respond.reset(Reason::InternalError);
+                return;
             }
-            Err(frame) => return respond.finish(&frame.into_trailers().unwrap_or_default()),
+            Err(frame) => {
+                respond.finish(&frame.into_trailers().unwrap_or_default());
+                return;
+            }
         };
-        // Taking a part tells the body that the one before is consumed. So a stalled stream must
-        // take none, or it would hold more than its producer knows.
+
+        // Taking a part tells the body that the previous part is consumed. So a stalled stream must
+        // not take another part, or it would hold more than its producer knows.
         if poll_fn(|cx| respond.link.poll_capacity(respond.stream, cx.waker())).await.is_err() {
             return;
         }
+
         let (data, mut lookahead) = coalesce(&mut body, data).await;
         respond.link.send(respond.stream, data);
+
         let more = poll_fn(|cx| match (respond.poll_closed(cx), std::mem::take(&mut lookahead)) {
             (Poll::Ready(()), _) => Poll::Ready(Err(())),
             (Poll::Pending, Lookahead::Next(next)) => Poll::Ready(Ok(next)),
@@ -337,9 +357,9 @@ enum Lookahead {
 /// Coalesces a small part with the small ones that are ready after it, because a frame costs as
 /// much as copying a kilobyte. Also returns what follows them.
 async fn coalesce(body: &mut Pin<&mut Body>, first: Bytes) -> (Bytes, Lookahead) {
-    let mut all = BytesMut::new();
+    let mut coalesced = BytesMut::new();
     let mut lookahead = Lookahead::Unknown;
-    while first.len().max(all.len()) + COALESCE_BYTES_MAX.get() <= FRAME_BYTES {
+    while first.len().max(coalesced.len()) + COALESCE_BYTES_MAX.get() <= FRAME_BYTES {
         let next = poll_fn(|cx| Poll::Ready(body.as_mut().poll_frame(cx))).await;
         let Poll::Ready(next) = next else {
             lookahead = Lookahead::Pending;
@@ -350,11 +370,12 @@ async fn coalesce(body: &mut Pin<&mut Body>, first: Bytes) -> (Bytes, Lookahead)
             lookahead = Lookahead::Next(next);
             break;
         };
-        if all.is_empty() {
-            all.extend_from_slice(&first);
+        if coalesced.is_empty() {
+            coalesced.extend_from_slice(&first);
         }
-        all.extend_from_slice(data);
+        coalesced.extend_from_slice(data);
     }
-    let data = if all.is_empty() { first } else { all.freeze() };
+
+    let data = if coalesced.is_empty() { first } else { coalesced.freeze() };
     (data, lookahead)
 }

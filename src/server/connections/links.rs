@@ -31,6 +31,7 @@ impl LinkFaults {
 
     pub async fn until_cut(&self, url: &str) {
         loop {
+            // The future is created before the check, so that a change in between is not missed.
             let changed = self.changed.notified();
             if self.is_cut(url) {
                 return;

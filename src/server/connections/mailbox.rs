@@ -33,6 +33,7 @@ impl<T> Mailbox<T> {
                 batch,
                 &mut self.messages.lock().unwrap_or_else(PoisonError::into_inner),
             );
+
             if !batch.is_empty() {
                 return true;
             }
@@ -83,8 +84,8 @@ impl<T> BatchSender<T> {
         }
     }
 
-    /// Queues a message without waking the other thread. It goes with the next one sent, or with
-    /// [`flush`](Self::flush).
+    /// Queues a message without waking the other thread. It is delivered with the next message that
+    /// is sent, or after [`flush`](Self::flush).
     pub fn send_later(&self, message: T) {
         self.deferred.borrow_mut().push(message);
     }
@@ -96,7 +97,8 @@ impl<T> BatchSender<T> {
         }
     }
 
-    /// Number of deliveries so far. The other thread has not seen anything sent since the last one.
+    /// Number of deliveries so far. The other thread has not seen anything that was sent since the
+    /// last delivery.
     pub fn delivery_count(&self) -> u64 {
         self.deliveries.get()
     }
@@ -109,10 +111,13 @@ impl<T> BatchSender<T> {
             let mut messages = self.messages.borrow_mut();
             let mut waiting = self.mailbox.messages.lock().unwrap_or_else(PoisonError::into_inner);
             self.deliveries.set(self.deliveries.get() + 1);
+
+            // The receiver has already been notified of any messages that are still waiting.
             let is_first = waiting.is_empty();
             waiting.append(&mut messages);
             waiting.append(&mut self.deferred.borrow_mut());
             drop(waiting);
+
             if is_first {
                 self.mailbox.arrived.notify_one();
             }

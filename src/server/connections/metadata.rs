@@ -10,8 +10,11 @@ pub trait Metadata {
     /// The first value with this name, if it is printable ASCII.
     fn text(&self, name: &str) -> Option<&str> {
         let value = self.value(name)?;
-        let is_plain = value.iter().all(|byte| matches!(byte, b'\t' | b' '..=b'~'));
-        std::str::from_utf8(value).ok().filter(|_| is_plain)
+        if !value.iter().all(|byte| matches!(byte, b'\t' | b' '..=b'~')) {
+            return None;
+        }
+
+        std::str::from_utf8(value).ok()
     }
 }
 

@@ -102,13 +102,13 @@ struct MigratedConnection {
 /// Unregisters a connection when the task that waits for it ends, including at server shutdown. Its
 /// request handler holds the server, and would otherwise keep it alive forever.
 struct RegistrationGuard<'a> {
-    other: &'a IoThread,
+    io_thread: &'a IoThread,
     id: ConnectionId,
 }
 
 impl Drop for RegistrationGuard<'_> {
     fn drop(&mut self) {
-        let entry = self.other.connections.borrow_mut().remove(&self.id);
+        let entry = self.io_thread.connections.borrow_mut().remove(&self.id);
         drop(entry);
     }
 }
@@ -117,8 +117,8 @@ impl Drop for RegistrationGuard<'_> {
 pub type RequestHandler = Rc<dyn Fn(Request, Responder)>;
 
 impl IoThreadPool {
-    /// `count`: number of threads that connections may use, with this one. 0: as many as the
-    /// process may use.
+    /// Creates a pool in which connections may use `count` threads, including this thread. With 0,
+    /// they may use as many as the process may.
     pub fn new(count: usize, server: Weak<dyn ReadService>) -> Rc<IoThreadPool> {
         let count = if count == 0 { load::threads_max() } else { count };
         Rc::new(IoThreadPool {
@@ -140,10 +140,12 @@ impl IoThreadPool {
         if self.max == 0 {
             return false;
         }
+
         if seen.replace(self.interval.get()) != self.interval.get() {
             self.active.set(self.active.get() + 1);
         }
         self.record_activity();
+
         let to_migrate = self.to_migrate.get();
         self.to_migrate.set(to_migrate.saturating_sub(1));
         to_migrate > 0
@@ -163,17 +165,21 @@ impl IoThreadPool {
         if now - self.last_rebalance.get() < REBALANCE_INTERVAL {
             return;
         }
+
         self.last_rebalance.set(now);
         self.interval.set(self.interval.get() + 1);
         let active = self.active.replace(0);
         let busy = self.load.percent();
-        let has_headroom = busy >= BUSY_PERCENT && {
+        let mut has_headroom = false;
+        if busy >= BUSY_PERCENT {
             if self.others.borrow().len() < self.max {
                 self.spawn_io_thread();
             }
             let others = self.others.borrow();
-            others.iter().any(|other| other.load.last_percent() + HEADROOM_PERCENT <= busy)
-        };
+            has_headroom =
+                others.iter().any(|other| other.load.last_percent() + HEADROOM_PERCENT <= busy);
+        }
+
         for other in &*self.others.borrow() {
             other.should_return.set(busy.saturating_add(other.load.percent()) <= RETURN_PERCENT);
         }
@@ -192,15 +198,17 @@ impl IoThreadPool {
             last_id: Cell::new(0),
             should_return: Cell::new(false),
         });
+
         let Some(server) = self.server.upgrade() else { return };
-        let sender_box = Arc::clone(&events);
+        let thread_events = Arc::clone(&events);
         let node = server.node();
         let accounts = other.accounts.clone();
-        let host = move || io_thread::run_metered(commands, sender_box, node, accounts);
+        let host = move || io_thread::run_metered(commands, thread_events, node, accounts);
         if load::start_thread("norn-connections", load, host).is_err() {
-            // This thread continues without it.
+            // The connections stay on this thread.
             return;
         }
+
         let sender = Rc::clone(&other.sender);
         task::spawn_local(async move { sender.run().await });
         task::spawn_local(Rc::clone(&other).handle_events(Rc::clone(self), events));
@@ -220,23 +228,23 @@ impl IoThreadPool {
         began: Instant,
         accept: RequestHandler,
     ) -> Option<MaybeTlsStream> {
-        let other = self.least_busy()?;
-        let id = other.last_id.get() + 1;
-        other.last_id.set(id);
-        let connection = link.detach(id, Rc::clone(&other.sender))?;
+        let io_thread = self.least_busy()?;
+        let id = io_thread.last_id.get() + 1;
+        io_thread.last_id.set(id);
+        let connection = link.detach(id, Rc::clone(&io_thread.sender))?;
+
         if let Some(account) = link.account() {
-            other.accounts.insert(id, Arc::clone(account));
+            io_thread.accounts.insert(id, Arc::clone(account));
         }
+
         let (returned, back) = oneshot::channel();
-        other
-            .connections
-            .borrow_mut()
-            .insert(id, MigratedConnection { link: link.clone(), accept, returned });
-        other.sender.send((
-            id,
-            ConnectionCommand::Host(Box::new(MigratingConnection { connection, wire, began })),
-        ));
-        let _entry = RegistrationGuard { other: &other, id };
+        let migrated = MigratedConnection { link: link.clone(), accept, returned };
+        io_thread.connections.borrow_mut().insert(id, migrated);
+
+        let migrating = Box::new(MigratingConnection { connection, wire, began });
+        io_thread.sender.send((id, ConnectionCommand::Host(migrating)));
+
+        let _registration = RegistrationGuard { io_thread: &io_thread, id };
         back.await.ok()
     }
 }
@@ -271,13 +279,17 @@ impl IoThread {
         let then = move |allowed| {
             sender.send((NO_CONNECTION, ConnectionCommand::Reads { round, allowed }));
         };
+
         // At a learner, or with authentication, only a turn can serve or reject a read. A barrier
-        // before that would delay it, and without a leader turn a rejection into a timeout.
+        // before that turn would delay the read, and without a leader it would make a rejection a
+        // timeout.
         let needs_turn =
             |node: Arc<SharedNode>| node.read(|node| node.is_learner() || node.is_auth_enabled());
-        match threads.server.upgrade().filter(|server| !server.node().is_some_and(needs_turn)) {
-            Some(server) => server.may_read(Box::new(then)),
-            None => then(None),
+        match threads.server.upgrade() {
+            Some(server) if !server.node().is_some_and(needs_turn) => {
+                server.may_read(Box::new(then));
+            }
+            _ => then(None),
         }
     }
 
@@ -288,26 +300,29 @@ impl IoThread {
                 return;
             }
             ConnectionEvent::Returned(moved) => {
-                if let Some(served) = self.connections.borrow_mut().remove(&id) {
-                    served.link.reattach(moved.connection, moved.began.elapsed());
+                if let Some(migrated) = self.connections.borrow_mut().remove(&id) {
+                    migrated.link.reattach(moved.connection, moved.began.elapsed());
                     // An error means that this thread's task for it has ended.
-                    let _ = served.returned.send(moved.wire);
+                    let _ = migrated.returned.send(moved.wire);
                 }
                 return;
             }
             ConnectionEvent::Request { stream, ref head, .. } => Some((stream, Arc::clone(head))),
             _ => None,
         };
+
         let connections = self.connections.borrow();
-        let Some(served) = connections.get(&id) else { return };
-        let link = served.link.clone();
-        let accept = Rc::clone(&served.accept);
+        let Some(migrated) = connections.get(&id) else { return };
+        let link = migrated.link.clone();
+        let accept = Rc::clone(&migrated.accept);
         drop(connections);
+
         link.handle_event(event);
         if let Some((stream, head)) = request {
             let body = RequestBody::new(link.clone(), stream);
             accept(Request { head, body }, Responder::new(link.clone(), stream));
         }
+
         if self.should_return.take() {
             link.recall();
         }

@@ -31,7 +31,7 @@ pub(super) struct Diagnostics {
 }
 
 impl Core {
-    /// Measures the load for `duration`. `None` if too many measurements are running.
+    /// Measures the load for `duration`. Returns `None` if too many measurements are running.
     pub(crate) async fn measure_load(
         &self,
         duration: std::time::Duration,
@@ -39,7 +39,7 @@ impl Core {
         order: Order,
     ) -> Option<TopResponse> {
         let measurement = self.diagnostics.activity.measure(depth, order)?;
-        let _reads = self.event_loop.node.slow_reads.report_all();
+        let _reads = self.event_loop.node().slow_reads.report_all();
         time::sleep(duration).await;
         Some(measurement.finish(limit))
     }
@@ -50,7 +50,10 @@ impl Core {
         serves: ListenerKind,
         remote: Option<SocketAddr>,
     ) -> Option<OpenConnection> {
-        (serves != ListenerKind::Peers).then(|| self.diagnostics.activity.open_connection(remote))
+        if serves == ListenerKind::Peers {
+            return None;
+        }
+        Some(self.diagnostics.activity.open_connection(remote))
     }
 
     /// Counts a request message. `route` is the index in [`METHODS`].
@@ -80,9 +83,11 @@ impl Core {
     pub(super) fn count_response(&self, info: &RequestInfo, response: Option<ResponseStats>) {
         let Some(ResponseStats { bytes, count, .. }) = response else { return };
         let method = info.method();
-        // These are steps of streams, whose messages are counted when they are sent.
+
+        // These calls are steps of streams, whose messages are counted when they are sent.
         let is_step = matches!(method, Method::LeaseKeepAlive | Method::Export) || bytes == 0;
         let is_client = *info.credentials() != Credentials::Server;
+
         if self.diagnostics.activity.is_measuring() && is_client && !is_step {
             let usage = Usage::of_response(method, info.body(), bytes, count);
             let key = request_key(Route::Unary(method), info.body());
@@ -90,14 +95,14 @@ impl Core {
         }
     }
 
-    /// Counts a long response to a call while it is sent, which may take longer than a measurement.
+    /// Counts a large response while it is sent, which may take longer than a measurement.
     pub(super) fn count_chunked_response(self: &Rc<Core>, info: &RequestInfo, body: Body) -> Body {
         let request = (Route::Unary(info.method()), info.body().clone());
         self.count_stream(info.origin().clone(), info.credentials(), request, body)
     }
 
-    /// Counts the parts of a response stream while they are sent. `request` is empty if the call
-    /// has a stream of them.
+    /// Counts the parts of a response stream while they are sent. `request` is empty if the client
+    /// streams its requests.
     pub(crate) fn count_stream(
         self: &Rc<Core>,
         origin: Origin,
@@ -105,18 +110,19 @@ impl Core {
         (route, request): (Route, Bytes),
         mut body: Body,
     ) -> Body {
-        // The stream may outlive its token.
+        // The stream may outlive its token, so the user's name is looked up only once.
         let name = self.with_node(|node| node.user_name(by).map(Into::into));
-        let core = Rc::clone(self);
         let by = name.map_or_else(|| by.clone(), Credentials::Name);
+        let core = Rc::clone(self);
+
         Body::from_stream(stream::poll_fn(move |cx| {
             let part = body.poll_part(cx);
             if core.diagnostics.activity.is_measuring()
                 && let Poll::Ready(Some(BodyPart::Message(bytes) | BodyPart::Raw(bytes))) = &part
             {
                 // A large watch response continues in raw parts.
-                if route == Route::Watch && matches!(part, Poll::Ready(Some(BodyPart::Message(_))))
-                {
+                let begins_with_frame = matches!(part, Poll::Ready(Some(BodyPart::Message(_))));
+                if route == Route::Watch && begins_with_frame {
                     core.count_watch_responses(&origin, &by, bytes);
                 } else {
                     let usage = Usage::of_sent_bytes(bytes.len());
@@ -128,17 +134,20 @@ impl Core {
     }
 
     fn count_watch_responses(&self, origin: &Origin, by: &Credentials, frames: &Bytes) {
-        let mut start = 0;
+        let mut frame_start = 0;
         for len in frame_lengths(frames) {
-            let response = start + FRAME_HEAD_BYTES..start + FRAME_HEAD_BYTES + len;
-            start = response.end;
-            let (usage, key) =
-                Usage::of_watch_response(&frames[response.start..response.end.min(frames.len())]);
+            let start = frame_start + FRAME_HEAD_BYTES;
+            let end = start + len;
+            frame_start = end;
+
+            // The last response may continue in the next body part.
+            let response = &frames[start..end.min(frames.len())];
+            let (usage, key) = Usage::of_watch_response(response);
             self.count(origin, by, key, &usage);
         }
     }
 
-    /// A client that has no user counts under the name in its certificate.
+    /// Records usage. A client without a user is counted under the name in its certificate.
     fn count(&self, origin: &Origin, by: &Credentials, key: Option<&[u8]>, usage: &Usage) {
         let activity = &self.diagnostics.activity;
         self.with_node(|node| {

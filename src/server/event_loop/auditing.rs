@@ -16,12 +16,24 @@ use crate::telemetry::metrics::RequestInfo;
 
 pub(super) struct Auditing {
     log: AuditLog,
-    /// The applied index and the number of applied entries after the last turn.
-    progress: (u64, u64),
+    /// The node's progress at the end of the last turn.
+    progress: Progress,
 }
 
-fn progress(node: &Node<Reader>) -> (u64, u64) {
-    (node.applied(), node.counters().proposals_applied)
+#[derive(Clone, Copy)]
+struct Progress {
+    applied_index: u64,
+    /// The number of entries that this process has applied.
+    applied_entries: u64,
+}
+
+impl Progress {
+    fn of(node: &Node<Reader>) -> Progress {
+        Progress {
+            applied_index: node.applied(),
+            applied_entries: node.counters().proposals_applied,
+        }
+    }
 }
 
 impl Core {
@@ -31,35 +43,53 @@ impl Core {
         config: &MemberConfig,
     ) -> Result<Option<CloseOnDrop>, AuditError> {
         let Some(config) = &config.audit_log else { return Ok(None) };
-        let mut node = self.event_loop.node.lock_for_turn();
+
+        let mut node = self.event_loop.node().lock_for_turn();
         let (log, closer) = AuditLog::open(config, &self.log, node.raft().committed().0)?;
         node.enable_journal();
-        self.diagnostics.auditing.replace(Some(Auditing { log, progress: progress(&node) }));
+
+        let auditing = Auditing { log, progress: Progress::of(&node) };
+        self.diagnostics.auditing.replace(Some(auditing));
         Ok(Some(closer))
     }
 
+    /// Writes the audit records of a turn.
     pub(super) fn audit_turn(&self, node: &mut Node<Reader>, outputs: &TurnOutputs) {
         let mut auditing = self.diagnostics.auditing.borrow_mut();
-        let Some(Auditing { log, progress: before }) = &mut *auditing else { return };
+        let Some(Auditing { log, progress }) = &mut *auditing else { return };
+
+        // A call that the journal names is either still pending, or was completed in this turn.
         let completed: BTreeMap<_, _> =
             outputs.completed.iter().map(|call| (call.call_id, &call.info)).collect();
         let info =
             |call_id| outputs.calls.info(call_id).or_else(|| completed.get(&call_id).copied());
+
         let mut records = Vec::new();
-        records.extend(describe_gap(std::mem::replace(before, progress(node)), progress(node)));
-        // The calls whose failure already has a record.
-        let mut recorded = BTreeSet::new();
+        let before = std::mem::replace(progress, Progress::of(node));
+        if let Some(gap) = describe_gap(before, *progress) {
+            records.push(gap);
+        }
+
+        let mut recorded_failures = BTreeSet::new();
         for event in node.take_journal() {
             match event {
                 JournalEvent::Started { token: call_id } => {
-                    records.extend(info(call_id).and_then(|info| describe(node, info, "started")));
+                    if let Some(info) = info(call_id)
+                        && let Some(record) = describe(node, info, "started")
+                    {
+                        records.push(record);
+                    }
                 }
                 JournalEvent::Proposed { token: call_id, request_id } => {
                     let origin = info(call_id).map(|info| info.origin().clone());
                     log.remember_origin(request_id, origin.unwrap_or_default());
                 }
                 JournalEvent::Applied(applied) => {
-                    recorded.extend(applied.token.filter(|_| applied.result.is_err()));
+                    if let Some(call_id) = applied.token
+                        && applied.result.is_err()
+                    {
+                        recorded_failures.insert(call_id);
+                    }
                     records.extend(log.describe_applied(*applied, node.members()));
                 }
                 JournalEvent::MemberReplaced { index, id, successor, peer_urls } => {
@@ -68,14 +98,24 @@ impl Core {
                 _ => {}
             }
         }
-        for call in outputs.completed.iter().filter(|call| !recorded.contains(&call.call_id)) {
-            records.extend(match &call.result {
+
+        // The journal lacks the results of administrative calls, and the calls that failed before
+        // they were applied.
+        for call in &outputs.completed {
+            if recorded_failures.contains(&call.call_id) {
+                continue;
+            }
+            let record = match &call.result {
                 Ok(_) if call.info.method().is_administrative() => describe(node, &call.info, "ok"),
                 Ok(_) => None,
                 Err(error) => describe(node, &call.info, error)
                     .map(|record| Record { is_rejected: true, ..record }),
-            });
+            };
+            if let Some(record) = record {
+                records.push(record);
+            }
         }
+
         log.write(records);
     }
 
@@ -91,7 +131,7 @@ impl Core {
         }
     }
 
-    /// Records a request on the peer port that gives out keys and values, or leads to that.
+    /// Records a request on the peer port that gives the peer keys and values, or access to them.
     pub(crate) fn audit_download(&self, download: &PeerDownload, result: &str, is_rejected: bool) {
         if let Some(Auditing { log, .. }) = &*self.diagnostics.auditing.borrow() {
             log.write(vec![Record { result: result.to_owned(), is_rejected, ..download.record() }]);
@@ -109,18 +149,23 @@ impl Core {
     }
 }
 
+/// The record of a call, or `None` if the call is not audited.
 fn describe(node: &Node<Reader>, info: &RequestInfo, result: impl ToString) -> Option<Record> {
     if *info.credentials() == Credentials::Server {
         return None;
     }
+
     let record = audit::describe_call(info.method(), info.body())?;
     let user = node.user_name(info.credentials()).unwrap_or_default().to_owned();
     Some(Record { user, origin: info.origin().clone(), result: result.to_string(), ..record })
 }
 
 /// A record for the entries that this member has skipped, because it has installed a snapshot.
-fn describe_gap(before: (u64, u64), after: (u64, u64)) -> Option<Record> {
-    let skipped = after.0.saturating_sub(before.0).saturating_sub(after.1 - before.1);
+fn describe_gap(before: Progress, after: Progress) -> Option<Record> {
+    let advanced = after.applied_index.saturating_sub(before.applied_index);
+    let applied = after.applied_entries - before.applied_entries;
+    let skipped = advanced.saturating_sub(applied);
+
     (skipped > 0).then(|| Record {
         operation: "SnapshotInstalled",
         fields: vec![("skipped_entries", Field::Number(skipped.cast_signed()))],

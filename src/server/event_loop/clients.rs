@@ -1,4 +1,4 @@
-//! The member's clients: their accounts in the memory budget, and their places in the fair queue.
+//! The member's clients: their accounts in the memory budget, and their queues of requests.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -18,12 +18,12 @@ use crate::formats::prometheus::MetricsPage;
 use crate::log::Log;
 use crate::platform::runtime::task;
 
-/// Size up to which a response costs no more than its stream.
+/// Size up to which a response needs no reservation, because the charge for its stream covers it.
 const UNRESERVED_RESPONSE_BYTES: Knob<usize> = Knob::new(4 << 10, 100..=1_000);
 
 pub(super) struct Clients {
     budget: Arc<MemoryBudget>,
-    /// Makes the member's own calls, and those whose connection is not known.
+    /// The client for the member's own calls, and for calls whose connection is not known.
     server: Rc<Client>,
     by_address: RefCell<WeakMap<SocketAddr, Client>>,
 }
@@ -61,18 +61,20 @@ impl Core {
             .get_or_insert(address, || Client::new(Account::open(budget, remote)))
     }
 
-    /// The memory to reserve for a call's response. `None` if it is small, or is read in chunks.
+    /// The memory to reserve for a call's response. Returns `None` if the response is small, or is
+    /// read in chunks.
     pub(crate) fn response_reservation(&self, method: Method, request: &[u8]) -> Option<usize> {
         if matches!(method, Method::Range | Method::Put | Method::Txn) {
             return None;
         }
+
         let bytes = self.with_node(|node| node.whole_response_bytes(method, request));
         (bytes > UNRESERVED_RESPONSE_BYTES.get()).then_some(bytes)
     }
 
     /// Whether a client is active for which latency matters more than throughput.
     pub(crate) fn has_light_client(&self) -> bool {
-        self.event_loop.inbox.borrow().requests.is_contended()
+        self.event_loop.is_contended()
     }
 
     /// Queues an input of a connection.
@@ -85,8 +87,7 @@ impl Core {
         let core = Rc::clone(self);
         task::spawn_local(async move {
             client.account.wait_to_start_call().await;
-            core.event_loop.inbox.borrow_mut().requests.activate(client);
-            core.wake.notify_one();
+            core.event_loop.resume(client);
         });
     }
 }

@@ -1,6 +1,9 @@
 //! The event loop itself. It knows the node, the disk, its inputs and its outputs, and none of the
 //! server's other services.
 
+mod calls;
+mod watch_streams;
+
 use std::cell::RefCell;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -8,10 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use norn_flight::Recorder;
-use norn_node::{Node, NodeInput, Time};
+use norn_node::{Credentials, Node, NodeInput, Time};
 
 use super::inbox::{self, Inbox};
-use super::outputs::TurnOutputs;
+use super::outputs::{Deliveries, Replies, TurnOutputs};
 use crate::admission::fair_queue::Client;
 use crate::connections::threads::shared_node::SharedNode;
 use crate::platform::runtime::disk::{Disk, Reader};
@@ -20,34 +23,33 @@ use crate::platform::runtime::time::{Instant, Sleep};
 use crate::platform::runtime::{self, task};
 
 pub(super) struct EventLoop {
-    pub(super) node: Arc<SharedNode>,
-    pub(super) disk: RefCell<Disk>,
-    pub(super) inbox: RefCell<Inbox>,
-    pub(super) outputs: RefCell<TurnOutputs>,
+    node: Arc<SharedNode>,
+    disk: RefCell<Disk>,
+    inbox: RefCell<Inbox>,
+    outputs: RefCell<TurnOutputs>,
     /// Signals a new input, or a completion of the disk.
     wake: Arc<Notify>,
     /// The node's time 0.
-    pub(super) started: Instant,
+    started: Instant,
 }
 
-/// What a turn leaves to the loop's owner, beside its outputs.
+/// What a turn returns to the loop's owner, beside its outputs.
 pub(super) struct TurnEnd<T> {
     /// The next deadline of the node or of a call.
     pub(super) deadline: Time,
-    /// Connections whose requests wait for memory. Their queues stay inactive until then.
+    /// Connections whose requests wait for memory. Their queues stay inactive until they have it.
     pub(super) blocked: Vec<Rc<Client>>,
     /// Why the flight recorder has stopped in this turn.
     pub(super) recorder_error: Option<String>,
+    /// The result of the closure that has inspected the turn.
     pub(super) inspected: T,
 }
 
 impl EventLoop {
     pub(super) fn new(node: SharedNode, disk: Disk, wake: Arc<Notify>, started: Instant) -> Self {
-        let node = Arc::new(node);
-        let disk = RefCell::new(disk);
         EventLoop {
-            node,
-            disk,
+            node: Arc::new(node),
+            disk: RefCell::new(disk),
             inbox: RefCell::default(),
             outputs: RefCell::default(),
             wake,
@@ -59,6 +61,40 @@ impl EventLoop {
         Time::from_ms(u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX))
     }
 
+    pub(super) fn node(&self) -> &Arc<SharedNode> {
+        &self.node
+    }
+
+    /// Returns another handle for reading the disk.
+    pub(super) fn reader(&self) -> Reader {
+        self.disk.borrow().reader()
+    }
+
+    /// Gives access to the disk between turns.
+    pub(super) fn with_disk<T>(&self, f: impl FnOnce(&mut Disk) -> T) -> T {
+        f(&mut self.disk.borrow_mut())
+    }
+
+    pub(super) fn start_recording(&self, recorder: Recorder) {
+        self.outputs.borrow_mut().flight = Some(Box::new(recorder));
+    }
+
+    /// Detaches the flight recorder, if there is one. Dropping it ends the recording.
+    pub(super) fn stop_recording(&self) -> Option<Box<Recorder>> {
+        self.outputs.borrow_mut().flight.take()
+    }
+
+    /// Whether a light connection was active recently.
+    pub(super) fn is_contended(&self) -> bool {
+        self.inbox.borrow().requests.is_contended()
+    }
+
+    /// Resumes serving a connection that a turn has reported as blocked.
+    pub(super) fn resume(&self, client: Rc<Client>) {
+        self.inbox.borrow_mut().requests.activate(client);
+        self.wake.notify_one();
+    }
+
     /// Queues an input of a connection.
     pub(super) fn push(&self, client: &Rc<Client>, input: NodeInput) {
         let mut inbox = self.inbox.borrow_mut();
@@ -66,19 +102,26 @@ impl EventLoop {
             if let NodeInput::Call { credentials, .. } | NodeInput::WatchOpen { credentials, .. } =
                 &input
             {
-                inbox.requests.identify(client, credentials, || {
-                    self.node.read(|node| {
-                        node.user_name(credentials)
-                            .filter(|_| node.is_auth_enabled())
-                            .map(Arc::from)
-                    })
-                });
+                let credentials = self.effective_credentials(credentials);
+                let user = || self.node.read(|node| node.user_name(credentials).map(Arc::from));
+                inbox.requests.identify(client, credentials, user);
             }
             inbox.requests.push(client, input);
         } else {
             inbox.push_urgent(input);
         }
+
         self.wake.notify_one();
+    }
+
+    /// The credentials for which a request is queued and reported. While authentication is off, a
+    /// client is nobody, whatever it has sent.
+    pub(super) fn effective_credentials<'a>(&self, sent: &'a Credentials) -> &'a Credentials {
+        match sent {
+            Credentials::None | Credentials::Server => sent,
+            _ if self.node.read(|node| node.is_auth_enabled()) => sent,
+            _ => &Credentials::None,
+        }
     }
 
     /// Runs the node on the next batch of inputs. `inspect` sees the result before any other thread
@@ -90,6 +133,7 @@ impl EventLoop {
         let mut outputs = self.outputs.borrow_mut();
         let mut node = self.node.lock_for_turn();
         let outputs = &mut *outputs;
+
         let now = self.now();
         let (inputs, blocked) = self.inbox.borrow_mut().take(now, |id| outputs.calls.is_live(id));
         runtime::observe_turn_inputs(&inputs);
@@ -97,49 +141,91 @@ impl EventLoop {
             let now_us = u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX);
             recorder.record_inputs(now, now_us, &inputs);
         }
+
         let mut disk = self.disk.borrow_mut();
         let deadline =
             norn_node::run_turn(&mut node, &mut *disk, Node::install, now, inputs, outputs);
         drop(disk);
+
         let recorder_error = record_turn(&mut outputs.flight, &node);
         self.flush_watch_streams(&node, outputs);
         let inspected = inspect(&mut node, outputs);
         drop(node);
         self.node.notify_turn_end();
+
+        // The node learns of overdue calls in the next turn, and then completes them.
         outputs.calls.expire_abandoned(now);
         while let Some(id) = outputs.calls.pop_overdue(self.now()) {
             self.inbox.borrow_mut().push_urgent(NodeInput::DeadlineExceeded { id });
         }
+
         let deadline = outputs.calls.deadline().map_or(deadline, |first| deadline.min(first));
         TurnEnd { deadline, blocked, recorder_error, inspected }
     }
 
+    /// Takes the responses of the last turn, and the calls that it has completed.
+    pub(super) fn take_replies(&self) -> Replies {
+        let mut outputs = self.outputs.borrow_mut();
+        Replies {
+            responses: std::mem::take(&mut outputs.responses),
+            completed: std::mem::take(&mut outputs.completed),
+            ranges: std::mem::take(&mut outputs.ranges),
+        }
+    }
+
+    /// Takes back the emptied vectors of [`take_replies`](Self::take_replies), to reuse their
+    /// allocations.
+    pub(super) fn recycle(&self, replies: Replies) {
+        debug_assert!(
+            replies.responses.is_empty() && replies.completed.is_empty(),
+            "a reply would be delivered twice"
+        );
+
+        let mut outputs = self.outputs.borrow_mut();
+        outputs.responses = replies.responses;
+        outputs.completed = replies.completed;
+    }
+
+    /// Takes what the last turn has produced for the peers and for the server.
+    pub(super) fn take_deliveries(&self) -> Deliveries {
+        let mut outputs = self.outputs.borrow_mut();
+        Deliveries {
+            messages: std::mem::take(&mut outputs.messages),
+            events: std::mem::take(&mut outputs.events),
+            exports: std::mem::take(&mut outputs.exports),
+        }
+    }
+
+    /// Sends the watch responses of a turn, and updates the charges for the streams' watchers.
     fn flush_watch_streams(&self, node: &Node<Reader>, outputs: &mut TurnOutputs) {
         let TurnOutputs { dirty_streams, streams, .. } = outputs;
         for stream in dirty_streams.drain(..) {
-            if let Some(parts) = streams.get_mut(&stream) {
-                parts.flush();
-                parts.watchers.resize(node.watchers().watcher_bytes(stream));
-                if let assembled @ 1.. = parts.take_assembled() {
-                    self.inbox.borrow_mut().push_watch_drained(stream, assembled);
-                }
+            let Some(sender) = streams.get_mut(&stream) else { continue };
+            sender.flush();
+            sender.watchers.resize(node.watchers().watcher_bytes(stream));
+
+            let assembled = sender.take_assembled();
+            if assembled > 0 {
+                self.inbox.borrow_mut().push_watch_drained(stream, assembled);
             }
         }
     }
 
     /// Waits until the next turn is due: at `deadline`, or as soon as there is an input.
     pub(super) async fn wait(&self, deadline: Time, mut sleep: Pin<&mut Sleep>) {
-        let left = {
+        let wait_ms = {
             let inbox = self.inbox.borrow();
             let deadline = inbox.requests.deadline().map_or(deadline, |paced| deadline.min(paced));
             if inbox.is_idle() { deadline.since(self.now()) } else { 0 }
         };
-        if left == 0 {
+        if wait_ms == 0 {
             // There is background work, or more input than fits in one turn. Let the connections
             // run first.
-            return task::yield_now().await;
+            task::yield_now().await;
+            return;
         }
-        sleep.as_mut().reset(Instant::now() + Duration::from_millis(left));
+
+        sleep.as_mut().reset(Instant::now() + Duration::from_millis(wait_ms));
         runtime::select! {
             () = self.wake.notified() => {}
             () = &mut sleep => {}
@@ -147,7 +233,7 @@ impl EventLoop {
     }
 }
 
-/// Completes the recording of a turn. After an error, which it returns, the recorder is stopped.
+/// Completes the recording of a turn. If that fails, this stops the recorder and returns the error.
 fn record_turn(flight: &mut Option<Box<Recorder>>, node: &Node<Reader>) -> Option<String> {
     let error = flight.as_mut()?.finish_turn(node).err()?;
     flight.take()?.abort();

@@ -10,7 +10,8 @@ use super::{CallContext, Core};
 use crate::peers::export_reader::ExportReader;
 use crate::platform::runtime::{task, time};
 
-/// Interval at which a download checks whether its space is needed. A fast one ends before that.
+/// Interval at which a download checks whether its disk space is needed. A fast download ends
+/// before the first check.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Core {
@@ -24,7 +25,8 @@ impl Core {
         let export = task::spawn_local(async move {
             let exported = core.call_in(context, Method::Export, EXPORT_IN_PARTS, |_| {}).await;
             let name = exported.inspect_err(|error| core.export_failed(error))?;
-            Ok(core.transport.exports.open(&core, FileName::new(String::from_utf8_lossy(&name))))
+            let file = FileName::new(String::from_utf8_lossy(&name));
+            Ok(core.transport.exports.open(&core, file))
         });
         export.await.unwrap_or(Err(Error::Stopped))
     }

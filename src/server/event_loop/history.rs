@@ -8,6 +8,6 @@ use norn_advice::Lineage;
 pub(crate) struct History {
     /// The contents of `member/lineage.json`.
     pub(crate) lineage: RefCell<Lineage>,
-    /// A hash of the state with which the log begins. `None`: it is not known.
+    /// A hash of the state with which the log begins, if that state is known.
     pub(crate) initial_state: Cell<Option<u64>>,
 }

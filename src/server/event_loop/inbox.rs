@@ -11,7 +11,8 @@ use norn_node::{CallId, Method, NodeInput, StreamId, Time};
 use crate::admission::fair_queue::{Client, FairQueue};
 
 /// Number of consumed watch responses that a turn reports while a light connection is active. Each
-/// lets the node send another, so this bounds the turn's work for watchers to about 0.1 ms.
+/// report lets the node send another response, so this bounds the turn's work for watchers to about
+/// 0.1 ms.
 const CONTENDED_DRAINS_MAX: Knob<usize> = Knob::new(128, 1..=3);
 
 #[derive(Default)]
@@ -23,9 +24,9 @@ pub struct Inbox {
     pub(super) requests: FairQueue,
 }
 
-/// Whether an input waits in its connection's queue. A lease renewed too late expires and deletes
-/// its keys, and a cluster without a leader serves no one. A cancellation may overtake its call,
-/// which is then dropped as unwanted.
+/// Whether an input waits in its connection's queue. The other inputs are urgent: a lease that is
+/// renewed too late expires and deletes its keys, and a cluster without a leader serves no one. A
+/// cancellation may overtake its call, which is then dropped as unwanted.
 pub(super) fn is_request(input: &NodeInput) -> bool {
     match input {
         NodeInput::Call { method, .. } => *method != Method::LeaseKeepAlive,
@@ -64,6 +65,7 @@ impl Inbox {
         is_wanted: impl Fn(CallId) -> bool,
     ) -> (Vec<NodeInput>, Vec<Rc<Client>>) {
         let mut inputs = std::mem::take(&mut self.urgent);
+
         let mut left =
             if self.requests.is_contended() { CONTENDED_DRAINS_MAX.get() } else { usize::MAX };
         while left > 0
@@ -72,6 +74,7 @@ impl Inbox {
             left = left.saturating_sub(count);
             inputs.push(NodeInput::WatchDrained { stream, count });
         }
+
         let blocked = self.requests.take(now, &mut inputs, is_wanted);
         (inputs, blocked)
     }
@@ -98,17 +101,20 @@ mod tests {
             Rc::new(Client::new(Account::open(&MemoryBudget::new(1 << 30, 1, None), None)));
         let mut inbox = Inbox::default();
         inbox.requests.identify(&client, &Credentials::None, || None);
+
         for input in [
             call(1, Method::Put),
             call(2, Method::Put),
             NodeInput::Cancel { id: CallId(1) },
             call(3, Method::LeaseKeepAlive),
         ] {
-            match is_request(&input) {
-                true => inbox.requests.push(&client, input),
-                false => inbox.push_urgent(input),
+            if is_request(&input) {
+                inbox.requests.push(&client, input);
+            } else {
+                inbox.push_urgent(input);
             }
         }
+
         let (inputs, _) = inbox.take(Time::default(), |call_id| call_id != CallId(1));
         assert!(
             matches!(

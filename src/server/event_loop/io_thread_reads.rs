@@ -20,13 +20,15 @@ use crate::telemetry::slow_log::ResponseStats;
 impl ReadService for Core {
     fn node(&self) -> Option<Arc<SharedNode>> {
         // Distributed tracing measures each request on this thread.
-        self.telemetry().is_none().then(|| Arc::clone(&self.event_loop.node))
+        self.telemetry().is_none().then(|| self.shared_node())
     }
 
     fn may_read(self: Rc<Self>, then: Box<dyn FnOnce(BarrierResult)>) {
         if self.is_removed() {
-            return then(None);
+            then(None);
+            return;
         }
+
         task::spawn_local(async move {
             let confirmed = self.call(Method::Barrier, Bytes::new()).await;
             then(Some(confirmed.map(|_| ())));
@@ -36,22 +38,28 @@ impl ReadService for Core {
     fn answered(&self, calls: Vec<ServedRead>) {
         let route = METHODS.iter().position(|known| known.route == Route::Unary(Method::Range));
         let route = route.expect("Range is a method");
+
         let mut metrics = self.grpc_metrics.borrow_mut();
         for call in &calls {
             metrics.record_served_read(route, call);
         }
         drop(metrics);
         self.turn_metrics.record_io_thread_reads(&calls);
-        for read in self.event_loop.node.slow_reads.take() {
+
+        // The I/O threads report a read in detail only if it was slow, or if the load is being
+        // measured.
+        for read in self.event_loop.node().slow_reads.take() {
             let info = RequestInfo::new(Method::Range, &read.request).with_body(&read.request);
             let stats =
                 read.response.map(|(bytes, count)| ResponseStats { bytes, count, succeeded: true });
             let origin = Origin { address: read.remote, certificate: read.certificate, rpc: None };
             let info = info.with_caller(&Credentials::None, origin);
+
             self.slow_log.log_request_that_took(read.took, &info, stats);
             self.count_request(route, info.origin(), &Credentials::None, &read.request);
             self.count_response(&info, stats);
         }
+
         for ServedRead { question: request, asked_at, answer: response, .. } in calls {
             let info = RequestInfo::started_at(asked_at, Method::Range, &request);
             self.turn_metrics.record_completed(info, response.as_ref().err(), &self.disk_metrics);

@@ -12,6 +12,7 @@ impl MetricsProvider for Core {
             family.sample(&[("reason", reason)], count as f64);
         }
         drop(family);
+
         self.clients.write_metrics(page);
         self.write_audit_metrics(page);
         page.counter(
@@ -25,9 +26,12 @@ impl MetricsProvider for Core {
             self.repairs.hash_mismatches.get() as f64,
         );
         self.status.write_metrics(self.transport.encounters.recent().len(), page);
+
         let files = self.tls_monitor.statuses();
         certificates::write(page, &files);
-        // An alert on these metrics needs the reason in the log, also without a handshake.
+
+        // An alert on these metrics needs the reason in the log, even if no handshake has failed.
+
         for file in &files {
             if let Some(error) = &file.error
                 && self.tls_errors.count(file.flag, error).is_some()

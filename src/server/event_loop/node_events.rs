@@ -36,18 +36,19 @@ impl Core {
             }
             NodeEvent::LeaderChanged { .. } => {}
             NodeEvent::MembersChanged => {
-                let members: Vec<_> = self.with_node(|n| n.members().iter().cloned().collect());
-                let removed = self.with_node(|n| n.members().removed().collect());
+                let members: Vec<_> =
+                    self.with_node(|node| node.members().iter().cloned().collect());
+                let removed = self.with_node(|node| node.members().removed().collect());
                 self.transport.set_members(self, members, removed);
                 self.warn_of_version_rise();
             }
             NodeEvent::Serving => {
                 self.phase.send_if_modified(|phase| {
-                    let starts = *phase == Phase::Starting;
-                    if starts {
+                    let is_starting = *phase == Phase::Starting;
+                    if is_starting {
                         *phase = Phase::Serving;
                     }
-                    starts
+                    is_starting
                 });
             }
             NodeEvent::SendSnapshot { message, file } => {

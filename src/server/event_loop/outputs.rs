@@ -6,21 +6,20 @@ use std::rc::Rc;
 use bytes::Bytes;
 use norn_flight::Recorder;
 use norn_node::{
-    CallId, ChunkedRange, Error, ExportPart, HostEvent, Method, NodeEvent, Ports, StreamId,
-    WatchPart,
+    CallId, Error, ExportPart, HostEvent, LargeRange, Method, NodeEvent, Ports, StreamId, WatchPart,
 };
 use norn_raft::Message;
 use norn_storage::FileName;
 
 use super::UnaryResponder;
-use super::chunked_reads::UnreadResponse;
+use super::large_reads::UnreadResponse;
 use super::pending_calls::{PendingCalls, Waiter};
 use super::watch_sender::{self, WatchSender};
 use crate::platform::runtime::{self, time::Instant};
 use crate::telemetry::metrics::RequestInfo;
 use crate::telemetry::slow_log::ResponseStats;
 
-/// Bytes of a response that cost as much time as deleting a key.
+/// Deleting a key costs as much time as this many bytes of a response.
 const DELETED_KEY_COST_BYTES: usize = 1 << 10;
 
 #[derive(Default)]
@@ -44,12 +43,26 @@ pub(super) struct TurnOutputs {
     pub(super) flight: Option<Box<Recorder>>,
 }
 
+/// The part of a turn's outputs that concerns calls.
+pub(super) struct Replies {
+    pub(super) responses: Vec<(UnaryResponder, Result<Bytes, Error>)>,
+    pub(super) completed: Vec<CompletedCall>,
+    pub(super) ranges: Vec<UnreadResponse>,
+}
+
+/// The part of a turn's outputs that goes to the peers and to the server.
+pub(super) struct Deliveries {
+    pub(super) messages: Vec<Message>,
+    pub(super) events: Vec<NodeEvent>,
+    pub(super) exports: Vec<(FileName, ExportPart)>,
+}
+
 /// A call that a turn has completed.
 pub(super) struct CompletedCall {
     pub(super) call_id: CallId,
     pub(super) info: RequestInfo,
     pub(super) result: Result<ResponseStats, Error>,
-    /// False for a long range, whose response is read after the turn and logged then.
+    /// False for a large range, whose response is read after the turn and logged then.
     pub(super) is_complete: bool,
 }
 
@@ -60,12 +73,16 @@ impl Ports for TurnOutputs {
 
     fn reply(&mut self, call_id: CallId, result: Result<Bytes, Error>) {
         let Some((waiter, info, call)) = self.calls.take_with_client(call_id) else { return };
+
         let stats = result.as_ref().map(|response| ResponseStats::of(info.method(), response));
-        if let (Some(call), Ok(stats)) = (call, &stats) {
+        if let Some(call) = call
+            && let Ok(stats) = &stats
+        {
             let deleted =
                 if info.method() == Method::DeleteRange { stats.count as usize } else { 0 };
             call.client().charge_bytes(stats.bytes + deleted * DELETED_KEY_COST_BYTES);
         }
+
         self.completed.push(CompletedCall {
             call_id,
             info,
@@ -81,18 +98,19 @@ impl Ports for TurnOutputs {
         }
     }
 
-    fn range(&mut self, call_id: CallId, range: ChunkedRange) {
+    fn range(&mut self, call_id: CallId, range: LargeRange) {
         let Some((waiter, info, Some(call))) = self.calls.take_with_client(call_id) else { return };
         let client = Rc::clone(call.client());
         self.ranges.push(UnreadResponse { call_id, waiter, client, info: info.clone(), range });
+
         let result = Ok(ResponseStats::default());
         self.completed.push(CompletedCall { call_id, info, result, is_complete: false });
     }
 
     fn watch(&mut self, stream: StreamId, response: Bytes) {
-        if let Some(parts) = self.streams.get_mut(&stream)
-            && parts.push(&response)
-        {
+        let Some(sender) = self.streams.get_mut(&stream) else { return };
+        let needs_flush = sender.push(&response);
+        if needs_flush {
             self.dirty_streams.push(stream);
         }
     }
@@ -100,9 +118,11 @@ impl Ports for TurnOutputs {
     fn watch_part(&mut self, stream: StreamId, part: WatchPart) {
         if let Some(status) = watch_sender::failure(&part) {
             // Ending the response closes the stream in the node.
-            self.streams.remove(&stream).into_iter().for_each(|parts| parts.end(status.clone()));
-        } else if let Some(parts) = self.streams.get_mut(&stream) {
-            parts.push_part(part);
+            if let Some(sender) = self.streams.remove(&stream) {
+                sender.end(status);
+            }
+        } else if let Some(sender) = self.streams.get_mut(&stream) {
+            sender.push_part(part);
             self.dirty_streams.push(stream);
         }
     }

@@ -69,8 +69,10 @@ pub struct PendingCalls {
     free: Vec<u32>,
     deadlines: BTreeSet<(Time, CallId)>,
     last_sequence: u64,
-    /// The time of the last check for abandoned calls, and `last_sequence` then.
-    checked: (Time, u64),
+    /// The time of the last check for abandoned calls.
+    checked_at: Time,
+    /// The value of `last_sequence` at that check.
+    checked_sequence: u64,
 }
 
 impl PendingCalls {
@@ -100,6 +102,7 @@ impl PendingCalls {
                 self.slots.len() as u32 - 1
             }
         };
+
         self.last_sequence += 1;
         let call_id = CallId(self.last_sequence << SLOT_BITS | u64::from(slot));
         self.slots[slot as usize] =
@@ -139,6 +142,7 @@ impl PendingCalls {
     ) -> Option<(Waiter, RequestInfo, Option<ClientCall>)> {
         let slot = PendingCalls::slot_index(call_id);
         let call = self.slots.get_mut(slot)?.take_if(|call| call.call_id == call_id)?;
+
         self.free.push(slot as u32);
         if let Some(deadline) = call.deadline {
             self.deadlines.remove(&(deadline, call_id));
@@ -146,18 +150,19 @@ impl PendingCalls {
         Some((call.waiter, call.info, call.client))
     }
 
-    /// Makes the calls overdue whose client has gone. Calls since the last check are skipped,
-    /// because nearly all of them complete by themselves.
+    /// Makes calls overdue if their client has gone. Calls that began after the last check are
+    /// skipped, because nearly all of them complete by themselves.
     pub(super) fn expire_abandoned(&mut self, now: Time) {
-        if now.since(self.checked.0) < ABANDONED_CHECK_MS {
+        if now.since(self.checked_at) < ABANDONED_CHECK_MS {
             return;
         }
-        let (_, sequence) = std::mem::replace(&mut self.checked, (now, self.last_sequence));
+        self.checked_at = now;
+        let checked_sequence = std::mem::replace(&mut self.checked_sequence, self.last_sequence);
+
         for call in self.slots.iter_mut().flatten() {
-            let is_old = call.deadline.is_none() && call.call_id.0 >> SLOT_BITS <= sequence;
-            if is_old
-                && matches!(&call.waiter, Waiter::Client(client) if client.respond.is_cancelled())
-            {
+            let Waiter::Client(responder) = &call.waiter else { continue };
+            let is_old = call.call_id.0 >> SLOT_BITS <= checked_sequence;
+            if is_old && call.deadline.is_none() && responder.respond.is_cancelled() {
                 call.deadline = Some(now);
                 self.deadlines.insert((now, call.call_id));
             }
@@ -167,7 +172,11 @@ impl PendingCalls {
     /// Returns the next call whose deadline has passed, once. The call stays in the table until the
     /// node completes it.
     pub fn pop_overdue(&mut self, now: Time) -> Option<CallId> {
-        let (_, call_id) = *self.deadlines.first().filter(|(deadline, _)| *deadline <= now)?;
+        let (deadline, call_id) = *self.deadlines.first()?;
+        if deadline > now {
+            return None;
+        }
+
         self.deadlines.pop_first();
         if let Some(call) = self.slots[PendingCalls::slot_index(call_id)].as_mut() {
             call.is_overdue = true;
@@ -209,6 +218,7 @@ mod tests {
         let first = calls.add(waiter(), request_info(), None).ok().unwrap();
         assert!(calls.take(first).is_some());
         assert!(calls.take(first).is_none());
+
         let second = calls.add(waiter(), request_info(), None).ok().unwrap();
         assert_ne!(first, second);
         assert!(calls.take(first).is_none(), "the slot holds another call now");
@@ -223,15 +233,18 @@ mod tests {
         let early = calls.add(waiter(), request_info(), at(10)).ok().unwrap();
         let completed = calls.add(waiter(), request_info(), at(5)).ok().unwrap();
         calls.add(waiter(), request_info(), None).ok().unwrap();
+
         assert!(calls.take(completed).is_some());
         assert_eq!(calls.deadline(), at(10));
         assert!(calls.is_live(early) && !calls.is_live(completed));
+
         assert!(calls.pop_overdue(Time::from_ms(9)).is_none());
         let overdue: Vec<CallId> =
             std::iter::from_fn(|| calls.pop_overdue(Time::from_ms(30))).collect();
         assert_eq!(overdue, [early, late]);
         assert_eq!(calls.deadline(), None);
         assert!(!calls.is_live(early));
+
         assert!(calls.take(early).is_some(), "an overdue call stays pending until it completes");
         assert_eq!(calls.into_waiters().count(), 2);
     }

@@ -50,7 +50,7 @@ impl Default for Repairs {
 impl Core {
     /// Handles a failed export. A storage error triggers a scrub.
     pub(crate) fn export_failed(&self, error: &Error) {
-        // A member with an unrepaired file scrubs often enough.
+        // A member with an unrepaired file already scrubs at a short interval.
         if matches!(error, Error::Storage(_)) && !self.disk_metrics.repair.has_unrepaired() {
             self.repairs.scrub_now.notify_one();
         }
@@ -58,17 +58,18 @@ impl Core {
 
     /// Makes the node rewrite a damaged file.
     pub(crate) fn rewrite(&self, target: &ScrubTarget) {
-        if let Some(recorder) = self.event_loop.outputs.borrow_mut().flight.take() {
+        if let Some(recorder) = self.event_loop.stop_recording() {
             let fields = [("error", "a repair cannot be replayed".into())];
             self.log.warn("the flight recorder has stopped; the member keeps running", &fields);
             drop(recorder);
         }
-        self.event_loop.node.lock_for_turn().rewrite(target);
+
+        self.event_loop.node().lock_for_turn().rewrite(target);
         self.wake.notify_one();
     }
 
     pub(crate) fn presence(&self) -> impl Future<Output = Presence> + use<> {
-        disk::PresenceCheck::new(&self.event_loop.disk.borrow()).run()
+        self.event_loop.with_disk(|disk| disk::PresenceCheck::new(disk).run())
     }
 
     /// Moves the member's files to quarantine, unless a leader has written to its log. The server
@@ -76,23 +77,24 @@ impl Core {
     pub(crate) fn quarantine_if_unused(&self) -> Result<(), BootError> {
         let config = self.with_node(|node| node.config().clone());
         let inspection = Inspection::new(self.reader(), &config)?;
-        inspection.quarantine_if_unused(&mut *self.event_loop.disk.borrow_mut(), &config)
+        self.event_loop.with_disk(|disk| inspection.quarantine_if_unused(disk, &config))
     }
 
     /// Gives access to the disk of a server that is closed, and whose markers are written.
     pub(crate) fn with_closed_disk<T>(&self, f: impl FnOnce(&mut disk::Disk) -> T) -> T {
-        f(&mut self.event_loop.disk.borrow_mut())
+        self.event_loop.with_disk(f)
     }
 
     /// Writes markers for the next start. The server must be closed. `is_suspect` means that a
     /// scrub found a damaged revision.
     pub(crate) fn write_restart_markers(&self, is_suspect: bool) -> Result<(), DiskError> {
-        let mut disk = self.event_loop.disk.borrow_mut();
-        // Drain the completions of the last batches.
-        while norn_storage::Disk::poll(&mut *disk).is_some() {}
-        self.with_node(|node| match is_suspect {
-            true => node.mark_store_suspect(&mut *disk),
-            false => node.record_failure(&mut *disk),
+        self.event_loop.with_disk(|disk| {
+            // Drain the completions of the last batches.
+            while norn_storage::Disk::poll(disk).is_some() {}
+
+            self.with_node(|node| {
+                if is_suspect { node.mark_store_suspect(disk) } else { node.record_failure(disk) }
+            })
         })
     }
 }

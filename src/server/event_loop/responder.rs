@@ -19,13 +19,17 @@ impl UnaryResponder {
     /// Sends the response and records the call's metrics. Send errors are ignored: they only mean
     /// that the client is gone.
     pub fn finish(self, metrics: &RefCell<GrpcMetrics>, result: Result<Bytes, Status>) {
-        let code = result.as_ref().map_or_else(|status| status.code, |_| 0);
+        let code = match &result {
+            Ok(_) => 0,
+            Err(status) => status.code,
+        };
         let mut metrics = metrics.borrow_mut();
         metrics.record_handled(self.call, code);
         if let Ok(message) = &result {
             metrics.record_sent(self.call.route, message.len());
         }
         drop(metrics);
+
         match result {
             Ok(message) => self.respond.send_unary(message),
             Err(status) => send_status(self.respond, &status),

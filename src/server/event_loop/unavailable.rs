@@ -1,7 +1,8 @@
 //! Sends clients to other members while this one cannot apply entries.
 //!
-//! A stall may end at any moment, so only calls and streams are rejected. A full disk lasts, and
-//! gRPC channels keep using a connection for as long as it is open, so those are closed too.
+//! A stall may end at any moment, so only calls and streams are rejected during one. A full disk is
+//! a lasting condition, and a gRPC channel keeps using a connection for as long as it is open, so
+//! the connections are closed too.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -19,18 +20,25 @@ use crate::platform::runtime::time;
 /// A client that returns within this time after its watch was ended has found no other member.
 /// Official clients back off for at most 400 ms.
 const RETRY_GAP_MS: u64 = 1_000;
-/// Election timeouts of such retries after which a watch that requires a leader ends for good on a
-/// full member, as it does on one without a leader. After a stall it resumes, as with etcd.
+/// Number of election timeouts for which a client may retry a watch that requires a leader on a
+/// member whose disk is full. The watch then ends for good, as it does on a member without a
+/// leader. After a stall the watch resumes, as with etcd.
 const RETRY_FOR_TIMEOUTS: u64 = 3;
 
 #[derive(Default)]
 pub(super) struct Unavailability {
     /// Whether the node could not apply entries at the end of the last turn.
     is_active: Cell<bool>,
-    /// Whether that is for lack of space, and other voters exist.
+    /// Whether the node cannot apply entries for lack of disk space, and other voters exist.
     closes_channels: watch::Sender<bool>,
-    /// By connection: when the first and the last of its streams that require a leader were ended.
-    ended: RefCell<BTreeMap<Option<SocketAddr>, (Time, Time)>>,
+    /// The connections whose streams that require a leader were ended recently.
+    ended: RefCell<BTreeMap<Option<SocketAddr>, EndedStreams>>,
+}
+
+/// When the first and the last of a connection's streams were ended.
+struct EndedStreams {
+    first: Time,
+    last: Time,
 }
 
 impl Core {
@@ -49,57 +57,68 @@ impl Core {
         *self.unavailability.closes_channels.borrow()
     }
 
-    /// Completes when the connection from `remote` is to be closed. One that keeps retrying a watch
-    /// is first told that there is no leader.
+    /// Completes when the connection from `remote` is to be closed. A client that keeps retrying a
+    /// watch is first told that there is no leader.
     pub(crate) async fn wait_until_channel_closes(&self, remote: Option<SocketAddr>) {
         let Unavailability { closes_channels, ended, .. } = &self.unavailability;
         let mut changes = closes_channels.subscribe();
         while changes.changed().await.is_ok() {
-            let (tick_ms, timeout_ms) =
-                self.with_node(|n| (n.config().tick_ms, n.config().election_ms()));
-            let is_retrying = |(first, _): &(Time, Time)| {
-                self.now().since(*first) < RETRY_FOR_TIMEOUTS * timeout_ms + RETRY_GAP_MS
+            let tick_ms = self.with_node(|node| node.config().tick_ms);
+            let election_ms = self.with_node(|node| node.config().election_ms());
+            let is_retrying = |streams: &EndedStreams| {
+                self.now().since(streams.first) < RETRY_FOR_TIMEOUTS * election_ms + RETRY_GAP_MS
             };
             while ended.borrow().get(&remote).is_some_and(is_retrying) {
                 time::sleep(Duration::from_millis(tick_ms)).await;
             }
+
             if self.closes_channels() {
                 return;
             }
         }
     }
 
-    /// Called at the end of a turn. Watch streams would stay silent, so they are ended. etcd's
-    /// client resumes them on its next endpoint after any `Unavailable` but "no leader".
+    /// Updates the availability at the end of a turn. Watch streams would stay silent on an
+    /// unavailable member, so they are ended. etcd's client resumes them on its next endpoint after
+    /// any `Unavailable` except "no leader".
     pub(super) fn update_availability<R: Reader>(&self, node: &Node<R>, outputs: &mut TurnOutputs) {
         let Unavailability { is_active, closes_channels, ended } = &self.unavailability;
         let is_unavailable = !node.serves_clients();
-        if !is_active.replace(is_unavailable) && !is_unavailable {
+        let was_unavailable = is_active.replace(is_unavailable);
+        if !was_unavailable && !is_unavailable {
             return;
         }
+
         let closes =
             is_unavailable && node.lacks_disk_space() && node.members().voters().count() > 1;
         closes_channels.send_if_modified(|before| std::mem::replace(before, closes) != closes);
+
         let now = node.now();
         let mut ended = ended.borrow_mut();
-        ended.retain(|_, (_, last)| is_unavailable && now.since(*last) <= RETRY_GAP_MS);
         if !is_unavailable {
+            ended.clear();
             return;
         }
+        ended.retain(|_, streams| now.since(streams.last) <= RETRY_GAP_MS);
+
         // The server's own watches serve locks and elections, whose clients cannot resume them.
         let server = self.client_at(None);
         let (own, others) = std::mem::take(&mut outputs.streams)
             .into_iter()
             .partition(|(_, sender)| !closes && Rc::ptr_eq(&sender.client, &server));
         outputs.streams = own;
+
         for (stream, sender) in others {
-            // It must follow the stream's requests in their queue.
+            // The close must follow the stream's requests, so it goes through their queue.
             self.input_from(&sender.client, NodeInput::WatchClose { stream });
+
             let mut error = Error::TimeoutWaitAppliedIndex;
             if sender.requires_leader && closes {
-                let (first, last) = ended.entry(sender.client.remote).or_insert((now, now));
-                *last = now;
-                if now.since(*first) >= RETRY_FOR_TIMEOUTS * node.config().election_ms() {
+                let streams = ended
+                    .entry(sender.client.remote)
+                    .or_insert(EndedStreams { first: now, last: now });
+                streams.last = now;
+                if now.since(streams.first) >= RETRY_FOR_TIMEOUTS * node.config().election_ms() {
                     error = Error::NoLeader;
                 }
             }

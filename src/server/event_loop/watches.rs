@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures_util::Stream;
 use norn_knobs::Knob;
-use norn_node::{Credentials, NodeInput, RESPONSES_IN_FLIGHT_MAX, StreamId};
+use norn_node::{Credentials, NodeInput, StreamId};
 
 use super::Core;
 use super::watch_sender::WatchSender;
@@ -16,12 +16,12 @@ use crate::admission::fair_queue::Client;
 use crate::connections::reply::{BodyPart, Status};
 use crate::platform::runtime::sync::mpsc;
 
-/// Number of watch requests passed to the node between checks for backpressure. Each has at most
-/// one response, so this and `RESPONSES_IN_FLIGHT_MAX` bound what a client that never reads can
-/// leave buffered.
+/// Number of watch requests passed to the node between checks for backpressure. Each request has at
+/// most one response, so this limit and `RESPONSES_IN_FLIGHT_MAX` bound what a client that never
+/// reads can leave buffered.
 const WATCH_REQUESTS_MAX: Knob<usize> = Knob::new(64, 1..=3);
 
-/// The sending half of a watch stream. Without it the stream still gets its events.
+/// The sending half of a watch stream. The stream still gets its events after this half is dropped.
 pub(crate) struct WatchRequests {
     core: Rc<Core>,
     stream: StreamId,
@@ -29,7 +29,8 @@ pub(crate) struct WatchRequests {
 }
 
 impl WatchRequests {
-    /// Passes a valid `WatchRequest` to the node. Call [`ready`](Self::ready) before the next.
+    /// Passes a valid `WatchRequest` to the node. Call [`ready`](Self::ready) before the next
+    /// request.
     pub(crate) fn submit(&mut self, body: Bytes) {
         self.core.enqueue(NodeInput::WatchRequest { stream: self.stream, body });
         self.submitted += 1;
@@ -44,33 +45,24 @@ impl WatchRequests {
     }
 
     /// Responds to a request without the node. Clients match responses to requests by order, so
-    /// `response` is called once the earlier ones are sent.
+    /// `response` is called only when the earlier responses are sent.
     pub(crate) async fn respond(&self, response: impl FnOnce() -> Bytes) {
         self.core.wait_for_watch_capacity(self.stream).await;
-        let response = response();
-        if let Some(sender) =
-            self.core.event_loop.outputs.borrow_mut().streams.get_mut(&self.stream)
-        {
-            sender.push_server_response(&response);
-        }
+        self.core.event_loop.push_server_response(self.stream, &response());
     }
 
     /// Precedes each response that takes several parts with a copy: see [`PREVIEW_FLAG`].
     ///
     /// [`PREVIEW_FLAG`]: super::PREVIEW_FLAG
     pub(crate) fn enable_previews(&self) {
-        if let Some(client) = self.core.watch_client(self.stream) {
+        if let Some(client) = self.core.event_loop.watch_client(self.stream) {
             self.core.input_from(&client, NodeInput::WatchPreviews { stream: self.stream });
         }
     }
 
     /// Records that the client wants the stream to end when the member is cut off.
     pub(crate) fn require_leader(&self) {
-        if let Some(sender) =
-            self.core.event_loop.outputs.borrow_mut().streams.get_mut(&self.stream)
-        {
-            sender.requires_leader = true;
-        }
+        self.core.event_loop.require_leader(self.stream);
     }
 
     pub(crate) fn end(self, status: Status) {
@@ -85,8 +77,8 @@ pub(crate) struct WatchResponses {
     /// The channel is unbounded but stays short: at `RESPONSES_IN_FLIGHT_MAX` the node stops
     /// sending events, and no more requests are read.
     parts: mpsc::UnboundedReceiver<BodyPart>,
-    /// A part counts as consumed only when the next is requested, or the node would not know what a
-    /// stalled stream holds.
+    /// Whether the last part that was returned is not yet counted as consumed. A part counts only
+    /// when the next part is requested, or the node would not know what a stalled stream holds.
     holds_part: bool,
 }
 
@@ -97,6 +89,7 @@ impl Stream for WatchResponses {
         if std::mem::take(&mut self.holds_part) {
             self.core.watch_response_consumed(self.stream);
         }
+
         let part = ready!(self.parts.poll_recv(cx));
         self.holds_part = matches!(part, Some(BodyPart::Message(_) | BodyPart::Raw(_)));
         Poll::Ready(part)
@@ -120,7 +113,8 @@ impl Core {
     ) -> (WatchRequests, WatchResponses) {
         let (stream, parts) = self.open_watch_with(client, by, accepts_batches);
         let requests = WatchRequests { core: Rc::clone(self), stream, submitted: 0 };
-        (requests, WatchResponses { core: Rc::clone(self), stream, parts, holds_part: false })
+        let responses = WatchResponses { core: Rc::clone(self), stream, parts, holds_part: false };
+        (requests, responses)
     }
 
     /// Opens a watch stream that delivers one response per body part.
@@ -134,69 +128,45 @@ impl Core {
         by: Credentials,
         accepts_batches: bool,
     ) -> (StreamId, mpsc::UnboundedReceiver<BodyPart>) {
-        let (sender, receiver) = mpsc::unbounded_channel();
-        let mut outputs = self.event_loop.outputs.borrow_mut();
-        outputs.next_stream += 1;
-        let stream = StreamId(outputs.next_stream);
-        outputs
-            .streams
-            .insert(stream, WatchSender::new(Rc::clone(&client), sender, accepts_batches));
-        drop(outputs);
+        let (parts, receiver) = mpsc::unbounded_channel();
+        let sender = WatchSender::new(Rc::clone(&client), parts, accepts_batches);
+        let stream = self.event_loop.add_watch_stream(sender);
+
         self.input_from(&client, NodeInput::WatchOpen { stream, credentials: by });
         (stream, receiver)
     }
 
     pub fn close_watch(&self, stream: StreamId) {
         self.enqueue(NodeInput::WatchClose { stream });
-        self.event_loop.outputs.borrow_mut().streams.remove(&stream);
+        self.event_loop.remove_watch_stream(stream);
     }
 
     /// Ends a watch stream with a status.
     pub fn end_watch(&self, stream: StreamId, status: Status) {
         self.enqueue(NodeInput::WatchClose { stream });
-        if let Some(completed) = self.event_loop.outputs.borrow_mut().streams.remove(&stream) {
-            completed.end(status);
+        if let Some(sender) = self.event_loop.remove_watch_stream(stream) {
+            sender.end(status);
         }
-    }
-
-    pub(super) fn watch_client(&self, stream: StreamId) -> Option<Rc<Client>> {
-        self.event_loop.outputs.borrow().streams.get(&stream).map(|parts| Rc::clone(&parts.client))
     }
 
     /// Records that the connection consumed one body part of a watch stream.
     pub fn watch_response_consumed(&self, stream: StreamId) {
-        let count = self
-            .event_loop
-            .outputs
-            .borrow_mut()
-            .streams
-            .get_mut(&stream)
-            .map(WatchSender::mark_consumed);
-        if let Some(count) = count {
-            self.event_loop.inbox.borrow_mut().push_watch_drained(stream, count);
-            self.wake.notify_one();
-        }
+        self.event_loop.mark_watch_part_consumed(stream);
     }
 
     /// Waits until the node has processed the queued inputs of the stream's connection, and the
     /// stream has capacity for more responses or is closed.
     pub async fn wait_for_watch_capacity(&self, stream: StreamId) {
-        let Some(client) = self.watch_client(stream) else { return };
-        let mut turned = self.event_loop.node.next_turn_end();
+        let Some(client) = self.event_loop.watch_client(stream) else { return };
+        let mut turn_end = self.event_loop.node().next_turn_end();
         let last = client.pushed();
         self.wake.notify_one();
+
         loop {
-            turned.await;
+            turn_end.await;
             // Every consumed response triggers a turn, and with it another check.
-            turned = self.event_loop.node.next_turn_end();
-            if !client.has_taken(last) {
-                continue;
-            }
-            let outputs = self.event_loop.outputs.borrow();
-            let has_capacity = |parts: &WatchSender| {
-                parts.queued() < RESPONSES_IN_FLIGHT_MAX && !parts.is_within_response()
-            };
-            if outputs.streams.get(&stream).is_none_or(has_capacity) {
+            turn_end = self.event_loop.node().next_turn_end();
+            if client.has_taken(last) && !self.event_loop.is_watch_stream_full(stream) {
                 return;
             }
         }
@@ -204,6 +174,6 @@ impl Core {
 
     /// Number of watch responses that their connections have not consumed yet.
     pub fn watch_responses_queued(&self) -> usize {
-        self.event_loop.outputs.borrow().streams.values().map(WatchSender::queued).sum()
+        self.event_loop.watch_responses_queued()
     }
 }

@@ -27,7 +27,7 @@ use crate::platform::runtime::disk::SnapshotReceiver;
 use crate::platform::runtime::task;
 use crate::platform::runtime::time::{self, Instant};
 
-/// Interval at which a transfer without data is reviewed.
+/// Interval at which a transfer without data checks whether its snapshot is obsolete.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Consecutive intervals without data after which a request is abandoned. etcd waits for 5 s.
 const IDLE_CHECKS_MAX: usize = 10;
@@ -42,7 +42,7 @@ enum Content {
 
 #[derive(Debug, thiserror::Error)]
 enum SaveError {
-    /// What was received is intact.
+    /// The request broke off. The bytes that were received are intact.
     #[error("{0}")]
     Interrupted(Box<dyn Error>),
     #[error("{0}")]
@@ -116,8 +116,8 @@ async fn receive(core: &Rc<Core>, request: Request<Incoming>, content: Content) 
         return refused;
     }
 
-    // The connection drops this future when it breaks. A task outlives it, so a complete file
-    // always reaches the node, which removes it.
+    // The connection drops this future when it breaks. The task outlives the future, so a complete
+    // file always reaches the node, which is responsible for removing it.
     let reception = Reception { core: Rc::clone(core), message, unread, body };
     let stored = task::spawn_local(reception.run(content));
     stored.await.unwrap_or_else(|_| page(500, PLAIN, "failed to save KV snapshot\n"))
@@ -238,7 +238,8 @@ impl Reception {
 
         while bytes.len() < len {
             let missing = len - bytes.len();
-            bytes.extend_from_slice(&self.read_up_to(missing as u64).await?);
+            let data = self.read_up_to(missing as u64).await?;
+            bytes.extend_from_slice(&data);
         }
         Ok(bytes)
     }
@@ -248,7 +249,8 @@ impl Reception {
     async fn next_data(&mut self) -> Result<Option<Bytes>, Box<dyn Error>> {
         for _ in 0..IDLE_CHECKS_MAX {
             if let Ok(frame) = time::timeout(IDLE_CHECK_INTERVAL, self.body.frame()).await {
-                return Ok(frame.transpose()?.map(|frame| frame.into_data().unwrap_or_default()));
+                let frame = frame.transpose()?;
+                return Ok(frame.map(|frame| frame.into_data().unwrap_or_default()));
             }
             if self.is_obsolete() {
                 break;
@@ -258,6 +260,7 @@ impl Reception {
         Err("the transfer has stalled".into())
     }
 
+    /// Syncs the file and gives it its final name, unless a database of that name is in use.
     async fn finish(&self, file: SnapshotReceiver) -> Result<(), SaveError> {
         let began = Instant::now();
         let name = self.final_name();

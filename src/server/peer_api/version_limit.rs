@@ -1,6 +1,6 @@
 //! `--max-cluster-version`. The leader sets the cluster version to the lowest version that the
-//! members advertise on their peer ports, so one member that advertises an older version holds it,
-//! whether Norn or etcd leads.
+//! members advertise on their peer ports. So one member that advertises an older version keeps the
+//! cluster at that version, whether Norn or etcd leads.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,11 +19,9 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// member has anticipated.
 pub(crate) fn advertised_version(core: &Core) -> Option<(u64, u64)> {
     let limit = core.max_cluster_version?;
-    Some(
-        core.with_node(|node| node.cluster_version().and_then(parse_version))
-            .unwrap_or(limit)
-            .max(limit),
-    )
+    let cluster_version = core.with_node(|node| node.cluster_version().and_then(parse_version));
+
+    Some(cluster_version.unwrap_or(limit).max(limit))
 }
 
 /// Starts reporting the advertised version to the node. Must be called before the first turn, in
@@ -31,19 +29,23 @@ pub(crate) fn advertised_version(core: &Core) -> Option<(u64, u64)> {
 pub(crate) fn start(core: &Rc<Core>) {
     core.warn_of_version_rise();
     let Some(limit) = core.max_cluster_version else { return };
+
     let core = Rc::clone(core);
     let mut has_warned = false;
     let mut report = move || {
         let version = advertised_version(&core);
         core.enqueue(NodeInput::PeerVersion { peer: core.transport.id(), version });
         // The stored version may rise later, when the WAL is replayed.
-        if let Some((major, minor)) = version.filter(|version| *version > limit)
-            && !std::mem::replace(&mut has_warned, true)
+        if !has_warned
+            && let Some((major, minor)) = version
+            && (major, minor) > limit
         {
+            has_warned = true;
             let text = "the cluster version is already above --max-cluster-version, which does not lower it";
             core.log.warn(text, &[("cluster-version", (&format!("{major}.{minor}")).into())]);
         }
     };
+
     report();
     task::spawn_local(async move {
         loop {

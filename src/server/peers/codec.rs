@@ -19,8 +19,8 @@ pub use self::decoder::{Decoder, StreamDecodeError};
 /// An empty message: a heartbeat with no sender or receiver.
 const KEEP_ALIVE: [u8; 2] = [0x08, 0x08];
 
-/// Size at which a new chunk is started. A member that catches up is sent megabytes at once. In a
-/// single buffer, they were copied on every reallocation, which took half of the leader's time.
+/// Size at which a new chunk is started. A member that catches up is sent megabytes at once. A
+/// single buffer would copy them on every reallocation, which takes half of the leader's time.
 const CHUNK_BYTES: Knob<usize> = Knob::new(64 << 10, 30..=500);
 
 /// Maximum size of the message that precedes a snapshot's database. Many times what a cluster with
@@ -55,9 +55,11 @@ impl SnapshotHeaderDecoder {
         if len > SNAPSHOT_HEADER_BYTES_MAX {
             return Err(SnapshotHeaderError::TooLarge);
         }
+
         if (self.0.len() as u64) < 8 + len {
             return Ok(None);
         }
+
         let mut bytes = std::mem::take(&mut self.0);
         bytes.advance(8);
         let message = codec::decode_message(bytes.split_to(len as usize).freeze());
@@ -125,26 +127,32 @@ impl Encoder {
 
     pub fn encode(&mut self, message: &Message, out: &mut ChunkedBuffer) {
         if self.kind == StreamKind::Message {
-            return put_message(message, out);
+            put_message(message, out);
+            return;
         }
+
         let is_continuation = message.index.0 == self.at.index
             && message.log_term.0 == self.at.term
             && message.term.0 == self.at.term
             && message.vote == self.at.vote;
         if is_continuation {
+            // The 17 bytes are the type, the number of entries and the commit index.
             let copied = message.entries.iter().map(|entry| 8 + copied_len(entry)).sum::<usize>();
             let header = out.reserve((17 + copied).min(CHUNK_BYTES.get()));
             header.put_u8(1);
             header.put_u64(message.entries.len() as u64);
+
             for entry in &message.entries {
                 let body = out.reserve(8 + copied_len(entry));
                 body.put_u64(codec::entry_len(entry) as u64);
                 codec::encode_entry_head_into(entry, body);
-                match is_shared(entry) {
-                    true => out.share(entry.data.clone()),
-                    false => body.put_slice(&entry.data),
+                if is_shared(entry) {
+                    out.share(entry.data.clone());
+                } else {
+                    body.put_slice(&entry.data);
                 }
             }
+
             out.reserve(8).put_u64(message.commit.0);
             self.at.index += message.entries.len() as u64;
         } else {
@@ -155,13 +163,15 @@ impl Encoder {
     }
 }
 
-/// Whether the payload is a chunk of its own. That costs both members as much as copying 32 KiB.
+/// Whether the payload is sent as a chunk of its own, instead of being copied. An extra chunk costs
+/// both members as much as copying 32 KiB.
 fn is_shared(entry: &Entry) -> bool {
     entry.data.len() >= CHUNK_BYTES.get() / 2
 }
 
 fn copied_len(entry: &Entry) -> usize {
-    codec::entry_len(entry) - if is_shared(entry) { entry.data.len() } else { 0 }
+    let shared_len = if is_shared(entry) { entry.data.len() } else { 0 };
+    codec::entry_len(entry) - shared_len
 }
 
 fn position_after(message: &Message) -> AppendPosition {
@@ -195,7 +205,8 @@ impl ChunkedBuffer {
     }
 
     fn share(&mut self, chunk: Bytes) {
-        self.finished.extend([std::mem::take(&mut self.current).into(), chunk]);
+        self.finished.push(std::mem::take(&mut self.current).into());
+        self.finished.push(chunk);
     }
 
     pub fn into_chunks(mut self) -> Vec<Bytes> {
@@ -240,6 +251,7 @@ mod tests {
             commit: Index(9),
             ..Message::default()
         };
+
         let appends = vec![
             append(3, 2, 10, 2, 9),
             append(3, 3, 12, 3, 10),
@@ -249,6 +261,7 @@ mod tests {
             Message { vote: NodeId(7), ..append(4, 4, 17, 1, 17) },
             Message { vote: NodeId(7), ..append(4, 4, 18, 1, 18) },
         ];
+
         for (kind, messages) in
             [(StreamKind::MsgApp, appends), (StreamKind::Message, vec![heartbeat; 3])]
         {
@@ -258,16 +271,17 @@ mod tests {
                 wire.put_slice(&kind.keep_alive());
                 wire.extend(encoded(&mut encoder, message).concat());
             }
+
             for step in [1, 2, 7, 1000] {
                 let mut decoder = Decoder::new(kind, 1, 2);
-                let mut got = Vec::new();
+                let mut decoded = Vec::new();
                 for chunk in wire.chunks(step) {
                     decoder.push(chunk);
                     while let Some(message) = decoder.next_message().unwrap() {
-                        got.push(message);
+                        decoded.push(message);
                     }
                 }
-                assert_eq!(got, messages, "in chunks of {step}");
+                assert_eq!(decoded, messages, "in chunks of {step}");
             }
         }
     }
@@ -294,6 +308,7 @@ mod tests {
                 let like_others = sizes.iter().filter(|len| others.contains(*len)).count();
                 assert!(like_others > 25 && like_others + 3 >= sizes.len(), "{sizes:?}");
             }
+
             let mut decoder = Decoder::new(kind, 1, 2);
             decoder.at = AppendPosition { term: 3, index: first, vote: NodeId::NONE };
             for chunk in chunks {
@@ -308,7 +323,7 @@ mod tests {
         }
     }
 
-    /// The log keeps an entry for long, and counts only its own bytes.
+    /// The log keeps an entry for a long time, and counts only the entry's own bytes.
     #[test]
     fn decoded_entry_pins_no_other_bytes() {
         let mut encoder = Encoder::new(StreamKind::MsgApp);
@@ -316,6 +331,7 @@ mod tests {
         for message in [append(3, 3, 9, 1, 9), append(3, 3, 10, 50, 9)] {
             decoder.push(&encoded(&mut encoder, &message).concat());
         }
+
         decoder.next_message().unwrap().unwrap();
         let entries = decoder.next_message().unwrap().unwrap().entries;
         assert!(entries.iter().all(|entry| entry.data.is_unique()));
@@ -326,9 +342,11 @@ mod tests {
         let mut decoder = Decoder::new(StreamKind::Message, 1, 2);
         decoder.push(&[0xff; 8]);
         assert!(decoder.next_message().is_err());
+
         let mut decoder = Decoder::new(StreamKind::MsgApp, 1, 2);
         decoder.push(&[1, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff]);
         assert!(decoder.next_message().is_err());
+
         let mut decoder = Decoder::new(StreamKind::MsgApp, 1, 2);
         decoder.push(&[9]);
         assert!(decoder.next_message().is_err());

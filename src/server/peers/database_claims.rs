@@ -18,22 +18,29 @@ pub(crate) struct DatabaseClaims(RefCell<BTreeMap<FileName, bool>>);
 pub(crate) struct DatabaseInUse;
 
 impl DatabaseClaims {
-    /// Call it before a database gets its name. A claim lasts until the node removes the file.
+    /// Claims a name before a database gets it. The claim lasts until the node removes the file.
     pub(crate) fn claim(&self, disk: &impl DiskRead, name: &FileName) -> Result<(), DatabaseInUse> {
         let mut claims = self.0.borrow_mut();
-        claims.retain(|name, is_stored| !(*is_stored && matches!(disk.len(name), Ok(None))));
+        let is_removed = |name: &FileName| matches!(disk.len(name), Ok(None));
+        claims.retain(|name, is_stored| !(*is_stored && is_removed(name)));
+
         if claims.contains_key(name) {
             return Err(DatabaseInUse);
         }
+
         claims.insert(name.clone(), false);
         Ok(())
     }
 
-    /// Reports whether the claimed database was stored. The node never learns of one that was not.
+    /// Reports whether the claimed database was stored. If it was not, the node never learns of it,
+    /// so the claim ends here.
     pub(crate) fn complete(&self, name: &FileName, is_stored: bool) {
         let mut claims = self.0.borrow_mut();
-        claims.remove(name);
-        claims.extend(is_stored.then(|| (name.clone(), true)));
+        if is_stored {
+            claims.insert(name.clone(), true);
+        } else {
+            claims.remove(name);
+        }
     }
 }
 
@@ -48,6 +55,7 @@ mod tests {
         let claims = DatabaseClaims::default();
         let mut disk = MemDisk::new();
         let file = FileName::new("1.snap.db");
+
         claims.claim(&disk, &file).unwrap();
         claims.claim(&disk, &file).unwrap_err();
         claims.claim(&disk, &FileName::new("2.snap.db")).unwrap();

@@ -9,7 +9,7 @@ use crate::platform::runtime::sync::Notify;
 use crate::platform::runtime::time::Instant;
 
 /// An encounter is forgotten after this long. Members redial ten times a second, and query a listed
-/// stranger every ten seconds.
+/// member of another cluster every ten seconds.
 const MEMORY: Duration = Duration::from_secs(25);
 /// Maximum number of clusters that are remembered. One is enough for the alert.
 const CLUSTERS_MAX: usize = 8;
@@ -57,7 +57,7 @@ impl Encounters {
         recent.map(|(cluster, encounter)| (*cluster, encounter.url.clone())).collect()
     }
 
-    /// Completes when there is something new to look at.
+    /// Completes when a new cluster, or the first URL of a known cluster, has been recorded.
     pub(crate) async fn wait_for_new(&self) {
         self.has_new.notified().await;
     }

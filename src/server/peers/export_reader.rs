@@ -26,7 +26,7 @@ pub(crate) struct ExportParts(RefCell<BTreeMap<FileName, Rc<PartQueue>>>);
 struct PartQueue {
     /// The length of the database. `None` until the file is opened, if there were no parts.
     len: Cell<Option<u64>>,
-    /// `None` for a database.
+    /// The segments that the bytes consist of. `None` for a database.
     segments: RefCell<Option<SegmentList>>,
     parts: RefCell<VecDeque<Vec<Bytes>>>,
     /// The offset up to which the file continues the parts. 0 without a file.
@@ -39,10 +39,12 @@ impl ExportParts {
     pub(crate) fn push(&self, file: FileName, part: ExportPart) {
         let mut queues = self.0.borrow_mut();
         if let ExportPart::Length(len) = part {
-            return queues.entry(file).or_default().len.set(Some(len));
+            queues.entry(file).or_default().len.set(Some(len));
+            return;
         }
-        // Its reader may be gone.
+        // The export's reader may have been dropped.
         let Some(queue) = queues.get(&file) else { return };
+
         match part {
             ExportPart::Segments(list) => *queue.segments.borrow_mut() = Some(list),
             ExportPart::Data(data) => queue.parts.borrow_mut().push_back(data),
@@ -60,9 +62,11 @@ impl ExportParts {
         file: FileName,
     ) -> ExportReader<L> {
         let queue = self.0.borrow().get(&file).cloned().unwrap_or_else(|| {
+            // The node has sent no parts, so the whole export is in the file.
             let len = Cell::new(local.reader().len(&file).ok().flatten());
             Rc::new(PartQueue { len, in_file: Cell::new(u64::MAX), ..PartQueue::default() })
         });
+
         let all = Rc::clone(self);
         let local = Rc::clone(local);
         ExportReader { all, local, file, queue, offset: Cell::new(0) }
@@ -103,7 +107,7 @@ impl<L: LocalMember> ExportReader<L> {
         self.offset.get()
     }
 
-    /// Whether it takes disk space, which only this reader can free.
+    /// Whether the export takes disk space, which only this reader can free.
     pub(crate) fn has_file(&self) -> bool {
         self.queue.in_file.get() > 0
     }
@@ -113,6 +117,7 @@ impl<L: LocalMember> ExportReader<L> {
         if self.queue.len.get() == Some(self.offset()) {
             return Ok(None);
         }
+
         let data = loop {
             if let Some(data) = self.queue.parts.borrow_mut().pop_front() {
                 self.local.enqueue(NodeInput::ExportRead { file: self.file.clone() });
@@ -123,12 +128,14 @@ impl<L: LocalMember> ExportReader<L> {
             }
             match self.queue.in_file.get().saturating_sub(self.offset()) {
                 0 => self.queue.changed.notified().await,
-                len => {
-                    break vec![self.read_file(len.min(READ_BYTES.get() as u64) as usize).await?];
+                available => {
+                    let len = available.min(READ_BYTES.get() as u64) as usize;
+                    break vec![self.read_file(len).await?];
                 }
             }
         };
-        self.offset.set(self.offset() + data.iter().map(|bytes| bytes.len() as u64).sum::<u64>());
+        let len: u64 = data.iter().map(|bytes| bytes.len() as u64).sum();
+        self.offset.set(self.offset() + len);
         Ok(Some(data))
     }
 
@@ -138,7 +145,10 @@ impl<L: LocalMember> ExportReader<L> {
         let offset = self.offset();
         let read = async move { reader.read_at(&file, offset, len) };
         let bytes = runtime::run_on_helper(read).await?;
-        if bytes.is_empty() { Err(ExportError::Truncated(self.file.clone())) } else { Ok(bytes) }
+        if bytes.is_empty() {
+            return Err(ExportError::Truncated(self.file.clone()));
+        }
+        Ok(bytes)
     }
 }
 

@@ -42,11 +42,8 @@ impl ConnectionPool {
         url: &str,
         request: Request<Full<Bytes>>,
     ) -> Result<(u16, Bytes, u64), DialError> {
-        let connections =
-            Rc::clone(self.0.borrow_mut().entry(url.to_owned()).or_insert_with(|| {
-                let permits = Semaphore::new(FdBudget::current().members / SHARE_DIVISOR);
-                Rc::new(UrlConnections { permits, idle: RefCell::default() })
-            }));
+        let connections = self.connections_to(url);
+
         let round_trip = async {
             let _permit = connections.permits.acquire().await?;
             let kept = connections.idle.borrow_mut().pop();
@@ -54,15 +51,30 @@ impl ConnectionPool {
                 Some((sender, _)) => sender,
                 None => Box::pin(dialer.connect(url)).await?,
             };
+
             sender.ready().await?;
             let response = exchange_on(&mut sender, request).await?;
             connections.idle.borrow_mut().push((sender, Instant::now()));
             Ok(response)
         };
-        let response =
-            time::timeout(RESPONSE_TIMEOUT, round_trip).await.unwrap_or_else(|e| Err(e.into()));
-        // The other connections have probably broken, too.
-        response.inspect_err(|_| connections.idle.borrow_mut().clear())
+        let response = time::timeout(RESPONSE_TIMEOUT, round_trip)
+            .await
+            .unwrap_or_else(|elapsed| Err(elapsed.into()));
+        if response.is_err() {
+            // The other connections have probably broken, too.
+            connections.idle.borrow_mut().clear();
+        }
+        response
+    }
+
+    fn connections_to(&self, url: &str) -> Rc<UrlConnections> {
+        let mut by_url = self.0.borrow_mut();
+        let connections = by_url.entry(url.to_owned()).or_insert_with(|| {
+            let permits = Semaphore::new(FdBudget::current().members / SHARE_DIVISOR);
+            Rc::new(UrlConnections { permits, idle: RefCell::default() })
+        });
+
+        Rc::clone(connections)
     }
 
     /// Closes idle connections. Call it at least every two seconds.
@@ -70,6 +82,8 @@ impl ConnectionPool {
         self.0.borrow_mut().retain(|_, connections| {
             let mut idle = connections.idle.borrow_mut();
             idle.retain(|(_, since)| since.elapsed() < IDLE_TIMEOUT);
+
+            // A request in flight holds another reference.
             !idle.is_empty() || Rc::strong_count(connections) > 1
         });
     }

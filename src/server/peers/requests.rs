@@ -35,8 +35,9 @@ impl Transport {
         body: Bytes,
     ) -> Result<(u16, Bytes), DialError> {
         let request = dialer::request("POST", url, path).header(CONTENT_TYPE, content_type);
-        let response =
-            self.pool.exchange(&self.dialer, url, self.with_cluster_id(request, body)?).await?;
+        let request = self.with_cluster_id(request, body)?;
+
+        let response = self.pool.exchange(&self.dialer, url, request).await?;
         self.check_cluster_id(url, response)
     }
 
@@ -60,7 +61,9 @@ impl Transport {
         request: Builder,
         body: Bytes,
     ) -> Result<(u16, Bytes), DialError> {
-        let response = self.dialer.exchange(url, self.with_cluster_id(request, body)?).await?;
+        let request = self.with_cluster_id(request, body)?;
+
+        let response = self.dialer.exchange(url, request).await?;
         self.check_cluster_id(url, response)
     }
 
@@ -77,8 +80,10 @@ impl Transport {
     fn check_cluster_id(
         &self,
         url: &str,
-        (status, body, other): (u16, Bytes, u64),
+        response: (u16, Bytes, u64),
     ) -> Result<(u16, Bytes), DialError> {
+        let (status, body, other) = response;
+
         // 0 means that the response has no cluster ID. etcd includes it only in some responses.
         if other != 0 && other != self.cluster_id() {
             return Err(format!("{url} belongs to another cluster ({other:x})").into());

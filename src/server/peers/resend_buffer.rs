@@ -1,5 +1,5 @@
 //! The last bytes of a transfer that were sent. An export cannot be read twice, so a
-//! [resumed](super::resumable) transfer begins with these.
+//! [resumed](super::resumable) transfer begins with these bytes.
 
 use std::collections::VecDeque;
 

@@ -63,6 +63,7 @@ impl SegmentDirectories {
                 continue;
             }
 
+            // Without its snapshot file, the transfer is incomplete and may be resumed.
             if reader.len(&snapshot_file(id.index)) == Ok(None) {
                 self.interrupt(reader.clone(), id);
             } else {

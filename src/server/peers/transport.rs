@@ -51,6 +51,7 @@ const UNKNOWN_PEERS_MAX: usize = 16;
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time between two keep-alives. Three fit into [`READ_TIMEOUT`].
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(1_667);
+
 /// Sends messages by POST to a member that has no open stream, like etcd's pipeline.
 #[derive(Default)]
 struct Pipeline {
@@ -64,11 +65,13 @@ struct Pipeline {
 }
 
 impl Pipeline {
-    /// Keeps the connection for the next message. Returns whether the member accepted this one.
+    /// Keeps the connection for the next message. Returns whether the member accepted this message.
     fn finish_post(&self, url: &str, sender: SendRequest<Full<Bytes>>, status: StatusCode) -> bool {
         self.idle.replace(Some((url.to_owned(), sender)));
         let is_accepted = status == StatusCode::NO_CONTENT;
-        self.accepted.set(self.accepted.get() + u64::from(is_accepted));
+        if is_accepted {
+            self.accepted.set(self.accepted.get() + 1);
+        }
         is_accepted
     }
 }
@@ -108,7 +111,7 @@ struct StreamWriter {
 
 struct Peer {
     urls: Vec<String>,
-    /// The URLs in its last request. They may be newer than those in the local log.
+    /// The URLs in the peer's last request. They may be newer than those in the local log.
     announced_urls: Vec<String>,
     writers: BTreeMap<StreamKind, StreamWriter>,
     /// Tasks that read the member's streams, and the task that probes it.
@@ -116,8 +119,8 @@ struct Peer {
     /// Number of the member's streams that are currently being read.
     live_streams: Rc<Cell<usize>>,
     pipeline: Rc<Pipeline>,
-    /// Number of snapshots that were started. Each tries another URL first, because a database
-    /// cannot be read twice.
+    /// Number of snapshots that were started. Each snapshot begins with another URL, because a
+    /// failed transfer cannot read its database again to try the next URL.
     snapshots: usize,
 }
 
@@ -189,8 +192,11 @@ impl Transport {
     pub fn set_identity(&self, id: u64, cluster_id: u64, remotes: &[Member]) {
         self.id.set(id);
         self.cluster_id.set(cluster_id);
-        let others = remotes.iter().filter(|m| m.id != id);
-        self.remotes.borrow_mut().extend(others.map(|m| (m.id, m.peer_urls.clone())));
+
+        let others = remotes.iter().filter(|member| member.id != id);
+        self.remotes
+            .borrow_mut()
+            .extend(others.map(|member| (member.id, member.peer_urls.clone())));
     }
 
     pub fn id(&self) -> u64 {
@@ -216,48 +222,55 @@ impl Transport {
         removed: Vec<u64>,
     ) {
         self.removed.borrow_mut().extend(removed);
+
         let mut wanted: BTreeMap<u64, Vec<String>> = self.remotes.borrow().clone();
-        wanted.extend(members.into_iter().map(|m| (m.id, m.peer_urls)));
+        wanted.extend(members.into_iter().map(|member| (member.id, member.peer_urls)));
         wanted.retain(|id, _| *id != self.id() && !self.is_removed(*id));
+
         let mut peers = self.peers.borrow_mut();
         self.unknown_peers
             .borrow_mut()
             .retain(|id, _| !wanted.contains_key(id) && !self.is_removed(*id));
+
+        // Dropping a peer stops its tasks. A peer whose URLs have changed is started again below.
         let is_unchanged = |urls: &Vec<String>, peer: &Peer| *urls == peer.urls;
         peers.retain(|id, peer| wanted.get(id).is_some_and(|urls| is_unchanged(urls, peer)));
+
         for (id, urls) in wanted {
-            if peers.contains_key(&id) {
-                continue;
-            }
-            let live_streams = Rc::new(Cell::new(0));
-            let readers = [StreamKind::MsgApp, StreamKind::Message].map(|kind| {
-                let reader = StreamReader {
-                    transport: Rc::clone(self),
-                    local: Rc::clone(local),
-                    peer: id,
-                    urls: urls.clone(),
-                    kind,
-                    live_streams: Rc::clone(&live_streams),
-                };
-                task::spawn_local(reader.run())
-            });
-            let pipeline = Rc::default();
-            let prober = Rc::clone(self).probe(id, urls.clone());
-            let readers: Vec<_> = readers.into_iter().chain([task::spawn_local(prober)]).collect();
-            let writers = BTreeMap::new();
-            let announced_urls = Vec::new();
-            peers.insert(
-                id,
-                Peer {
-                    urls,
-                    announced_urls,
-                    writers,
-                    readers,
-                    live_streams,
-                    pipeline,
-                    snapshots: 0,
-                },
-            );
+            peers.entry(id).or_insert_with(|| self.start_peer(local, id, urls));
+        }
+    }
+
+    /// Starts the tasks that read a member's two streams, and the task that probes the member.
+    fn start_peer(
+        self: &Rc<Self>,
+        local: &Rc<impl LocalMember + 'static>,
+        id: u64,
+        urls: Vec<String>,
+    ) -> Peer {
+        let live_streams = Rc::new(Cell::new(0));
+        let mut readers = Vec::new();
+        for kind in [StreamKind::MsgApp, StreamKind::Message] {
+            let reader = StreamReader {
+                transport: Rc::clone(self),
+                local: Rc::clone(local),
+                peer: id,
+                urls: urls.clone(),
+                kind,
+                live_streams: Rc::clone(&live_streams),
+            };
+            readers.push(task::spawn_local(reader.run()));
+        }
+        readers.push(task::spawn_local(Rc::clone(self).probe(id, urls.clone())));
+
+        Peer {
+            urls,
+            announced_urls: Vec::new(),
+            writers: BTreeMap::new(),
+            readers,
+            live_streams,
+            pipeline: Rc::default(),
+            snapshots: 0,
         }
     }
 
@@ -268,6 +281,7 @@ impl Transport {
             peer.announced_urls = urls;
             return;
         }
+
         let mut unknown_peers = self.unknown_peers.borrow_mut();
         if from == self.id() || self.is_removed(from) || unknown_peers.len() >= UNKNOWN_PEERS_MAX {
             return;
@@ -275,7 +289,7 @@ impl Transport {
         unknown_peers.entry(from).or_insert_with(|| UnknownPeer { urls, pipeline: Rc::default() });
     }
 
-    /// Logs that the member `from` has taken this one for the member `to`.
+    /// Logs that the member `from` has mistaken this member for the member `to`.
     pub(crate) fn log_id_mismatch(&self, log: &Log, from: u64, to: &str) {
         let local = format!("{:x}", self.id());
         let from = format!("{from:x}");
@@ -293,6 +307,7 @@ impl Transport {
     pub fn attach(&self, peer: u64, kind: StreamKind) -> Option<mpsc::Receiver<BodyPart>> {
         let mut peers = self.peers.borrow_mut();
         let peer = peers.get_mut(&peer)?;
+
         let (parts, receiver) = mpsc::channel(QUEUE_MAX);
         let encoder = Encoder::new(kind);
         peer.writers.insert(kind, StreamWriter { parts, encoder });
@@ -309,9 +324,11 @@ impl Transport {
     /// Completes when the connections that a peer has opened to this member are closed. They break
     /// when its process ends, but not when a proxy in front of it restarts.
     async fn wait_for_writers_closed(&self, peer: u64) {
-        let senders =
-            |peer: &Peer| peer.writers.values().map(|w| w.parts.clone()).collect::<Vec<_>>();
-        let senders = self.peers.borrow().get(&peer).map(senders).unwrap_or_default();
+        let senders: Vec<_> = match self.peers.borrow().get(&peer) {
+            Some(peer) => peer.writers.values().map(|writer| writer.parts.clone()).collect(),
+            None => Vec::new(),
+        };
+
         for sender in senders {
             sender.closed().await;
         }
@@ -319,11 +336,16 @@ impl Transport {
 
     /// All known URLs by peer, including senders that are not in the local log.
     pub(crate) fn peer_urls(&self) -> BTreeMap<u64, BTreeSet<String>> {
-        let peers = self.peers.borrow();
-        let unknown = self.unknown_peers.borrow();
-        let all = |peer: &Peer| peer.urls.iter().chain(&peer.announced_urls).cloned().collect();
-        let unknown = unknown.iter().map(|(id, peer)| (*id, peer.urls.iter().cloned().collect()));
-        peers.iter().map(|(id, peer)| (*id, all(peer))).chain(unknown).collect()
+        let mut urls_by_peer = BTreeMap::new();
+        for (id, peer) in self.peers.borrow().iter() {
+            urls_by_peer
+                .insert(*id, peer.urls.iter().chain(&peer.announced_urls).cloned().collect());
+        }
+        for (id, peer) in self.unknown_peers.borrow().iter() {
+            urls_by_peer.insert(*id, peer.urls.iter().cloned().collect());
+        }
+
+        urls_by_peer
     }
 
     /// Logs that a message to or from `peer` is dropped. Repeats are counted.
@@ -331,6 +353,7 @@ impl Transport {
         let Some(repeated) = self.dial_errors.count("dropped", reason) else { return };
         let peer = format!("{peer:x}");
         let count = repeated.saturating_add(1).cast_signed();
+
         let fields = [
             ("reason", reason.into()),
             ("remote-peer-id", (&peer).into()),
@@ -350,6 +373,8 @@ impl Transport {
     pub fn send(self: &Rc<Self>, local: &Rc<impl LocalMember + 'static>, messages: Vec<Message>) {
         let mut chunks: BTreeMap<(u64, StreamKind), ChunkedBuffer> = BTreeMap::new();
         let mut peers = self.peers.borrow_mut();
+
+        // Encode the messages by stream. Those without a stream are posted.
         for message in messages {
             let to = message.to.0;
             let Some(peer) = peers.get_mut(&to) else {
@@ -359,10 +384,12 @@ impl Transport {
                 }
                 continue;
             };
+
             let is_append = message.kind == MessageKind::App;
-            let kind = match is_append && peer.writers.contains_key(&StreamKind::MsgApp) {
-                true => StreamKind::MsgApp,
-                false => StreamKind::Message,
+            let kind = if is_append && peer.writers.contains_key(&StreamKind::MsgApp) {
+                StreamKind::MsgApp
+            } else {
+                StreamKind::Message
             };
             match peer.writers.get_mut(&kind) {
                 Some(writer) => {
@@ -371,13 +398,16 @@ impl Transport {
                 None => self.post(local, &peer.urls, &peer.pipeline, message),
             }
         }
+
+        // Queue each stream's bytes.
         for ((to, kind), chunks) in chunks {
             let Some(peer) = peers.get_mut(&to) else { continue };
             let Some(writer) = peer.writers.get_mut(&kind) else { continue };
             let chunks = chunks.into_chunks();
             let len = chunks.iter().map(Bytes::len).sum();
-            let mut chunks = chunks.into_iter();
-            if chunks.all(|chunk| writer.parts.try_send(BodyPart::Raw(chunk)).is_ok()) {
+            let is_queued =
+                chunks.into_iter().all(|chunk| writer.parts.try_send(BodyPart::Raw(chunk)).is_ok());
+            if is_queued {
                 self.metrics.sent(to, len);
             } else {
                 // The queue is full or closed. The decoder is now out of sync with the encoder, so
@@ -388,6 +418,7 @@ impl Transport {
         }
     }
 
+    /// Sends a message in a POST of its own. Up to [`POSTS_MAX`] tasks drain the pipeline's queue.
     fn post(
         self: &Rc<Self>,
         local: &Rc<impl LocalMember + 'static>,
@@ -401,34 +432,42 @@ impl Transport {
             // client waiting until the request times out.
             let mut waiting = pipeline.waiting.borrow_mut();
             if waiting.len() < WAITING_POSTS_MAX {
-                return waiting.push_back(message);
+                waiting.push_back(message);
+                return;
             }
             drop(waiting);
-            return self.on_send_failed(&**local, to, "too many messages wait for the peer");
+            self.on_send_failed(&**local, to, "too many messages wait for the peer");
+            return;
         }
+
         pipeline.in_flight.set(pipeline.in_flight.get() + 1);
         let pipeline = Rc::clone(pipeline);
         let transport = Rc::clone(self);
         let local = Rc::clone(local);
         let urls = urls.to_vec();
+
         task::spawn_local(async move {
             let mut next = Some(message);
             while let Some(message) = next {
                 let mut body = Vec::new();
                 codec::encode_message_into(&message, &mut body);
                 let len = body.len();
-                let taken = pipeline.accepted.get();
+
+                let accepted_before = pipeline.accepted.get();
                 let is_proposal = message.kind == MessageKind::Prop;
                 if transport.try_post(&urls, &pipeline, body.into(), is_proposal).await {
                     transport.metrics.sent(to, len);
                 } else {
                     // The queued messages would fail too, unless the member has accepted others in
                     // the meantime.
-                    let is_silent = pipeline.accepted.get() == taken;
+                    let is_silent = pipeline.accepted.get() == accepted_before;
                     let queued = if is_silent { pipeline.waiting.take().len() } else { 0 };
-                    (0..queued).for_each(|_| transport.metrics.send_failed(to));
+                    for _ in 0..queued {
+                        transport.metrics.send_failed(to);
+                    }
                     transport.on_send_failed(&*local, to, "the peer did not accept a POST");
                 }
+
                 next = pipeline.waiting.borrow_mut().pop_front();
             }
             pipeline.in_flight.set(pipeline.in_flight.get() - 1);
@@ -451,6 +490,7 @@ impl Transport {
                 .header("Content-Type", "application/protobuf")
                 .body(Full::new(body.clone()))
         };
+
         let sent = async {
             if !is_proposal
                 && let Some((url, mut sender)) = pipeline.idle.take()
@@ -464,6 +504,7 @@ impl Transport {
                     Err(_) => return false,
                 }
             }
+
             for url in urls {
                 // A URL may contain characters that are invalid in a header.
                 let Ok(request) = request(url) else { continue };
@@ -533,6 +574,7 @@ impl Transport {
                 }
                 local.enqueue(NodeInput::PeerVersion { peer: id, version });
             }
+
             let pause =
                 if local.knows_cluster_version() { VERSION_POLL_INTERVAL } else { REDIAL_INTERVAL };
             time::sleep(pause).await;

@@ -93,9 +93,11 @@ impl FileDisk {
             let made = entries::create_dir_durably(wal_dir);
             made.map_err(|error| to_disk_error(&name, "create", &error))?;
         }
+
         let paths = DataDirPaths { data_dir: dir.to_owned(), wal_dir: wal_dir.map(Path::to_owned) };
         let lock = DirectoryLock::for_server(paths.clone()).map_err(lock_error)?;
         let lock = Arc::new(lock);
+
         let root = Arc::new(SharedDisk {
             paths,
             no_sync,
@@ -107,26 +109,28 @@ impl FileDisk {
             is_prefetch_disabled: AtomicBool::new(false),
             metrics,
         });
-        let (done_in, done) = mpsc::channel();
+
+        let (completions, done) = mpsc::channel();
         let mut workers = Vec::new();
         let mut worker_writers = Vec::new();
         let mut start = |name: &str, yields_cpu: bool| {
-            let (batches_in, batches) = mpsc::channel::<DiskBatch>();
-            let done = done_in.clone();
+            let (batch_sender, batches) = mpsc::channel::<DiskBatch>();
+            let done = completions.clone();
             let wake = wake.clone();
             let writer =
                 Arc::new(Mutex::new(FileWriter::new(Arc::clone(&root), Arc::clone(&lock))));
             worker_writers.push(Arc::clone(&writer));
+
             let work = supervise_thread(move || {
                 for batch in batches {
                     // The wait for a batch was a pause, so a new time slice begins.
                     if yields_cpu {
                         cpu_yield::enable();
                     }
-                    let (ran, result) = writer
-                        .lock()
-                        .expect("no other holder of this lock panics")
-                        .run_batch(&batch);
+                    let mut locked = writer.lock().expect("no other holder of this lock panics");
+                    let (ran, result) = locked.run_batch(&batch);
+                    drop(locked);
+
                     if done.send(Completion { id: batch.id, ran, result }).is_err() {
                         return;
                     }
@@ -134,11 +138,12 @@ impl FileDisk {
                 }
             });
             let worker = std::thread::Builder::new().name(name.to_owned()).spawn(work);
-            workers.push(
-                worker.map_err(|error| to_disk_error(&FileName::new(name), "spawn", &error))?,
-            );
-            Ok::<_, DiskError>(batches_in)
+            let worker =
+                worker.map_err(|error| to_disk_error(&FileName::new(name), "spawn", &error))?;
+            workers.push(worker);
+            Ok::<_, DiskError>(batch_sender)
         };
+
         let log = Some(start("norn-log", false)?);
         let bulk = Some(start("norn-bulk", true)?);
         let writer = FileWriter::new(Arc::clone(&root), Arc::clone(&lock));
@@ -216,6 +221,7 @@ impl DiskRead for FileReader {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return absent(dir, &path),
             Err(error) => return Err(to_disk_error(dir, "list", &error)),
         };
+
         let mut names = Vec::new();
         for entry in entries {
             let entry = entry.map_err(|error| to_disk_error(dir, "list", &error))?;
@@ -237,11 +243,13 @@ impl DiskRead for FileReader {
     fn read_at(&self, file: &FileName, offset: u64, len: usize) -> Result<Bytes, DiskError> {
         cpu_yield::if_due();
         let handle = self.root.reader(file)?;
+
         let mut len = len;
         if len > UNCHECKED_READ_BYTES {
             let end = handle.metadata().map_err(|error| to_disk_error(file, "stat", &error))?.len();
             len = len.min(usize::try_from(end.saturating_sub(offset)).unwrap_or(usize::MAX));
         }
+
         prefetch::read_blocking(&handle, offset, len)
             .map_err(|error| to_disk_error(file, "read", &error))
     }
@@ -255,6 +263,7 @@ impl DiskRead for FileReader {
         if self.root.is_prefetch_disabled.load(Ordering::Relaxed) {
             return self.read_at(file, offset, len).map(Some);
         }
+
         cpu_yield::if_due();
         let read = self.root.prefetcher.try_read(&self.root.reader(file)?, offset, len);
         read.map_err(|error| to_disk_error(file, "read", &error))
@@ -284,11 +293,16 @@ impl DiskRead for FileDisk {
 impl Disk for FileDisk {
     fn execute(&mut self, op: &DiskOp) -> Result<(), DiskError> {
         cpu_yield::if_due();
-        // A rename makes their handles stale anyway, and on a share they could prevent it.
+        // The workers close their handles before a rename, which makes them stale anyway. On a
+        // network share, open handles could prevent the rename.
         if matches!(op, DiskOp::Rename { .. }) {
-            let idle = self.worker_writers.iter().filter_map(|writer| writer.try_lock().ok());
-            idle.for_each(|mut writer| writer.close_all());
+            for writer in &self.worker_writers {
+                if let Ok(mut idle) = writer.try_lock() {
+                    idle.close_all();
+                }
+            }
         }
+
         self.writer.run(op)
     }
 
@@ -353,8 +367,10 @@ mod tests {
             DiskOp::Write { file: name("member/b"), offset: 0, data: Bytes::from_static(b"ab") },
             DiskOp::SyncDir { dir: name("member") },
         ];
+
         disk.submit(DiskBatch { id: BatchId(7), queue: DiskQueue::Bulk, ops });
         assert_eq!(wait(&disk), Completion { id: BatchId(7), ran: 6, result: Ok(()) });
+
         let reader = disk.reader();
         assert_eq!(reader.read_at(&name("member/b"), 0, 100).unwrap(), &b"abxyz"[..]);
         assert_eq!(reader.len(&file), Ok(None));
@@ -377,10 +393,12 @@ mod tests {
             }
             assert_eq!(reader.read_at(&at(dir), 0, 9).unwrap(), data);
         }
+
         for (from, to) in [("rev", "rev.old"), ("rev.next", "rev")] {
             let [from, to] = [from, to].map(|dir| name(&format!("member/{dir}")));
             disk.execute(&DiskOp::Rename { from, to }).unwrap();
         }
+
         assert_eq!(reader.read_at(&at("rev"), 0, 9).unwrap(), "new");
         let old = name("member/rev.old");
         assert!(disk.execute(&DiskOp::Remove { file: at("rev.old") }).is_ok());

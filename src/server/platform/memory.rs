@@ -16,6 +16,7 @@ fn limit_under(root: &Path) -> Option<u64> {
         let kib = line.strip_prefix("MemTotal:")?.trim().strip_suffix(" kB")?;
         kib.parse::<u64>().ok()?.checked_mul(1 << 10)
     });
+
     let mut limits: Vec<_> = machine.into_iter().collect();
     for line in read("proc/self/cgroup").lines() {
         let [_, controllers, group] = line.splitn(3, ':').collect::<Vec<_>>()[..] else { continue };
@@ -32,6 +33,7 @@ fn limit_under(root: &Path) -> Option<u64> {
             limits.extend(files.iter().filter_map(|name| file(name).trim().parse::<u64>().ok()));
         }
     }
+
     limits.into_iter().min()
 }
 
@@ -54,10 +56,13 @@ mod tests {
         let machine = ("proc/meminfo", "MemTotal:        4096 kB\nMemFree: 1 kB\n");
         let unified = ("proc/self/cgroup", "0::/pods/a\n");
         let unlimited = ("sys/fs/cgroup/pods/a/memory.max", "max\n");
+
         assert_eq!(limit(&[]), None);
         assert_eq!(limit(&[machine, unified, unlimited]), Some(4 << 20));
+
         let parent = ("sys/fs/cgroup/pods/memory.max", "1000\n");
         assert_eq!(limit(&[machine, unified, unlimited, parent]), Some(1_000));
+
         let legacy = ("proc/self/cgroup", "5:cpu,cpuacct:/x\n4:memory:/docker/b\n");
         let container = ("sys/fs/cgroup/memory/memory.limit_in_bytes", "2000\n");
         assert_eq!(limit(&[machine, legacy, container]), Some(2_000));

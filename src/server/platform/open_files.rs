@@ -34,14 +34,19 @@ impl FdBudget {
     }
 
     fn for_limit(limit: usize) -> FdBudget {
-        let kept = (limit / 8).clamp(RESERVED_MIN, RESERVED_MAX);
-        FdBudget::for_clients(limit.saturating_sub(kept).max(CLIENTS_MIN))
+        let reserved = (limit / 8).clamp(RESERVED_MIN, RESERVED_MAX);
+        FdBudget::for_clients(limit.saturating_sub(reserved).max(CLIENTS_MIN))
     }
 
     /// The budget that goes with this many clients.
     pub fn for_clients(clients: usize) -> FdBudget {
-        let kept = (clients / 7).clamp(RESERVED_MIN, RESERVED_MAX);
-        FdBudget { clients, members: kept * 2 / 5, metrics: kept / 10, read_files: kept / 4 }
+        let reserved = (clients / 7).clamp(RESERVED_MIN, RESERVED_MAX);
+        FdBudget {
+            clients,
+            members: reserved * 2 / 5,
+            metrics: reserved / 10,
+            read_files: reserved / 4,
+        }
     }
 }
 
@@ -68,8 +73,8 @@ mod tests {
         for limit in [0, 100, 200, 1_024, 4_096, 65_536, 1 << 20, usize::MAX] {
             let shares = FdBudget::for_limit(limit);
             let others = shares.members + shares.metrics + shares.read_files;
-            let kept = (limit / 8).clamp(RESERVED_MIN, RESERVED_MAX);
-            assert!(others + kept / 5 <= kept, "{limit}: {shares:?}");
+            let reserved = (limit / 8).clamp(RESERVED_MIN, RESERVED_MAX);
+            assert!(others + reserved / 5 <= reserved, "{limit}: {shares:?}");
             assert!(shares.clients >= CLIENTS_MIN, "{limit}: {shares:?}");
         }
         // etcd keeps as many for itself where the limit is this low.

@@ -68,8 +68,12 @@ impl Supervisor {
         let outer = CURRENT.replace(Some(Arc::clone(self)));
         let result = catch_unwind(AssertUnwindSafe(work));
         CURRENT.set(outer);
+
         match result {
-            Ok(value) => self.panic.get().map_or(Ok(value), |panic| Err(panic.clone())),
+            Ok(value) => match self.panic.get() {
+                Some(panic) => Err(panic.clone()),
+                None => Ok(value),
+            },
             Err(payload) => Err(self.report(Panic::new(&*payload)).clone()),
         }
     }
@@ -115,10 +119,12 @@ impl<T> Future for SupervisedTask<T> {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
         let SupervisedTask { task, supervisor } = self.get_mut();
         let Some(supervisor) = supervisor else { return task.as_mut().poll(cx) };
+
         // A panic may leave shared state half updated, and no response may be made from it.
         if supervisor.panic.get().is_some() {
             return Poll::Pending;
         }
+
         catch_unwind(AssertUnwindSafe(|| task.as_mut().poll(cx))).unwrap_or_else(|payload| {
             supervisor.report(Panic::new(&*payload));
             resume_unwind(payload)

@@ -34,24 +34,26 @@ pub async fn check_before_serving(core: &Rc<Core>) -> Result<(), InitialCheckErr
     let id = hex(core.transport.id());
     let fields = [("local-member-id", Value::Text(&id))];
     core.log.info("starting initial corruption check", &fields);
+
     let own = match data_hash::local_hash(core, 0).await {
         // The node has found damage and stopped. The restart repairs it, and checks again.
         Err(_) if core.with_node(|node| node.has_failed()) => return Ok(()),
         own => own?,
     };
-    let mut differing = 0;
+
+    let mut has_conflict = false;
     for (peer, urls) in data_hash::other_members(core) {
         let peer = hex(peer);
         let theirs = match data_hash::fetch_from_member(core, &urls, own.revision).await {
             Ok(theirs) => theirs,
             Err(error) => {
-                let text = "failed hash kv request";
                 let error = error.to_string();
-                core.log
-                    .warn(text, &[("remote-peer-id", (&peer).into()), ("error", (&error).into())]);
+                let fields = [("remote-peer-id", (&peer).into()), ("error", (&error).into())];
+                core.log.warn("failed hash kv request", &fields);
                 continue;
             }
         };
+
         let fields = [
             ("local-member-id", Value::Text(&id)),
             ("local-member-revision", own.revision.into()),
@@ -62,16 +64,18 @@ pub async fn check_before_serving(core: &Rc<Core>) -> Result<(), InitialCheckErr
         ];
         if theirs.conflicts_with(&own) {
             core.log.warn("found different hash values from remote peer", &fields);
-            differing += 1;
+            has_conflict = true;
         } else if theirs.compacted != own.compacted {
             core.log.warn("found different compact revision values from remote peer", &fields);
         }
     }
-    if differing > 0 {
+
+    if has_conflict {
         let error = InitialCheckError::Inconsistent { member: core.transport.id() };
         core.log.warn("checkInitialHashKV failed", &[("error", (&error.to_string()).into())]);
         return Err(error);
     }
+
     let text = "initial corruption checking passed; no corruption";
     core.log.info(text, &[("local-member-id", (&id).into())]);
     Ok(())
@@ -83,6 +87,7 @@ pub async fn run_periodic_check(core: Rc<Core>, every: Duration) {
     let interval = norn_go::format_duration(every);
     let fields = [("interval", (&interval).into())];
     core.log.info("enabled corruption checking", &fields);
+
     loop {
         time::sleep(every).await;
         if core.with_node(|node| node.is_leader())
@@ -93,6 +98,8 @@ pub async fn run_periodic_check(core: Rc<Core>, every: Duration) {
     }
 }
 
+/// Compares the leader's hash with the peers' hashes at the same revision, and raises the alarm if
+/// one cannot be right.
 async fn compare_newest(core: &Rc<Core>) -> Result<(), CallError> {
     let first = data_hash::local_hash(core, 0).await?;
     let mut peer_hashes = Vec::new();
@@ -107,22 +114,27 @@ async fn compare_newest(core: &Rc<Core>) -> Result<(), CallError> {
             }
         }
     }
+
+    // After a read barrier, no peer's response can have a newer revision than the leader has.
     core.call(Method::Barrier, Bytes::new()).await?;
     let second = data_hash::local_hash(core, 0).await?;
     // `second.compacted` may be older: a compaction may have begun during the scan.
     let compacted = core.with_node(|node| node.store().compacted());
+
     if let Some(id) =
         find_corrupt_member(core.transport.id(), &first, &second, compacted, &peer_hashes)
     {
         raise_corrupt_alarm(core, id).await?;
     }
+
     let count = [("number-of-peers-checked", Value::Number(peer_hashes.len() as i64))];
     core.log.info("finished peer corruption check", &count);
     Ok(())
 }
 
-/// The first member whose data cannot be right. One is enough, because the alarm stops writes on
-/// all members. `compacted` is the revision of the cluster's last compaction.
+/// The first member whose data cannot be right. One member is enough, because the alarm stops
+/// writes on all members. `first` and `second` are the leader's hashes from before and after it has
+/// asked the peers. `compacted` is the revision of the cluster's last compaction.
 fn find_corrupt_member(
     own: u64,
     first: &DataHash,
@@ -133,6 +145,7 @@ fn find_corrupt_member(
     if first.conflicts_with(second) {
         return Some(own);
     }
+
     let is_wrong = |theirs: &DataHash| {
         theirs.newest > second.newest
             || theirs.compacted > compacted
@@ -145,13 +158,14 @@ async fn raise_corrupt_alarm(core: &Core, member_id: u64) -> Result<(), CallErro
     let id = hex(member_id);
     let fields = [("member-id", (&id).into())];
     core.log.error("found data corruption; raising the alarm CORRUPT", &fields);
+
     let request = pb::AlarmRequest {
         action: AlarmAction::Activate as i32,
         member_id,
         alarm: pb::AlarmType::Corrupt as i32,
     };
-    let result = core.call(Method::Alarm, request.encode_to_vec().into()).await;
-    Ok(result.map(drop)?)
+    core.call(Method::Alarm, request.encode_to_vec().into()).await?;
+    Ok(())
 }
 
 /// Runs the check of `--feature-gates=CompactHashCheck=true` for the life of the server: while this
@@ -161,6 +175,7 @@ pub async fn run_compact_hash_check(core: Rc<Core>, every: Duration) {
     let interval = norn_go::format_duration(every);
     let fields = [("interval", (&interval).into())];
     core.log.info("enabled compact hash checking", &fields);
+
     // Up to this revision all members had the same data.
     let mut verified = 0;
     loop {
@@ -168,6 +183,7 @@ pub async fn run_compact_hash_check(core: Rc<Core>, every: Duration) {
         if !core.with_node(|node| node.is_leader()) {
             continue;
         }
+
         core.log.info("starting compact hash check", &[]);
         if let Err(error) = compare_compactions(&core, &mut verified).await {
             core.log.warn("failed compact hash check", &[("error", (&error.to_string()).into())]);
@@ -175,17 +191,21 @@ pub async fn run_compact_hash_check(core: Rc<Core>, every: Duration) {
     }
 }
 
+/// Compares the hashes of the compactions after `verified`, until all members can be compared at
+/// one of them.
 async fn compare_compactions(core: &Rc<Core>, verified: &mut i64) -> Result<(), CallError> {
     let hashes: Vec<_> = core.with_node(|node| {
         let hashes = node.store().compaction_hashes().copied();
         hashes.filter(|hash| hash.hash_revision > *verified).collect()
     });
+
     let others = data_hash::other_members(core);
     let mut checked = 0;
     for own in hashes {
         let revision = own.hash_revision;
         let compacted = own.compact_revision;
         checked += 1;
+
         let mut peer_hashes = BTreeMap::from([(core.transport.id(), own.hash)]);
         for (id, urls) in &others {
             match data_hash::fetch_from_member(core, urls, revision).await {
@@ -207,11 +227,14 @@ async fn compare_compactions(core: &Rc<Core>, verified: &mut i64) -> Result<(), 
                 }
             }
         }
+
+        // `peer_hashes` includes this member's own hash.
         if peer_hashes.len() <= others.len() {
             let text = "skipped revision in compaction hash check; was not able to check all peers";
             core.log.warn(text, &[("revision", revision.into())]);
             continue;
         }
+
         let minority = minority(&peer_hashes);
         if minority.is_empty() {
             *verified = revision;
@@ -219,6 +242,7 @@ async fn compare_compactions(core: &Rc<Core>, verified: &mut i64) -> Result<(), 
             core.log.info(text, &[("revision", revision.into())]);
             break;
         }
+
         if data_hash::is_ambiguous(core, revision, compacted) {
             continue;
         }
@@ -228,22 +252,21 @@ async fn compare_compactions(core: &Rc<Core>, verified: &mut i64) -> Result<(), 
         }
         break;
     }
+
     let count = [("number-of-hashes-checked", Value::Number(checked))];
     core.log.info("finished compaction hash check", &count);
     Ok(())
 }
 
 /// The members whose hash differs from the majority's. Without a majority the result is the invalid
-/// member id 0.
+/// member ID 0.
 fn minority(peer_hashes: &BTreeMap<u64, u32>) -> Vec<u64> {
     let count = |hash: u32| peer_hashes.values().filter(|other| **other == hash).count();
-    match peer_hashes.values().find(|hash| count(**hash) > peer_hashes.len() / 2) {
-        Some(right) => {
-            let others = peer_hashes.iter().filter(|(_, hash)| *hash != right);
-            others.map(|(id, _)| *id).collect()
-        }
-        None => vec![0],
-    }
+    let majority = peer_hashes.values().find(|hash| count(**hash) > peer_hashes.len() / 2);
+    let Some(majority) = majority else { return vec![0] };
+
+    let others = peer_hashes.iter().filter(|(_, hash)| *hash != majority);
+    others.map(|(id, _)| *id).collect()
 }
 
 fn hex(id: u64) -> String {
@@ -264,9 +287,11 @@ mod tests {
         let find = |second: DataHash, theirs: DataHash| {
             find_corrupt_member(1, &good, &second, 5, &[(2, good), (3, theirs)])
         };
+
         assert_eq!(find(good, good), None);
         assert_eq!(find(hash(2, 10, 5), good), Some(1));
         assert_eq!(find(good, hash(2, 10, 5)), Some(3));
+
         // Data that was compacted at another revision cannot be compared. But no member can have
         // compacted further than the leader.
         assert_eq!(find(good, hash(2, 10, 4)), None);

@@ -39,12 +39,21 @@ struct LastComparison {
     differs: bool,
 }
 
+/// The leader's last compaction.
+#[derive(Clone, Copy)]
+struct Compaction {
+    revision: i64,
+    /// When the check first saw this revision.
+    seen_at: Time,
+}
+
 /// Runs the check for the lifetime of the server, whenever this member is the leader.
 pub async fn run(core: Rc<Core>) {
     let mut compared = BTreeMap::<u64, LastComparison>::new();
-    let mut compacted = (0, core.now());
+    let mut compaction = Compaction { revision: 0, seen_at: core.now() };
     loop {
         time::sleep(POLL_INTERVAL).await;
+
         let is_leader = core.with_node(|node| node.is_leader());
         let is_member = |id| core.with_node(|node| node.members().member(id).is_some());
         compared.retain(|id, _| is_leader && is_member(*id));
@@ -52,16 +61,19 @@ pub async fn run(core: Rc<Core>) {
         if !is_leader {
             continue;
         }
-        let known = core.with_node(|node| node.store().compacted());
-        if known != compacted.0 {
-            compacted = (known, core.now());
+
+        let compacted = core.with_node(|node| node.store().compacted());
+        if compacted != compaction.revision {
+            compaction = Compaction { revision: compacted, seen_at: core.now() };
         }
-        let Some((revision, since)) = pick_revision(&core, compacted) else { continue };
+        let Some((revision, since)) = pick_revision(&core, compaction) else { continue };
+
         for (id, urls) in connected_members(&core, since) {
-            let active = core.with_node(|node| node.active_since(id)).unwrap_or_default();
+            // A comparison is valid only while the member stays connected.
+            let connected_at = core.with_node(|node| node.active_since(id)).unwrap_or_default();
             let is_known = compared.get(&id).is_some_and(|last| {
                 let is_recent = core.now().since(last.at) < COMPARE_INTERVAL_MS;
-                last.at > active && (is_recent || last.revision == revision)
+                last.at > connected_at && (is_recent || last.revision == revision)
             });
             if !is_known && let Some(differs) = compare(&core, id, &urls, revision).await {
                 compared.insert(id, LastComparison { at: core.now(), revision, differs });
@@ -70,8 +82,9 @@ pub async fn run(core: Rc<Core>) {
     }
 }
 
-/// Compares a store that was rebuilt from the WAL with the peers', before it serves clients. One
-/// that agrees is enough. Returns false, and stops the node, if all that can be compared differ.
+/// Compares a store that was rebuilt from the WAL with the peers' stores, before the member serves
+/// clients. One peer that agrees is enough. Returns false, and stops the node, if all peers that
+/// can be compared differ.
 pub(crate) async fn verify_rebuilt_store(core: &Rc<Core>) -> bool {
     let mut differing = Vec::new();
     for (id, urls) in connected_members(core, core.now()) {
@@ -79,6 +92,7 @@ pub(crate) async fn verify_rebuilt_store(core: &Rc<Core>) -> bool {
         // Under load the peer is ahead. A read barrier brings this member to its revision.
         let _ = core.call(Method::Barrier, Bytes::new()).await;
         let ours = data_hash::local_hash(core, theirs.revision).await.ok();
+
         match ours {
             Some(ours) if ours.conflicts_with(&theirs) => differing.push(format!("{id:x}")),
             Some(ours) if ours.hash == theirs.hash => {
@@ -92,10 +106,12 @@ pub(crate) async fn verify_rebuilt_store(core: &Rc<Core>) -> bool {
             _ => {}
         }
     }
+
     if differing.is_empty() {
         core.log.info("no peer's hash can be compared with the rebuilt store", &[]);
         return true;
     }
+
     let dir = core.data_dir().display();
     let peers = differing.join(", ");
     let reason = format!(
@@ -111,19 +127,22 @@ fn is_cheap_to_hash(core: &Core) -> bool {
 
 /// Picks a revision that is cheap to compare. Members that have been connected since the returned
 /// time can hash it cheaply too.
-fn pick_revision(core: &Core, (compacted, since): (i64, Time)) -> Option<(i64, Time)> {
+fn pick_revision(core: &Core, compaction: Compaction) -> Option<(i64, Time)> {
     let is_cheap = is_cheap_to_hash(core);
     core.with_node(|node| {
         let store = node.store();
         if is_cheap {
             return Some((store.current(), core.now()));
         }
-        let is_done = core.now().since(since) >= COMPACTION_SETTLE_MS;
-        (is_done && store.compaction_hash(compacted).is_some()).then_some((compacted, since))
+
+        let Compaction { revision, seen_at } = compaction;
+        let has_settled = core.now().since(seen_at) >= COMPACTION_SETTLE_MS;
+        (has_settled && store.compaction_hash(revision).is_some()).then_some((revision, seen_at))
     })
 }
 
-/// Ids and peer URLs of the members that have been connected at least since `since`.
+/// The IDs and peer URLs of the members that compute the same hash, and have been connected at
+/// least since `since`.
 fn connected_members(core: &Core, since: Time) -> Vec<(u64, Vec<String>)> {
     core.with_node(|node| {
         let others = node.members().iter().filter(|member| member.id != node.id());
@@ -147,10 +166,12 @@ async fn compare(core: &Rc<Core>, id: u64, urls: &[String], revision: i64) -> Op
         }
         Err(_) => return None,
     };
+
     let ours = data_hash::local_hash(core, revision).await.ok()?;
     if ours.compacted != theirs.compacted {
         return None;
     }
+
     let differs = ours.conflicts_with(&theirs);
     if differs {
         let own = format!("{:x}", core.transport.id());

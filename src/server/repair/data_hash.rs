@@ -67,6 +67,7 @@ pub async fn local_hash(core: &Core, revision: i64) -> Result<DataHash, CallErro
     let body = pb::HashKvRequest { revision }.encode_to_vec().into();
     let reply = core.call(Method::HashKv, body).await?;
     let reply = pb::HashKvResponse::decode(reply)?;
+
     Ok(DataHash {
         hash: reply.hash,
         revision: reply.hash_revision,
@@ -90,14 +91,14 @@ pub async fn fetch_from_member(
     urls: &[String],
     revision: i64,
 ) -> Result<DataHash, FetchHashError> {
-    let mut reason = FetchHashError::NoUrl;
+    let mut last_error = FetchHashError::NoUrl;
     for url in urls {
         match fetch_from_url(core, url, revision).await {
             Ok(hash) => return Ok(hash),
-            Err(error) => reason = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(reason)
+    Err(last_error)
 }
 
 async fn fetch_from_url(
@@ -109,17 +110,17 @@ async fn fetch_from_url(
     let response = core.transport.get_with_body(url, "/members/hashkv", body).await;
     let (status, body) = response.map_err(FetchHashError::Request)?;
     if status != 200 {
-        return Err(FetchHashError::Refused {
-            body: String::from_utf8_lossy(&body).trim().to_owned(),
-        });
+        let body = String::from_utf8_lossy(&body).trim().to_owned();
+        return Err(FetchHashError::Refused { body });
     }
+
     let json: serde_json::Value = serde_json::from_slice(&body)?;
     let number = |name: &str| json.get(name).and_then(serde_json::Value::as_i64);
+    let hash = number("hash").and_then(|hash| u32::try_from(hash).ok());
     let newest = json.get("header").and_then(|header| header.get("revision")?.as_i64());
+
     Ok(DataHash {
-        hash: number("hash")
-            .and_then(|hash| u32::try_from(hash).ok())
-            .ok_or(FetchHashError::Missing("hash"))?,
+        hash: hash.ok_or(FetchHashError::Missing("hash"))?,
         // etcd 3.5 omits the revision and hashes the requested one.
         revision: number("hash_revision").unwrap_or(revision),
         compacted: number("compact_revision").ok_or(FetchHashError::Missing("compact revision"))?,
@@ -128,7 +129,7 @@ async fn fetch_from_url(
     })
 }
 
-/// Ids and peer URLs of all other members.
+/// The IDs and peer URLs of all other members.
 pub fn other_members(core: &Core) -> Vec<(u64, Vec<String>)> {
     core.with_node(|node| {
         let others = node.members().iter().filter(|member| member.id != node.id());

@@ -22,6 +22,7 @@ pub(crate) async fn monitor(core: Rc<Core>) {
             core.enqueue(NodeInput::FreeSpace { bytes });
         }
         time::sleep(CHECK_INTERVAL).await;
+
         match core.presence().await {
             Presence::Intact => {}
             // The member still has its log in memory, so a scrub can rewrite it.
@@ -34,6 +35,7 @@ pub(crate) async fn monitor(core: Rc<Core>) {
             _ => break "the data directory was removed, renamed or unmounted",
         }
     };
+
     let reason = format!(
         "{}: {reason}, so writes would not be durable. Put it back; if it is lost, {}",
         core.data_dir().display(),

@@ -44,8 +44,10 @@ pub(crate) async fn run_periodically(core: Rc<Core>, first_after: Duration) {
     let mut pause = first_after;
     loop {
         let _ = time::timeout(pause, core.repairs.scrub_now.notified()).await;
+
         let report = run(&core).await;
         restart_if_needed(&core, &report);
+
         pause =
             if core.disk_metrics.repair.has_unrepaired() { RETRY_AFTER } else { SCRUB_INTERVAL };
     }
@@ -63,9 +65,11 @@ pub(crate) async fn run(core: &Core) -> ScrubResponse {
     let _running = core.repairs.scrubbing.lock().await;
     let began = Instant::now();
     core.log.info("scrub started", &[]);
+
     let mut report = ScrubResponse::default();
     let mut files = files(core);
-    // A damaged segment may need a restart, which a damaged WAL would not survive.
+    // The WAL comes first: a damaged segment of the store may need a restart, which a damaged WAL
+    // would not survive.
     files.sort_by_key(|(_, is_wal)| !is_wal);
     for (file, _) in files {
         match check(core, &file).await {
@@ -78,6 +82,7 @@ pub(crate) async fn run(core: &Core) -> ScrubResponse {
             break;
         }
     }
+
     let unrepaired =
         report.damaged.iter().filter(|file| file.outcome() == Outcome::Unrepaired).count();
     core.disk_metrics.repair.record_scrub(
@@ -86,6 +91,7 @@ pub(crate) async fn run(core: &Core) -> ScrubResponse {
         report.damaged.len(),
         unrepaired,
     );
+
     let took = norn_go::format_duration(began.elapsed());
     let fields = [
         ("files", Value::Number(report.files.cast_signed())),
@@ -117,18 +123,25 @@ fn current_target(core: &Core, file: &FileName) -> Option<ScrubTarget> {
     core.with_node(Node::scrub_targets).into_iter().find(|target| target.file() == file)
 }
 
-/// Verifies a file. Returns the bytes read, or `None` if the node no longer needs it. The node may
-/// remove a file while it is being read, and a read may fail transiently, so a file counts as
-/// damaged only if it fails twice and is still needed afterwards.
+/// Verifies a file. Returns the bytes read, or `None` if the node no longer needs the file. The
+/// node may remove a file while it is being read, and a read may fail transiently, so a file counts
+/// as damaged only if it fails twice and is still needed afterwards.
 async fn check(core: &Core, file: &FileName) -> Result<Option<u64>, (ScrubTarget, ScrubError)> {
-    let mut errors = Vec::new();
+    let mut failures = 0;
+    let mut last_error = None;
     while let Some(target) = current_target(core, file) {
-        if let [_, error] = &errors[..] {
-            return Err((target, ScrubError::clone(error)));
+        if failures == 2
+            && let Some(error) = last_error
+        {
+            return Err((target, error));
         }
+
         match disk::verify(&core.reader(), target).await {
             Ok(bytes) => return Ok(Some(bytes)),
-            Err(error) => errors.push(error),
+            Err(error) => {
+                failures += 1;
+                last_error = Some(error);
+            }
         }
     }
     Ok(None)
@@ -170,15 +183,20 @@ enum RepairError {
     NoSnapshot { failures: Vec<String> },
 }
 
+/// Repairs a file that has failed verification, if that is possible, and reports the outcome.
 async fn repair(core: &Core, target: ScrubTarget, error: &ScrubError) -> DamagedFile {
     let file = target.file().to_string();
     let text = error.to_string();
+
     let repaired = if error.is_damage() {
         core.disk_metrics.repair.record_damage();
         core.log.error(
             "scrub found a damaged file",
             &[("file", (&file).into()), ("error", (&text).into())],
         );
+
+        // The node can rewrite the file if it has lost no live revision. Otherwise the whole store
+        // must be rebuilt.
         let reader = core.reader();
         let live = target.clone();
         match disk::in_background(move |_| live.verify_live_revisions(&reader)).await {
@@ -192,10 +210,11 @@ async fn repair(core: &Core, target: ScrubTarget, error: &ScrubError) -> Damaged
     } else {
         Err(RepairError::Unreadable)
     };
+
     let (outcome, error) = match repaired {
         Ok(outcome) => (outcome, text),
-        Err(why) => {
-            let error = format!("{text}; {why}");
+        Err(reason) => {
+            let error = format!("{text}; {reason}");
             core.log.error(
                 "file is not repaired",
                 &[("file", (&file).into()), ("error", (&error).into())],
@@ -214,6 +233,7 @@ async fn rewrite(core: &Core, target: ScrubTarget) -> Result<(), RepairError> {
         Ok(copy) => copy.to_string(),
         Err(error) => format!("none ({error})"),
     };
+
     core.rewrite(&target);
     drop(target);
     let rewritten = async {
@@ -226,6 +246,7 @@ async fn rewrite(core: &Core, target: ScrubTarget) -> Result<(), RepairError> {
         }
     };
     time::timeout(REWRITE_TIMEOUT, rewritten).await.map_err(|_| RepairError::RewriteTimeout)?;
+
     core.disk_metrics.repair.record_rewrite();
     let fields = [("file", file.as_str().into()), ("copy", (&copy).into())];
     core.log.warn("repaired a file from memory; check the health of the disk", &fields);
@@ -238,28 +259,34 @@ async fn rewrite(core: &Core, target: ScrubTarget) -> Result<(), RepairError> {
 async fn prepare_rebuild(core: &Core) -> Result<(), RepairError> {
     let reader = core.reader();
     let config = core.with_node(|node| node.config().clone());
+
     let needed = REBUILD_SPACE_FACTOR * core.with_node(|node| node.db_bytes().1);
-    if let Some(free) = disk::free_bytes(&reader).await.filter(|free| *free < needed) {
+    if let Some(free) = disk::free_bytes(&reader).await
+        && free < needed
+    {
         return Err(RepairError::NoSpace { needed, free });
     }
+
     let file = config.fetched_database_file();
     let in_wal = disk::in_background(move |_| Inspection::can_rebuild_from_wal(&reader, &config));
     if in_wal.await == Ok(true) {
         return Ok(());
     }
+
     let member = core.transport.id();
     let cluster = core.transport.cluster_id();
     let urls = core.with_node(|node| transfer::peer_urls(node.members(), member));
     if urls.is_empty() {
         return Err(RepairError::NoPeer);
     }
+
     let dialer = &core.transport.dialer;
     let data_dir = core.data_dir();
-    let requester =
+    let fetcher =
         SnapshotFetcher { dialer, log: &core.log, member, cluster, data_dir, file: &file };
     let mut failures = Vec::new();
     for url in &urls {
-        match requester.fetch(url).await {
+        match fetcher.fetch(url).await {
             Ok(()) => return Ok(()),
             Err(error) => failures.push(format!("{url}: {error}")),
         }

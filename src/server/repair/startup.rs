@@ -66,21 +66,29 @@ impl Startup<'_> {
     ) -> Result<Inspection<Reader>, StartupError> {
         let reader = disk.reader();
         let inspection = self.inspect_once(&reader)?;
-        let (Some(reason), Some(ids)) = (inspection.missing_state(), inspection.ids()) else {
+        let (Some(reason), Some((member, cluster))) =
+            (inspection.missing_state(), inspection.ids())
+        else {
             return Ok(inspection);
         };
-        let urls = match inspection.members() {
-            _ if self.config.force_new_cluster => Vec::new(),
-            members if members.is_empty() => bootstrap::other_urls(self.config),
-            members => transfer::peer_urls(members, ids.0),
+
+        let members = inspection.members();
+        let urls = if self.config.force_new_cluster {
+            Vec::new()
+        } else if members.is_empty() {
+            bootstrap::other_urls(self.config)
+        } else {
+            transfer::peer_urls(members, member)
         };
         if urls.is_empty() {
             return Err(self.with_directories(StoreError::NoPeer { damage: reason.to_owned() }));
         }
+
         let text = "the store is damaged or missing; fetching a snapshot from a peer";
         self.log.error(text, &[("error", reason.into())]);
         let dir = self.node_config.snap_dir.clone();
         disk.execute(&DiskOp::MakeDir { dir }).map_err(|error| self.with_directories(error))?;
+
         // There is no node yet to consume the disk's completions.
         let drain = async {
             loop {
@@ -89,8 +97,8 @@ impl Startup<'_> {
             }
         };
         runtime::select! {
-            fetched = self.fetch(&reader, &urls, ids, reason) => fetched,
-            () = drain => unreachable!("it never ends"),
+            fetched = self.fetch(&reader, &urls, member, cluster, reason) => fetched,
+            () = drain => unreachable!("the drain never ends"),
         }
     }
 
@@ -109,24 +117,29 @@ impl Startup<'_> {
         &self,
         reader: &Reader,
         urls: &[String],
-        (member, cluster): (u64, u64),
+        member: u64,
+        cluster: u64,
         damage: &str,
     ) -> Result<Inspection<Reader>, StartupError> {
-        let file = &self.node_config.fetched_database_file();
-        let dialer = self.dialer;
-        let log = self.log;
-        let data_dir = self.config.data_dir.as_path();
-        let requester = SnapshotFetcher { dialer, log, member, cluster, data_dir, file };
+        let fetcher = SnapshotFetcher {
+            dialer: self.dialer,
+            log: self.log,
+            member,
+            cluster,
+            data_dir: &self.config.data_dir,
+            file: &self.node_config.fetched_database_file(),
+        };
         let no_snapshot = |failures| {
             self.with_directories(StoreError::NoSnapshot { damage: damage.to_owned(), failures })
         };
+
         let began = Instant::now();
         let mut backoff = INITIAL_BACKOFF;
         loop {
             let mut failures = Vec::new();
-            let mut may_change = false;
+            let mut may_succeed_later = false;
             for url in urls {
-                let why = match requester.fetch(url).await {
+                let error = match fetcher.fetch(url).await {
                     Ok(()) => match self.inspect_once(reader) {
                         Ok(inspection) if inspection.missing_state().is_some() => {
                             FetchError::Failed("the peer is too far behind".into())
@@ -138,10 +151,13 @@ impl Startup<'_> {
                     }
                     Err(error) => error,
                 };
-                may_change |= matches!(why, FetchError::Failed(_));
-                failures.push(format!("{url}: {why}"));
+                if matches!(error, FetchError::Failed(_)) {
+                    may_succeed_later = true;
+                }
+                failures.push(format!("{url}: {error}"));
             }
-            if !may_change || began.elapsed() >= FETCH_TIMEOUT {
+
+            if !may_succeed_later || began.elapsed() >= FETCH_TIMEOUT {
                 return Err(no_snapshot(failures));
             }
             time::sleep(backoff).await;

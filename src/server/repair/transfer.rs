@@ -8,8 +8,8 @@
 //!   200                    0x00 ...  0x01  database  SHA-256 of the database
 //! ```
 //!
-//! The zeros are heartbeats while the export waits for others, which may take minutes. A member
-//! whose disk hangs ends the response instead, so that the next peer is asked.
+//! The zeros are heartbeats while the export waits for other exports, which may take minutes. A
+//! member whose disk hangs ends the response instead, so that the next peer is asked.
 
 use std::fmt;
 use std::path::Path;
@@ -62,8 +62,10 @@ pub(crate) fn serve(core: &Rc<Core>, request: &Request<Incoming>) -> Response<Bo
         core.audit_download(&download, text.trim_end(), true);
         page(status, PLAIN, text)
     };
-    let Some(from) = from.filter(|_| headers.contains_key(CLUSTER_ID)) else {
-        return refuse(400, "the request names no member and cluster\n");
+
+    let from = match from {
+        Some(from) if headers.contains_key(CLUSTER_ID) => from,
+        _ => return refuse(400, "the request names no member and cluster\n"),
     };
     let refusal = core.with_node(|node| {
         let is_corrupt = node.alarms().any(|alarm| alarm == (node.id(), AlarmType::Corrupt.into()));
@@ -85,11 +87,13 @@ pub(crate) fn serve(core: &Rc<Core>, request: &Request<Incoming>) -> Response<Bo
     let Ok(permit) = Arc::clone(&core.repairs.transfers).try_acquire_owned() else {
         return refuse(429, "too many snapshots are being sent\n");
     };
+
     let id = format!("{from:x}");
     let remote = download.origin.address.map(|address| address.to_string()).unwrap_or_default();
     let fields = [("remote-peer-id", (&id).into()), ("remote", (&remote).into())];
     core.log.info("sending a snapshot for a repair", &fields);
     core.audit_download(&download, "started", false);
+
     let (parts, body) = mpsc::channel(CHUNKS_MAX);
     let core = Rc::clone(core);
     task::spawn_local(async move {
@@ -99,7 +103,8 @@ pub(crate) fn serve(core: &Rc<Core>, request: &Request<Incoming>) -> Response<Bo
     Response::new(Body::Stream(body))
 }
 
-/// `None` if the export failed, or the peer stopped reading.
+/// Exports the database, and sends it. Returns `None` if the export has failed, or the peer has
+/// stopped reading.
 async fn export(
     core: &Rc<Core>,
     parts: mpsc::Sender<BodyPart>,
@@ -111,9 +116,13 @@ async fn export(
             Ok(Ok(export)) => break export,
             Ok(Err(_)) => return None,
             Err(_) if !core.with_node(|node| node.can_write()) => return None,
-            Err(_) => drop(parts.try_send(BodyPart::Raw(Bytes::from_static(&[0])))),
+            Err(_) => {
+                // If the channel is full, the peer still has earlier heartbeats to read.
+                let _ = parts.try_send(BodyPart::Raw(Bytes::from_static(&[0])));
+            }
         }
     };
+
     // The peer detects a failure by the missing hash.
     send_database(&export, &parts).await
 }
@@ -122,10 +131,13 @@ async fn send_database(export: &ExportReader<Core>, parts: &mpsc::Sender<BodyPar
     let send =
         async |data| time::timeout(IDLE_TIMEOUT, parts.send(BodyPart::Raw(data))).await.ok()?.ok();
     send(Bytes::from_static(&[1])).await?;
+
     let mut hash = Context::new(&SHA256);
     while let Some(mut data) = export.read().await.ok()? {
         (data, hash) = runtime::run_on_helper(async move {
-            data.iter().for_each(|bytes| hash.update(bytes));
+            for bytes in &data {
+                hash.update(bytes);
+            }
             (data, hash)
         })
         .await;
@@ -178,7 +190,11 @@ impl SnapshotFetcher<'_> {
     /// complete.
     pub(crate) async fn fetch(&self, url: &str) -> Result<(), FetchError> {
         let peer = ("remote-peer-url", url.into());
-        let fetched = async { self.download(self.request(url).await?).await }.await;
+        let fetched = match self.request(url).await {
+            Ok(body) => self.download(body).await,
+            Err(error) => Err(error),
+        };
+
         match &fetched {
             Ok(()) => self.log.info("fetched a snapshot for a repair", &[peer]),
             Err(error) => {
@@ -199,9 +215,11 @@ impl SnapshotFetcher<'_> {
             .header(FROM, format!("{:x}", self.member))
             .body(Full::<Bytes>::default())
             .map_err(failed)?;
+
         let mut sender = self.dialer.connect(url).await.map_err(FetchError::Failed)?;
         let response = time::timeout(RESPONSE_TIMEOUT, sender.send_request(request)).await;
         let response = response.map_err(|_| failed("no response"))?.map_err(failed)?;
+
         let is_ours = response.headers().get(CLUSTER_ID).is_some_and(|id| *id == cluster);
         match response.status().as_u16() {
             404 => Err(FetchError::Unsupported),
@@ -220,21 +238,25 @@ impl SnapshotFetcher<'_> {
         let mut held = BytesMut::new();
         let mut hash = Context::new(&SHA256);
         let mut has_begun = false;
-        while let Some(frame) = time::timeout(IDLE_TIMEOUT, body.frame())
-            .await
-            .map_err(|_| failed("the transfer has stalled"))?
-        {
+
+        loop {
+            let next = time::timeout(IDLE_TIMEOUT, body.frame()).await;
+            let Some(frame) = next.map_err(|_| failed("the transfer has stalled"))? else { break };
             let Ok(mut data) = frame.map_err(failed)?.into_data() else { continue };
+
+            // Skip the heartbeats, and the byte that ends them.
             if !has_begun {
                 let Some(at) = data.iter().position(|byte| *byte != 0) else { continue };
                 data = data.slice(at + 1..);
                 has_begun = true;
             }
+
             held.extend_from_slice(&data);
             let chunk = held.split_to(held.len().saturating_sub(HASH_BYTES));
             hash.update(&chunk);
             file.write(&chunk).await.map_err(failed)?;
         }
+
         if held != hash.finish().as_ref() {
             return Err(failed("the snapshot is incomplete, or its checksum is wrong"));
         }

@@ -25,11 +25,17 @@ pub(super) async fn open(
     {
         return Err(ServeError::MisplacedWal { wal_dir: wal_dir.clone(), found });
     }
+
     let mut has_waited = false;
     loop {
-        let dir = &config.data_dir;
         let wal_dir = config.wal_dir.as_deref();
-        let opened = Disk::open(dir, wal_dir, config.no_fsync, Arc::clone(metrics), wake.clone());
+        let opened = Disk::open(
+            &config.data_dir,
+            wal_dir,
+            config.no_fsync,
+            Arc::clone(metrics),
+            wake.clone(),
+        );
         match opened {
             Err(DiskError::Locked { file }) => {
                 if !has_waited {

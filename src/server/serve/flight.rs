@@ -27,6 +27,7 @@ pub fn start_recorder(
         MemberDirs { data_dir: config.data_dir.clone(), wal_dir: config.wal_dir.clone() };
     let zero = time::unix().saturating_sub(started.elapsed());
     let zero_unix_us = u64::try_from(zero.as_micros()).unwrap_or(u64::MAX);
+
     // Members on one machine may share the directory, so each gets a subdirectory named after it.
     let name = match config.name.as_str() {
         // As directory names, `.` and `..` would refer to the shared directory or its parent.
@@ -35,7 +36,9 @@ pub fn start_recorder(
     };
     let dir = options.dir.join(name);
     let options = norn_flight::Options { dir, ..options.clone() };
+
     let dir = options.dir.display().to_string();
+
     let created =
         Recorder::create_with_mirror(disk::MIRROR, options, directory, node, now, zero_unix_us);
     let recorder = match created {
@@ -47,6 +50,7 @@ pub fn start_recorder(
         }
         created => created?,
     };
+
     log.info("recording everything that this member receives", &[("dir", (&dir).into())]);
     Ok(Some(recorder))
 }

@@ -17,11 +17,11 @@ use crate::connections::dialer::Dialer;
 use crate::log::Log;
 use crate::platform::runtime::disk::Reader;
 
-/// What follows for the start.
+/// How the start continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Admission {
     Open,
-    /// The record has changed so that the start must begin again.
+    /// The lineage has changed in a way that requires the start to begin again.
     StartOver,
 }
 
@@ -30,7 +30,7 @@ pub(super) struct Gate<'a> {
     pub(super) config: &'a MemberConfig,
     pub(super) log: &'a Log,
     pub(super) dialer: &'a Dialer,
-    /// `None` with `new` and `existing`, with which a member never waits.
+    /// `None` with `--initial-cluster-state=new` and `existing`, with which a member never waits.
     pub(super) applicant: Option<&'a Applicant>,
     pub(super) inspection: &'a Inspection<Reader>,
     /// Whether a peer has told this process that its member was removed.
@@ -40,7 +40,9 @@ pub(super) struct Gate<'a> {
 impl Gate<'_> {
     /// Waits until the member may start, which may be never. The caller must save `lineage`.
     pub(super) async fn pass(&self, lineage: &mut Lineage) -> Result<Admission, BootstrapError> {
-        if let Some(applicant) = self.applicant.filter(|_| self.is_removed) {
+        if self.is_removed
+            && let Some(applicant) = self.applicant
+        {
             let own = self.report(lineage, Activity::Removed);
             match applicant.stay_idle(self.dialer, &own, &[]).await {}
         }
@@ -61,6 +63,8 @@ impl Gate<'_> {
 
         self.stop_if_recorded(lineage).await?;
 
+        // An ordinary restart only has to rule out that the directory is a copy of a running
+        // member's.
         if !is_restored && !self.config.force_new_cluster {
             lineage.is_contested = false;
 
@@ -71,6 +75,8 @@ impl Gate<'_> {
             return Ok(Admission::Open);
         }
 
+        // A restore or `--force-new-cluster` starts a new cluster, which must not run beside the
+        // old one.
         if let Some(applicant) = self.applicant {
             let new = self.new_cluster(lineage);
 
@@ -95,7 +101,7 @@ impl Gate<'_> {
         Ok(self.open_new_cluster(lineage, is_restored).await)
     }
 
-    /// Records what a member that no longer waits leaves behind.
+    /// Admits a new cluster, and records in `lineage` which cluster it replaces.
     async fn open_new_cluster(&self, lineage: &mut Lineage, is_restored: bool) -> Admission {
         self.record_force(lineage);
 
@@ -115,7 +121,7 @@ impl Gate<'_> {
             .expect("the directory has data")
     }
 
-    /// Keeps a member from serving that has stopped for good at an earlier start.
+    /// Keeps a member from serving if it has stopped for good at an earlier start.
     async fn stop_if_recorded(&self, lineage: &Lineage) -> Result<(), BootstrapError> {
         let (activity, elsewhere) = match &lineage.successor {
             Some(successor) => (Activity::Superseded, &successor.peer_urls[..]),
@@ -132,12 +138,15 @@ impl Gate<'_> {
         Err(BootstrapError::Stopped(Box::new(advise(&situation))))
     }
 
+    /// Describes the cluster that this member is about to start.
     fn new_cluster(&self, lineage: &Lineage) -> NewCluster {
         if !self.config.force_new_cluster {
             let report = self.report(lineage, Activity::Unchecked);
             return NewCluster { report, without_force: None, is_contested: lineage.is_contested };
         }
 
+        // The member reports the cluster as it will be after it is forced: with itself as the only
+        // member.
         let mut forced = lineage.clone();
         self.record_force(&mut forced);
 
@@ -156,7 +165,8 @@ impl Gate<'_> {
             return;
         }
 
-        let own = data_of(&self.report(lineage, Activity::Running)).expect("it has data");
+        let own =
+            data_of(&self.report(lineage, Activity::Running)).expect("the directory has data");
         let is_only_voter = |member: &Member| member.id == own.member && member.role == Role::Voter;
         if own.members.iter().all(is_only_voter) && lineage.source.is_some() {
             return;
@@ -173,8 +183,8 @@ impl Gate<'_> {
         lineage.source = Some(source);
     }
 
-    /// Whether a recovered member has taken over a URL of an ancestor, and none of the other
-    /// members of that can go on.
+    /// Whether a recovered member has taken over a URL from an ancestor of its cluster, and none of
+    /// that ancestor's other members can continue.
     async fn has_outlived_source(&self, lineage: &Lineage) -> bool {
         let Some(source @ Source { cluster: Some(cluster), .. }) = &lineage.source else {
             return false;
@@ -183,7 +193,7 @@ impl Gate<'_> {
             return false;
         }
 
-        // With `auto` and `join`, they have just been checked.
+        // With `auto` and `join`, the check of the new cluster has just queried those members.
         if self.applicant.is_some() && !self.config.skips_cluster_check() {
             return true;
         }
@@ -192,7 +202,9 @@ impl Gate<'_> {
         survey.origin = Some(Origin::of_cluster(*cluster));
         survey.add_replaced_members(source);
 
-        let own = data_of(&self.report(lineage, Activity::Unchecked)).expect("it has data");
-        find_obstacle(&survey.run(Directory::Data(own)).await).is_none()
+        let own =
+            data_of(&self.report(lineage, Activity::Unchecked)).expect("the directory has data");
+        let situation = survey.run(Directory::Data(own)).await;
+        find_obstacle(&situation).is_none()
     }
 }

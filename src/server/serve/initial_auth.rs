@@ -1,7 +1,8 @@
 //! `--initial-root-password-file`: enables authentication before a member serves its first client.
 //!
-//! It takes the steps that an operator would, as ordinary entries. Each is idempotent and none
-//! changes a password, so all members may take them at once, and a crash may interrupt them.
+//! The member takes the steps that an operator would, as ordinary log entries. Each step is
+//! idempotent and none changes a password, so all members may take them at once, and a crash may
+//! interrupt them.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -24,10 +25,11 @@ use crate::platform::runtime::{task, time};
 const FLAG: &str = "initial-root-password-file";
 /// The name of the user, and of its role.
 const ROOT: &str = "root";
-/// A step fails when the leader changes, so this is about a heartbeat interval.
+/// Delay before a failed step is retried. A step fails when the leader changes, so this is about a
+/// heartbeat interval.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Interval at which a member asks again whether all members have the flag. The last one to get it
-/// enables authentication at its start, so this matters only if several start at once.
+/// Interval at which a member asks again whether all members have the flag. The last member to get
+/// the flag enables authentication at its start, so this matters only if several start at once.
 const AGREEMENT_INTERVAL: Duration = Duration::from_secs(30);
 /// No password file is longer. The limit guards against a path such as `/dev/urandom`.
 const FILE_BYTES_MAX: usize = 4096;
@@ -67,7 +69,7 @@ enum Malformed {
     LongFile,
 }
 
-/// Whether authentication is to be enabled, and is not yet.
+/// Whether authentication is to be enabled, and is not enabled yet.
 pub(super) fn is_due(core: &Core, config: &MemberConfig) -> bool {
     config.root_password_file().is_some() && !core.with_node(Node::is_auth_enabled)
 }
@@ -81,9 +83,10 @@ pub(super) async fn enable(
     core: &Rc<Core>,
     config: &Rc<MemberConfig>,
 ) -> Result<(), PasswordFileError> {
-    let Some(path) = config.root_password_file().filter(|_| is_due(core, config)) else {
+    let Some(path) = config.root_password_file() else { return Ok(()) };
+    if !is_due(core, config) {
         return Ok(());
-    };
+    }
 
     let hashed = hash_password(core, path).await;
     let hashed = hashed.map_err(|problem| PasswordFileError { path: path.into(), problem })?;
@@ -101,23 +104,24 @@ pub(super) async fn enable(
             time::sleep(AGREEMENT_INTERVAL).await;
 
             if is_due(&core, &config) && do_peers_agree(&core, &config, Unknown::Objects).await {
-                return propose(&core, &hashed).await;
+                propose(&core, &hashed).await;
+                return;
             }
         }
     });
     Ok(())
 }
 
-/// How a peer counts that does not say whether it has the flag.
+/// How a peer is counted if it does not report whether it has the flag.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Unknown {
     /// At the start: a member that is down must not leave the cluster open.
     Agrees,
-    /// After an objection, which an outage must not cancel.
+    /// After an objection: an outage must not cancel that objection.
     Objects,
 }
 
-/// Whether no member runs etcd, or reports that it lacks the flag. Logs those that do.
+/// Whether no member runs etcd or reports that it lacks the flag. Logs the members that do.
 async fn do_peers_agree(core: &Core, config: &MemberConfig, unknown: Unknown) -> bool {
     let id = core.transport.id();
     let origin = Origin::of_cluster(core.transport.cluster_id());
@@ -127,12 +131,13 @@ async fn do_peers_agree(core: &Core, config: &MemberConfig, unknown: Unknown) ->
         let dialer = &core.transport.dialer;
         let sender = Sender { id, claims: false };
 
-        let lacks_flag =
-            match protocol::query(dialer, config, &member.peer_urls, sender, Some(&origin)).await {
-                Ok(Report { details: Some(details), .. }) => !details.enables_auth,
-                Err(error) if error.failure == Failure::Etcd => true,
-                _ => unknown == Unknown::Objects,
-            };
+        let response =
+            protocol::query(dialer, config, &member.peer_urls, sender, Some(&origin)).await;
+        let lacks_flag = match response {
+            Ok(Report { details: Some(details), .. }) => !details.enables_auth,
+            Err(error) if error.failure == Failure::Etcd => true,
+            _ => unknown == Unknown::Objects,
+        };
         lacks_flag.then(|| member.name.clone())
     });
 
@@ -144,7 +149,7 @@ async fn do_peers_agree(core: &Core, config: &MemberConfig, unknown: Unknown) ->
     names.is_empty()
 }
 
-/// Takes the steps until authentication is enabled.
+/// Retries the steps until authentication is enabled.
 async fn propose(core: &Core, hashed: &str) {
     let is_done = || core.with_node(Node::is_auth_enabled);
 
@@ -164,7 +169,8 @@ async fn hash_password(core: &Rc<Core>, path: &Path) -> Result<String, Problem> 
     let text = read_text(path)?;
     let password = parse_password(&text).map_err(Problem::Malformed)?;
 
-    // The file never changes an existing user, so a surprise must show at the first start.
+    // The file never changes an existing user, so a surprising password must be reported at the
+    // first start.
     let warn = |message| core.log.warn(message, &[("path", (&path.display().to_string()).into())]);
     if !text.starts_with(password) {
         warn("the byte order mark of the root password file is not part of the password");
@@ -205,14 +211,17 @@ fn parse_password(text: &str) -> Result<&str, Malformed> {
     }
 }
 
+/// Adds the user and the role `root`, and enables authentication.
 async fn take_steps(core: &Core, hashed_password: &str) -> Result<(), Error> {
     let name = ROOT.to_owned();
     let hashed_password = hashed_password.to_owned();
     let user = pb::AuthUserAddRequest { name: name.clone(), hashed_password, ..Default::default() };
-    let grant = pb::AuthUserGrantRoleRequest { user: name.clone(), role: name.clone() };
+    let role = pb::AuthRoleAddRequest { name: name.clone() };
+    let grant = pb::AuthUserGrantRoleRequest { user: name.clone(), role: name };
+
     for (call, request) in [
         (AuthCall::UserAdd, user.encode_to_vec()),
-        (AuthCall::RoleAdd, pb::AuthRoleAddRequest { name }.encode_to_vec()),
+        (AuthCall::RoleAdd, role.encode_to_vec()),
         (AuthCall::UserGrantRole, grant.encode_to_vec()),
         (AuthCall::Enable, Vec::new()),
     ] {

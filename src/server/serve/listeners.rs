@@ -39,6 +39,7 @@ impl Listeners {
         log: &Log,
     ) -> Result<(Listeners, TlsSetup, Dialer), ServeError> {
         let fixtures = config.data_dir.join("fixtures");
+
         let urls = config.listen_peer_urls.as_slice();
         log.info("configuring peer listeners", &[("listen-peer-urls", urls.into())]);
         let peer = tls::ensure_certificate(&config.peer_tls, &fixtures.join("peer"), urls, log)?;
@@ -46,6 +47,7 @@ impl Listeners {
         if config.cert_verification() == Verification::Strict {
             peer.warn_of_strict_errors(log);
         }
+
         let dialer = Dialer::from_options(&peer)?
             .with_verification(config.cert_verification())
             .with_local_address(member_local_address(config, log));
@@ -58,6 +60,7 @@ impl Listeners {
         let client =
             tls::ensure_certificate(&config.client_tls, &fixtures.join("client"), &all_urls, log)?;
         client.warn_of_plain_text(log, "client-url", &all_urls);
+
         let kind =
             if http_urls.is_empty() { ListenerKind::GrpcAndHttp } else { ListenerKind::GrpcOnly };
         let mut clients = open_listeners(urls, kind, &client, config).await?;
@@ -65,6 +68,7 @@ impl Listeners {
         let metrics =
             open_listeners(&config.listen_metrics_urls, ListenerKind::Metrics, &client, config)
                 .await?;
+
         Ok((Listeners { peers, metrics, clients }, TlsSetup { peer, client }, dialer))
     }
 
@@ -84,6 +88,7 @@ impl Listeners {
         let budget = FdBudget::for_clients(config.connections_max);
         acceptor.spawn(self.peers, budget.members);
         acceptor.spawn(self.metrics, budget.metrics);
+
         core.log.info(
             "now serving peer/client/metrics",
             &[
@@ -112,6 +117,7 @@ impl ClientListeners {
         let Acceptor { core, config, .. } = &self.acceptor;
         let addresses: Vec<_> = self.listeners.iter().filter_map(listener_announcement).collect();
         self.acceptor.spawn(self.listeners, self.connections_max);
+
         let traffic = if config.listen_client_http_urls.is_empty() { "grpc+http" } else { "grpc" };
         let log = &core.log;
         for _ in &addresses {
@@ -137,7 +143,7 @@ struct Acceptor {
 }
 
 impl Acceptor {
-    /// The listeners share the limit.
+    /// Accepts connections on the listeners, which share the limit of `connections_max`.
     fn spawn(&self, listeners: Vec<ListenerContext>, connections_max: usize) {
         let limiter = ConnectionLimiter::new(connections_max);
         for listener in listeners {
@@ -163,19 +169,21 @@ async fn open_listeners(
     let mut listeners = Vec::new();
     for url in urls {
         // An `http` and an `https` URL may share a port. The TLS listener then accepts plaintext
-        // too.
-        let other = match url.split_once("://") {
+        // too, and the `http` URL gets no listener.
+        let other_scheme = match url.split_once("://") {
             Some(("http", rest)) => format!("https://{rest}"),
             Some(("https", rest)) => format!("http://{rest}"),
             _ => String::new(),
         };
-        let is_shared = urls.contains(&other);
+
+        let is_shared = urls.contains(&other_scheme);
         if is_shared && url.starts_with("http:") {
             continue;
         }
         if is_covered_by_wildcard(url, urls) {
             continue;
         }
+
         let listener = ListenerContext::bind_with_verification(
             url,
             kind,
@@ -192,10 +200,9 @@ async fn open_listeners(
 /// Whether this is an IPv6 URL beside `0.0.0.0` with the same scheme and port. Both cannot be
 /// bound, but Norn 0.2 needed both to serve IPv4 and IPv6.
 fn is_covered_by_wildcard(url: &str, urls: &[String]) -> bool {
-    let parts = url.split_once("://[").zip(url.rsplit_once("]:"));
-    parts.is_some_and(|((scheme, _), (_, port))| {
-        port != "0" && urls.contains(&format!("{scheme}://0.0.0.0:{port}"))
-    })
+    let Some((scheme, _)) = url.split_once("://[") else { return false };
+    let Some((_, port)) = url.rsplit_once("]:") else { return false };
+    port != "0" && urls.contains(&format!("{scheme}://0.0.0.0:{port}"))
 }
 
 /// A client listener's address, and the log message that announces it.
@@ -213,11 +220,14 @@ fn member_local_address(config: &MemberConfig, log: &Log) -> Option<IpAddr> {
     if !config.gates.is_on("SetMemberLocalAddr") {
         return None;
     }
-    let addresses = config.advertise_peer_urls.iter().filter_map(|url| host(url).parse().ok());
-    let local = addresses.into_iter().find(|ip: &IpAddr| !ip.is_loopback() && !ip.is_unspecified());
+
+    let mut addresses = config.advertise_peer_urls.iter().filter_map(|url| host(url).parse().ok());
+    let local = addresses.find(|ip: &IpAddr| !ip.is_loopback() && !ip.is_unspecified());
     match local {
-        Some(ip) => log
-            .info("setting member local address", &[("LocalAddr", ip.to_string().as_str().into())]),
+        Some(ip) => {
+            let address = ip.to_string();
+            log.info("setting member local address", &[("LocalAddr", (&address).into())]);
+        }
         None => log.warn(
             "unable to set a member local address due to lack of suitable local addresses",
             &[],

@@ -3,11 +3,11 @@
 use norn_node::{Config, Limits, WatchLimits};
 
 use crate::config::MemberConfig;
+use crate::platform::runtime;
 use crate::platform::runtime::time::{self, Instant};
-use crate::platform::runtime::{self};
 
-/// What one watch stream holds at most. etcd shares an event among its stalled streams, and Norn
-/// copies it, so a larger limit would make those cost more than in etcd.
+/// The most memory that one watch stream holds. etcd shares an event among its stalled streams, and
+/// Norn copies it, so with a larger limit stalled streams would cost more than in etcd.
 const WATCH_STREAM_BYTES_MAX: usize = 48 << 20;
 
 /// Builds the node's configuration, except for [`Config::start`] and its bootstrap check.
@@ -15,6 +15,7 @@ pub(super) fn node_config(config: &MemberConfig, started: Instant) -> Config {
     let zero = time::unix().saturating_sub(started.elapsed());
     let first_url = config.advertise_peer_urls.first().map_or("", |url| url.as_str());
     let defaults = Config::new(&config.name, first_url);
+
     let budget = config.memory_budget_bytes();
     // Writes wait or are rejected at this limit, so it is above what the budget admits.
     let entry_bytes_max = budget.max(config.request_bytes_max.saturating_mul(4)) as u64;

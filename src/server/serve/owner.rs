@@ -56,18 +56,22 @@ impl EmbedderLink {
     /// Executes commands, and returns when the server must terminate immediately.
     pub(crate) async fn run_until_killed(&self) {
         let Some(mut commands) = self.commands.take() else { return std::future::pending().await };
+
         while let Some(command) = commands.recv().await {
             match command {
                 FaultCommand::Kill => return,
                 #[cfg(test)]
                 FaultCommand::Run(function) => function(),
                 FaultCommand::Pause(PauseRequest { has_begun, resume }) => {
+                    // An error means that the program has dropped its end, which ends the pause.
                     let _ = has_begun.send(());
                     // Blocks the thread that runs the whole server, which freezes it.
                     let _ = resume.recv();
                 }
             }
         }
+
+        // The program has dropped its sender, so no command can follow.
         std::future::pending::<()>().await;
     }
 }

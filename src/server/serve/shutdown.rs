@@ -29,7 +29,7 @@ const LINGER: Duration = Duration::from_millis(200);
 /// original flags, the member would come back as the one that was removed.
 const REJOIN_HINT: &str = "to join again it must be added (nornctl member add), and started with an empty data-dir and --initial-cluster-state=existing. Move the old files aside: if the cluster was forced, they may hold writes that it lacks";
 
-/// What may ask a member to stop: the program that embeds it, or else a signal.
+/// The source of a request to stop the member: the program that embeds it, or else a signal.
 pub(super) struct ShutdownTrigger<'a> {
     pub(super) owner: Option<&'a EmbedderLink>,
     pub(super) signals: &'a mut Option<ShutdownSignals>,
@@ -66,18 +66,26 @@ pub(super) async fn run_until_stopped(
 ) -> Result<RunOutcome, DiskError> {
     let owner = trigger.owner;
     let mut phase = core.phase();
+
+    let has_ended = |phase: &Phase| matches!(phase, Phase::Removed | Phase::Failed(_));
+    // The result of `wait_for` holds a lock on the phase, so it is dropped at once.
+    let ended = async {
+        let _ = phase.wait_for(has_ended).await;
+    };
+
     let signal = runtime::select! {
         signal = trigger.requested() => signal,
-        () = async { _ = phase.wait_for(|phase| matches!(phase, Phase::Removed | Phase::Failed(_))).await } => {
+        () = ended => {
             // Redirect clients to the other members. A request that a removed member forwarded to
             // the leader may have been applied, but this member will never find out.
             stop.send_replace(true);
             core.fail_pending_calls();
 
             let phase = core.phase().borrow().clone();
-            let end = outcome_for_phase(core, config, &phase, owner).await;
+            let outcome = outcome_for_phase(core, config, &phase, owner).await;
+            let outcome = outcome.unwrap_or(RunOutcome::Exit(ProcessExit::Code(1)));
             time::sleep(LINGER).await;
-            return Ok(close_after_failure(core, end.unwrap_or(RunOutcome::Exit(ProcessExit::Code(1)))));
+            return Ok(close_after_failure(core, outcome));
         }
         () = core.repairs.restart.notified() => {
             shut_down(core, stop, config).await;
@@ -85,28 +93,26 @@ pub(super) async fn run_until_stopped(
             return Ok(RunOutcome::Restart);
         }
     };
+
     if let Some((_, name)) = signal {
         core.log.info("received signal; shutting down", &[("signal", name.into())]);
     }
     shut_down(core, stop, config).await;
-    Ok(RunOutcome::Exit(match signal {
+
+    // The default action of a signal does not terminate PID 1.
+    let exit = match signal {
         Some((number, _)) if std::process::id() != 1 => ProcessExit::Signal(number),
         _ => ProcessExit::Code(0),
-    }))
+    };
+    Ok(RunOutcome::Exit(exit))
 }
 
 /// Closes a server that has failed or was removed, and writes the markers for the next start.
 pub(super) fn close_after_failure(core: &Core, exit: RunOutcome) -> RunOutcome {
     core.close();
-    let error = match (core.write_restart_markers(false), &exit) {
-        (Ok(()), _) if is_superseded(core) => {
-            let record = core.history.lineage.borrow();
-            core.with_closed_disk(|disk| lineage::write(disk, &record)).err().map(|e| e.to_string())
-        }
-        (Ok(()), RunOutcome::StartOver) => core.quarantine_if_unused().err().map(|e| e.to_string()),
-        (written, _) => written.err().map(|error| error.to_string()),
-    };
-    let Some(error) = error else { return exit };
+
+    let Err(error) = record_failure(core, &exit) else { return exit };
+    let error = error.to_string();
     core.log.line(
         Level::Fatal,
         None,
@@ -114,6 +120,19 @@ pub(super) fn close_after_failure(core: &Core, exit: RunOutcome) -> RunOutcome {
         &[("error", (&error).into())],
     );
     RunOutcome::Exit(ProcessExit::Code(1))
+}
+
+/// Leaves on the disk what the next start must know about the failure.
+fn record_failure(core: &Core, exit: &RunOutcome) -> Result<(), Box<dyn std::error::Error>> {
+    core.write_restart_markers(false)?;
+
+    if is_superseded(core) {
+        let record = core.history.lineage.borrow();
+        core.with_closed_disk(|disk| lineage::write(disk, &record))?;
+    } else if matches!(exit, RunOutcome::StartOver) {
+        core.quarantine_if_unused()?;
+    }
+    Ok(())
 }
 
 fn is_superseded(core: &Core) -> bool {
@@ -129,6 +148,7 @@ pub(super) async fn outcome_for_phase(
 ) -> Option<RunOutcome> {
     let log = &core.log;
     let damage = core.with_node(|node| node.store_damage()).map(|damage| damage.to_string());
+
     match phase {
         Phase::Removed => {
             log.error("server error", &[("error", (&RunError::Removed.to_string()).into())]);
@@ -141,7 +161,7 @@ pub(super) async fn outcome_for_phase(
             }
             Some(RunOutcome::Removed)
         }
-        // The next start finds the record, and says what to do.
+        // The next start finds the successor in the lineage, and tells the operator what to do.
         Phase::Failed(reason) if is_superseded(core) && owner.is_none() => {
             log.error("this member is superseded; starting over", &[("error", reason.into())]);
             Some(RunOutcome::StartOver)
@@ -173,6 +193,7 @@ pub(super) async fn outcome_for_phase(
     }
 }
 
+/// Stops a serving member gracefully.
 async fn shut_down(core: &Rc<Core>, stop: &watch::Sender<bool>, config: &MemberConfig) {
     let log = &core.log;
     let fields = [
@@ -182,22 +203,26 @@ async fn shut_down(core: &Rc<Core>, stop: &watch::Sender<bool>, config: &MemberC
         ("advertise-client-urls", config.advertise_client_urls.as_slice().into()),
     ];
     log.info("closing etcd server", &fields);
+
     stop.send_replace(true);
     transfer_leadership(core).await;
+
     let drained = async {
         while core.has_calls_in_flight() {
             time::sleep(Duration::from_millis(5)).await;
         }
     };
-    let timeout = DRAIN_TIMEOUT
-        + Duration::from_millis(2 * config.tick_ms * u64::from(config.election_ticks));
+    let election_timeout = Duration::from_millis(config.tick_ms * u64::from(config.election_ticks));
+    let timeout = DRAIN_TIMEOUT + 2 * election_timeout;
     if time::timeout(timeout, drained).await.is_err() {
         log.warn("some calls did not finish in time and were aborted", &[]);
     }
+
     time::sleep(LINGER).await;
     if let Some(telemetry) = core.telemetry() {
         let _ = time::timeout(LEADER_TRANSFER_TIMEOUT, telemetry.close()).await;
     }
+
     core.close();
     log.info("closed etcd server", &fields);
 }
@@ -207,25 +232,28 @@ async fn transfer_leadership(core: &Core) {
     let local = format!("{:x}", core.transport.id());
     let is_leader = core.with_node(|node| node.is_leader());
     let voters = core.with_node(|node| node.members().voters().count());
+
+    let fields = [("local-member-id", Value::Text(&local))];
     if !is_leader {
-        let fields = [("local-member-id", Value::Text(&local))];
         log.info("skipped leadership transfer; local server is not leader", &fields);
-    } else if voters == 1 {
-        let fields = [("local-member-id", Value::Text(&local))];
+        return;
+    }
+    if voters == 1 {
         log.info("skipped leadership transfer for single voting member cluster", &fields);
-    } else {
-        core.enqueue(NodeInput::TransferLeadership);
-        let transferred = async {
-            while core.with_node(|node| node.is_leader() || !node.has_leader()) {
-                time::sleep(Duration::from_millis(5)).await;
-            }
-        };
-        match time::timeout(LEADER_TRANSFER_TIMEOUT, transferred).await {
-            Ok(()) => log.info("leadership transfer finished", &[]),
-            Err(_) => log.warn(
-                "leadership transfer failed",
-                &[("error", "etcdserver: unhealthy cluster".into())],
-            ),
+        return;
+    }
+
+    core.enqueue(NodeInput::TransferLeadership);
+    let transferred = async {
+        while core.with_node(|node| node.is_leader() || !node.has_leader()) {
+            time::sleep(Duration::from_millis(5)).await;
         }
+    };
+    match time::timeout(LEADER_TRANSFER_TIMEOUT, transferred).await {
+        Ok(()) => log.info("leadership transfer finished", &[]),
+        Err(_) => log.warn(
+            "leadership transfer failed",
+            &[("error", "etcdserver: unhealthy cluster".into())],
+        ),
     }
 }

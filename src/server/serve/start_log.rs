@@ -17,6 +17,7 @@ pub(super) fn log_start(config: &MemberConfig, log: &Log, is_initialized: bool) 
         };
         (*name, value)
     });
+
     let data_dir = config.data_dir.to_string_lossy();
     let fields = [
         ("etcd-version", SERVER_VERSION.into()),
@@ -40,6 +41,7 @@ pub(super) fn log_start(config: &MemberConfig, log: &Log, is_initialized: bool) 
         ),
         ("pre-vote", config.pre_vote.into()),
     ];
+
     let fields: Vec<(&str, Value<'_>)> = fields.into_iter().chain(more).collect();
     log.info("starting an etcd server", &fields);
 }

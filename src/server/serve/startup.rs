@@ -67,7 +67,7 @@ pub(super) struct Opening<'a> {
 /// A data directory on which a node may be opened.
 struct Prepared {
     disk: Disk,
-    /// Is notified of disk completions.
+    /// The disk notifies this of its completions.
     wake: Arc<Notify>,
     inspection: Inspection<Reader>,
     /// The configuration, with the initial cluster if discovery has found it.
@@ -77,24 +77,24 @@ struct Prepared {
 }
 
 impl Opening<'_> {
-    /// Opens the member. `None`: the start must begin again.
+    /// Opens the member. Returns `None` if the start must begin again.
     pub(super) async fn open(
         &self,
         config: Rc<MemberConfig>,
         dialer: Dialer,
     ) -> Result<Option<OpenedMember>, ServeError> {
-        let error = match self.prepare(Rc::clone(&config), &dialer).await {
-            Ok(prepared) => {
-                return prepared.map(|prepared| self.open_node(prepared, dialer)).transpose();
+        match self.prepare(Rc::clone(&config), &dialer).await {
+            Ok(Some(prepared)) => self.open_node(prepared, dialer).map(Some),
+            Ok(None) => Ok(None),
+            Err(error) => {
+                let explained = unusable::explain(&error.to_string(), &config, &dialer).await;
+                Err(explained.map_or(error, ServeError::Unusable))
             }
-            Err(error) => error,
-        };
-
-        let explained = unusable::explain(&error.to_string(), &config, &dialer).await;
-        Err(explained.map_or(error, ServeError::Unusable))
+        }
     }
 
-    /// Inspects the data directory, and waits until the member may start on it.
+    /// Inspects the data directory, and waits until the member may start on it. Returns `None` if
+    /// the start must begin again.
     async fn prepare(
         &self,
         config: Rc<MemberConfig>,
@@ -106,6 +106,8 @@ impl Opening<'_> {
         let mut disk =
             data_dir::open(&config, log, &self.disk_metrics, move || waker.notify_one()).await?;
 
+        // A full disk may have kept an earlier attempt from saving its lineage, which the applicant
+        // then holds.
         let on_disk = lineage::read(&disk, log).unwrap_or_default();
         let remembered = self.applicant.as_ref().and_then(|applicant| applicant.lineage.take());
         let recorded = remembered.unwrap_or_else(|| on_disk.clone());
@@ -115,6 +117,7 @@ impl Opening<'_> {
         let startup = Startup { config: &config, node_config: &base, dialer, log };
         let inspection = self.inspect(&startup, &mut disk, &wake).await?;
 
+        // A lineage counts only if it is about the cluster that is in the directory.
         let cluster = inspection.ids().map(|(_, cluster)| cluster);
         let if_current = |record: Lineage| match cluster {
             Some(cluster) if cluster == record.cluster => record,
@@ -133,7 +136,7 @@ impl Opening<'_> {
             None => decide.await?,
         };
 
-        // After a change, the directory is no longer the one that the record is about.
+        // After a change, the directory is no longer the one that the lineage describes.
         let is_changed = match &self.applicant {
             Some(applicant) => applicant.has_directory_changed().await,
             None => false,
@@ -143,14 +146,14 @@ impl Opening<'_> {
             written.map_err(|error| startup.with_directories(error))?;
         }
 
-        let Some((config, entry)) = decision.filter(|_| !is_changed) else {
-            let reason = match is_changed {
-                true => "the data directory has changed",
-                false => "the check of a new cluster has updated its record",
-            };
+        if is_changed {
+            log.warn("starting over", &[("reason", "the data directory has changed".into())]);
+            return Ok(None);
+        }
+        let Some((config, entry)) = decision else {
+            let reason = "the check of a new cluster has updated its record";
             log.warn("starting over", &[("reason", reason.into())]);
-
-            if let Some(applicant) = self.applicant.as_ref().filter(|_| !is_changed) {
+            if let Some(applicant) = &self.applicant {
                 applicant.lineage.set(Some(lineage));
             }
             return Ok(None);
@@ -176,6 +179,8 @@ impl Opening<'_> {
         Rc::new(config)
     }
 
+    /// Inspects the data directory. With `auto` and `join`, this also clears a directory that was
+    /// never used, and waits until an empty one has space for a WAL.
     async fn inspect(
         &self,
         startup: &Startup<'_>,
@@ -185,7 +190,8 @@ impl Opening<'_> {
         let mut inspection = startup.inspect(disk, wake).await?;
         let Some(applicant) = &self.applicant else { return Ok(inspection) };
 
-        // Its flags cannot recreate the entries that such a member has failed to write.
+        // The flags cannot recreate the first entries that a blank member has failed to write, so
+        // the member starts empty.
         if inspection.is_blank() {
             let moved = inspection.quarantine_if_unused(disk, startup.node_config);
             moved.map_err(|error| startup.with_directories(error))?;
@@ -211,7 +217,7 @@ impl Opening<'_> {
         Ok(inspection)
     }
 
-    /// Waits until it is clear how the node starts. `None`: the start must begin again.
+    /// Waits until it is clear how the node starts. Returns `None` if the start must begin again.
     async fn decide(
         &self,
         startup: &Startup<'_>,
@@ -252,6 +258,7 @@ impl Opening<'_> {
         }
     }
 
+    /// Opens the node on a prepared directory, and builds the member around it.
     fn open_node(&self, prepared: Prepared, dialer: Dialer) -> Result<OpenedMember, ServeError> {
         let Prepared { mut disk, wake, inspection, config, entry, mut lineage } = prepared;
         let Opening { log, applicant, disk_metrics, started, .. } = self;
@@ -261,8 +268,10 @@ impl Opening<'_> {
         log_start(&config, log, is_initialized);
 
         // A generated ID has never had another directory, so no peer needs to confirm that.
-        let has_generated_id =
-            inspection.ids().map_or(applicant.is_some(), |(id, _)| is_generated_member_id(id));
+        let has_generated_id = match inspection.ids() {
+            Some((id, _)) => is_generated_member_id(id),
+            None => applicant.is_some(),
+        };
         let base = node_config(&config, *started);
         let node_config =
             Config { start: entry.start, asks_founders: !has_generated_id, ..base.clone() };
@@ -272,7 +281,9 @@ impl Opening<'_> {
         let mut recorder = flight::start_recorder(&config, &node_config, now, *started, log)?;
         let mut startup_disk = norn_flight::StartupDisk::new(&mut disk);
         let opened = inspection.open(&mut startup_disk, node_config, now);
-        recorder.iter_mut().for_each(|recorder| recorder.record_startup(&startup_disk));
+        if let Some(recorder) = &mut recorder {
+            recorder.record_startup(&startup_disk);
+        }
         let node = opened.map_err(|error| startup.with_directories(error))?;
 
         match placeholder::create(&mut disk, &node.config().etcd_database_file()) {
@@ -297,7 +308,7 @@ impl Opening<'_> {
             None => Rc::new(WaitStatus::new(Rc::clone(log), &config.name)),
         };
         let core = Core::with_status(
-            Host::streaming(node, disk),
+            Host::for_large_reads(node, disk),
             (wake, *started),
             Rc::clone(log),
             Arc::clone(disk_metrics),
@@ -316,7 +327,8 @@ impl Opening<'_> {
         Ok(OpenedMember { core, config, is_initialized, repair, applicant: applicant.clone() })
     }
 
-    /// Records what only a node that has just been opened can tell. Returns its initial state.
+    /// Completes the lineage with what only a node that has just been opened can tell. Returns the
+    /// node's initial state.
     fn record_start(
         &self,
         node: &Node<Reader>,
@@ -351,9 +363,10 @@ fn try_to_reserve_wal(disk: &mut Disk, config: &Config) -> Result<(), DiskError>
 }
 
 impl OpenedMember {
-    /// Starts the event loop, and what must be there before its first turn.
+    /// Sets up what the first turn needs, and spawns the event loop and the tasks for the peers.
     pub(super) fn start(&self, tls: &TlsSetup) -> Result<(), ServeError> {
         let OpenedMember { core, config, .. } = self;
+
         let server = Rc::downgrade(core);
         core.enable_io_threads(IoThreadPool::new(config.connection_threads, server));
         if let Some(options) = &config.tracing {
@@ -361,9 +374,12 @@ impl OpenedMember {
             let fields = [("collector", (&options.collector).into())];
             core.log.info("distributed tracing setup enabled", &fields);
         }
+
         core.enqueue(norn_node::NodeInput::StreamSnapshots);
         core.enqueue(norn_node::NodeInput::SetKeyLimits(config.key_limits()));
         version_limit::start(core);
+
+        // Only the TLS files that some URL uses are monitored.
         let has_tls =
             |urls: &[&Vec<String>]| urls.iter().copied().flatten().any(|url| tls::is_tls_url(url));
         let client_urls = [
@@ -375,9 +391,11 @@ impl OpenedMember {
         let peer =
             has_tls(&[&config.listen_peer_urls, &config.advertise_peer_urls]).then_some(&tls.peer);
         core.tls_monitor.start(client, peer).map_err(ServeError::TlsMonitor)?;
+
         core.segment_directories.adopt(&core.reader());
         // A recording keeps each received snapshot as one file.
         core.transport.accepts_segments.set(config.flight_recorder.is_none());
+
         task::spawn_local(Rc::clone(core).run());
         task::spawn_local(Rc::clone(&core.transport).keep_alive());
         task::spawn_local(Rc::clone(&core.transport).poll_versions(Rc::clone(core)));
@@ -395,12 +413,14 @@ impl OpenedMember {
         if *is_initialized && config.gates.is_on("InitialCorruptCheck") {
             corruption_alarms::check_before_serving(core).await?;
         }
+
         task::spawn_local(corruption_check::run(Rc::clone(core)));
         task::spawn_local(presence::monitor(Rc::clone(core)));
         // Verify a repair immediately, because the disk may have more damage.
         let is_suspect = repair.is_some() || has_restarted;
         let first_scrub = if is_suspect { Duration::ZERO } else { scrub::FIRST_SCRUB_DELAY };
         task::spawn_local(scrub::run_periodically(Rc::clone(core), first_scrub));
+
         if !config.corrupt_check_time.is_zero() {
             let interval = config.corrupt_check_time;
             task::spawn_local(corruption_alarms::run_periodic_check(Rc::clone(core), interval));
@@ -412,33 +432,40 @@ impl OpenedMember {
         Ok(())
     }
 
-    /// Returns the phase in which the member begins to serve clients, or has ended.
+    /// Waits until the member may serve clients or has ended, and returns its phase.
     pub(super) async fn wait_until_ready(&self) -> Result<Phase, ServeError> {
         self.wait_until_caught_up().await;
+
         let mut phase = self.core.phase();
         runtime::select! {
             enabled = initial_auth::enable(&self.core, &self.config) => enabled?,
             _ = phase.wait_for(|phase| matches!(phase, Phase::Removed | Phase::Failed(_))) => {}
         }
+
         self.core.status.awaits_authentication.set(false);
         Ok(self.core.phase().borrow().clone())
     }
 
+    /// Waits until the member has started, and votes if it has joined by itself. With
+    /// `--serve-without-leader`, it is enough that the local data can be read.
     async fn wait_until_caught_up(&self) {
         let OpenedMember { core, config, repair, .. } = self;
-        // A task, because it outlives this call with `--serve-without-leader`.
+
+        // This wait is a task, because it outlives this call with `--serve-without-leader`.
         let voting = self.applicant.clone().map(|applicant| {
             let core = Rc::clone(core);
             task::spawn_local(async move { applicant.wait_until_voting(&core).await })
         });
         let started = async {
             wait_until_started(core, *repair).await;
-            let (Some(voting), mut phase) = (voting, core.phase()) else { return };
+            let Some(voting) = voting else { return };
+            let mut phase = core.phase();
             runtime::select! {
                 _ = voting => {}
                 _ = phase.wait_for(|phase| *phase != Phase::Serving) => {}
             }
         };
+
         runtime::select! {
             () = started => {}
             () = wait_until_readable(core), if config.serves_without_leader => {
@@ -467,14 +494,14 @@ async fn with_initial_cluster(
         log.info("Initialize and start etcd server", &[]);
     }
 
-    Ok(match (is_initialized, &config.discovery) {
-        (false, _) => Rc::new(discovery::resolve_initial_cluster(config, log).await?),
-        (true, Discovery::Flags) => Rc::new(config.clone()),
-        (true, _) => {
-            log.warn("discovery is ignored: the cluster has already been initialized", &[]);
-            Rc::new(config.clone())
-        }
-    })
+    if !is_initialized {
+        let resolved = discovery::resolve_initial_cluster(config, log).await?;
+        return Ok(Rc::new(resolved));
+    }
+    if !matches!(config.discovery, Discovery::Flags) {
+        log.warn("discovery is ignored: the cluster has already been initialized", &[]);
+    }
+    Ok(Rc::new(config.clone()))
 }
 
 fn log_identity(log: &Log, node: &Node<Reader>, is_initialized: bool) {
@@ -494,20 +521,23 @@ async fn wait_until_started(core: &Rc<Core>, repair: Option<RepairSource>) {
     // These waits cannot fail, because `core` owns the sender.
     let mut phase = core.phase();
     let _ = phase.wait_for(|phase| *phase != Phase::Starting).await;
+
     let must_verify = repair == Some(RepairSource::Wal) && *phase.borrow() == Phase::Serving;
     let verified = async {
         if must_verify && !corruption_check::verify_rebuilt_store(core).await {
+            // The check has stopped the node, so the phase is about to change.
             std::future::pending::<()>().await;
         }
     };
+
     runtime::select! {
         () = verified => {}
         _ = phase.wait_for(|phase| *phase != Phase::Serving) => {}
     }
 }
 
-/// Completes when this member has applied all entries that it knows to be committed, unless it is
-/// still joining. A joiner has only a part of the data, however old.
+/// Completes when this member has applied all entries that it knows to be committed. It never
+/// completes for a member that is still joining, which has only a part of the data.
 async fn wait_until_readable(core: &Core) {
     while core.with_node(|node| node.applied() < node.raft().committed().0) {
         task::yield_now().await;

@@ -7,12 +7,14 @@ use crate::platform::os;
 pub(crate) fn notify_systemd() -> Option<std::io::Error> {
     use std::os::unix::ffi::OsStrExt as _;
     use std::os::unix::net::{SocketAddr, UnixDatagram};
+
     let path = std::env::var_os("NOTIFY_SOCKET")?;
     // A leading `@` stands for the NUL byte of an abstract socket name.
     let address = match path.as_bytes().strip_prefix(b"@") {
         Some(name) => os::abstract_socket_address(name),
         None => SocketAddr::from_pathname(&path),
     };
+
     let sent =
         address.and_then(|address| UnixDatagram::unbound()?.send_to_addr(b"READY=1", &address));
     sent.err()

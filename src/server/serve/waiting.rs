@@ -28,7 +28,7 @@ use crate::telemetry::wait_status::ADVICE_PATH;
 /// Time for a handshake, a request and its response.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs until it is dropped, which leaves the listeners open.
+/// Serves the ports until this future is dropped, which leaves the listeners open.
 pub(super) async fn serve<'a>(
     listeners: impl Iterator<Item = &'a ListenerContext>,
     client_tls: &tls::Options,
@@ -36,30 +36,33 @@ pub(super) async fn serve<'a>(
     applicant: Option<&Applicant>,
     log: &Log,
 ) -> Infallible {
-    if let Some(applicant) = applicant {
-        let listeners: Vec<_> = listeners.into_iter().collect();
-        // Further connections wait in the backlog.
-        let connections_max = FdBudget::current().clients.div_ceil(listeners.len().max(1));
-        // It does not offer HTTP/2, which probes would prefer.
-        let for_probes =
-            Acceptor::with_verification(client_tls, ListenerKind::HttpOnly, verification).ok();
-        let serve = async |context: &ListenerContext| {
-            let acceptor = match (&context.tls, context.serves) {
-                (Some(_), ListenerKind::GrpcAndHttp) => {
-                    for_probes.as_ref().or(context.tls.as_ref())
-                }
-                (own, _) => own.as_ref(),
-            };
-            let accepted = stream::repeat(()).then(|()| context.listener.accept());
-            let serve = |accepted| async move {
-                let Ok(stream) = accepted else { return time::sleep(ACCEPT_RETRY).await };
-                let served = serve_connection(stream, context, acceptor, applicant, log);
-                let _ = time::timeout(CONNECTION_TIMEOUT, served).await;
-            };
-            accepted.for_each_concurrent(connections_max, serve).await;
+    let Some(applicant) = applicant else { return future::pending().await };
+
+    let listeners: Vec<_> = listeners.collect();
+    // Further connections wait in the backlog.
+    let connections_max = FdBudget::current().clients.div_ceil(listeners.len().max(1));
+    // This acceptor does not offer HTTP/2, which probes would prefer.
+    let for_probes =
+        Acceptor::with_verification(client_tls, ListenerKind::HttpOnly, verification).ok();
+
+    let serve_listener = async |context: &ListenerContext| {
+        let acceptor = match (&context.tls, context.serves) {
+            (Some(_), ListenerKind::GrpcAndHttp) => for_probes.as_ref().or(context.tls.as_ref()),
+            (own, _) => own.as_ref(),
         };
-        future::join_all(listeners.into_iter().map(serve)).await;
-    }
+        let serve_accepted = |accepted| async move {
+            let Ok(stream) = accepted else {
+                time::sleep(ACCEPT_RETRY).await;
+                return;
+            };
+            let served = serve_connection(stream, context, acceptor, applicant, log);
+            let _ = time::timeout(CONNECTION_TIMEOUT, served).await;
+        };
+
+        let accepted = stream::repeat(()).then(|()| context.listener.accept());
+        accepted.for_each_concurrent(connections_max, serve_accepted).await;
+    };
+    future::join_all(listeners.into_iter().map(serve_listener)).await;
     future::pending().await
 }
 
@@ -72,13 +75,15 @@ async fn serve_connection(
 ) -> Option<()> {
     let _ = stream.set_nodelay(true);
 
-    // A member may dial its own peer port without TLS. It is told nothing but who has responded.
+    // A member may dial its own peer port without TLS. Such a connection learns only whether it has
+    // reached its own process.
     let is_peer_port = context.serves == ListenerKind::Peers;
     let may_be_plain = context.takes_plain_text || (is_peer_port && stream.can_peek());
 
     let (stream, is_trusted) = match acceptor {
         Some(tls) if !may_be_plain || stream.begins_with_tls().await => {
-            (tls.accept(stream, log).await?.0, true)
+            let (stream, _) = tls.accept(stream, log).await?;
+            (stream, true)
         }
         _ => (MaybeTlsStream::plain(stream), acceptor.is_none() || context.takes_plain_text),
     };

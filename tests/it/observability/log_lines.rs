@@ -66,7 +66,7 @@ async fn slow_request_names_its_client_and_its_response() {
         ServerSetup::single_member().flag("--warning-unary-request-duration=1ns"),
     );
     let client = server.client();
-    // Together they make a long range, which is read after its turn.
+    // Together they make a large range, which is read after its turn.
     for key in ["a/1", "a/2", "a/3"] {
         client.put(put(key, &"v".repeat(1 << 20))).await.unwrap();
     }

@@ -57,6 +57,7 @@ fn request_larger_than_the_share_proceeds_alone() {
         let mut second = Box::pin(Arc::clone(&accounts[0]).reserve(Use::Requests, 12 * MIB));
         assert!(second.as_mut().now_or_never().is_none());
         assert!(!accounts[0].budget.needs(&accounts[0].held), "it waits only for itself");
+
         drop(first);
         assert!(second.now_or_never().is_some());
     });
@@ -68,6 +69,7 @@ fn waiter_needs_only_the_memory_of_its_own_use() {
         let _sorted = try_reserve(&accounts[0], Use::Sorts, 28 * MIB).unwrap();
         let _events = accounts[1].charge(Use::Events, MIB);
         let mut waiter = Box::pin(Arc::clone(&accounts[2]).reserve(Use::Sorts, 28 * MIB));
+
         assert!(waiter.as_mut().now_or_never().is_none());
         let needs = |account: &Account| account.budget.needs(&account.held);
         assert!(needs(&accounts[0]) && !needs(&accounts[1]));
@@ -80,8 +82,10 @@ fn connections_get_memory_in_the_order_in_which_they_asked() {
         let held = try_reserve(&accounts[0], Use::Requests, 8 * MIB).unwrap();
         let mut large = Box::pin(Arc::clone(&accounts[1]).reserve(Use::Requests, 6 * MIB));
         assert!(large.as_mut().now_or_never().is_none());
+
         let mut later = Box::pin(Arc::clone(&accounts[2]).reserve(Use::Requests, MIB));
         assert!(later.as_mut().now_or_never().is_none(), "it would fit");
+
         drop(held);
         assert!(later.as_mut().now_or_never().is_none());
         assert!(large.now_or_never().is_some() && later.now_or_never().is_some());

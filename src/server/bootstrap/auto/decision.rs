@@ -1,5 +1,5 @@
 //! A member's decisions: pure functions of what the other listed members have reported. A member
-//! that does not respond proves nothing, so it can only make this one wait.
+//! that does not respond proves nothing, so its silence can only make this member wait.
 
 use norn_node::{Member, cluster_id, is_generated_member_id, quorum};
 
@@ -16,7 +16,8 @@ pub(super) struct EmptyMember<'a> {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Decision {
-    /// All are empty. If the next round has the same IDs, they were all empty at one instant.
+    /// All listed members are empty. If the next round has the same IDs, they were all empty at one
+    /// instant.
     Confirm(Vec<Member>),
     /// Start as one of these initial members.
     Bootstrap(Vec<Member>),
@@ -59,29 +60,40 @@ pub(super) fn decide(own: &EmptyMember, round: &Round, confirming: Option<&[Memb
     if clusters().any(|cluster| cluster.has_removed_sender) {
         return Decision::GenerateId;
     }
+
+    // A cluster that already lists this member's ID decides how the member starts.
     let mut is_listed_as_voter = false;
     for cluster in clusters() {
         let ids = cluster.members.iter().map(|member| member.id);
         match cluster.members.iter().find(|member| member.id == own.id) {
             Some(member) if member.is_learner => return Decision::Join(cluster.clone()),
+            // The cluster ID is a hash of the initial members' IDs, so these are still the initial
+            // members.
             Some(_) if cluster_id(ids) == cluster.id => {
-                let initial = |m: &Member| Member { client_urls: Vec::new(), ..m.clone() };
-                return Decision::Bootstrap(cluster.members.iter().map(initial).collect());
+                let as_initial =
+                    |member: &Member| Member { client_urls: Vec::new(), ..member.clone() };
+                return Decision::Bootstrap(cluster.members.iter().map(as_initial).collect());
             }
-            member => is_listed_as_voter |= member.is_some(),
+            Some(_) => is_listed_as_voter = true,
+            None => {}
         }
     }
-    // The initial members have changed. A voter that learned them one entry at a time could take
-    // the first few for all, so it is replaced instead.
+
+    // The membership has changed since the bootstrap, so this voter would have to learn the members
+    // from the log, one entry at a time. It could then mistake the first few members for the whole
+    // cluster. It takes a new ID instead, and is replaced.
     if is_listed_as_voter {
         return Decision::GenerateId;
     }
+
     if clusters().next().is_none() {
         return decide_without_cluster(own, round, confirming);
     }
     if let Some(adoption) = find_added_member(own, round) {
         return adoption;
     }
+
+    // Ask the leader with the highest term, unless two different clusters have leaders.
     let led = || clusters().filter_map(|cluster| Some((cluster, leader_of(cluster)?)));
     match led().max_by_key(|(cluster, _)| cluster.term) {
         None => Decision::Blocked,
@@ -95,8 +107,8 @@ pub(super) fn decide(own: &EmptyMember, round: &Round, confirming: Option<&[Memb
 
 /// Finds the member that an operator has added at this server's URLs with `member add`.
 ///
-/// Its ID has never been used if no log has its name. A member publishes that through a quorum, so
-/// the voters that respond must overlap with every quorum.
+/// The member's ID has never been used if no log has its name. A member publishes its name through
+/// a quorum, so the voters that respond must overlap with every quorum.
 fn find_added_member(own: &EmptyMember, round: &Round) -> Option<Decision> {
     let running = round.values().flatten().filter(|report| report.is_running());
     let reports: Vec<(u64, &Cluster)> =
@@ -106,9 +118,10 @@ fn find_added_member(own: &EmptyMember, round: &Round) -> Option<Decision> {
         let is_own = member.peer_urls.iter().any(|url| own.list[own.name].contains(url));
         is_own && !member.is_started() && !is_generated_member_id(member.id)
     };
-    let (added, cluster) = reports
-        .iter()
-        .find_map(|(_, cluster)| Some((cluster.members.iter().find(is_added)?, *cluster)))?;
+    let (added, cluster) = reports.iter().find_map(|(_, cluster)| {
+        let added = cluster.members.iter().find(is_added)?;
+        Some((added, *cluster))
+    })?;
 
     let agrees = |other: &Cluster| other.id == cluster.id && other.members.contains(added);
     let peers = || reports.iter().filter(|(_, other)| other.id == cluster.id);
@@ -125,7 +138,8 @@ fn find_added_member(own: &EmptyMember, round: &Round) -> Option<Decision> {
 
     let voters = || cluster.members.iter().filter(|member| !member.is_learner);
     let responding = voters().filter(|voter| peers().any(|(id, _)| *id == voter.id)).count();
-    let overlaps_every_quorum = responding > voters().count() - quorum(voters().count());
+    let voter_count = voters().count();
+    let overlaps_every_quorum = responding > voter_count - quorum(voter_count);
 
     overlaps_every_quorum.then(|| Decision::Adopt(added.id, cluster.clone()))
 }
@@ -145,18 +159,27 @@ fn check_urls(
     let is_at = |member: &Member, name: &str| {
         own.list[name].iter().any(|url| member.peer_urls.contains(url))
     };
+
     let is_new_url = !cluster.members.iter().any(|member| is_at(member, own.name));
-    if let Some(other) = cluster.members.iter().find(|it| is_new_url && it.name == own.name) {
+    if is_new_url && let Some(other) = cluster.members.iter().find(|member| member.name == own.name)
+    {
         return Err(Wait::NameInUse(other.id, other.peer_urls.join(",")));
     }
-    match round.iter().find(|(_, response)| response.as_ref().is_ok_and(|it| it.id == leader.id)) {
-        Some((name, _)) if !is_at(leader, name) => {
-            Err(Wait::Unregistered(leader.id, leader.peer_urls.join(","), own.list[name].join(",")))
-        }
-        _ => Ok(()),
+
+    let listed_leader = round
+        .iter()
+        .find(|(_, response)| response.as_ref().is_ok_and(|report| report.id == leader.id));
+    if let Some((name, _)) = listed_leader
+        && !is_at(leader, name)
+    {
+        let registered = leader.peer_urls.join(",");
+        let listed = own.list[name].join(",");
+        return Err(Wait::Unregistered(leader.id, registered, listed));
     }
+    Ok(())
 }
 
+/// Decides for an empty member if no peer has reported a cluster.
 fn decide_without_cluster(
     own: &EmptyMember,
     round: &Round,
@@ -165,10 +188,12 @@ fn decide_without_cluster(
     if !own.may_bootstrap {
         return Decision::Blocked;
     }
+
     let missing: Vec<_> = round.iter().filter(|(_, response)| response.is_err()).collect();
     if !missing.is_empty() {
         return Decision::Blocked;
     }
+
     let same_flags = Directory::Empty { list: own.list.clone(), may_bootstrap: true };
     let mut members = Vec::new();
     for (name, peer_urls) in own.list {
@@ -177,10 +202,16 @@ fn decide_without_cluster(
             None if name == own.name => own.id,
             _ => return Decision::Wait(Wait::OtherFlags(name.clone())),
         };
-        let name = name.clone();
-        let peer_urls = peer_urls.clone();
-        members.push(Member { id, name, peer_urls, ..Member::default() });
+        members.push(Member {
+            id,
+            name: name.clone(),
+            peer_urls: peer_urls.clone(),
+            ..Member::default()
+        });
     }
+
+    // Only the member with the first name bootstraps. The others then find themselves in its
+    // cluster.
     match &members[0].name {
         first if first != own.name => Decision::Wait(Wait::Bootstrapper(first.clone())),
         _ if confirming == Some(&members) => Decision::Bootstrap(members),
@@ -193,17 +224,20 @@ fn decide_without_cluster(
 pub(super) fn must_start_over(own: &Cluster, list: &MemberList, round: &Round) -> bool {
     let is_ours = |cluster: &&Cluster| cluster.id == own.id;
     let peers = round.values().flatten().filter_map(Report::cluster).filter(is_ours);
+    let is_used = peers.chain([own]).any(|cluster| cluster.is_used);
+    let all_responded = round.values().all(Result::is_ok);
+
+    // A voter is lost if the server at its URLs has another member ID or another cluster.
     let is_lost = |voter: &&Member| {
-        let name = list.iter().find(|(_, urls)| **urls == voter.peer_urls).map(|(name, _)| name);
-        name.and_then(|name| round.get(name)?.as_ref().ok()).is_some_and(|report| {
-            report.id != voter.id || report.cluster().is_some_and(|cluster| cluster.id != own.id)
-        })
+        let listed = list.iter().find(|(_, urls)| **urls == voter.peer_urls);
+        let Some((name, _)) = listed else { return false };
+        let Some(Ok(report)) = round.get(name) else { return false };
+        report.id != voter.id || report.cluster().is_some_and(|cluster| cluster.id != own.id)
     };
     let voters = own.members.len();
     let lost = own.members.iter().filter(is_lost).count();
-    !peers.chain([own]).any(|cluster| cluster.is_used)
-        && round.values().all(Result::is_ok)
-        && voters - lost < quorum(voters)
+
+    !is_used && all_responded && voters - lost < quorum(voters)
 }
 
 #[cfg(test)]

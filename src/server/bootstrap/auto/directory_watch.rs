@@ -10,9 +10,10 @@ use norn_storage::{DiskRead as _, FileName};
 use crate::platform::runtime::disk::{Disk, PresenceCheck, Reader};
 use crate::platform::runtime::time;
 
-/// Interval between two checks, apart from those before each response.
+/// Interval between two periodic checks. The directory is also checked before each response to a
+/// peer.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Files that have not changed for this long are taken for complete. A start in the middle of a
+/// Files that have not changed for this long are considered complete. A start in the middle of a
 /// copy would find them corrupt.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 
@@ -27,7 +28,7 @@ pub(crate) struct DirectoryWatch {
 }
 
 impl DirectoryWatch {
-    /// Call it just after the inspection. The member must not write to its files from then on.
+    /// Call this just after the inspection. The member must not write to its files from then on.
     pub(crate) fn new(disk: &Disk, config: &Config) -> DirectoryWatch {
         let mut watch = DirectoryWatch {
             presence: PresenceCheck::new(disk),
@@ -60,7 +61,7 @@ impl DirectoryWatch {
         }
     }
 
-    /// A directory that cannot be listed has no entries.
+    /// Lists the member's files. A directory that cannot be listed counts as empty.
     fn list(&self) -> Listing {
         let mut listing = Listing::new();
 

@@ -11,6 +11,7 @@ use norn_advice::{
 use super::Applicant;
 use crate::bootstrap::protocol::{self, Failure, Origin, Report, Sender};
 use crate::bootstrap::survey::{Survey, data_of, own_urls};
+use crate::config::MemberConfig;
 use crate::connections::dialer::Dialer;
 use crate::platform::runtime::time::{self, Instant};
 
@@ -19,10 +20,11 @@ const SURVEY_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the check waits for a peer that is opening its data directory. One that takes longer
 /// counts as unreachable.
 const STARTING_PEER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a restart looks for another server with its member ID: until some host has accepted the
-/// connection, and in all. They delay only a member whose own URL does not lead to it, as with a
-/// stale DNS record.
+/// Timeout for connecting to the member's own URLs, when a restart looks for another server with
+/// its member ID. This and the next timeout delay only a member whose own URL does not lead to it,
+/// as with a stale DNS record.
 const DUPLICATE_CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
+/// Timeout for that whole query.
 const DUPLICATE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Election timeouts after which a restore or a recovery beside a serving cluster expires. Until
@@ -31,16 +33,16 @@ const DUPLICATE_TIMEOUT: Duration = Duration::from_secs(2);
 const RESTORE_EXPIRY_TIMEOUTS: u64 = 600;
 /// The same for `--force-new-cluster`. It is short, because the member then resumes its old role.
 const FORCE_EXPIRY_TIMEOUTS: u64 = 30;
-/// Election timeouts for which a peer that was an obstacle must not respond, before it counts as
-/// stopped. A restart or a short outage must not let the new cluster through.
+/// Election timeouts for which a peer that was an obstacle must be silent before it counts as
+/// stopped. A restart or a short outage of that peer must not let the new cluster start.
 const SILENCE_TIMEOUTS: u64 = 10;
 
 /// How the check of a new cluster ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Nothing is in the way.
+    /// No peer is an obstacle.
     Passed,
-    /// Nothing is known to be in the way, but a peer has not finished starting.
+    /// No peer is known to be an obstacle, but a peer has not finished starting.
     PassedUnsure,
     /// A peer has a leader or newer data, which must be recorded before the check goes on.
     Contested,
@@ -50,21 +52,22 @@ pub(crate) enum Verdict {
 
 /// A cluster that is about to serve for the first time.
 pub(crate) struct NewCluster {
-    /// What the member says about itself meanwhile.
+    /// The report with which the member responds to queries during the check.
     pub(crate) report: Report,
-    /// With `--force-new-cluster`, what it would say without that flag.
+    /// With `--force-new-cluster`, the report that the member would send without that flag.
     pub(crate) without_force: Option<Report>,
     /// Whether an earlier check has ended with [`Verdict::Contested`].
     pub(crate) is_contested: bool,
 }
 
 impl Applicant {
-    /// Waits until nothing speaks against a new cluster, in two rounds.
+    /// Waits until two consecutive rounds find no obstacle to a new cluster.
     ///
     /// Two servers may be checking at once:
     /// 1. Each responds to queries before it sends its first.
     /// 2. Each reports [`Activity::Confirming`] from before its second round until it serves.
-    /// 3. So the one whose second round is later finds the other confirming or leading, and waits.
+    /// 3. So the server whose second round is later finds the other confirming or leading,
+    ///    and waits.
     pub(crate) async fn check_new_cluster(&self, dialer: &Dialer, new: &NewCluster) -> Verdict {
         let began = Instant::now();
         let mut activity = Activity::Unchecked;
@@ -84,15 +87,21 @@ impl Applicant {
             let obstacle = find_obstacle(&situation);
             let is_needless_force = is_needless_force(&situation, new);
 
+            // The new cluster expires if the old one stays available for long enough.
             let is_needless = match new.without_force {
                 Some(_) => is_needless_force,
                 None => matches!(obstacle, Some(Obstacle::Available(_))),
             };
-            needless_since = is_needless.then(|| needless_since.unwrap_or_else(Instant::now));
+            if is_needless {
+                needless_since.get_or_insert_with(Instant::now);
+            } else {
+                needless_since = None;
+            }
             if needless_since.is_some_and(|since| since.elapsed() >= self.expiry(new)) {
                 return Verdict::Expired;
             }
 
+            // The first contest is recorded in the lineage, so that a restart does not forget it.
             if is_needless_force
                 || matches!(obstacle, Some(Obstacle::Available(_) | Obstacle::NewerData(_)))
             {
@@ -122,29 +131,33 @@ impl Applicant {
 
             activity = Activity::Unchecked;
             self.hold(&new.report, activity);
-            self.status.advise(match is_needless_force {
-                true => self.explain_needless_force(&situation, new),
-                false => advise(&situation),
-            });
+            let advice = if is_needless_force {
+                self.explain_needless_force(&situation, new)
+            } else {
+                advise(&situation)
+            };
+            self.status.advise(advice);
             time::sleep(SURVEY_INTERVAL).await;
         }
     }
 
     /// Queries the list, and the members that the new cluster replaces. Also returns whether a peer
-    /// is about to say what it holds.
+    /// is still opening its data directory.
     async fn survey_list(&self, dialer: &Dialer, new: &NewCluster) -> (Situation, bool) {
         let own = data_of(&new.report).expect("a new cluster has data");
 
         let mut survey = Survey::of_list(&self.config, dialer);
-        let source = own.source.as_ref().and_then(|source| source.cluster);
-        survey.origin = source.map(Origin::of_cluster);
-        own.source.iter().for_each(|source| survey.add_replaced_members(source));
+        if let Some(source) = &own.source {
+            survey.origin = source.cluster.map(Origin::of_cluster);
+            survey.add_replaced_members(source);
+        }
 
         let round = survey.query(Sender { id: 0, claims: false }).await;
         let mut errors = round.values().filter_map(|response| response.as_ref().err());
         let has_starting_peer = errors.any(|error| error.failure == Failure::Starting);
 
-        (survey.complete(Directory::Data(own), &round).await, has_starting_peer)
+        let situation = survey.complete(Directory::Data(own), &round).await;
+        (situation, has_starting_peer)
     }
 
     fn expiry(&self, new: &NewCluster) -> Duration {
@@ -170,8 +183,8 @@ impl Applicant {
         Advice::wait(&self.config.name, finding)
     }
 
-    /// Waits while another server runs as this member, at its registered URLs. This directory is
-    /// then a copy, and its votes would count twice.
+    /// Waits while another server runs as this member, at the member's registered URLs. This
+    /// directory is then a copy, and the member's votes would count twice.
     pub(crate) async fn wait_while_duplicate(&self, dialer: &Dialer, own: &Report) {
         let Some(data) = data_of(own) else { return };
         let Some(member) = data.members.iter().find(|member| member.id == own.id) else { return };
@@ -186,13 +199,16 @@ impl Applicant {
             let query = protocol::query(&impatient, &self.config, urls, sender, Some(&origin));
             let response = time::timeout(DUPLICATE_TIMEOUT, query).await.ok();
 
-            // Once the original has been seen, only this server's own refusal disproves it.
+            // Once the original has responded, its silence proves nothing. This server is a copy
+            // until the URLs are shown to lead to it.
             match &response {
                 Some(Ok(report)) => {
                     let is_same = |other: &norn_advice::Data| {
                         (other.cluster, other.member) == (data.cluster, data.member)
                     };
-                    is_copy |= data_of(report).as_ref().is_some_and(is_same);
+                    if data_of(report).as_ref().is_some_and(is_same) {
+                        is_copy = true;
+                    }
                 }
                 Some(Err(_)) if is_copy => {
                     is_copy = self.own_urls.prove(dialer, urls).await.is_err();
@@ -209,8 +225,8 @@ impl Applicant {
         }
     }
 
-    /// Serves nothing, and keeps saying why. `elsewhere` are the URLs of the cluster that has taken
-    /// this one's place.
+    /// Serves nothing, and keeps reporting why. `elsewhere` are the URLs of the cluster that has
+    /// replaced this member's cluster.
     pub(crate) async fn stay_idle(
         &self,
         dialer: &Dialer,
@@ -248,9 +264,9 @@ fn is_needless_force(situation: &Situation, new: &NewCluster) -> bool {
     peers.any(|data| data.cluster == own.cluster && unforced.is_available(data))
 }
 
-/// What a member that no longer runs can find out from its list and its old peers.
+/// Surveys the list and the former peers of a member that no longer runs.
 pub(crate) async fn survey_as_stopped(
-    config: &crate::config::MemberConfig,
+    config: &MemberConfig,
     dialer: &Dialer,
     own: &Report,
     elsewhere: &[String],

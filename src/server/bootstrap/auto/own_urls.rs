@@ -1,8 +1,8 @@
 //! Proves that a member's peer URLs lead to its own process. Otherwise several servers could each
-//! take one entry of `--initial-cluster` for theirs, and each start a cluster.
+//! take the same entry of `--initial-cluster` for their own, and each start a cluster.
 //!
-//! The proof is the arrival of a request that names the URL. It may be a peer's, so a network in
-//! which a server cannot dial itself delays no member that has peers.
+//! The proof is the arrival of a request that names the URL. The request may come from a peer, so a
+//! network in which a server cannot dial itself delays no member that has peers.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -12,7 +12,8 @@ use crate::connections::dialer::Dialer;
 use crate::platform::runtime;
 
 pub(super) struct OwnUrls {
-    /// Tells the requests of this process from those of another with the same flags.
+    /// Distinguishes the requests of this process from those of another process with the same
+    /// flags.
     nonce: u64,
     proved: RefCell<BTreeSet<String>>,
 }
@@ -41,6 +42,7 @@ impl OwnUrls {
 
             match self.dial(dialer, url).await {
                 Ok(()) => self.record_arrival(url),
+                // A peer's query has proved the URL meanwhile.
                 Err(_) if self.proved.borrow().contains(url) => {}
                 Err(error) => return Err(error),
             }

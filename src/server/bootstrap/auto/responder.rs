@@ -23,7 +23,7 @@ use crate::telemetry::audit::PeerDownload;
 
 /// Interval at which the leader checks whether a learner has caught up.
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// A learner must catch up within this time, as it must with every later entry.
+/// Time within which a learner must catch up with the commit index at which its request arrived.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) fn is_request(request: &Request<Incoming>) -> bool {
@@ -62,7 +62,7 @@ async fn respond_to_query(
     Ok(own)
 }
 
-/// Verifies a request to join, and has the node take the next step.
+/// Verifies a request to join, and makes the node take the next step of the join.
 async fn admit(
     core: &Core,
     config: &MemberConfig,
@@ -72,6 +72,8 @@ async fn admit(
     let join: Join = protocol::read(request).await?;
     check_sender(core, config, &join)?;
     let _permit = core.transport.join_requests.try_acquire().map_err(|_| Refusal::Overloaded)?;
+
+    // A learner that is only a few entries behind gets time to catch up.
     let commit = core.with_node(|node| node.raft().committed().0);
     let request = JoinRequest::new(join.id, join.peer_urls, commit);
     let began = Instant::now();
@@ -79,10 +81,14 @@ async fn admit(
     while step() == Err(JoinRefusal::Lagging) && began.elapsed() < CATCH_UP_TIMEOUT {
         time::sleep(CATCH_UP_POLL_INTERVAL).await;
     }
+
+    // Before it changes the membership, the leader checks that the sender is still at its URLs, and
+    // that a quorum follows this leader.
     if step().is_ok() {
         call_back(core, config, &request).await?;
         core.call(Method::Barrier, Bytes::new()).await.map_err(Refusal::NoQuorum)?;
     }
+
     let result = match step() {
         Err(JoinRefusal::AlreadyVotes) => return Ok(()),
         Err(refusal) => return Err(Refusal::Leader(refusal)),
@@ -90,27 +96,31 @@ async fn admit(
         Ok(JoinStep::AddLearner) => "adding",
         Ok(_) => "replacing",
     };
-    core.audit_download(
-        &PeerDownload::new("MemberJoin", &extensions, Some(join.id)),
-        result,
-        false,
-    );
+
+    let download = PeerDownload::new("MemberJoin", &extensions, Some(join.id));
+    core.audit_download(&download, result, false);
     core.enqueue(NodeInput::Join(request));
     Ok(())
 }
 
 fn check_sender(core: &Core, config: &MemberConfig, join: &Join) -> Result<(), Refusal> {
-    match core.with_node(|node| node.cluster_version().map(str::to_owned)) {
-        _ if join.token != config.token => Err(Refusal::Token),
-        _ if config.auto_mode().is_none() => Err(Refusal::Manual),
-        _ if join.peer_urls.is_empty() || !join.peer_urls.iter().all(|url| is_peer_url(url)) => {
-            Err(Refusal::Malformed)
-        }
-        Some(version) if parse_version(&version) > parse_version(&join.version) => {
-            Err(Refusal::Version(version))
-        }
-        _ => Ok(()),
+    if join.token != config.token {
+        return Err(Refusal::Token);
     }
+    if config.auto_mode().is_none() {
+        return Err(Refusal::Manual);
+    }
+    if join.peer_urls.is_empty() || !join.peer_urls.iter().all(|url| is_peer_url(url)) {
+        return Err(Refusal::Malformed);
+    }
+
+    let cluster_version = core.with_node(|node| node.cluster_version().map(str::to_owned));
+    if let Some(version) = cluster_version
+        && parse_version(&version) > parse_version(&join.version)
+    {
+        return Err(Refusal::Version(version));
+    }
+    Ok(())
 }
 
 /// Dials the sender's URLs. The request may be late, or come from a server that no longer has them.
@@ -120,7 +130,9 @@ async fn call_back(core: &Core, config: &MemberConfig, join: &JoinRequest) -> Re
         let urls = std::slice::from_ref(url);
         let report = protocol::query(&core.transport.dialer, config, urls, sender, None).await;
         let report = report.map_err(Refusal::CallBack)?;
-        let is_foreign = report.cluster().is_some_and(|it| it.id != core.transport.cluster_id());
+
+        let is_foreign =
+            report.cluster().is_some_and(|cluster| cluster.id != core.transport.cluster_id());
         if report.id != join.id || is_foreign {
             return Err(Refusal::OtherServer(url.clone()));
         }

@@ -28,12 +28,14 @@ fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
 
 pub(crate) async fn add_user(rpc: &Rpc, message: Bytes) -> Result<Bytes, Status> {
     let mut request: pb::AuthUserAddRequest = decode(message)?;
-    let has_none = request.options.is_some_and(|options| options.no_password);
+    let has_no_password = request.options.is_some_and(|options| options.no_password);
+
     request.hashed_password.clear();
-    if !has_none {
+    if !has_no_password {
         request.hashed_password = hash(&rpc.core, std::mem::take(&mut request.password)).await?;
     }
     request.password.clear();
+
     let method = Method::Auth(AuthCall::UserAdd);
     Ok(rpc.call(method, request.encode_to_vec().into()).await?)
 }
@@ -44,6 +46,7 @@ pub(crate) async fn change_password(rpc: &Rpc, message: Bytes) -> Result<Bytes, 
     if !request.password.is_empty() {
         request.hashed_password = hash(&rpc.core, std::mem::take(&mut request.password)).await?;
     }
+
     let method = Method::Auth(AuthCall::UserChangePassword);
     Ok(rpc.call(method, request.encode_to_vec().into()).await?)
 }
@@ -54,22 +57,26 @@ pub(crate) async fn change_password(rpc: &Rpc, message: Bytes) -> Result<Bytes, 
 pub(crate) async fn authenticate(rpc: &Rpc, message: Bytes) -> Result<Bytes, Status> {
     let request: pb::AuthenticateRequest = decode(message)?;
     let issued = issue_token(rpc, &request).await;
-    issued.inspect_err(|status| {
+    if let Err(status) = &issued {
         rpc.audit_failed_authentication(&rpc.context.origin, &request.name, &status.message);
-    })
+    }
+    issued
 }
 
 async fn issue_token(rpc: &Rpc, request: &pb::AuthenticateRequest) -> Result<Bytes, Status> {
     loop {
-        // The client has no token yet, or an expired one.
-        let known = read_password(rpc, &request.name).await?;
-        let (known, revision) = known.split_at(known.len().saturating_sub(8));
-        let known = String::from_utf8_lossy(known).into_owned();
+        // The read is the server's own, because the client has no token yet, or an expired one. Its
+        // result is the hash, followed by the auth revision in 8 bytes.
+        let stored = read_password(rpc, &request.name).await?;
+        let (hash, revision) = stored.split_at(stored.len().saturating_sub(8));
+        let hash = String::from_utf8_lossy(hash).into_owned();
+
         let password = request.password.clone();
-        let is_right = move || bcrypt::verify(password, &known).unwrap_or(false);
+        let is_right = move || bcrypt::verify(password, &hash).unwrap_or(false);
         if !runtime::run_blocking(is_right).await {
             return Err(Error::AuthFailed.into());
         }
+
         let authenticate = pb::InternalAuthenticateRequest {
             name: request.name.clone(),
             // With JWTs this is empty, so that the node creates no simple token that it would have
@@ -81,17 +88,21 @@ async fn issue_token(rpc: &Rpc, request: &pb::AuthenticateRequest) -> Result<Byt
             // The log needs no password.
             password: String::new(),
         };
+
         let method = Method::Auth(AuthCall::Authenticate);
         let reply = rpc.call_as_server(method, authenticate.encode_to_vec().into()).await?;
-        let now = rpc.with_node(|node| node.auth_revision());
-        if now.to_be_bytes() == *revision {
-            return attach_jwt(&rpc.core, request.name.clone(), now, reply);
+
+        // If the auth store has changed since the read, the password may have changed too.
+        let current_revision = rpc.with_node(|node| node.auth_revision());
+        if current_revision.to_be_bytes() == *revision {
+            return attach_jwt(&rpc.core, request.name.clone(), current_revision, reply);
         }
     }
 }
 
-/// Reads a user's password hash and the auth revision. Clients do not retry a login, and etcd's
-/// ends its watches if one fails, so a read that a change of the leader has aborted is repeated.
+/// Reads a user's password hash and the auth revision. A read that a change of the leader has
+/// aborted is retried, because clients do not retry a login, and etcd's client ends its watches if
+/// a login fails.
 async fn read_password(rpc: &Rpc, name: &str) -> Result<Bytes, Error> {
     let read = async || rpc.call_as_server(Method::Password, name.to_owned().into()).await;
 
@@ -110,6 +121,7 @@ fn attach_jwt(core: &Core, user: String, revision: u64, reply: Bytes) -> Result<
     let token = tokens.issue(&Claims { user, revision }, time::unix()).ok_or_else(|| {
         Status::new(Code::Unknown, "auth: token signing attempted with verify-only key")
     })?;
+
     let reply: pb::AuthenticateResponse = decode(reply)?;
     Ok(pb::AuthenticateResponse { token, ..reply }.encode_to_vec().into())
 }
@@ -119,6 +131,7 @@ pub(crate) async fn hash(core: &Rc<Core>, password: String) -> Result<String, St
     if password.len() > PASSWORD_BYTES_MAX {
         return Err(Status::new(Code::Unknown, "bcrypt: password length exceeds 72 bytes"));
     }
+
     let cost = core.bcrypt_cost;
     let salt = runtime::secure_random();
     let hashed = runtime::run_blocking(move || bcrypt::hash_with_salt(password, cost, salt)).await;

@@ -32,8 +32,8 @@ impl From<&Caller> for Rpc {
 }
 
 impl Rpc {
-    pub(crate) fn new(Caller { core, by }: Caller, origin: Origin) -> Rpc {
-        Rpc { core, context: CallContext { credentials: by, origin } }
+    pub(crate) fn new(caller: Caller, origin: Origin) -> Rpc {
+        Rpc { core: caller.core, context: CallContext::new(caller.by, origin) }
     }
 
     /// Calls the node with the client's credentials.
@@ -44,7 +44,7 @@ impl Rpc {
     /// Calls the node without a permission check. The call still counts as the client's.
     pub(crate) async fn call_as_server(&self, method: Method, body: Bytes) -> Result<Bytes, Error> {
         let origin = self.context.origin.clone();
-        let context = CallContext { credentials: Credentials::Server, origin };
+        let context = CallContext::new(Credentials::Server, origin);
         self.core.call_in(context, method, body, |_| {}).await
     }
 }

@@ -10,6 +10,10 @@ use crate::event_loop::Core;
 /// The user's name from a client's certificate. `None`: `--client-cert-auth` is off, or there is no
 /// name.
 pub fn user_from_certificate(core: &Core, extensions: &Extensions) -> Option<Arc<str>> {
-    let secured = extensions.get::<TlsPeerIdentity>().filter(|_| core.certificates_name_users)?;
-    secured.common_name.clone().filter(|name| !name.is_empty())
+    if !core.certificates_name_users {
+        return None;
+    }
+
+    let identity = extensions.get::<TlsPeerIdentity>()?;
+    identity.common_name.clone().filter(|name| !name.is_empty())
 }

@@ -30,10 +30,8 @@ impl CancelOnDrop<'_> {
 impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
         if let Some(call) = self.call {
-            self.core
-                .grpc_metrics
-                .borrow_mut()
-                .record_handled(call, norn_node::Code::Canceled as u8);
+            let mut metrics = self.core.grpc_metrics.borrow_mut();
+            metrics.record_handled(call, norn_node::Code::Canceled as u8);
         }
     }
 }
@@ -55,7 +53,9 @@ impl Stream for MeteredStream {
         match (&part, self.call) {
             (Some(BodyPart::Message(frames)), Some(call)) => {
                 let mut metrics = self.core.grpc_metrics.borrow_mut();
-                frame_lengths(frames).for_each(|len| metrics.record_sent(call.route, len));
+                for len in frame_lengths(frames) {
+                    metrics.record_sent(call.route, len);
+                }
             }
             (Some(BodyPart::End(status)), Some(_)) => self.end(status.code),
             _ => {}

@@ -46,11 +46,13 @@ impl Extension {
                 Extension::Top => top::serve(caller, message).await,
             }
         };
+
         let deadline = Deadline::after(timeout);
         let result: Result<Bytes, Status> = runtime::select! {
             result = deadline.run(served) => result,
             () = http2_stream::cancelled(&mut respond) => return,
         };
+
         match result {
             Ok(response) => {
                 let parts = [BodyPart::Message(framed(&response)), BodyPart::End(Status::OK)];

@@ -28,9 +28,14 @@ impl Yielder {
     /// the connection polls this future when it does.
     pub async fn send(&self, part: BodyPart) {
         self.0.set(Some(part));
-        let mut is_taken = false;
+        // The first poll suspends the generator, so that the stream returns the part.
+        let mut has_yielded = false;
         poll_fn(|_| {
-            if std::mem::replace(&mut is_taken, true) { Poll::Ready(()) } else { Poll::Pending }
+            if has_yielded {
+                return Poll::Ready(());
+            }
+            has_yielded = true;
+            Poll::Pending
         })
         .await;
     }
@@ -51,6 +56,10 @@ impl<F: Future<Output = Status>> Stream for GeneratorStream<F> {
             self.future = None;
             return Poll::Ready(Some(BodyPart::End(status)));
         }
-        self.yielded.take().map_or(Poll::Pending, |part| Poll::Ready(Some(part)))
+
+        match self.yielded.take() {
+            Some(part) => Poll::Ready(Some(part)),
+            None => Poll::Pending,
+        }
     }
 }

@@ -31,21 +31,26 @@ fn is_known(message: Bytes) -> Result<bool, Status> {
     decode::<HealthCheckRequest>(message).map(|request| request.service.is_empty())
 }
 
+/// Serves `Health.Check`.
+///
 /// # Errors
 /// `NotFound`: the message names another service.
 pub fn check(message: Bytes) -> Result<Bytes, Status> {
-    match is_known(message)? {
-        true => Ok(Bytes::from_static(SERVING)),
-        false => Err(Status::new(Code::NotFound, "unknown service")),
+    if !is_known(message)? {
+        return Err(Status::new(Code::NotFound, "unknown service"));
     }
+    Ok(Bytes::from_static(SERVING))
 }
 
+/// Serves `Health.Watch`, which sends one response.
+///
 /// # Errors
 /// The message is malformed.
 pub fn watch(core: &Rc<Core>, message: Bytes) -> Result<Body, Status> {
     let (sender, parts) = mpsc::channel(1);
     let first = framed(if is_known(message)? { SERVING } else { SERVICE_UNKNOWN });
     let mut phase = core.phase();
+
     task::spawn_local(async move {
         if sender.send(BodyPart::Message(first)).await.is_err() {
             return;

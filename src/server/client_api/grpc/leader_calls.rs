@@ -37,11 +37,13 @@ async fn renew_at_leader(rpc: &Rpc, message: Bytes) -> Result<Bytes, Status> {
         let reply = pb::LeaseKeepAliveResponse { header: Some(header), ..reply };
         Some(Bytes::from(reply.encode_to_vec()))
     };
+
     let not_found = || {
-        let id = pb::LeaseKeepAliveRequest::decode(message.clone()).map_or(0, |r| r.id);
+        let id = pb::LeaseKeepAliveRequest::decode(message.clone()).map_or(0, |request| request.id);
         let reply = pb::LeaseKeepAliveResponse { header: Some(header), id, ttl: 0 };
         Bytes::from(reply.encode_to_vec())
     };
+
     let call = (Method::LeaseKeepAlive, message.clone());
     call_or_forward(rpc, call, "/leases", message.clone(), from_leader, not_found).await
 }
@@ -52,6 +54,7 @@ pub(crate) async fn time_to_live(rpc: &Rpc, message: Bytes) -> Result<Bytes, Sta
     let header = header(rpc);
     let id = request.id;
     let forwarded = leasepb::LeaseInternalRequest { lease_time_to_live_request: Some(request) };
+
     let from_leader = |body: Bytes| {
         let reply = leasepb::LeaseInternalResponse::decode(body).ok()?;
         let reply = reply.lease_time_to_live_response?;
@@ -64,6 +67,7 @@ pub(crate) async fn time_to_live(rpc: &Rpc, message: Bytes) -> Result<Bytes, Sta
             pb::LeaseTimeToLiveResponse { header: Some(header), id, ttl, ..Default::default() };
         Bytes::from(reply.encode_to_vec())
     };
+
     let call = (Method::LeaseTimeToLive, message);
     let body = forwarded.encode_to_vec().into();
     call_or_forward(rpc, call, "/leases/internal", body, from_leader, not_found).await
@@ -79,23 +83,29 @@ pub(super) fn header(core: &Core) -> pb::ResponseHeader {
     }
 }
 
-/// Tries the local node first. While this member is not the leader, it also forwards the call,
-/// retrying until one of them responds.
+/// Tries the local node first. While this member is not the leader, it also forwards the call, and
+/// retries until the local node or the leader responds.
+///
+/// `from_leader` converts the leader's response, and `not_found` makes the response for a lease
+/// that the leader does not know.
 async fn call_or_forward(
     rpc: &Rpc,
-    (method, message): (Method, Bytes),
+    local_call: (Method, Bytes),
     path: &str,
     forwarded: Bytes,
     from_leader: impl Fn(Bytes) -> Option<Bytes>,
     not_found: impl Fn() -> Bytes,
 ) -> Result<Bytes, Status> {
+    let (method, message) = local_call;
     let timeout_ms = rpc.with_node(|node| node.config().request_timeout_ms());
+
     let attempts = async {
         loop {
             match rpc.call(method, message.clone()).await {
                 Err(Error::NotPrimaryLessor | Error::LeaderChanged) => {}
                 result => return result.map_err(Status::from),
             }
+
             for url in leader_urls(rpc) {
                 let body = forwarded.clone();
                 let pending = rpc.transport.post_pooled(&url, path, "application/protobuf", body);
@@ -113,6 +123,7 @@ async fn call_or_forward(
                     _ => {}
                 }
             }
+
             // The leader's URL may be in an entry that this member cannot apply.
             if rpc.with_node(|node| node.has_leader() && !node.serves_clients()) {
                 return Err(Error::TimeoutWaitAppliedIndex.into());
@@ -120,6 +131,7 @@ async fn call_or_forward(
             time::sleep(FORWARD_RETRY).await;
         }
     };
+
     match time::timeout(Duration::from_millis(timeout_ms), attempts).await {
         Ok(result) => result,
         Err(_) if rpc.with_node(|node| node.has_leader()) => Err(Error::Timeout.into()),
@@ -131,8 +143,8 @@ async fn call_or_forward(
 /// would expire before the request times out.
 async fn wait_for_leader_change(core: &Core) {
     let leader = || core.with_node(|node| node.raft().leader());
-    let pending = leader();
-    while leader() == pending {
+    let first_leader = leader();
+    while leader() == first_leader {
         time::sleep(FORWARD_RETRY).await;
     }
 }
@@ -143,7 +155,7 @@ fn leader_urls(core: &Core) -> Vec<String> {
         if leader == node.id() {
             return Vec::new();
         }
-        node.members().member(leader).map(|m| m.peer_urls.clone()).unwrap_or_default()
+        node.members().member(leader).map(|member| member.peer_urls.clone()).unwrap_or_default()
     })
 }
 
@@ -165,9 +177,10 @@ pub(crate) async fn promote(
     message: Bytes,
     token: Option<&str>,
 ) -> Result<Bytes, Status> {
-    let id = pb::MemberPromoteRequest::decode(message.clone())
-        .map_err(|error| Status::from(Error::Malformed(error.to_string())))?
-        .id;
+    let request = pb::MemberPromoteRequest::decode(message.clone())
+        .map_err(|error| Status::from(Error::Malformed(error.to_string())))?;
+    let id = request.id;
+
     let timeout_ms = rpc.with_node(|node| node.config().request_timeout_ms());
     let attempts = async {
         loop {
@@ -175,6 +188,7 @@ pub(crate) async fn promote(
                 Err(Error::NotLeader) => {}
                 result => return result.map_err(Status::from),
             }
+
             for url in leader_urls(rpc) {
                 let path = format!("/members/promote/{id}");
                 match rpc.transport.post_with_token(&url, &path, token).await {
@@ -200,6 +214,7 @@ pub(crate) async fn promote(
             time::sleep(FORWARD_RETRY).await;
         }
     };
+
     match time::timeout(Duration::from_millis(timeout_ms), attempts).await {
         Ok(result) => result,
         Err(_) => Err(Error::Timeout.into()),
@@ -209,13 +224,14 @@ pub(crate) async fn promote(
 /// Changes the target of a downgrade. Cancelling always succeeds, even if there was nothing to
 /// cancel, as in etcd.
 pub(crate) async fn downgrade(rpc: &Rpc, message: Bytes) -> Result<Bytes, Status> {
-    let action = pb::DowngradeRequest::decode(message.clone())
-        .map_err(|error| Status::from(Error::Malformed(error.to_string())))?
-        .action;
+    let request = pb::DowngradeRequest::decode(message.clone())
+        .map_err(|error| Status::from(Error::Malformed(error.to_string())))?;
+
     let error = match rpc.call(Method::Downgrade, message).await {
         Err(error) if error != Error::NotSupportedForLearner => error,
         done => return Ok(done?),
     };
+
     // A client without permission gets that error, whatever it asked for, so that it can log in
     // again.
     if matches!(
@@ -228,8 +244,9 @@ pub(crate) async fn downgrade(rpc: &Rpc, message: Bytes) -> Result<Bytes, Status
     ) {
         return Err(error.into());
     }
+
     let fields = [("error", Value::Text(&error.to_string()))];
-    match DowngradeAction::try_from(action) {
+    match DowngradeAction::try_from(request.action) {
         Ok(DowngradeAction::Cancel) => {
             rpc.log.warn("failed to cancel downgrade", &fields);
             Ok(rpc.with_node(|node| node.downgrade_reply()))

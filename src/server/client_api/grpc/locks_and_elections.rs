@@ -27,16 +27,17 @@ const LEASE_TTL: i64 = 60;
 const STALL_RETRY: Duration = Duration::from_millis(100);
 
 pub(crate) async fn run(rpc: &Rpc, recipe: Recipe, message: Bytes) -> Result<Bytes, Status> {
-    let inner = RecipeClient(rpc);
-    Ok(match recipe {
-        Recipe::Lock => inner.lock(decode(message)?).await?.encode_to_vec(),
-        Recipe::Unlock => inner.unlock(decode(message)?).await?.encode_to_vec(),
-        Recipe::Campaign => inner.campaign(decode(message)?).await?.encode_to_vec(),
-        Recipe::Proclaim => inner.proclaim(decode(message)?).await?.encode_to_vec(),
-        Recipe::Leader => inner.leader(decode(message)?).await?.encode_to_vec(),
-        Recipe::Resign => inner.resign(decode(message)?).await?.encode_to_vec(),
-    }
-    .into())
+    let client = RecipeClient(rpc);
+    let response = match recipe {
+        Recipe::Lock => client.lock(decode(message)?).await?.encode_to_vec(),
+        Recipe::Unlock => client.unlock(decode(message)?).await?.encode_to_vec(),
+        Recipe::Campaign => client.campaign(decode(message)?).await?.encode_to_vec(),
+        Recipe::Proclaim => client.proclaim(decode(message)?).await?.encode_to_vec(),
+        Recipe::Leader => client.leader(decode(message)?).await?.encode_to_vec(),
+        Recipe::Resign => client.resign(decode(message)?).await?.encode_to_vec(),
+    };
+
+    Ok(response.into())
 }
 
 fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
@@ -64,30 +65,37 @@ impl RecipeClient<'_> {
     async fn lock(&self, request: lock::LockRequest) -> Result<lock::LockResponse, Status> {
         let lease = self.lease_or_grant(request.lease).await?;
         let prefix = queue_prefix(&request.name);
+        // The wait may be long, and must not keep the memory of the request.
         drop(request);
+
+        // The transaction joins the queue unless this lease has a key there already, and reads the
+        // oldest key, whose client owns the lock.
         let key = queue_key(&prefix, lease);
         let oldest = range_op(pb::RangeRequest { keys_only: true, ..oldest_key_request(&prefix) });
-        let reply = self
-            .txn(pb::TxnRequest {
-                compare: vec![create_revision_is(&key, 0)],
-                success: vec![put_op(&key, Bytes::new(), lease), oldest.clone()],
-                failure: vec![range_op(get_request(&key)), oldest],
-            })
-            .await?;
-        let mine = if reply.succeeded {
+        let join = pb::TxnRequest {
+            compare: vec![create_revision_is(&key, 0)],
+            success: vec![put_op(&key, Bytes::new(), lease), oldest.clone()],
+            failure: vec![range_op(get_request(&key)), oldest],
+        };
+        let reply = self.txn(join).await?;
+
+        let own_revision = if reply.succeeded {
             header_revision(&reply)
         } else {
             first_create_revision(&reply, 0)
         };
         let owner = range_result_kvs(&reply, 1).first().map(|kv| kv.create_revision);
-        let header = if owner.is_none_or(|owner| owner == mine) {
+        let header = if owner.is_none_or(|owner| owner == own_revision) {
             reply.header
         } else {
             // A client that stops waiting leaves the queue. If this member notices that late, the
-            // client may have joined again through another, with a newer key of the same name.
-            let entry = QueueEntry { key: key.clone(), revision: mine, lease };
+            // client may have joined again through another member, with a newer key of the same
+            // name. So the guard deletes only the key of this revision.
+            let entry = QueueEntry { key: key.clone(), revision: own_revision, lease };
             let mut guard = QueueGuard::new(self.0, &entry);
             self.wait_for_older(&prefix, entry.revision).await?;
+
+            // The lease may have expired during the wait, and taken the key with it.
             let reply = self.range(get_request(&entry.key)).await?;
             guard.cleanup = None;
             if reply.kvs.is_empty() {
@@ -95,6 +103,7 @@ impl RecipeClient<'_> {
             }
             reply.header
         };
+
         Ok(lock::LockResponse { header, key })
     }
 
@@ -111,28 +120,34 @@ impl RecipeClient<'_> {
         let lease = self.lease_or_grant(request.lease).await?;
         let prefix = queue_prefix(&request.name);
         let key = queue_key(&prefix, lease);
-        let reply = self
-            .txn(pb::TxnRequest {
-                compare: vec![create_revision_is(&key, 0)],
-                success: vec![put_op(&key, request.value.clone(), lease)],
-                failure: vec![range_op(get_request(&key))],
-            })
-            .await?;
+        // The transaction joins the queue unless this lease has a key there already.
+        let join = pb::TxnRequest {
+            compare: vec![create_revision_is(&key, 0)],
+            success: vec![put_op(&key, request.value.clone(), lease)],
+            failure: vec![range_op(get_request(&key))],
+        };
+        let reply = self.txn(join).await?;
+
         let revision = if reply.succeeded {
             header_revision(&reply)
         } else {
             first_create_revision(&reply, 0)
         };
+
         let entry = QueueEntry { key, revision, lease };
         let mut guard = QueueGuard::new(self.0, &entry);
+
+        // A candidate that was in the queue already gets its new value.
         let has_other_value = |kv: &mvccpb::KeyValue| kv.value != request.value;
         if !reply.succeeded && range_result_kvs(&reply, 0).first().is_some_and(has_other_value) {
             self.put_as_leader(&entry, request.value.clone()).await?;
         }
+
         // The wait may be long, and any slice of the request would keep its memory.
         let name = Bytes::copy_from_slice(&request.name);
         let header = reply.header;
         drop((request, reply));
+
         self.wait_for_older(&prefix, entry.revision).await?;
         guard.cleanup = None;
         Ok(election::CampaignResponse {
@@ -175,18 +190,20 @@ impl RecipeClient<'_> {
         Ok(election::LeaderResponse { header: reply.header, kv: Some(kv) })
     }
 
+    /// Sets the value of a candidate's key, if that key still exists.
     async fn put_as_leader(
         &self,
         entry: &QueueEntry,
         value: Bytes,
     ) -> Result<Option<pb::ResponseHeader>, Status> {
-        let reply = self
-            .txn(pb::TxnRequest {
-                compare: vec![create_revision_is(&entry.key, entry.revision)],
-                success: vec![put_op(&entry.key, value, entry.lease)],
-                failure: Vec::new(),
-            })
-            .await?;
+        let put = pb::TxnRequest {
+            compare: vec![create_revision_is(&entry.key, entry.revision)],
+            success: vec![put_op(&entry.key, value, entry.lease)],
+            failure: Vec::new(),
+        };
+
+        let reply = self.txn(put).await?;
+
         if !reply.succeeded {
             return Err(unknown_status("election: not leader"));
         }
@@ -207,6 +224,7 @@ impl RecipeClient<'_> {
         if given != 0 {
             return Ok(given);
         }
+
         let request = pb::LeaseGrantRequest { ttl: LEASE_TTL, id: 0 };
         let reply: pb::LeaseGrantResponse = self.call(Method::LeaseGrant, &request).await?;
         Ok(reply.id)
@@ -221,13 +239,15 @@ impl RecipeClient<'_> {
             sort_order: range_request::SortOrder::Descend as i32,
             ..oldest_key_request(prefix)
         };
+
         loop {
             let reply = self.range(predecessor.clone()).await?;
-            let Some(before) = reply.kvs.first() else { return Ok(()) };
+            let Some(older) = reply.kvs.first() else { return Ok(()) };
+
             let since = reply.header.map_or(0, |header| header.revision);
             let create = pb::WatchCreateRequest {
                 filters: vec![FilterType::Noput.into()],
-                ..watch_request(before.key.clone(), Bytes::new(), since)
+                ..watch_request(older.key.clone(), Bytes::new(), since)
             };
             let mut watcher =
                 InternalWatcher::open(self.0, &self.0.client_at(None).account, create);
@@ -240,7 +260,8 @@ impl RecipeClient<'_> {
     }
 
     async fn range(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse, Status> {
-        // A client that has waited through a stall of this member's disk must not fail at its end.
+        // A client that has waited through a stall of this member's disk must not fail at the end
+        // of its wait, so the read is retried.
         let request = Bytes::from(request.encode_to_vec());
         loop {
             match self.0.call(Method::Range, request.clone()).await {
@@ -248,7 +269,8 @@ impl RecipeClient<'_> {
                     time::sleep(STALL_RETRY).await;
                 }
                 reply => {
-                    return Message::decode(reply.map_err(unknown_status)?).map_err(unknown_status);
+                    let reply = reply.map_err(unknown_status)?;
+                    return Message::decode(reply).map_err(unknown_status);
                 }
             }
         }
@@ -283,9 +305,9 @@ impl Drop for QueueGuard<'_> {
         if let Some(request) = self.cleanup.take() {
             let rpc = self.rpc.clone();
             task::spawn_local(async move {
-                // If the call fails, as on a member that cannot apply, the key is deleted when its
-                // lease expires. A retry could delete it while the client, which has gone on at
-                // another member with the same key, holds the lock.
+                // If the call fails, as on a member that cannot apply entries, the key is deleted
+                // when its lease expires. A retry would be unsafe: the client may have continued at
+                // another member with the same key, and may hold the lock by then.
                 let _ = rpc.call(Method::Txn, request.encode_to_vec().into()).await;
             });
         }

@@ -48,11 +48,12 @@ pub(super) enum MessageSource {
 impl RequestStream {
     /// The connection on which the call arrived.
     pub(super) fn client(&self) -> Rc<Client> {
-        match &self.source {
+        let own_client = match &self.source {
             MessageSource::Client { body, .. } => body.client().cloned(),
             MessageSource::Channel(_) => None,
-        }
-        .unwrap_or_else(|| self.caller.client_at(self.remote))
+        };
+
+        own_client.unwrap_or_else(|| self.caller.client_at(self.remote))
     }
 
     /// Lets the client send this much more than the stream's window, once.
@@ -64,21 +65,24 @@ impl RequestStream {
 
     /// Reads the only message of a unary request.
     pub(super) fn poll_unary(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
-        self.poll_next(cx)
-            .map(|next| next.unwrap_or_else(|| Err(Status::new(Code::Unknown, "unexpected EOF"))))
+        let next = ready!(self.poll_next(cx));
+
+        Poll::Ready(next.unwrap_or_else(|| Err(Status::new(Code::Unknown, "unexpected EOF"))))
     }
 
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         let next = match &mut self.source {
             MessageSource::Client { frames, body } => ready!(frames.poll_message(body, cx)),
-            MessageSource::Channel(given) => ready!(given.poll_recv(cx)).map(|message| {
-                let bytes_max = message_bytes_max(&self.caller);
-                check_len(message.len(), bytes_max).map(|()| message).map_err(Status::from)
+            MessageSource::Channel(messages) => ready!(messages.poll_recv(cx)).map(|message| {
+                check_len(message.len(), message_bytes_max(&self.caller))?;
+                Ok(message)
             }),
         };
+
         if let Some(expired) = self.expiring.as_ref().and_then(ExpiringToken::expired_credentials) {
             self.caller.by = expired;
         }
+
         if let Some(Ok(message)) = &next {
             self.caller.core.grpc_metrics.borrow_mut().record_received(self.route, message.len());
             self.caller.count_request(self.route, &self.origin(), &self.caller.by, message);
@@ -118,7 +122,8 @@ impl RequestStream {
         self.expiring.as_ref().is_some_and(|token| token.expired_credentials().is_some())
     }
 
-    /// Returns the next message without waiting. `None` if it has not arrived.
+    /// Like [`RequestStream::next`], without waiting. The outer `None` means that nothing has
+    /// arrived.
     pub fn try_next(&mut self) -> Option<Option<Result<Bytes, Status>>> {
         match self.poll_next(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(next) => Some(next),

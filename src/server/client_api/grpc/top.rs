@@ -18,15 +18,19 @@ const DURATION_MAX: Duration = Duration::from_secs(60);
 pub(super) async fn serve(caller: Caller, message: Bytes) -> Result<Bytes, Status> {
     let request =
         TopRequest::decode(message).map_err(|error| Error::Malformed(error.to_string()))?;
-    // Without authentication the call does not queue behind the load that it is to explain.
+
+    // The check is skipped without authentication, so that the call does not queue behind the load
+    // that it is meant to explain.
     if caller.with_node(|node| node.is_auth_enabled()) {
         check_root(&caller).await?;
     }
+
     let duration = Duration::from_millis(request.duration_ms.into());
     if duration.is_zero() || duration > DURATION_MAX || request.depth == 0 {
         let text = "duration_ms must be between 1 and 60000, and depth at least 1";
         return Err(Status::new(Code::InvalidArgument, text));
     }
+
     let shape = (request.depth as usize, request.limit as usize);
     let report = caller.measure_load(duration, shape, request.order()).await.ok_or_else(|| {
         let text = format!("{MEASUREMENTS_MAX} measurements are running: stop another `top` first");

@@ -30,13 +30,13 @@ use crate::platform::runtime::time::Instant;
 #[doc(hidden)]
 pub use crate::compat::in_connections_threads_io_thread::*;
 
-/// Response bytes after which the node thread is notified of free capacity. It may always send
-/// that much without a notification.
+/// Response bytes after which the node thread is notified of free capacity. That thread may always
+/// send this much without a notification.
 const NOTIFY_AFTER_BYTES: Knob<usize> = Knob::new(http2_link::IN_FLIGHT_BYTES_MIN, 16..=500);
 /// Request body bytes per stream that may be in flight to the node thread. Flow control holds back
 /// the rest.
 const BODY_IN_FLIGHT_BYTES_MAX: Knob<usize> = Knob::new(256 << 10, 16..=500);
-/// The same under backpressure: any one frame.
+/// The limit under backpressure, which lets one frame of any size be in flight.
 const THROTTLED_BODY_BYTES_MAX: usize = 1;
 
 /// The accounts of connections that are migrating to an I/O thread.
@@ -73,8 +73,9 @@ pub(super) async fn run_metered(
     let sender = Rc::new(BatchSender::new(events));
     let delivery = Rc::clone(&sender);
     task::spawn_local(async move { delivery.run().await });
+
     let reads = node.map(|node| LocalReads::new(node, Rc::clone(&sender)));
-    let all: Rc<RefCell<BTreeMap<ConnectionId, Rc<HostedConnection>>>> = Rc::default();
+    let connections: Rc<RefCell<BTreeMap<ConnectionId, Rc<HostedConnection>>>> = Rc::default();
     let mut batch = Vec::new();
     while commands.recv_batch(&mut batch).await {
         for (id, command) in batch.drain(..) {
@@ -83,25 +84,26 @@ pub(super) async fn run_metered(
                     let MigratingConnection { connection, mut wire, began } = *moved;
                     let hosted = HostedConnection::new(
                         id,
-                        (wire.remote_address(), accounts.take(id)),
-                        wire.peer_common_name(),
+                        &wire,
+                        accounts.take(id),
                         connection,
                         began,
                         Rc::clone(&sender),
                         reads.clone(),
                     );
-                    // The next command may be for one of its streams.
+
+                    // The next command may be for one of the connection's streams.
                     hosted.adopt_open_streams();
-                    all.borrow_mut().insert(id, Rc::clone(&hosted));
-                    let all = Rc::clone(&all);
+                    connections.borrow_mut().insert(id, Rc::clone(&hosted));
+                    let connections = Rc::clone(&connections);
                     task::spawn_local(async move {
-                        // If it cannot be registered with this thread's reactor, its previous
-                        // thread keeps delivering its readiness events.
+                        // If the socket cannot be registered with this thread's reactor, its
+                        // previous thread keeps delivering its readiness events.
                         let _ = wire.register_here();
                         let outcome =
                             drive_metered(&*hosted, &mut wire, began, hosted.account.as_ref())
                                 .await;
-                        all.borrow_mut().remove(&id);
+                        connections.borrow_mut().remove(&id);
                         hosted.finish(outcome, wire);
                     });
                 }
@@ -111,7 +113,7 @@ pub(super) async fn run_metered(
                     }
                 }
                 command => {
-                    let hosted = all.borrow().get(&id).cloned();
+                    let hosted = connections.borrow().get(&id).cloned();
                     if let Some(hosted) = hosted {
                         hosted.execute(command);
                     }
@@ -183,8 +185,8 @@ impl ReadResponder for HostedConnection {
 impl HostedConnection {
     fn new(
         id: ConnectionId,
-        (remote, account): (Option<SocketAddr>, Option<Arc<Account>>),
-        certificate: Option<Arc<str>>,
+        wire: &MaybeTlsStream,
+        account: Option<Arc<Account>>,
         connection: Connection,
         began: Instant,
         sender: Rc<BatchSender<(ConnectionId, ConnectionEvent)>>,
@@ -202,8 +204,8 @@ impl HostedConnection {
             body_in_flight: RefCell::default(),
             unreported: RefCell::default(),
             is_recalled: Cell::new(false),
-            remote,
-            certificate,
+            remote: wire.remote_address(),
+            certificate: wire.peer_common_name(),
             account,
         })
     }
@@ -215,11 +217,18 @@ impl HostedConnection {
         head: Arc<RequestHead>,
         data: Bytes,
     ) -> Option<(Arc<RequestHead>, Bytes)> {
-        let hosted = self.weak_self.upgrade().filter(|_| !self.is_recalled.get());
-        let (Some(hosted), Some(reads)) = (hosted, &self.reads) else { return Some((head, data)) };
+        let (Some(hosted), Some(reads)) = (self.weak_self.upgrade(), &self.reads) else {
+            return Some((head, data));
+        };
+        if self.is_recalled.get() {
+            return Some((head, data));
+        }
+
         self.local_calls.set(self.local_calls.get() + 1);
         let ReceivedCall { head, data, .. } =
             reads.try_accept(ReceivedCall { from: hosted, stream, head, data })?;
+
+        // The call was not accepted, so it does not count.
         self.local_calls.set(self.local_calls.get() - 1);
         Some((head, data))
     }
@@ -227,7 +236,14 @@ impl HostedConnection {
     fn finish_local_call(&self) {
         self.local_calls.set(self.local_calls.get() - 1);
         if self.is_called_away() {
-            self.writer.take().into_iter().for_each(Waker::wake);
+            self.wake_writer();
+        }
+    }
+
+    /// Wakes the task that drives the connection, unless it is running or already woken.
+    fn wake_writer(&self) {
+        if let Some(writer) = self.writer.take() {
+            writer.wake();
         }
     }
 
@@ -235,21 +251,15 @@ impl HostedConnection {
     fn finish(self: Rc<HostedConnection>, outcome: DriveOutcome, wire: MaybeTlsStream) {
         let id = self.id;
         let sender = Rc::clone(&self.sender);
-        sender.send(match (outcome, Rc::into_inner(self)) {
+        let event = match (outcome, Rc::into_inner(self)) {
             (DriveOutcome::CalledAway, Some(hosted)) => {
                 let connection = hosted.connection.into_inner();
-                let began = hosted.began;
-                (
-                    id,
-                    ConnectionEvent::Returned(Box::new(MigratingConnection {
-                        connection,
-                        wire,
-                        began,
-                    })),
-                )
+                let migrating = MigratingConnection { connection, wire, began: hosted.began };
+                ConnectionEvent::Returned(Box::new(migrating))
             }
-            _ => (id, ConnectionEvent::Closed),
-        });
+            _ => ConnectionEvent::Closed,
+        };
+        sender.send((id, event));
     }
 
     fn remove_stream(&self, stream: u32) {
@@ -257,15 +267,15 @@ impl HostedConnection {
         self.unreported.borrow_mut().remove(&stream);
     }
 
-    fn emit(&self, mut events: ConnectionEvent) {
+    fn emit(&self, mut event: ConnectionEvent) {
         // The connection no longer counts this data, and the node thread may not read it soon.
         if let ConnectionEvent::Request { data, is_read: false, .. }
-        | ConnectionEvent::Data { data, .. } = &mut events
+        | ConnectionEvent::Data { data, .. } = &mut event
             && let Some(account) = &self.account
         {
             *data = account.charge_buffer(Use::Unread, std::mem::take(data));
         }
-        self.sender.send((self.id, events));
+        self.sender.send((self.id, event));
     }
 
     /// Forwards the bodies of streams that were already open when the connection arrived.
@@ -280,26 +290,29 @@ impl HostedConnection {
 
     /// Forwards a request body, as far as the node thread has consumed what came before.
     fn forward_body(&self, connection: &mut Connection, stream: u32) {
-        let mut all = self.body_in_flight.borrow_mut();
-        let Some(in_flight) = all.get_mut(&stream) else { return };
+        let mut by_stream = self.body_in_flight.borrow_mut();
+        let Some(in_flight) = by_stream.get_mut(&stream) else { return };
+
         let bytes_max = match connection.backpressure() {
             Backpressure::Off => BODY_IN_FLIGHT_BYTES_MAX.get(),
             _ => THROTTLED_BODY_BYTES_MAX,
         };
+
         while *in_flight < bytes_max as isize {
             let (data, is_read) = match connection.read_data(stream) {
                 Inbound::Data(data) => (data, false),
                 Inbound::End => (Bytes::new(), true),
                 Inbound::Later => return,
                 Inbound::Gone => {
-                    all.remove(&stream);
+                    by_stream.remove(&stream);
                     return;
                 }
             };
+
             *in_flight += data.len() as isize;
             self.emit(ConnectionEvent::Data { stream, data, is_read });
             if is_read {
-                all.remove(&stream);
+                by_stream.remove(&stream);
                 return;
             }
         }
@@ -308,10 +321,11 @@ impl HostedConnection {
     fn execute(&self, command: ConnectionCommand) {
         if let ConnectionCommand::Return = command {
             self.is_recalled.set(true);
-            // The task that drives the connection must notice.
-            self.writer.take().into_iter().for_each(Waker::wake);
+            // The task that drives the connection must notice the recall.
+            self.wake_writer();
             return;
         }
+
         self.with(|connection| {
             if let Some(stream) = command.ended_stream() {
                 self.remove_stream(stream);
@@ -320,8 +334,10 @@ impl HostedConnection {
                 ConnectionCommand::Took { stream, bytes } => {
                     if let Some(in_flight) = self.body_in_flight.borrow_mut().get_mut(&stream) {
                         *in_flight -= bytes as isize;
-                        connection
-                            .release_ahead(stream, (-*in_flight).clamp(0, bytes as isize) as usize);
+                        // Memory that is reserved beyond the forwarded bytes lets the client send
+                        // more.
+                        let ahead = (-*in_flight).clamp(0, bytes as isize);
+                        connection.release_ahead(stream, ahead as usize);
                     }
                     self.forward_body(connection, stream);
                 }
@@ -332,7 +348,7 @@ impl HostedConnection {
                     let bytes = unreported.entry(stream).or_default();
                     *bytes += data.len();
                     connection.send(stream, data);
-                    // Without capacity, a stream event reports it later.
+                    // If the stream has no capacity now, a later stream event reports when it has.
                     if *bytes >= NOTIFY_AFTER_BYTES.get()
                         && connection.has_send_capacity(stream) == Some(true)
                     {
@@ -350,6 +366,7 @@ impl ConnectionOwner for HostedConnection {
     fn with<R>(&self, change: impl FnOnce(&mut Connection) -> R) -> R {
         let mut connection = self.connection.borrow_mut();
         let result = change(&mut connection);
+
         let changes: Vec<StreamEvent> = connection.drain_events().collect();
         for change in changes {
             match change {
@@ -364,10 +381,9 @@ impl ConnectionOwner for HostedConnection {
                 }
             }
         }
-        if !connection.output().is_empty()
-            && let Some(writer) = self.writer.take()
-        {
-            writer.wake();
+
+        if !connection.output().is_empty() {
+            self.wake_writer();
         }
         result
     }
@@ -391,18 +407,19 @@ impl ConnectionOwner for HostedConnection {
                 other => (Bytes::new(), other),
             };
             let is_read = next == Inbound::End;
-            let (head, data) = match is_read {
-                true => match self.try_serve_locally(stream, head, data) {
-                    Some(others) => others,
-                    None => continue,
-                },
-                false => (head, data),
+            let (head, data) = if is_read {
+                let Some(declined) = self.try_serve_locally(stream, head, data) else { continue };
+                declined
+            } else {
+                (head, data)
             };
+
             let len = data.len() as isize;
             self.emit(ConnectionEvent::Request { stream, head, data, is_read });
             if is_read {
                 continue;
             }
+
             self.body_in_flight.borrow_mut().insert(stream, len);
             if let Inbound::Data(data) = next {
                 *self.body_in_flight.borrow_mut().entry(stream).or_default() += data.len() as isize;

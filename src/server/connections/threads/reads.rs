@@ -20,7 +20,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use norn_grpc::RequestHead;
 use norn_knobs::Knob;
-use norn_node::{Error, ShortRange};
+use norn_node::{Error, Node, ShortRange};
 
 use super::shared_node::SharedNode;
 use super::slow_reads::SlowRead;
@@ -33,6 +33,7 @@ use crate::connections::messages::{
 };
 use crate::connections::reply::FRAME_HEAD_BYTES;
 use crate::formats::response_count::range_count;
+use crate::platform::runtime::disk::Reader;
 use crate::platform::runtime::sync::Notify;
 use crate::platform::runtime::task;
 use crate::platform::runtime::time::{self, Instant};
@@ -55,6 +56,9 @@ const BATCH_BYTES_MAX: Knob<usize> = Knob::new(128 << 10, 100..=2_000);
 /// Interval between scans for expired reads. It is also the longest delay before the node thread
 /// learns of served reads.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The result of a read on this thread. `None` if the node thread must serve the read.
+type LocalResponse = Option<Result<Bytes, Error>>;
 
 /// A fully received call.
 pub struct ReceivedCall {
@@ -99,7 +103,7 @@ pub struct LocalReads {
 
 struct BarrierRound {
     number: u64,
-    /// The value of [`BatchSender::carried`] when the barrier request was queued.
+    /// The value of [`BatchSender::delivery_count`] when the barrier request was queued.
     delivery_count: u64,
     reads: Vec<QueuedRead>,
 }
@@ -119,7 +123,7 @@ struct ReadyReads {
     by_connection: BTreeMap<ConnectionId, VecDeque<QueuedRead>>,
     /// The connection whose turn it is, or the next one after it.
     next: ConnectionId,
-    /// Number of single keys that it has read in this turn.
+    /// Number of single keys that this connection has read in its turn.
     served: usize,
 }
 
@@ -132,13 +136,15 @@ impl ReadyReads {
         self.by_connection.entry(read.call.from.id()).or_default().push_back(read);
     }
 
-    /// A turn is one range, or a batch of single keys, whose responses share a write.
+    /// Takes the next read. A connection's turn is one range, or a batch of single keys, whose
+    /// responses share a write.
     fn pop_front(&mut self) -> Option<QueuedRead> {
         if self.by_connection.range(self.next..).next().is_none() {
             self.next = 0;
         }
         let (&id, reads) = self.by_connection.range_mut(self.next..).next()?;
         let read = reads.pop_front().expect("empty queues are removed");
+
         self.served += if read.range.is_single_key() { 1 } else { READS_MAX.get() };
         self.next = id;
         if reads.is_empty() || self.served >= READS_MAX.get() {
@@ -180,12 +186,14 @@ impl LocalReads {
         let Some((range, timeout)) = parse_local_read(&call.head, &call.data) else {
             return Some(call);
         };
-        let asked_at = Instant::now();
+
+        let received_at = Instant::now();
         let deadline = timeout
-            .and_then(|timeout| asked_at.checked_add(timeout.saturating_add(DEADLINE_GRACE)));
+            .and_then(|timeout| received_at.checked_add(timeout.saturating_add(DEADLINE_GRACE)));
         let request = call.data.slice(FRAME_HEAD_BYTES..);
         let is_linearizable = range.is_linearizable();
-        let read = QueuedRead { call, range, request, received_at: asked_at, deadline };
+        let read = QueuedRead { call, range, request, received_at, deadline };
+
         self.waiting.set(self.waiting.get() + 1);
         if is_linearizable {
             self.request_barrier(read);
@@ -201,11 +209,16 @@ impl LocalReads {
         if read.deadline.is_some() {
             self.needs_sweep.notify_one();
         }
+
         let mut rounds = self.rounds.borrow_mut();
         let delivery_count = self.sender.delivery_count();
-        if let Some(last) = rounds.back_mut().filter(|last| last.delivery_count == delivery_count) {
-            return last.reads.push(read);
+        if let Some(last) = rounds.back_mut()
+            && last.delivery_count == delivery_count
+        {
+            last.reads.push(read);
+            return;
         }
+
         let number = self.last_round.get() + 1;
         self.last_round.set(number);
         rounds.push_back(BarrierRound { number, delivery_count, reads: vec![read] });
@@ -219,10 +232,13 @@ impl LocalReads {
         let Some(at) = rounds.iter().position(|waiting| waiting.number == round) else { return };
         let reads = rounds.remove(at).map(|round| round.reads).unwrap_or_default();
         drop(rounds);
+
         match allowed {
             Some(Ok(())) => {
                 let mut ready = self.ready.borrow_mut();
-                reads.into_iter().for_each(|read| ready.push_back(read));
+                for read in reads {
+                    ready.push_back(read);
+                }
                 self.has_ready.notify_one();
             }
             Some(Err(error)) => {
@@ -238,35 +254,9 @@ impl LocalReads {
         loop {
             self.has_ready.notified().await;
             while !self.ready.borrow().is_empty() {
-                let responses = self.node.read_between_turns(|node| {
-                    let began = Instant::now();
-                    let mut ready = self.ready.borrow_mut();
-                    let mut responses = Vec::new();
-                    let mut bytes = 0;
-                    while responses.len() < READS_MAX.get()
-                        && bytes < BATCH_BYTES_MAX.get()
-                        && let Some(read) = ready.pop_front()
-                    {
-                        // A connection without memory waits on the node thread.
-                        let has_memory = read
-                            .call
-                            .from
-                            .account()
-                            .is_none_or(|account| account.fits(RESPONSE_BYTES_MAX.get()));
-                        let response = has_memory
-                            .then(|| read.range.try_serve_within(node, RESPONSE_BYTES_MAX.get()))
-                            .flatten();
-                        bytes += response.iter().flatten().map(Bytes::len).sum::<usize>();
-                        let is_quick = read.range.is_single_key();
-                        responses.push((read, response));
-                        if !is_quick && began.elapsed() >= LOCK_HOLD_MAX {
-                            break;
-                        }
-                    }
-                    let share = began.elapsed() / responses.len().max(1) as u32;
-                    (responses, share)
-                });
-                let (responses, share) = responses.await;
+                let batch = self.node.read_between_turns(|node| self.read_batch(node));
+                let (responses, share) = batch.await;
+
                 let (done, others): (Vec<_>, Vec<_>) =
                     responses.into_iter().partition(|(_, response)| response.is_some());
                 let done = done.into_iter().filter_map(|(read, response)| Some((read, response?)));
@@ -275,6 +265,42 @@ impl LocalReads {
                 task::yield_now().await;
             }
         }
+    }
+
+    /// Reads the next ready reads from the node. A read without a response is for the node thread.
+    /// Also returns the average time per read.
+    fn read_batch(&self, node: &Node<Reader>) -> (Vec<(QueuedRead, LocalResponse)>, Duration) {
+        let began = Instant::now();
+        let mut ready = self.ready.borrow_mut();
+        let mut responses = Vec::new();
+        let mut bytes = 0;
+
+        while responses.len() < READS_MAX.get()
+            && bytes < BATCH_BYTES_MAX.get()
+            && let Some(read) = ready.pop_front()
+        {
+            // A connection without memory waits on the node thread.
+            let account = read.call.from.account();
+            let has_memory = account.is_none_or(|account| account.fits(RESPONSE_BYTES_MAX.get()));
+            let response = if has_memory {
+                read.range.try_serve_within(node, RESPONSE_BYTES_MAX.get())
+            } else {
+                None
+            };
+            if let Some(Ok(message)) = &response {
+                bytes += message.len();
+            }
+
+            // Single keys are quick to read, so only a range makes it worth reading the clock.
+            let is_quick = read.range.is_single_key();
+            responses.push((read, response));
+            if !is_quick && began.elapsed() >= LOCK_HOLD_MAX {
+                break;
+            }
+        }
+
+        let share = began.elapsed() / responses.len().max(1) as u32;
+        (responses, share)
     }
 
     /// Forwards these reads to the node thread.
@@ -294,27 +320,34 @@ impl LocalReads {
         responses: impl Iterator<Item = (QueuedRead, Result<Bytes, Error>)>,
     ) {
         let now = Instant::now();
-        let answered = responses.map(|(read, response)| {
-            let QueuedRead { call, request, received_at: asked_at, .. } = read;
+        let mut answered = Vec::with_capacity(responses.size_hint().0);
+        for (read, response) in responses {
+            let QueuedRead { call, request, received_at, .. } = read;
             self.waiting.set(self.waiting.get() - 1);
-            let length = response.as_ref().map(Bytes::len).map_err(Error::clone);
-            let took = now - asked_at;
+
+            let took = now - received_at;
             if self.node.slow_reads.is_wanted(took) {
+                let message = response.as_deref().ok();
                 self.node.slow_reads.push(SlowRead {
                     remote: call.from.remote_address(),
                     certificate: call.from.certificate(),
                     request: request.clone(),
                     took,
-                    response: response
-                        .as_deref()
-                        .ok()
-                        .map(|bytes| (bytes.len(), range_count(bytes))),
+                    response: message.map(|bytes| (bytes.len(), range_count(bytes))),
                 });
             }
+
+            let length = response.as_ref().map(Bytes::len).map_err(Error::clone);
             call.from.respond(call.stream, response);
-            ServedRead { head: call.head, question: request, asked_at, read_in, answer: length }
-        });
-        let answered: Vec<ServedRead> = answered.collect();
+            answered.push(ServedRead {
+                head: call.head,
+                question: request,
+                asked_at: received_at,
+                read_in,
+                answer: length,
+            });
+        }
+
         if !answered.is_empty() {
             self.sender.send_later((NO_CONNECTION, ConnectionEvent::Answered(answered)));
             self.needs_sweep.notify_one();
@@ -327,6 +360,7 @@ impl LocalReads {
         loop {
             self.needs_sweep.notified().await;
             time::sleep(SWEEP_INTERVAL).await;
+
             let now = Instant::now();
             let mut overdue = Vec::new();
             let mut has_more = false;
@@ -335,14 +369,14 @@ impl LocalReads {
                 overdue.extend(round.reads.extract_if(.., is_expired));
                 has_more |= round.reads.iter().any(|read| read.deadline.is_some());
             }
+
             if has_more {
                 self.needs_sweep.notify_one();
             }
+
             self.sender.flush();
-            self.complete(
-                None,
-                overdue.into_iter().map(|read| (read, Err(Error::DeadlineExceeded))),
-            );
+            let failures = overdue.into_iter().map(|read| (read, Err(Error::DeadlineExceeded)));
+            self.complete(None, failures);
         }
     }
 }
@@ -367,7 +401,10 @@ fn parse_local_read(head: &RequestHead, data: &Bytes) -> Option<(ShortRange, Opt
             return None;
         }
     }
+
     let timeout = if has_timeout { grpc_timeout::read(head).ok()? } else { None };
+
+    // The data must be exactly one uncompressed message.
     let mut body = data.clone();
     let flag = body.try_get_u8().ok()?;
     let len = body.try_get_u32().ok()?;

@@ -56,6 +56,7 @@ impl SharedNode {
             }
             turn_ended.await;
         }
+
         if let Ok(node) = self.node.read() {
             return read(&node);
         }

@@ -19,7 +19,7 @@ pub(crate) struct SlowRead {
 }
 
 /// The slow reads that are not logged yet. The node thread takes them with each report of served
-/// reads, so there are never more than those.
+/// reads, so they never outnumber the reads of those reports.
 pub(crate) struct SlowReads {
     threshold: Duration,
     /// Number of [`ReportAll`] guards.

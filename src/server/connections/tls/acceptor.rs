@@ -36,7 +36,7 @@ pub struct Acceptor {
     handshakes: Arc<HandshakeConfig>,
     /// Whether the listener is for other members. Handshakes of clients run on other threads,
     /// because many at once would block the node's thread and delay heartbeats. Members are few, so
-    /// theirs run here and wait for no client.
+    /// their handshakes run on the node's thread, where they do not queue behind clients.
     is_for_members: bool,
     checks_peer_address: bool,
     /// The log message for a rejected connection.
@@ -109,14 +109,14 @@ impl HandshakeFailure {
             None if error.kind() == io::ErrorKind::UnexpectedEof => Cause::Eof,
             _ => Cause::Other,
         };
-        HandshakeFailure {
-            cause,
-            ..HandshakeFailure::new(server_name, verifier.describe_error(error))
-        }
+        let description = verifier.describe_error(error);
+        HandshakeFailure { cause, ..HandshakeFailure::new(server_name, description) }
     }
 }
 
 impl Acceptor {
+    /// Creates the acceptor of one listener.
+    ///
     /// # Errors
     /// A file is missing or invalid.
     pub fn from_options(options: &Options, serves: ListenerKind) -> Result<Acceptor, SetupError> {
@@ -130,17 +130,18 @@ impl Acceptor {
         verification: Verification,
     ) -> Result<Acceptor, SetupError> {
         options.check_pairs()?;
+
         // The certificate is reloaded for every handshake. Reading it here reports a bad file at
         // startup.
-        let own = ReloadingKeyPair::new(&options.own);
-        own.load()?;
-        let client_auth = match options.client_cert_auth || !options.trusted_ca_file.is_empty() {
-            false => None,
-            true => {
-                let trust_store = ReloadingTrustStore::load(&options.trusted_ca_file)?;
-                Some((trust_store, PeerCertPolicy::for_incoming(options)))
-            }
+        let key_pair = ReloadingKeyPair::new(&options.own);
+        key_pair.load()?;
+        let client_auth = if options.client_cert_auth || !options.trusted_ca_file.is_empty() {
+            let trust_store = ReloadingTrustStore::load(&options.trusted_ca_file)?;
+            Some((trust_store, PeerCertPolicy::for_incoming(options)))
+        } else {
+            None
         };
+
         let protocols: &[&[u8]] = match serves {
             ListenerKind::GrpcAndHttp => &[b"h2", b"http/1.1"],
             ListenerKind::GrpcOnly => &[b"h2"],
@@ -148,7 +149,7 @@ impl Acceptor {
         };
         let is_client = !matches!(serves, ListenerKind::Peers | ListenerKind::Metrics);
         let mut handshakes = HandshakeConfig {
-            key_pair: own,
+            key_pair,
             provider: options.provider(),
             versions: options.protocol_versions(),
             protocols: protocols.iter().map(|protocol| protocol.to_vec()).collect(),
@@ -156,9 +157,11 @@ impl Acceptor {
             verification,
             loader: None,
         };
+
         if matches!(serves, ListenerKind::Peers) {
             handshakes.loader = Some(FileLoader::new(Some(handshakes.read_files()?)));
         }
+
         Ok(Acceptor {
             handshakes: Arc::new(handshakes),
             is_for_members: matches!(serves, ListenerKind::Peers),
@@ -179,16 +182,20 @@ impl Acceptor {
     ) -> Option<(MaybeTlsStream, TlsPeerIdentity)> {
         let address = stream.remote_address();
         let own_address = stream.local_address();
+
         let result = time::timeout(HANDSHAKE_TIMEOUT, async {
             let handshake = Arc::clone(&self.handshakes).handshake(stream);
-            let (stream, server_name) = match self.is_for_members {
-                true => handshake.await?,
-                false => runtime::run_on_helper(handshake).await?,
+            let (stream, server_name) = if self.is_for_members {
+                handshake.await?
+            } else {
+                runtime::run_on_helper(handshake).await?
             };
+
             let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
             let presented = presented.and_then(|presented| Certificate::parse(presented).ok());
             let names = presented.map(CertNames::from).unwrap_or_default();
-            if let (true, Some(address)) = (self.checks_peer_address, address)
+            if self.checks_peer_address
+                && let Some(address) = address
                 && let Err(error) = member_address::check(&names, address.ip()).await
             {
                 return Err(HandshakeFailure {
@@ -198,9 +205,11 @@ impl Acceptor {
                     cause: Cause::Other,
                 });
             }
+
             let common_name = names.common_name.filter(|name| !name.is_empty()).map(Arc::from);
             Ok((MaybeTlsStream::tls(stream), TlsPeerIdentity { common_name }))
         });
+
         let result = result.await;
         self.log_reload_errors(log);
         let rejected = match result {
@@ -235,12 +244,14 @@ impl Acceptor {
         let level = if rejected.cause == Cause::Eof { Level::Debug } else { Level::Warn };
         let host = from.map(|from| from.ip().to_string()).unwrap_or_default();
         let Some(suppressed) = self.failures.count(&host, &rejected.error) else { return };
+
         let from = from.map(|from| from.to_string()).unwrap_or_default();
         let names = rejected.names.as_ref();
         let ip_addresses: Vec<String> =
-            names.iter().flat_map(|n| &n.ip_addresses).map(ToString::to_string).collect();
+            names.iter().flat_map(|names| &names.ip_addresses).map(ToString::to_string).collect();
         let dns_names = names.map(|names| names.dns_names.as_slice()).unwrap_or_default();
         let reason = self.rejection_hint(rejected.cause, own_address);
+
         let mut fields = vec![
             ("remote-addr", Value::Text(&from)),
             ("server-name", Value::Text(&rejected.server_name)),
@@ -248,10 +259,13 @@ impl Acceptor {
             ("dns-names", Value::List(dns_names)),
             ("error", Value::Text(&rejected.error)),
         ];
-        fields.extend(reason.as_ref().map(|reason| ("reason", reason.into())));
+        if let Some(reason) = &reason {
+            fields.push(("reason", reason.into()));
+        }
         if suppressed > 0 {
             fields.push(("repeated", i64::try_from(suppressed).unwrap_or(i64::MAX).into()));
         }
+
         log.line(level, None, self.rejected, &fields);
     }
 
@@ -261,11 +275,14 @@ impl Acceptor {
         if cause != Cause::CertificateRejected {
             return None;
         }
+
         let key_pair = &self.handshakes.key_pair;
         let chain = key_pair.load_chain().ok()?;
         let file = key_pair.cert_path();
         let now = time::unix().as_secs().cast_signed();
-        if let Some(error) = chain.iter().find_map(|one| one.check_validity(now).err()) {
+        if let Some(error) =
+            chain.iter().find_map(|certificate| certificate.check_validity(now).err())
+        {
             return Some(format!(
                 "the other side does not accept our certificate {file}: {}. Replace the file, or correct the clock",
                 error.text
@@ -305,18 +322,21 @@ impl HandshakeConfig {
         let hello = hello
             .map_err(|error| HandshakeFailure::from_io("", &error, &CertVerifier::default()))?;
         let name = hello.client_hello().server_name().unwrap_or_default().to_owned();
+
         let config = Arc::clone(&self);
         let files = match &self.loader {
             Some(loader) => loader.load(move || config.read_files()).await,
             None => self.read_files(),
         };
         let files = files.map_err(|error| HandshakeFailure::new(&name, error))?;
+
         let verifier = files.client_auth.map(|(trust_store, policy)| {
             let verifier = CertVerifier::new(Some(trust_store), Some(policy));
             Arc::new(verifier.with_verification(self.verification))
         });
         let config = self.config(files.certificate, verifier.clone());
         let config = config.map_err(|error| HandshakeFailure::new(&name, error))?;
+
         match hello.into_stream(config.into()).await {
             Ok(stream) => Ok((stream.into(), name)),
             Err(error) => {
@@ -345,6 +365,7 @@ impl HandshakeConfig {
             None => builder.with_no_client_auth(),
             Some(verifier) => builder.with_client_cert_verifier(verifier),
         };
+
         let mut config = builder.with_cert_resolver(certificate);
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;

@@ -13,7 +13,7 @@ pub struct PeerCertPolicy {
     hostnames: Vec<String>,
     /// Path of the CRL. It applies to incoming connections, not to members that we dial.
     crl_file: String,
-    /// Its contents, if they were read in advance.
+    /// The CRL's contents, if they were read in advance.
     crl: Option<Result<Arc<RevocationList>, LoadError>>,
 }
 
@@ -36,7 +36,7 @@ impl PeerCertPolicy {
 
     /// Returns a copy that has read the CRL, and so reads no file when it checks a certificate.
     pub(super) fn with_current_crl(&self) -> PeerCertPolicy {
-        let crl = (!self.crl_file.is_empty()).then(|| self.read_crl());
+        let crl = if self.crl_file.is_empty() { None } else { Some(self.read_crl()) };
         PeerCertPolicy { crl, ..self.clone() }
     }
 
@@ -47,10 +47,8 @@ impl PeerCertPolicy {
     /// Whether the certificate has one of the allowed names.
     fn allows(&self, certificate: &Certificate) -> bool {
         if !self.common_names.is_empty() {
-            return certificate
-                .common_name
-                .as_ref()
-                .is_some_and(|own| self.common_names.contains(own));
+            let common_name = certificate.common_name.as_ref();
+            return common_name.is_some_and(|name| self.common_names.contains(name));
         }
         self.hostnames.is_empty()
             || self.hostnames.iter().any(|host| certificate.verify_host(host).is_ok())
@@ -59,9 +57,10 @@ impl PeerCertPolicy {
 
 impl CertPolicy for PeerCertPolicy {
     fn check(&self, presented: &[Certificate]) -> Result<(), String> {
-        if !presented.first().is_some_and(|own| self.allows(own)) {
+        if !presented.first().is_some_and(|leaf| self.allows(leaf)) {
             return Err("client certificate authentication failed".to_owned());
         }
+
         if self.crl_file.is_empty() {
             return Ok(());
         }

@@ -39,24 +39,23 @@ pub fn ensure_certificate(
         options.is_auto = false;
         return Ok(options);
     }
+
     let path = |name: &str| dir.join(name).to_string_lossy().into_owned();
     let pair = KeyPairPaths { cert: path("cert.pem"), key: path("key.pem") };
-    let is_there = Path::new(&pair.cert).exists() && Path::new(&pair.key).exists();
-    match pair.load() {
-        Ok(_) => {}
-        Err(error) => {
-            if is_there {
-                let text = "cannot use the self-signed certificate found; making another one";
-                let error = error.to_string();
-                let fields = [("path", (&pair.cert).into()), ("error", (&error).into())];
-                log.warn(text, &fields);
-            }
-            generate_certificate(&pair, dir, urls, options.auto_years)
-                .map_err(|error| SetupError::SelfSigned(error.into()))?;
-            let fields = [("path", (&pair.cert).into())];
-            log.info("created cert file", &fields);
+    let has_files = Path::new(&pair.cert).exists() && Path::new(&pair.key).exists();
+    if let Err(error) = pair.load() {
+        if has_files {
+            let text = "cannot use the self-signed certificate found; making another one";
+            let error = error.to_string();
+            let fields = [("path", (&pair.cert).into()), ("error", (&error).into())];
+            log.warn(text, &fields);
         }
+
+        generate_certificate(&pair, dir, urls, options.auto_years)
+            .map_err(|error| SetupError::SelfSigned(error.into()))?;
+        log.info("created cert file", &[("path", (&pair.cert).into())]);
     }
+
     options.own = pair;
     Ok(options)
 }
@@ -71,18 +70,20 @@ fn generate_certificate(
     hosts.retain(|host| !host.is_empty() && !host.contains('/'));
     hosts.sort();
     hosts.dedup();
+
     let mut params = CertificateParams::new(hosts).map_err(io::Error::other)?;
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, "etcd");
     let now = rcgen::date_time_ymd(1970, 1, 1) + time::unix();
-    let life = YEAR.saturating_mul(u32::try_from(years).unwrap_or(u32::MAX).min(YEARS_MAX));
+    let validity = YEAR.saturating_mul(u32::try_from(years).unwrap_or(u32::MAX).min(YEARS_MAX));
     params.not_before = now;
-    params.not_after = now + life;
+    params.not_after = now + validity;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     // Handshakes with P-521 would be several times slower.
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)?;
     let certificate = params.self_signed(&key).map_err(io::Error::other)?;
+
     // This may create the data directory.
     norn_files::entries::create_dir_durably(dir)?;
     write(&pair.cert, &certificate.pem(), 0o644)?;

@@ -51,31 +51,39 @@ impl Files {
         if self.trust_store.get().is_none() {
             let options = &self.options;
             let verifies = !options.is_auto && !options.trusts_everybody;
-            let opened = verifies.then(|| ReloadingTrustStore::load(&options.trusted_ca_file));
-            let opened = opened.transpose()?;
-            self.trust_store.get_or_init(|| opened);
+            let store = if verifies {
+                Some(ReloadingTrustStore::load(&options.trusted_ca_file)?)
+            } else {
+                None
+            };
+            self.trust_store.get_or_init(|| store);
         }
         Ok(self.trust_store.get().and_then(Option::as_ref).map(ReloadingTrustStore::current))
     }
 }
 
 impl PeerTlsConnector {
+    /// Creates a connector, and checks the files that the options name.
+    ///
     /// # Errors
     /// A file is missing or invalid.
     pub fn from_options(options: &Options) -> Result<PeerTlsConnector, SetupError> {
-        let Options { own: key_pair, dialling, .. } = options;
-        let key_pair = if dialling.is_empty() { key_pair } else { dialling };
-        let key_pair = (!key_pair.is_empty()).then(|| ReloadingKeyPair::new(key_pair));
+        let paths = if options.dialling.is_empty() { &options.own } else { &options.dialling };
+        let key_pair = if paths.is_empty() { None } else { Some(ReloadingKeyPair::new(paths)) };
         if options.has_certificate() {
             options.check_pairs()?;
-            key_pair.as_ref().map(ReloadingKeyPair::load).transpose()?;
+            if let Some(key_pair) = &key_pair {
+                key_pair.load()?;
+            }
         }
+
         let files = Files { options: options.clone(), key_pair, trust_store: OnceLock::new() };
         let mut initial = None;
         if options.has_certificate() || !options.trusted_ca_file.is_empty() {
             files.trust_store()?;
             initial = files.read().ok();
         }
+
         Ok(PeerTlsConnector {
             files: Arc::new(files),
             loader: FileLoader::new(initial),
@@ -93,13 +101,16 @@ impl PeerTlsConnector {
     /// One side does not trust the other, or our files cannot be used now.
     pub async fn connect(&self, host: &str, stream: Stream) -> io::Result<MaybeTlsStream> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+
         let files = Arc::clone(&self.files);
         let FileContents { certificate, authorities } =
             self.loader.load(move || files.read()).await.map_err(io::Error::other)?;
-        let rules = PeerCertPolicy::for_outgoing(&self.files.options);
-        let verifier = CertVerifier::new(authorities, Some(Arc::new(rules)));
+
+        let policy = PeerCertPolicy::for_outgoing(&self.files.options);
+        let verifier = CertVerifier::new(authorities, Some(Arc::new(policy)));
         let verifier = Arc::new(verifier.with_verification(self.verification));
         let config = self.config(certificate, Arc::clone(&verifier)).map_err(io::Error::other)?;
+
         let connected = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
         let stream = connected
             .map_err(|error| io::Error::new(error.kind(), verifier.describe_error(&error)))?;

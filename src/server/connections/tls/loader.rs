@@ -1,7 +1,7 @@
 //! Reads the files for a handshake between members on another thread.
 //!
-//! These handshakes run on the node thread, which a hung mount must not block. While it hangs, they
-//! use the last contents, so that members can still reconnect.
+//! These handshakes run on the node thread, which a hung mount must not block. While a mount hangs,
+//! handshakes use the last contents, so that members can still reconnect.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub(super) struct FileLoader<T> {
 impl<T> std::panic::UnwindSafe for FileLoader<T> {}
 
 impl<T: Clone + Send + 'static> FileLoader<T> {
-    /// `initial` is what was read at startup, if anything.
+    /// Creates a loader. `initial` is what was read at startup, if anything.
     pub(super) fn new(initial: Option<T>) -> FileLoader<T> {
         let last = Arc::new(Mutex::new(initial.map(Ok)));
         FileLoader { last, permit: Arc::new(Semaphore::new(1)) }
@@ -40,6 +40,7 @@ impl<T: Clone + Send + 'static> FileLoader<T> {
         if let Ok(result) = time::timeout(LOAD_TIMEOUT, &mut loading).await {
             return result;
         }
+
         let last = self.last.lock().unwrap_or_else(PoisonError::into_inner).clone();
         match last {
             Some(last) => last,
@@ -47,11 +48,14 @@ impl<T: Clone + Send + 'static> FileLoader<T> {
         }
     }
 
+    /// Runs `read` once on a thread of its own, which stores the result even if nobody waits for it
+    /// any more.
     async fn run(
         &self,
         read: impl Fn() -> Result<T, SetupError> + Send + 'static,
     ) -> Result<T, SetupError> {
         let permit = Arc::clone(&self.permit).acquire_owned().await.map_err(loader_error)?;
+
         let (sender, receiver) = oneshot::channel();
         let last = Arc::clone(&self.last);
         let mut pending = Some((sender, permit));
@@ -63,6 +67,7 @@ impl<T: Clone + Send + 'static> FileLoader<T> {
             }
             false
         };
+
         runtime::poll_in_background("norn-tls-load", Duration::ZERO, read_once)
             .map_err(loader_error)?;
         receiver.await.map_err(loader_error)?

@@ -34,16 +34,19 @@ pub async fn check(names: &CertNames, from: IpAddr) -> Result<(), AddressError> 
     if dns_names.is_empty() {
         return Err(AddressError::OtherAddresses { valid: ip_addresses.clone(), from });
     }
+
     if let Some(name) = reverse_lookup(from).await
         && dns_names.iter().any(|pattern| matches_pattern(&name, pattern))
     {
         return Ok(());
     }
+
     for name in dns_names.iter().filter(|name| !name.starts_with("*.")) {
         if resolve(name).await.contains(&from) {
             return Ok(());
         }
     }
+
     Err(AddressError::OtherNames { valid: dns_names.clone(), from })
 }
 
@@ -81,11 +84,9 @@ mod tests {
 
     #[test]
     fn wildcard_matches_by_suffix() {
-        assert!(
-            matches_pattern("a.example.", "a.example") && matches_pattern("a.example", "*.example")
-        );
-        assert!(
-            !matches_pattern("a.example", "b.example") && !matches_pattern("aexample", "*.example")
-        );
+        assert!(matches_pattern("a.example.", "a.example"));
+        assert!(matches_pattern("a.example", "*.example"));
+        assert!(!matches_pattern("a.example", "b.example"));
+        assert!(!matches_pattern("aexample", "*.example"));
     }
 }

@@ -24,7 +24,7 @@ pub(crate) struct FileStatus {
     pub(crate) error: Option<String>,
 }
 
-/// The thread ends when this is dropped.
+/// The results of the last poll. The polling thread ends when this is dropped.
 #[derive(Default)]
 pub(crate) struct TlsMonitor(Arc<Mutex<Vec<FileStatus>>>);
 
@@ -35,7 +35,7 @@ enum Contents {
 }
 
 impl TlsMonitor {
-    /// Monitors the files of client and peer TLS. `None`: no URL uses it.
+    /// Monitors the files of client and peer TLS. An argument is `None` if no URL uses its options.
     pub(crate) fn start(
         &self,
         client: Option<&Options>,
@@ -55,26 +55,28 @@ impl TlsMonitor {
                 files.push((ca, trusted_ca_file.clone(), Contents::Cas(store)));
             }
         }
+
         if let Some(Options { dialling: pair, .. }) = peer {
-            files.push((
-                "peer-client-cert-file",
-                pair.cert.clone(),
-                Contents::KeyPair(ReloadingKeyPair::new(pair)),
-            ));
+            let contents = Contents::KeyPair(ReloadingKeyPair::new(pair));
+            files.push(("peer-client-cert-file", pair.cert.clone(), contents));
         }
+
         files.retain(|(_, path, _)| !path.is_empty());
         if files.is_empty() {
             return Ok(());
         }
+
         let statuses = Arc::downgrade(&self.0);
         let poll = move || {
             let polled =
                 files.iter().map(|(flag, path, contents)| contents.poll(flag, path)).collect();
-            *statuses.upgrade()?.lock().unwrap_or_else(PoisonError::into_inner) = polled;
-            Some(())
+            let Some(statuses) = statuses.upgrade() else { return false };
+            *statuses.lock().unwrap_or_else(PoisonError::into_inner) = polled;
+            true
         };
+
         poll();
-        runtime::poll_in_background("norn-tls-files", POLL_INTERVAL, move || poll().is_some())
+        runtime::poll_in_background("norn-tls-files", POLL_INTERVAL, poll)
     }
 
     pub(crate) fn statuses(&self) -> Vec<FileStatus> {

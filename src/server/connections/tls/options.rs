@@ -45,6 +45,8 @@ pub struct TlsVersions {
 }
 
 impl TlsVersions {
+    /// Parses the lowest and the highest version. An empty string sets no limit.
+    ///
     /// # Errors
     /// A version is unknown, or the lowest is above the highest.
     pub fn read(min: &str, max: &str) -> Result<TlsVersions, OptionsError> {
@@ -53,6 +55,7 @@ impl TlsVersions {
                 return Err(OptionsError::UnknownVersion(text.to_owned()));
             }
         }
+
         let versions = TlsVersions { needs_13: min == "TLS1.3", ends_at_12: max == "TLS1.2" };
         if versions.needs_13 && versions.ends_at_12 {
             return Err(OptionsError::VersionOrder);
@@ -62,6 +65,8 @@ impl TlsVersions {
 }
 
 impl Options {
+    /// Checks the names of the cipher suites.
+    ///
     /// # Errors
     /// A suite is unknown, or suites are given although only TLS 1.3 is allowed.
     pub fn validate_suites(&self) -> Result<(), OptionsError> {
@@ -104,9 +109,14 @@ impl Options {
     }
 
     pub(super) fn protocol_versions(&self) -> Vec<&'static SupportedProtocolVersion> {
-        let TlsVersions { needs_13, ends_at_12 } = self.versions;
-        let versions = [(!needs_13, &version::TLS12), (!ends_at_12, &version::TLS13)];
-        versions.into_iter().filter(|(is_on, _)| *is_on).map(|(_, version)| version).collect()
+        let mut versions = Vec::new();
+        if !self.versions.needs_13 {
+            versions.push(&version::TLS12);
+        }
+        if !self.versions.ends_at_12 {
+            versions.push(&version::TLS13);
+        }
+        versions
     }
 
     /// Warns about `http:` URLs when TLS files are configured. The URL decides, so the files are
@@ -151,17 +161,14 @@ impl Options {
 
     /// Suites that were requested, but that our TLS library does not have.
     pub fn missing_suites(&self) -> Vec<String> {
-        let missing = |name: &&String| !SUPPORTED_SUITES.contains(&full_name(name).as_str());
-        self.suites.iter().filter(missing).cloned().collect()
+        let is_missing = |name: &&String| !SUPPORTED_SUITES.contains(&full_name(name).as_str());
+        self.suites.iter().filter(is_missing).cloned().collect()
     }
 }
 
 /// The usual name of a suite. Go has a second name for two of them.
 fn full_name(name: &str) -> String {
-    match name.ends_with("_CHACHA20_POLY1305") {
-        true => format!("{name}_SHA256"),
-        false => name.to_owned(),
-    }
+    if name.ends_with("_CHACHA20_POLY1305") { format!("{name}_SHA256") } else { name.to_owned() }
 }
 
 /// Whether Go's TLS has this suite, by either name.
@@ -220,6 +227,7 @@ mod tests {
             let old = old.filter_map(|suite| suite.suite().as_str()).collect();
             (options.protocol_versions().len(), old)
         };
+
         assert_eq!(names(options(false, &[])).0, 2);
         assert_eq!(names(options(false, &[])).1.len(), 6);
         assert_eq!(names(options(true, &[])).0, 1);
@@ -231,13 +239,12 @@ mod tests {
     #[test]
     fn supported_suites_match_the_provider() {
         let provider = Options::default().provider();
-        let mut there: Vec<&str> =
-            provider.cipher_suites.iter().filter_map(|suite| suite.suite().as_str()).collect();
-        there.sort_unstable();
+        let suites = provider.cipher_suites.iter().filter_map(|suite| suite.suite().as_str());
+
         // `rustls` has other names for the suites of TLS 1.3.
-        let short = |name: &&str| name.replace("TLS13_", "TLS_");
-        let mut there: Vec<String> = there.iter().map(short).collect();
-        there.sort();
-        assert_eq!(there, SUPPORTED_SUITES);
+        let mut names: Vec<String> = suites.map(|name| name.replace("TLS13_", "TLS_")).collect();
+        names.sort();
+
+        assert_eq!(names, SUPPORTED_SUITES);
     }
 }

@@ -48,11 +48,13 @@ impl MaybeTlsStream {
         state.map_or(0, |state| state.tls_bytes_to_write())
     }
 
-    /// The CommonName of the other side's certificate, which is parsed for this.
+    /// The CommonName of the other side's certificate. Each call parses the certificate.
     pub(crate) fn peer_common_name(&self) -> Option<Arc<str>> {
         let Either::Other(stream) = self else { return None };
-        let certificate = Certificate::parse(stream.get_ref().1.peer_certificates()?.first()?);
-        certificate.ok()?.common_name.filter(|name| !name.is_empty()).map(Arc::from)
+        let (_, session) = stream.get_ref();
+        let certificate = Certificate::parse(session.peer_certificates()?.first()?).ok()?;
+
+        certificate.common_name.filter(|name| !name.is_empty()).map(Arc::from)
     }
 
     pub fn tls(stream: impl Into<TlsStream<Stream>>) -> MaybeTlsStream {

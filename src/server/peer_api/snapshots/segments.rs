@@ -92,7 +92,7 @@ impl Reception {
         self.finish(list_file).await
     }
 
-    /// Checks that the rest is still wanted, and that the files have the bytes before it.
+    /// Checks that the snapshot is still needed, and that the files have the bytes before `start`.
     async fn verify_part(
         &self,
         files: &[(FileName, u64)],
@@ -146,7 +146,8 @@ impl Reception {
             }
         }
 
-        // Also after a failed request: no write may be in flight when it is resumed or removed.
+        // The sync also follows a failed request: no write may be in flight when the transfer is
+        // resumed or its directory is removed.
         file.sync().await?;
         result
     }

@@ -10,7 +10,8 @@ use super::{AppendPosition, StreamKind, position_after};
 
 /// Maximum message size, the same as etcd's.
 const MESSAGE_BYTES_MAX: u64 = 512 << 20;
-/// Memory that a length gets before its bytes arrive: more than an entry with the default limits.
+/// The most memory that is allocated for a field before its bytes arrive. It exceeds the largest
+/// entry under the default limits.
 const PREALLOCATED_BYTES_MAX: usize = 2 << 20;
 
 /// The field that comes next.
@@ -33,7 +34,8 @@ pub struct Decoder {
     from: NodeId,
     to: NodeId,
     field: Field,
-    /// Bytes of the field that have not arrived. The others are in `number` or in `bytes`.
+    /// The number of bytes of the field that have not arrived. Those that have are in `number` or
+    /// in `bytes`.
     missing: usize,
     number: u64,
     bytes: Vec<u8>,
@@ -42,7 +44,7 @@ pub struct Decoder {
     entry_count: u64,
     entry_bytes: u64,
     decoded: VecDeque<Message>,
-    /// It follows the decoded messages, and ends the stream.
+    /// An error that ends the stream. It is reported after the messages in `decoded`.
     error: Option<StreamDecodeError>,
 }
 
@@ -73,16 +75,22 @@ impl Decoder {
 
     pub fn push(&mut self, mut data: &[u8]) {
         while self.error.is_none() {
-            let piece;
-            (piece, data) = data.split_at(self.missing.min(data.len()));
+            let (chunk, rest) = data.split_at(self.missing.min(data.len()));
+            data = rest;
             match self.field {
-                Field::Message | Field::Entry => self.bytes.extend_from_slice(piece),
-                _ => self.number = piece.iter().fold(self.number, |n, b| n << 8 | u64::from(*b)),
+                Field::Message | Field::Entry => self.bytes.extend_from_slice(chunk),
+                _ => {
+                    for byte in chunk {
+                        self.number = self.number << 8 | u64::from(*byte);
+                    }
+                }
             }
-            self.missing -= piece.len();
+
+            self.missing -= chunk.len();
             if self.missing > 0 {
                 return;
             }
+
             match self.complete_field() {
                 Ok(next) => (self.field, self.missing) = next,
                 Err(error) => self.error = Some(error),
@@ -97,10 +105,11 @@ impl Decoder {
         }
     }
 
-    /// Returns the next field and its length.
+    /// Processes the field whose bytes have all arrived. Returns the next field and its length.
     fn complete_field(&mut self) -> Result<(Field, usize), StreamDecodeError> {
         let malformed = |error: codec::CodecError| StreamDecodeError(error.to_string());
         let number = std::mem::take(&mut self.number);
+
         match (self.field, number) {
             (Field::Type, 0) => {}
             (Field::Type, 1) => return Ok((Field::EntryCount, 8)),
@@ -110,7 +119,9 @@ impl Decoder {
             (Field::Message, _) => {
                 let message = codec::decode_message(self.take_bytes()).map_err(malformed)?;
                 self.at = position_after(&message);
-                if message.kind != MessageKind::Heartbeat || !message.from.is_none() {
+                let is_keep_alive =
+                    message.kind == MessageKind::Heartbeat && message.from.is_none();
+                if !is_keep_alive {
                     self.decoded.push_back(message);
                 }
             }
@@ -142,7 +153,9 @@ impl Decoder {
 
     fn next_in_append(&self) -> (Field, usize) {
         let is_complete = self.entries.len() as u64 == self.entry_count;
-        (if is_complete { Field::Commit } else { Field::EntryLength }, 8)
+        let field = if is_complete { Field::Commit } else { Field::EntryLength };
+
+        (field, 8)
     }
 
     fn allocate(&mut self, len: u64) -> Result<usize, StreamDecodeError> {
@@ -163,6 +176,7 @@ impl Decoder {
         let Some(last) = index.checked_add(count) else {
             return Err(StreamDecodeError(format!("{count} entries after index {index}")));
         };
+
         self.decoded.push_back(Message {
             from: self.from,
             term: Term(term),

@@ -75,7 +75,7 @@ struct SnapshotSender<L: LocalMember> {
     export: ExportReader<L>,
     /// `None` for a database.
     segments: Option<SegmentList>,
-    /// It stays empty for a database, whose transfer is not resumable.
+    /// The bytes to resend. It stays empty for a database, whose transfer is not resumable.
     buffer: RefCell<ResendBuffer>,
     /// Number of parts that connections have accepted, including repeated ones.
     sent_parts: Cell<u64>,
@@ -98,9 +98,9 @@ impl fmt::Display for Failures {
             return f.write_str("the member has no peer URL");
         }
 
-        let each: Vec<String> =
+        let texts: Vec<String> =
             self.0.iter().map(|(url, error)| format!("{url}: {error}")).collect();
-        f.write_str(&each.join("; "))
+        f.write_str(&texts.join("; "))
     }
 }
 
@@ -134,7 +134,8 @@ impl<L: LocalMember> SnapshotSender<L> {
         self.local.enqueue(NodeInput::SnapshotSent { peer: to, is_ok: ok });
     }
 
-    /// Tries each URL until one has taken some of the database.
+    /// Tries each URL in turn. It stops once a part of the export has been read, because the export
+    /// cannot be read again.
     async fn transfer(&self) -> Result<(), Failures> {
         let mut failures = Vec::new();
 
@@ -180,8 +181,9 @@ impl<L: LocalMember> SnapshotSender<L> {
         Err(SendError::Peer(error))
     }
 
-    /// Waits until the member is ready for the rest, and returns the URL at which it is. `None` if
-    /// it has no part, has left the cluster, or has not responded in time.
+    /// Waits until the member is ready for the rest of the transfer, and returns the URL that says
+    /// so. Returns `None` if the member has no part of it, has left the cluster, or has not
+    /// responded in time.
     async fn find_partial(&self, id: TransferId, deadline: Instant) -> Option<&str> {
         for url in self.urls.iter().cycle() {
             time::sleep(RESUME_POLL_INTERVAL).await;
@@ -249,8 +251,8 @@ impl<L: LocalMember> SnapshotSender<L> {
         Err(SendError::Peer(format!("status {status}: {reason}").into()))
     }
 
-    /// Writes a request's body. It ends only with an error: if the connection closes, the response
-    /// tells why.
+    /// Writes a request's body. Returns only if the export fails. If the connection closes instead,
+    /// the response tells why.
     async fn feed(&self, head: Bytes, body: mpsc::Sender<BodyPart>) -> ExportError {
         let mut parts = vec![head];
         parts.extend(self.buffer.borrow().parts());
@@ -295,12 +297,16 @@ impl<L: LocalMember> SnapshotSender<L> {
         std::future::pending().await
     }
 
+    /// Completes when no part has been sent for [`STALL_TIMEOUT`], after the grace period.
     async fn wait_for_stall(&self, grace_period: Duration) {
         time::sleep(grace_period).await;
 
-        let mut before = None;
-        while before.replace(self.sent_parts.get()) != Some(self.sent_parts.get()) {
+        loop {
+            let sent_before = self.sent_parts.get();
             time::sleep(STALL_TIMEOUT).await;
+            if self.sent_parts.get() == sent_before {
+                return;
+            }
         }
     }
 

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::connections::dialer;
 use crate::log::{Level, Value};
-use crate::peers::codec::{Decoder, StreamKind};
+use crate::peers::codec::{Decoder, StreamDecodeError, StreamKind};
 use crate::platform::runtime::time::Instant;
 use crate::platform::runtime::{self, time};
 
@@ -37,13 +37,16 @@ pub(super) struct StreamReader<L> {
 impl<L: LocalMember> StreamReader<L> {
     pub(super) async fn run(self) {
         let mut attempt = 0;
-        // After a stream broke: the number of URLs that must still fail for the peer to count as
-        // down. `None` once that is reported, or if it must not be.
+        // After a stream broke, this is the number of URLs that must still fail before the peer is
+        // reported as down. It is `None` after that report, or if the peer does not allow a fast
+        // failover.
         let mut urls_left = None;
+
         loop {
             // The delay counts from the start of the attempt, so a stream that breaks later is
-            // reopened immediately. It may have been closed because this member was removed, which
-            // it only learns from a new attempt while its clients are waiting.
+            // reopened immediately. The stream may have been closed because this member was
+            // removed. The member learns that only from a new attempt, and its clients wait until
+            // then.
             let mut pause = pin!(time::sleep(REDIAL_INTERVAL));
             let url = self.urls.get(attempt % self.urls.len().max(1));
             attempt += 1;
@@ -55,9 +58,10 @@ impl<L: LocalMember> StreamReader<L> {
                         let runs_norn = response.headers().contains_key(NORN_VERSION);
                         self.local.enqueue(NodeInput::PeerRunsNorn { peer: self.peer, runs_norn });
                         self.log_stream(Level::Info, STREAM_ESTABLISHED, None);
-                        let error = self.read(response.into_body()).await.err();
-                        let error =
-                            error.map_or_else(|| "EOF".to_owned(), |error| error_chain(&*error));
+                        let error = match self.read(response.into_body()).await {
+                            Ok(()) => "EOF".to_owned(),
+                            Err(error) => error_chain(&*error),
+                        };
                         let text = "lost TCP streaming connection with remote peer";
                         self.log_stream(Level::Warn, text, Some(&error));
                     }
@@ -65,6 +69,7 @@ impl<L: LocalMember> StreamReader<L> {
                         self.log_dial_error(url, &error_chain(&*error));
                         urls_left = urls_left.map(|left| left.saturating_sub(1));
                         match urls_left {
+                            // The next URL is tried without a pause.
                             Some(1..) => continue,
                             // While the other stream is open, its reader will report.
                             Some(0) if self.live_streams.get() == 0 => runtime::select! {
@@ -91,17 +96,19 @@ impl<L: LocalMember> StreamReader<L> {
             ("local-member-id", (&local).into()),
             ("remote-peer-id", (&remote).into()),
         ];
-        fields.extend(error.map(|error| ("error", error.into())));
+        if let Some(error) = error {
+            fields.push(("error", error.into()));
+        }
+
         self.local.log().line(level, None, text, &fields);
     }
 
     /// Logs each cause once. Repeats are counted.
     fn log_dial_error(&self, url: &str, error: &str) {
         let id = format!("{:x}", self.peer);
-        let Some(suppressed) = self.transport.dial_errors.count(&id, &format!("{url} {error}"))
-        else {
-            return;
-        };
+        let cause = format!("{url} {error}");
+        let Some(suppressed) = self.transport.dial_errors.count(&id, &cause) else { return };
+
         let suppressed = i64::try_from(suppressed).unwrap_or(i64::MAX);
         let fields = [
             ("remote-peer-id", (&id).into()),
@@ -114,12 +121,14 @@ impl<L: LocalMember> StreamReader<L> {
 
     async fn open(&self, url: &str) -> Result<http::Response<Incoming>, dialer::DialError> {
         let mut sender = self.transport.dialer.connect::<Full<Bytes>>(url).await?;
+
         let path = format!("/raft/stream/{}/{:x}", self.kind.path(), self.transport.id());
         let request = self
             .transport
             .add_peer_headers(dialer::request("GET", url, &path))
             .header("X-Raft-To", format!("{:x}", self.peer))
             .body(Full::default())?;
+
         let result = time::timeout(READ_TIMEOUT, sender.send_request(request)).await?;
         let response = result?;
 
@@ -136,9 +145,10 @@ impl<L: LocalMember> StreamReader<L> {
             }
             // The body is the whole error, as in etcd's log: "cluster ID mismatch", for example.
             412 => return Err(error_text(response.into_body()).await.into()),
-            // A member that does not know this one reads no stream from it. If one seems open, an
-            // earlier process has opened it, and no reset may ever arrive. While the other stream
-            // is live, this URL has led to some other member.
+            // A member that does not know this member reads no stream from it. An outgoing stream
+            // that seems open belongs to an earlier process of that member, and its reset may never
+            // arrive, so it is closed here. But while the other incoming stream is live, the 404
+            // comes from some other member at this URL.
             404 if response.headers().contains_key(dialer::CLUSTER_ID)
                 && self.live_streams.get() == 0 =>
             {
@@ -147,41 +157,48 @@ impl<L: LocalMember> StreamReader<L> {
             }
             status => return Err(format!("status {status}").into()),
         }
-        let version = response.headers().get("X-Server-Version").and_then(|v| v.to_str().ok());
+
+        let version =
+            response.headers().get("X-Server-Version").and_then(|value| value.to_str().ok());
         if version.and_then(parse_version).is_none() {
             return Err("no version".into());
         }
         Ok(response)
     }
 
+    /// Passes the messages of a stream to the node, until the stream ends.
     async fn read(&self, mut body: Incoming) -> Result<(), dialer::DialError> {
-        let live = ActiveStreamGuard::new(self);
+        let _active = ActiveStreamGuard::new(self);
         let mut decoder = Decoder::new(self.kind, self.peer, self.transport.id());
         let keep_alive_len = self.kind.keep_alive().len();
         let mut last_report = Instant::now();
+
         loop {
             let frame = time::timeout(READ_TIMEOUT, body.frame()).await?;
             let Some(frame) = frame else { return Ok(()) };
             let Ok(data) = frame?.into_data() else { continue };
+
             decoder.push(&data);
             self.transport.metrics.received(self.peer, data.len());
             let mut is_partial = self.kind == StreamKind::MsgApp && data.len() > keep_alive_len;
-            while let Some(message) = decoder.next_message().map_err(|bad| {
+            let on_malformed = |error: StreamDecodeError| {
                 self.transport.metrics.receive_failed(self.peer);
-                bad.0
-            })? {
+                error.0
+            };
+            while let Some(message) = decoder.next_message().map_err(on_malformed)? {
                 is_partial = false;
                 // Messages must come from the stream's peer. Only forwarded requests may have
                 // another sender.
                 let is_forwarded =
                     matches!(message.kind, MessageKind::Prop | MessageKind::ReadIndex);
                 if (message.from == NodeId(self.peer) || is_forwarded) && !message.kind.is_local() {
-                    live.reader.local.enqueue(NodeInput::Message(message));
+                    self.local.enqueue(NodeInput::Message(message));
                 } else {
                     let reason = "its sender or type is not possible on this stream";
                     self.transport.log_drop(self.local.log(), self.peer, reason);
                 }
             }
+
             if is_partial && last_report.elapsed() >= PARTIAL_APPEND_INTERVAL {
                 last_report = Instant::now();
                 self.local.enqueue(NodeInput::PartialAppend { peer: self.peer });
@@ -203,13 +220,12 @@ impl<'a, L: LocalMember> ActiveStreamGuard<'a, L> {
             let id = reader.peer;
             reader.transport.metrics.set_active(id, true);
             reader.local.enqueue(NodeInput::PeerActive { peer: id, is_active: true });
+
             let text = format!("{id:x}");
             let mut fields = vec![("peer-id", Value::Text(&text))];
             if let Some(suppressed @ 1..) = reader.transport.dial_errors.clear(&text) {
-                fields.push((
-                    "repeated-failures",
-                    i64::try_from(suppressed).unwrap_or(i64::MAX).into(),
-                ));
+                let suppressed = i64::try_from(suppressed).unwrap_or(i64::MAX);
+                fields.push(("repeated-failures", suppressed.into()));
             }
             reader.local.log().info("peer became active", &fields);
         }
@@ -225,6 +241,7 @@ impl<L: LocalMember> Drop for ActiveStreamGuard<'_, L> {
             let id = self.reader.peer;
             self.reader.transport.metrics.set_active(id, false);
             self.reader.local.enqueue(NodeInput::PeerActive { peer: id, is_active: false });
+
             let text = format!("{id:x}");
             self.reader.local.log().warn(
                 "peer became inactive (message send to peer failed)",

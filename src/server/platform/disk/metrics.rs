@@ -29,7 +29,7 @@ impl FileKind {
 #[derive(Debug)]
 pub struct DiskMetrics {
     log_sync: Histogram,
-    /// Slowest sync of the log since [`take_slow_sync`](Self::slow_sync) last reported one, in
+    /// Slowest sync of the log since [`take_slow_sync`](Self::take_slow_sync) last reported one, in
     /// nanoseconds.
     slowest_sync_ns: AtomicU64,
     log_write: Histogram,
@@ -84,23 +84,24 @@ impl DiskMetrics {
     /// reported once.
     pub fn take_slow_sync(&self, longest: Duration) -> Option<Duration> {
         let slowest = Duration::from_nanos(self.slowest_sync_ns.load(Ordering::Relaxed));
-        (slowest > longest).then(|| {
-            self.slowest_sync_ns.store(0, Ordering::Relaxed);
-            slowest
-        })
+        if slowest <= longest {
+            return None;
+        }
+
+        self.slowest_sync_ns.store(0, Ordering::Relaxed);
+        Some(slowest)
     }
 
     pub fn record_sync(&self, took: Duration, file: &str) {
-        if let FileKind::Log = FileKind::from_name(file) {
-            let ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
-            self.slowest_sync_ns.fetch_max(ns, Ordering::Relaxed);
-        }
         match FileKind::from_name(file) {
-            FileKind::Log => &self.log_sync,
-            FileKind::Snapshot => &self.snapshot_sync,
-            FileKind::Bulk => &self.bulk_sync,
+            FileKind::Log => {
+                let ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
+                self.slowest_sync_ns.fetch_max(ns, Ordering::Relaxed);
+                self.log_sync.observe(took);
+            }
+            FileKind::Snapshot => self.snapshot_sync.observe(took),
+            FileKind::Bulk => self.bulk_sync.observe(took),
         }
-        .observe(took);
     }
 
     /// Writes the metrics. etcd's backend commit is a sync of the revision log here.

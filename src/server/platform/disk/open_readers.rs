@@ -55,7 +55,8 @@ impl OpenReaders {
         self.files.retain(|name, _| !name.as_str().starts_with(prefix));
     }
 
-    /// The search takes less time than the `open` that follows it.
+    /// Closes the least recently used file. The search takes less time than the `open` that follows
+    /// it.
     fn close_least_recent(&mut self) {
         let oldest = self.files.iter().min_by_key(|(_, known)| known.last_use);
 

@@ -17,7 +17,8 @@ use crate::platform::supervisor::supervise_thread;
 
 /// Number of concurrent reads: the queue depth at which an SSD is efficient.
 const THREADS_MAX: usize = 32;
-/// Number of reads that wait for a thread. Further ones are requested again by their retries.
+/// Maximum number of reads that wait for a thread. Further reads are not queued until their callers
+/// retry.
 const QUEUED_MAX: usize = 1_024;
 /// Bytes that are kept for retries, and for how long. The page cache usually has them too, but
 /// under memory pressure it may drop them first.
@@ -26,7 +27,7 @@ const KEPT_FOR: Duration = Duration::from_secs(1);
 /// Time after which a thread without work ends.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Size of the reads of a scan. Their buffer is reused, which spares zeroing it.
+/// Size of the reads of a scan. Their buffer is reused, which saves zeroing it.
 const SCAN_BYTES: usize = 256 << 10;
 
 thread_local! {
@@ -55,6 +56,8 @@ struct State {
 }
 
 impl State {
+    /// Drops results that are too old or exceed the byte limit. The newest is exempt from that
+    /// limit.
     fn evict(&mut self) {
         while let Some((key, at)) = self.kept.front()
             && (at.elapsed() >= KEPT_FOR
@@ -127,25 +130,29 @@ impl Prefetcher {
         let key = (file.as_raw_fd(), offset);
         let mut state = self.state();
         state.evict();
+
         match state.reads.get(&key) {
             Some(Read { result: None, .. }) => return Ok(None),
             Some(Read { result: Some(Err(error)), .. }) => {
                 return Err(io::Error::new(error.kind(), Arc::clone(error)));
             }
-            Some(Read { result: Some(Ok(bytes)), len: read, .. }) if *read >= len => {
+            Some(Read { result: Some(Ok(bytes)), len: read_len, .. }) if *read_len >= len => {
                 return Ok(Some(bytes.slice(..len.min(bytes.len()))));
             }
-            // The file has grown since.
-            Some(Read { len: read, .. }) => {
-                state.kept_bytes -= *read;
+            // The earlier read was shorter, because the file has grown since. It is read again.
+            Some(Read { len: read_len, .. }) => {
+                state.kept_bytes -= *read_len;
                 state.kept.retain(|(other, _)| *other != key);
                 state.reads.remove(&key);
             }
             None => {}
         }
+
         if state.queued.len() >= QUEUED_MAX {
             return Ok(None);
         }
+
+        // Another thread is started if the idle threads all have work waiting.
         if state.queued.len() >= state.idle_threads && state.threads < THREADS_MAX {
             let prefetcher = Arc::clone(self);
             let work = supervise_thread(move || prefetcher.work());
@@ -155,12 +162,14 @@ impl Prefetcher {
                 Err(_) => {}
             }
         }
+
         state.reads.insert(key, Read { file: Arc::clone(file), len, result: None });
         state.queued.push_back(key);
         self.has_work.notify_one();
         Ok(None)
     }
 
+    /// The body of a prefetch thread. It runs queued reads until it has been idle for a while.
     fn work(&self) {
         let mut state = self.state();
         loop {
@@ -177,10 +186,12 @@ impl Prefetcher {
                 }
                 continue;
             };
+
             let file = Arc::clone(&state.reads[&key].file);
             let len = state.reads[&key].len;
             drop(state);
             let result = Some(read_blocking(&file, key.1, len).map_err(Arc::new));
+
             state = self.state();
             state.reads.insert(key, Read { file, len, result });
             state.kept.push_back((key, Instant::now()));
@@ -197,9 +208,12 @@ fn read_fully(
     len: usize,
     read_at: impl Fn(&mut [u8], u64) -> io::Result<usize>,
 ) -> io::Result<Bytes> {
-    let reused = (len == SCAN_BYTES).then(|| LAST_SCAN.take().try_into_mut().ok()).flatten();
-    let buffer = reused.filter(|buffer| buffer.len() == len);
-    let mut buffer = buffer.unwrap_or_else(|| BytesMut::zeroed(len));
+    let reused = if len == SCAN_BYTES { LAST_SCAN.take().try_into_mut().ok() } else { None };
+    let mut buffer = match reused {
+        Some(buffer) if buffer.len() == len => buffer,
+        _ => BytesMut::zeroed(len),
+    };
+
     let mut filled = 0;
     while filled < len {
         match read_at(&mut buffer[filled..], offset + filled as u64) {
@@ -209,6 +223,7 @@ fn read_fully(
             Err(error) => return Err(error),
         }
     }
+
     buffer.truncate(filled);
     let bytes = buffer.freeze();
     if len == SCAN_BYTES {

@@ -134,7 +134,8 @@ fn unlink(file: &File, path: &Path) {
     }
 }
 
-/// The half on the node's thread.
+/// The half of a received file that lives on the node's thread. It collects data for the
+/// [`Writer`].
 #[derive(Debug)]
 struct RealFile {
     writer: Arc<Mutex<Writer>>,
@@ -149,6 +150,7 @@ impl RealFile {
         operation: impl FnOnce(&mut Writer) -> io::Result<()> + Send + 'static,
     ) -> io::Result<()> {
         self.wait().await?;
+
         let writer = Arc::clone(&self.writer);
         self.running = Some(spawn_blocking(move || {
             operation(&mut writer.lock().unwrap_or_else(PoisonError::into_inner))
@@ -203,7 +205,7 @@ impl TemporaryFile for RealFile {
     }
 }
 
-/// The half that blocks.
+/// The half of a received file that makes the system calls, on blocking threads.
 #[derive(Debug)]
 struct Writer {
     target: PathBuf,
@@ -254,14 +256,16 @@ impl Writer {
         let mut at = self.written;
         let synced = self.synced;
         let mut file = &self.open()?.0;
-        for piece in data.chunks(WRITEBACK_BYTES) {
-            file.write_all(piece)?;
+
+        for chunk in data.chunks(WRITEBACK_BYTES) {
+            file.write_all(chunk)?;
             let step_start = at - at % STEP;
-            at += piece.len() as u64;
+            at += chunk.len() as u64;
             if at - step_start >= STEP {
                 start_writeback(file, step_start, WRITEBACK_BYTES);
             }
         }
+
         if at - synced >= SYNC_BYTES {
             file.sync_data()?;
             self.synced = at;

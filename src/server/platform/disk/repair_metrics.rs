@@ -64,34 +64,34 @@ impl RepairMetrics {
     }
 
     pub(super) fn write(&self, page: &mut MetricsPage) {
-        let of = |counter: &AtomicU64| counter.load(Relaxed);
-        page.counter("norn_scrubs_total", "Scrubs that have ended.", of(&self.scrubs));
+        let load = |counter: &AtomicU64| counter.load(Relaxed);
+        page.counter("norn_scrubs_total", "Scrubs that have ended.", load(&self.scrubs));
         page.counter(
             "norn_scrub_bytes_total",
             "Bytes that scrubs have read.",
-            of(&self.scrubbed_bytes),
+            load(&self.scrubbed_bytes),
         );
         page.gauge(
             "norn_scrub_last_timestamp_seconds",
             "Time at which the last scrub ended. 0: none has since the process started.",
-            of(&self.last_scrub_s) as f64,
+            load(&self.last_scrub_s) as f64,
         );
         page.counter(
             "norn_disk_damage_total",
             "Times that a scrub or a read has found a damaged file.",
-            of(&self.damage_found),
+            load(&self.damage_found),
         );
         page.gauge(
             "norn_disk_unrepaired_files",
             "Files that the last scrub could not repair or check.",
-            of(&self.unrepaired) as f64,
+            load(&self.unrepaired) as f64,
         );
         let mut repairs =
             page.counters("norn_disk_repairs_total", "Repairs, by the source of the data.");
         for (source, count) in
             [("memory", &self.from_memory), ("peer", &self.from_peer), ("wal", &self.from_wal)]
         {
-            repairs.sample(&[("source", source)], of(count) as f64);
+            repairs.sample(&[("source", source)], load(count) as f64);
         }
     }
 }

@@ -37,12 +37,13 @@ pub(crate) async fn in_background<T: Send + 'static>(
 ) -> Result<T, DiskError> {
     let (sender, result) = oneshot::channel();
     let name = FileName::new("norn-scrub");
-    let spawned =
-        std::thread::Builder::new().name(name.to_string()).spawn(supervise_thread(move || {
-            os::lower_thread_priority();
-            let result = work(&|| !sender.is_closed());
-            let _ = sender.send(result);
-        }));
+    let run = supervise_thread(move || {
+        os::lower_thread_priority();
+        let result = work(&|| !sender.is_closed());
+        let _ = sender.send(result);
+    });
+
+    let spawned = std::thread::Builder::new().name(name.to_string()).spawn(run);
     spawned.map_err(|error| to_disk_error(&name, "spawn", &error))?;
     result.await.map_err(|_| DiskError::Latched)
 }
@@ -56,10 +57,12 @@ pub(crate) async fn verify(reader: &FileReader, target: ScrubTarget) -> Result<u
             opened => (opened.map_err(io::Error::from), true),
         };
         let file = opened.map_err(|error| to_disk_error(target.file(), "open", &error))?;
+
         let bytes = Cell::new(0);
         let resumed = Cell::new(Instant::now());
         let reader = DeviceReader { file, is_direct, is_wanted, bytes, resumed };
-        target.verify(&reader).map(|()| reader.bytes.get())
+        target.verify(&reader)?;
+        Ok(reader.bytes.get())
     })
     .await?
 }
@@ -77,13 +80,15 @@ pub(crate) async fn preserve(
     in_background(move |_| {
         let mut disk = LayeredDisk::plain(paths.clone());
         let mut ops = Vec::new();
-        let to = match is_wal {
-            true => quarantine::reserve_wal_copy(&disk, &file, &mut ops)?,
-            false => quarantine::reserve(&disk, &quarantine_dir, file.base(), &mut ops)?,
+        let to = if is_wal {
+            quarantine::reserve_wal_copy(&disk, &file, &mut ops)?
+        } else {
+            quarantine::reserve(&disk, &quarantine_dir, file.base(), &mut ops)?
         };
         ops.iter().try_for_each(|op| disk.execute(op))?;
-        // A link needs no space, and no read of a sector that may be unreadable. The identity file
-        // is the only one that is replaced in place.
+
+        // A hard link needs no space, and no read of a sector that may be unreadable. Only the
+        // identity file must be copied, because it is replaced in place.
         let from = paths.path(&file);
         let copy = paths.path(&to);
         let is_identity = file.base() == norn_storage::identity::FILE;
@@ -136,6 +141,7 @@ struct DeviceReader<'a> {
 }
 
 impl DeviceReader<'_> {
+    /// Pauses, and then reads one aligned buffer.
     fn read_aligned(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         std::thread::sleep((self.resumed.get().elapsed() * PAUSE_FACTOR).min(PAUSE_MAX));
         self.resumed.set(Instant::now());
@@ -167,10 +173,13 @@ impl DiskRead for DeviceReader<'_> {
         let aligned = memory.as_ptr().align_offset(ALIGN);
         let mut at = offset;
         let mut data = Vec::with_capacity(end.saturating_sub(offset) as usize);
+
         while at < end {
             if !(self.is_wanted)() {
                 return Err(DiskError::Latched);
             }
+
+            // `O_DIRECT` reads whole blocks, so the read may begin before `at`.
             let skipped = (at % ALIGN as u64) as usize;
             let left = (end - at) as usize;
             let wanted = (skipped + left).next_multiple_of(ALIGN).min(READ_BYTES);
@@ -187,6 +196,7 @@ impl DiskRead for DeviceReader<'_> {
             data.extend_from_slice(chunk);
             at += chunk.len() as u64;
         }
+
         self.bytes.set(self.bytes.get() + data.len() as u64);
         Ok(data.into())
     }

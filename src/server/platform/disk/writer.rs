@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
@@ -24,6 +25,8 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// Larger chunks cost less CPU time per byte, up to about this size. They are as large as the last
 /// WAL write, so that a WAL write waits for no more bytes than it has itself.
 const CHUNK_BYTES_MAX: usize = 512 << 10;
+/// Size of a page of the kernel's cache, on most machines.
+const PAGE_BYTES: usize = 4 << 10;
 /// Bytes of consecutive bulk writes that are combined. A full disk makes the node repeat them all.
 const BULK_RUN_BYTES: usize = 4 << 20;
 /// Unsynced chunks after which a file is synced automatically. Otherwise the kernel writes back a
@@ -83,16 +86,19 @@ impl FileWriter {
         if self.root.latched.load(Ordering::Acquire) {
             return (0, Err(DiskError::Latched));
         }
+
         let bytes_max = match batch.queue {
             DiskQueue::Log => usize::MAX,
             DiskQueue::Bulk => BULK_RUN_BYTES,
         };
         self.queue = Some(batch.queue);
+
         let mut ops = &batch.ops[..];
         while let Some(op) = ops.first() {
             cpu_yield::if_due();
             let run = count_contiguous_writes(ops, bytes_max);
             let result = if run > 1 { self.write_all(&ops[..run]) } else { self.run(op) };
+
             if let Err(error) = result {
                 if !matches!(error, DiskError::NoSpace { .. }) {
                     self.root.latched.store(true, Ordering::Release);
@@ -108,35 +114,79 @@ impl FileWriter {
     fn write_all(&mut self, ops: &[DiskOp]) -> Result<(), DiskError> {
         let Some(DiskOp::Write { file, offset, .. }) = ops.first() else { return Ok(()) };
         self.drop_stale_handles();
+
         let started = Instant::now();
         let bytes = ops.iter().map(DiskOp::data_len).sum();
         if self.queue == Some(DiskQueue::Log) {
             self.root.wal_write_bytes.store(bytes, Ordering::Relaxed);
         }
+
         let data = ops.iter().filter_map(|op| match op {
             DiskOp::Write { data, .. } => Some(&data[..]),
             _ => None,
         });
-        let result = self.write_chunks(file, (*offset, bytes), data, "write");
+        let result = self.write_chunks(file, *offset, bytes, data);
         self.root.metrics.record_write(started.elapsed(), bytes, file.as_str());
         result?;
         self.sync_if_due(file, bytes as u64)
     }
 
-    /// The WAL is written in one piece, so that no sector is ever half written.
+    /// The size of the chunks into which writes are split. `None` for the WAL, which is written in
+    /// one system call, so that no sector is ever half written.
     fn chunk_bytes(&self) -> Option<u64> {
-        let bytes = self.root.wal_write_bytes.load(Ordering::Relaxed);
-        let bytes = 1 << bytes.clamp(CHUNK_BYTES, CHUNK_BYTES_MAX).ilog2();
-        (self.queue != Some(DiskQueue::Log)).then_some(bytes)
+        if self.queue == Some(DiskQueue::Log) {
+            return None;
+        }
+
+        let wal_bytes = self.root.wal_write_bytes.load(Ordering::Relaxed);
+        Some(1 << wal_bytes.clamp(CHUNK_BYTES, CHUNK_BYTES_MAX).ilog2())
     }
 
+    /// Writes zeros, in pieces that are no larger than the last WAL write.
+    ///
+    /// The kernel caches each piece as one large page. A later write to a part of such a page makes
+    /// all of it dirty, so a small WAL write into large pages would count many times its size.
     fn zero(&mut self, file: &FileName, offset: u64, len: u64) -> Result<(), DiskError> {
-        for at in (0..len).step_by(CHUNK_BYTES_MAX * 2) {
-            let bytes = (len - at).min(CHUNK_BYTES_MAX as u64 * 2) as usize;
+        let end = offset + len;
+        let mut at = offset;
+
+        while at < end {
+            let wal_bytes = self.root.wal_write_bytes.load(Ordering::Relaxed);
+            let piece_bytes = 1 << wal_bytes.clamp(PAGE_BYTES, CHUNK_BYTES_MAX).ilog2();
+            let run_end = (at + 1).next_multiple_of(piece_bytes.max(CHUNK_BYTES as u64)).min(end);
+
+            self.zero_run(file, at..run_end, piece_bytes)?;
+            self.sync_if_due(file, run_end - at)?;
+            at = run_end;
+        }
+        Ok(())
+    }
+
+    /// Writes zeros with one system call per piece, and then starts their writeback.
+    fn zero_run(
+        &mut self,
+        file: &FileName,
+        run: Range<u64>,
+        piece_bytes: u64,
+    ) -> Result<(), DiskError> {
+        let needs_writeback = self.queue == Some(DiskQueue::Bulk) && !file.is_temporary();
+        let handle = self.handle(file)?;
+        cpu_yield::if_due();
+
+        let mut at = run.start;
+        while at < run.end {
+            let bytes = ((at + 1).next_multiple_of(piece_bytes).min(run.end) - at) as usize;
             let zeros = (0..bytes).step_by(CHUNK_BYTES);
-            let zeros = zeros.map(|done| &ZEROS[..CHUNK_BYTES.min(bytes - done)]);
-            self.write_chunks(file, (offset + at, bytes), zeros, "zero")?;
-            self.sync_if_due(file, bytes as u64)?;
+            let mut slices: Vec<_> =
+                zeros.map(|done| IoSlice::new(&ZEROS[..CHUNK_BYTES.min(bytes - done)])).collect();
+
+            write_slices(handle, &mut slices, at)
+                .map_err(|error| to_disk_error(file, "zero", &error))?;
+            at += bytes as u64;
+        }
+
+        if needs_writeback {
+            start_writeback(handle, run.start, (run.end - run.start) as usize);
         }
         Ok(())
     }
@@ -146,9 +196,9 @@ impl FileWriter {
     fn write_chunks<'a>(
         &mut self,
         file: &FileName,
-        (mut offset, bytes): (u64, usize),
+        mut offset: u64,
+        bytes: usize,
         data: impl Iterator<Item = &'a [u8]>,
-        action: &'static str,
     ) -> Result<(), DiskError> {
         let is_bulk = self.queue == Some(DiskQueue::Bulk);
         // Temporary files are exempt, as for `AUTO_SYNC_CHUNKS`.
@@ -156,19 +206,23 @@ impl FileWriter {
         let chunk_bytes = self.chunk_bytes();
         let end = offset + bytes as u64;
         let handle = self.handle(file)?;
+
+        // `slices` collects the bytes `offset..at`, which are written when they reach the end of a
+        // chunk.
         let mut slices = Vec::new();
         let mut at = offset;
         for mut rest in data {
             while !rest.is_empty() {
                 let limit = chunk_bytes.map_or(end, |len| (at + 1).next_multiple_of(len).min(end));
-                let slice;
-                (slice, rest) = rest.split_at(rest.len().min((limit - at) as usize));
+                let (slice, later) = rest.split_at(rest.len().min((limit - at) as usize));
+                rest = later;
                 slices.push(IoSlice::new(slice));
                 at += slice.len() as u64;
+
                 if at == limit {
                     cpu_yield::if_due();
                     write_slices(handle, &mut slices, offset)
-                        .map_err(|error| to_disk_error(file, action, &error))?;
+                        .map_err(|error| to_disk_error(file, "write", &error))?;
                     if needs_writeback {
                         start_writeback(handle, offset, (at - offset) as usize);
                     }
@@ -180,11 +234,14 @@ impl FileWriter {
         Ok(())
     }
 
-    /// Counts written bytes, and syncs the file when there are enough of them. The WAL syncs its
-    /// own.
+    /// Counts written bytes, and syncs the file when there are enough of them. The WAL is exempt,
+    /// because it issues its own syncs.
     fn sync_if_due(&mut self, file: &FileName, bytes: u64) -> Result<(), DiskError> {
-        let is_exempt = self.root.no_sync || file.is_temporary();
-        let Some(chunk_bytes) = self.chunk_bytes().filter(|_| !is_exempt) else { return Ok(()) };
+        if self.root.no_sync || file.is_temporary() {
+            return Ok(());
+        }
+        let Some(chunk_bytes) = self.chunk_bytes() else { return Ok(()) };
+
         let open = self.open(file)?;
         open.unsynced += bytes;
         if open.unsynced < AUTO_SYNC_CHUNKS * chunk_bytes {
@@ -197,10 +254,10 @@ impl FileWriter {
     /// Drops all handles if another thread has renamed or removed files since, because they may be
     /// stale.
     fn drop_stale_handles(&mut self) {
-        let names = self.root.namespace_version.load(Ordering::Acquire);
-        if names != self.namespace_version {
+        let version = self.root.namespace_version.load(Ordering::Acquire);
+        if version != self.namespace_version {
             self.files.clear();
-            self.namespace_version = names;
+            self.namespace_version = version;
         }
     }
 
@@ -208,8 +265,8 @@ impl FileWriter {
         self.drop_stale_handles();
         let result = self.run_one(op);
         if matches!(op, DiskOp::Create { .. } | DiskOp::Rename { .. } | DiskOp::Remove { .. }) {
-            // Our own change keeps our own handles valid, unless another thread made a change in
-            // between.
+            // This thread's change keeps its own handles valid, unless another thread made a change
+            // in between.
             let before = self.root.namespace_version.fetch_add(1, Ordering::AcqRel);
             if before == self.namespace_version {
                 self.namespace_version = before + 1;
@@ -234,7 +291,8 @@ impl FileWriter {
             DiskOp::SetLen { file, len } => {
                 self.handle(file)?.set_len(*len).map_err(|error| to_disk_error(file, "cut", &error))
             }
-            // The spare WAL segment must take its space: a full disk is survived by releasing it.
+            // The spare WAL segment must really take its space, because the node survives a full
+            // disk by releasing it. Without `fallocate` it is therefore zeroed.
             DiskOp::Reserve { file, len } if self.queue == Some(DiskQueue::Bulk) => {
                 let failed = |error| to_disk_error(file, "reserve", &error);
                 let handle = self.handle(file)?;
@@ -250,6 +308,7 @@ impl FileWriter {
                 if self.root.no_sync {
                     return Ok(());
                 }
+
                 let started = Instant::now();
                 let open = self.open(file)?;
                 open.unsynced = 0;
@@ -261,6 +320,7 @@ impl FileWriter {
             DiskOp::Remove { file } => {
                 self.files.remove(file);
                 self.root.close_reader(file);
+
                 let path = self.root.paths.path(file);
                 let removed =
                     if path.is_dir() { std::fs::remove_dir(path) } else { remove_file(&path) };
@@ -290,15 +350,18 @@ impl FileWriter {
     fn rename(&mut self, from: &FileName, to: &FileName) -> Result<(), DiskError> {
         let source = self.root.paths.path(from);
         let target = self.root.paths.path(to);
+
         // An SMB share renames no directory in which a file is open.
         let inside = format!("{from}/");
         self.root.close_readers_under(&inside);
         self.files.retain(|name, _| !name.as_str().starts_with(&inside));
+
         match entries::rename(&source, &target) {
             // The file was renamed before, by a batch that is submitted again.
             Err(error) if error.kind() == io::ErrorKind::NotFound && target.exists() => {}
             result => result.map_err(|error| to_disk_error(from, "rename", &error))?,
         }
+
         self.move_handles(from, to);
         self.lock.refresh_after_rename(&source).map_err(lock_error)
     }
@@ -368,17 +431,20 @@ fn sync_failed(file: &FileName, error: &io::Error) -> DiskError {
 fn count_contiguous_writes(ops: &[DiskOp], bytes_max: usize) -> usize {
     let mut end = None;
     let mut bytes = 0;
-    ops.iter()
-        .take(IO_SLICES_MAX)
-        .take_while(|op| {
-            let DiskOp::Write { file, offset, data } = op else { return false };
-            let begins = (file, *offset);
-            let continues = end.is_none_or(|end| end == begins);
-            end = Some((file, offset + data.len() as u64));
-            bytes += data.len();
-            continues && bytes <= bytes_max
-        })
-        .count()
+    let mut count = 0;
+
+    for op in ops.iter().take(IO_SLICES_MAX) {
+        let DiskOp::Write { file, offset, data } = op else { break };
+        bytes += data.len();
+        if bytes > bytes_max || end.is_some_and(|end| end != (file, *offset)) {
+            break;
+        }
+
+        end = Some((file, offset + data.len() as u64));
+        count += 1;
+    }
+
+    count
 }
 
 /// Unlinks the file, then frees its space. After a crash in between, the file has no name, so the
@@ -397,9 +463,12 @@ fn remove_file(path: &Path) -> io::Result<()> {
 pub(super) fn free_unlinked(file: &File) {
     let Ok(metadata) = file.metadata() else { return };
     // A file with another name (a hard link) may be a backup.
-    let is_gone = metadata.nlink() == 0;
+    if metadata.nlink() > 0 {
+        return;
+    }
+
     let mut len = metadata.len();
-    while is_gone && len > FREE_BYTES {
+    while len > FREE_BYTES {
         cpu_yield::if_due();
         len -= FREE_BYTES;
         if file.set_len(len).is_err() {
@@ -425,11 +494,8 @@ mod tests {
         };
         let ops = [write("a", 0, b"one"), write("a", 3, b"two"), write("a", 7, b"x")];
         assert_eq!(count_contiguous_writes(&ops, usize::MAX), 2, "a gap");
-        assert_eq!(
-            (count_contiguous_writes(&ops, 6), count_contiguous_writes(&ops, 5)),
-            (2, 1),
-            "as many bytes as requested"
-        );
+        assert_eq!(count_contiguous_writes(&ops, 6), 2, "as many bytes as requested");
+        assert_eq!(count_contiguous_writes(&ops, 5), 1, "as many bytes as requested");
         assert_eq!(
             count_contiguous_writes(&[write("a", 0, b"one"), write("b", 3, b"two")], usize::MAX),
             1,
@@ -466,12 +532,14 @@ mod tests {
             offset,
             data: Bytes::copy_from_slice(data),
         };
+
         let ops = vec![
             DiskOp::Create { file: file.clone() },
             write(0, first),
             write(10, rest),
             DiskOp::Zero { file: file.clone(), offset: zeroed as u64, len: zeros as u64 },
         ];
+
         disk.submit(DiskBatch { id: BatchId(1), queue: DiskQueue::Bulk, ops });
         assert_eq!(wait(&disk).result, Ok(()));
         content[zeroed..zeroed + zeros].fill(0);
@@ -489,13 +557,16 @@ mod tests {
             offset,
             data: Bytes::from_static(text),
         };
+
         let create = DiskOp::Create { file: file.clone() };
         let ops = vec![create.clone(), write(b"old", 0)];
         disk.submit(DiskBatch { id: BatchId(1), queue: DiskQueue::Bulk, ops });
         assert_eq!(wait(&disk).result, Ok(()));
+
         disk.execute(&DiskOp::Remove { file: file.clone() }).unwrap();
         disk.execute(&create).unwrap();
         disk.execute(&write(b"new", 0)).unwrap();
+
         let ops = vec![write(b"er", 3)];
         disk.submit(DiskBatch { id: BatchId(2), queue: DiskQueue::Bulk, ops });
         assert_eq!(wait(&disk).result, Ok(()));
@@ -516,7 +587,9 @@ mod tests {
         disk.submit(DiskBatch { id: BatchId(1), queue: DiskQueue::Bulk, ops });
         assert_eq!(wait(&disk).result, Ok(()));
         disk.read_at(&name("member/rev/a"), 0, 1).unwrap();
+
         disk.execute(&DiskOp::Rename { from, to }).unwrap();
+
         let renamed = dir.path().canonicalize().unwrap().join("member/rev.old");
         let descriptors = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
         let mut open = descriptors.filter_map(|entry| entry.path().read_link().ok());
@@ -531,8 +604,10 @@ mod tests {
         let data = Bytes::from(vec![7; 3 * FREE_BYTES as usize]);
         disk.execute(&DiskOp::Create { file: file.clone() }).unwrap();
         disk.execute(&DiskOp::Write { file: file.clone(), offset: 0, data: data.clone() }).unwrap();
+
         let backup = dir.path().join("backup");
         std::fs::hard_link(dir.path().join("member/a"), &backup).unwrap();
+
         disk.execute(&DiskOp::Remove { file: file.clone() }).unwrap();
         assert_eq!(DiskRead::len(&disk, &file), Ok(None));
         assert!(std::fs::read(backup).unwrap() == data);

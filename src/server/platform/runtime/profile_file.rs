@@ -37,16 +37,18 @@ pub struct ProfileFile {
 impl ProfileFile {
     pub fn new(kinds: &[SampleType]) -> ProfileFile {
         let mut strings = StringTable::default();
-        let mut kind = |(kind, unit): &SampleType| ValueType {
+        let mut value_type = |(kind, unit): &SampleType| ValueType {
             kind: strings.intern(kind),
             unit: strings.intern(unit),
         };
-        let sample_types: Vec<ValueType> = kinds.iter().map(&mut kind).collect();
+        let sample_types: Vec<ValueType> = kinds.iter().map(&mut value_type).collect();
+
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let time_nanos = i64::try_from(since.as_nanos()).unwrap_or(i64::MAX);
         let period_type = sample_types.last().cloned();
         let profile =
             Profile { sample_types, time_nanos, period_type, period: 1, ..Profile::default() };
+
         ProfileFile {
             profile,
             strings,
@@ -73,6 +75,7 @@ impl ProfileFile {
             key: self.strings.intern("thread"),
             text: self.strings.intern(name),
         });
+
         self.profile.samples.push(Sample {
             locations,
             values,
@@ -88,6 +91,7 @@ impl ProfileFile {
     fn location(&mut self, frames: &[Frame]) -> u64 {
         let lines: Vec<(u64, i64)> =
             frames.iter().map(|frame| (self.function(frame), frame.line)).collect();
+
         let locations = &mut self.profile.locations;
         let id = locations.len() as u64 + 1;
         *self.location_ids.entry(lines).or_insert_with_key(|lines| {
@@ -100,6 +104,7 @@ impl ProfileFile {
     fn function(&mut self, frame: &Frame) -> u64 {
         let name = self.strings.intern(&frame.name);
         let file = self.strings.intern(&frame.file);
+
         let functions = &mut self.profile.functions;
         let id = functions.len() as u64 + 1;
         *self.function_ids.entry((name, file)).or_insert_with(|| {
@@ -127,6 +132,7 @@ impl StringTable {
         if let Some(number) = self.numbers.get(text) {
             return *number;
         }
+
         let number = self.texts.len() as i64;
         self.texts.push(text.to_owned());
         self.numbers.insert(text.to_owned(), number);

@@ -48,8 +48,8 @@ pub mod task {
 
     /// Starts a task. If it panics, [`block_on`](super::block_on) fails.
     ///
-    /// It is boxed, because the runtime's own code would otherwise be compiled again
-    /// for each type of task. That was a tenth of this crate.
+    /// The task is boxed, because the runtime's own code would otherwise be compiled again for each
+    /// type of task, which would be a tenth of this crate.
     pub fn spawn_local<T: 'static>(task: impl Future<Output = T> + 'static) -> JoinHandle<T> {
         tokio::task::spawn_local(SupervisedTask::new(Box::pin(task)))
     }
@@ -110,6 +110,7 @@ pub mod signal {
 pub fn block_on<F: Future>(program: F) -> std::io::Result<F::Output> {
     let runtime = load::runtime(&load::ThreadLoad::current())?;
     let supervisor = Arc::new(Supervisor::default());
+
     let until_panic = async {
         select! {
             biased;
@@ -117,10 +118,13 @@ pub fn block_on<F: Future>(program: F) -> std::io::Result<F::Output> {
             output = program => Some(output),
         }
     };
-    // A `LocalSet` polls its main future whenever any task is woken. This passes on only its own.
+
+    // A `LocalSet` polls its main future whenever any task is woken. `FuturesUnordered` polls the
+    // program only for its own wakeups.
     let mut main = FuturesUnordered::from_iter([until_panic]);
     let output = supervisor.run(|| tokio::task::LocalSet::new().block_on(&runtime, main.next()));
-    Ok(output.map_err(std::io::Error::other)?.flatten().expect("`run` fails after a panic"))
+    let output = output.map_err(std::io::Error::other)?;
+    Ok(output.flatten().expect("`run` fails after a panic"))
 }
 
 /// A number for random choices. It differs for every process and start.
@@ -151,7 +155,7 @@ pub(crate) fn poll_in_background(
 pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     // Two at a time, because this thread and the one that writes the log need cores, too.
     static AT_ONCE: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(2);
-    let _turn = AT_ONCE.acquire().await.expect("the semaphore is never closed");
+    let _permit = AT_ONCE.acquire().await.expect("the semaphore is never closed");
     tokio::task::spawn_blocking(work).await.expect("it does not panic")
 }
 
@@ -176,13 +180,15 @@ pub async fn run_on_helper<T: Send + 'static>(work: impl Future<Output = T> + Se
     });
     // `None`: no thread could be started.
     let Some(helpers) = helpers else { return work.await };
+
     let mut running = JoinSet::new();
     let mut work = Box::pin(work);
-    let gentle = poll_fn(move |context| {
+    let yielding = poll_fn(move |context| {
         cpu_yield::if_due();
         work.as_mut().poll(context)
     });
-    running.spawn_on(gentle, helpers.handle());
+
+    running.spawn_on(yielding, helpers.handle());
     let done = running.join_next().await.expect("there is one");
     done.expect("it does not panic, and is not canceled")
 }

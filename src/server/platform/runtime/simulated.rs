@@ -225,6 +225,7 @@ where
         machine.shutdown_signal = signal::PendingSignal::default();
         world.processes.insert(node.id(), host);
     });
+
     node.spawn(async move {
         // The program lives only on this thread, but madsim's nodes accept only what could move to
         // another one.
@@ -243,17 +244,18 @@ pub enum CrashKind {
 }
 
 /// Kills the process of a machine immediately.
-pub fn kill(host: Host, death: CrashKind, seed: u64) {
+pub fn kill(host: Host, kind: CrashKind, seed: u64) {
     let node = with_world(|world| {
-        world.net.on_process_end(host, death == CrashKind::Process, world.fate.as_mut());
+        world.net.on_process_end(host, kind == CrashKind::Process, world.fate.as_mut());
         let machine = &mut world.machines[host];
-        machine.is_powered = death == CrashKind::Process;
-        match death {
+        machine.is_powered = kind == CrashKind::Process;
+        match kind {
             CrashKind::Process => machine.disk.kill(seed),
             CrashKind::Power => machine.disk.crash(seed),
         }
         machine.process.take()
     });
+
     if let Some(node) = node {
         madsim::runtime::Handle::current().kill(node);
     }

@@ -84,16 +84,18 @@ struct BufferedStream<S> {
 /// What the kernel has done with the writes of a connection.
 #[derive(Clone, Copy, Debug, Default)]
 struct WriteProgress {
-    /// Number of writes that it has accepted.
+    /// Number of writes that the kernel has accepted.
     accepted: u64,
-    /// Whether it has refused the last one, because its buffer is full.
+    /// Whether the kernel has refused the last write, because its buffer is full.
     is_blocked: bool,
 }
 
 impl WriteProgress {
     fn record<T>(&mut self, write: Poll<T>) -> Poll<T> {
         self.is_blocked = write.is_pending();
-        self.accepted += u64::from(write.is_ready());
+        if write.is_ready() {
+            self.accepted += 1;
+        }
         write
     }
 }
@@ -109,9 +111,11 @@ impl<S: CorkableStream> BufferedStream<S> {
             }
             self.is_corked = false;
         }
+
         if std::mem::take(&mut self.is_corked) {
             self.stream.push()?;
         }
+
         self.written = 0;
         self.buffer.clear();
         // TLS may still buffer records that the kernel did not accept.
@@ -131,13 +135,18 @@ impl<S: CorkableStream> BufferedStream<S> {
         if len >= DIRECT_WRITE_BYTES_MIN.get() {
             return self.poll_write_direct(cx, slices);
         }
+
         if self.buffer.len() + len > BUFFERED_MAX.get() {
             ready!(self.poll_drain(cx))?;
         }
-        slices.iter().for_each(|slice| self.buffer.extend_from_slice(slice));
+        for slice in slices {
+            self.buffer.extend_from_slice(slice);
+        }
         Poll::Ready(Ok(len))
     }
 
+    /// Writes the rest of the buffer and `slices` in one system call. Returns the number of bytes
+    /// of `slices` that were accepted.
     fn poll_write_direct(
         &mut self,
         cx: &mut Context<'_>,
@@ -148,16 +157,21 @@ impl<S: CorkableStream> BufferedStream<S> {
             let mut all = [IoSlice::new(rest); 1 + IO_SLICES_MAX];
             let count = slices.len().min(IO_SLICES_MAX);
             all[1..=count].copy_from_slice(&slices[..count]);
-            let all = &all[usize::from(rest.is_empty())..=count];
+            let first = if rest.is_empty() { 1 } else { 0 };
+            let all = &all[first..=count];
+
             let taken = ready!(self.progress.record(self.stream.poll_write_more(cx, all)))?;
             self.is_corked = true;
-            let own = taken.min(rest.len());
-            self.written += own;
+
+            // The accepted bytes come from the buffer first. The loop continues until some of them
+            // are the caller's.
+            let from_buffer = taken.min(rest.len());
+            self.written += from_buffer;
             if self.written == self.buffer.len() {
                 self.written = 0;
                 self.buffer.clear();
-                if taken == 0 || taken > own {
-                    return Poll::Ready(Ok(taken - own));
+                if taken == 0 || taken > from_buffer {
+                    return Poll::Ready(Ok(taken - from_buffer));
                 }
             } else if taken == 0 {
                 return Poll::Ready(Err(ErrorKind::WriteZero.into()));
@@ -167,8 +181,9 @@ impl<S: CorkableStream> BufferedStream<S> {
 }
 
 /// A stream that buffers writes, so that all small replies of a turn take one system call. HTTP/2
-/// flushes after each response of a few hundred bytes. That is ignored: only [`Flusher`] writes,
-/// after the connection has been polled. This takes a call from 10.0 to 4.7 us.
+/// flushes after each response of a few hundred bytes. These flushes are ignored: only [`Flusher`]
+/// writes, after the connection has been polled. This reduces the time of a call from 10.0 to 4.7
+/// us.
 #[derive(Debug)]
 pub struct WriteBuffer<S>(Rc<RefCell<BufferedStream<S>>>);
 
@@ -195,6 +210,7 @@ impl<S: CorkableStream> WriteBuffer<S> {
     pub async fn begins_with(&mut self, bytes: &[u8]) -> std::io::Result<bool> {
         let mut slice = vec![0; bytes.len()];
         let mut peeked = Vec::new();
+
         while peeked.len() < bytes.len() && bytes.starts_with(&peeked) {
             let capacity = &mut slice[peeked.len()..];
             match self.read(capacity).await? {
@@ -202,6 +218,7 @@ impl<S: CorkableStream> WriteBuffer<S> {
                 count => peeked.extend_from_slice(&capacity[..count]),
             }
         }
+
         let matches = peeked == bytes;
         self.0.borrow_mut().peeked = peeked;
         Ok(matches)
@@ -231,6 +248,7 @@ impl<S: CorkableStream> Flusher<S> {
             polled
         })
         .await;
+
         let _ = poll_fn(|cx| self.0.borrow_mut().poll_drain(cx)).await;
         output
     }
@@ -249,6 +267,7 @@ impl<S: CorkableStream> Flusher<S> {
         start_timer: impl Fn() -> T,
     ) {
         let mut connection = pin!(connection);
+
         // A direct write that is blocked leaves nothing in the buffer, so the flush after it would
         // hide that.
         let is_write_blocked = Cell::new(false);
@@ -259,15 +278,20 @@ impl<S: CorkableStream> Flusher<S> {
             polled
         });
         let mut running = pin!(self.run_with_flush(observed));
+
         // The number of accepted writes when the stall began, and its timer.
         let mut stall = None;
         poll_fn(|cx| {
             if running.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(());
             }
+
             let WriteProgress { accepted, is_blocked } = self.0.borrow().progress;
             let is_blocked = is_blocked || is_write_blocked.get();
-            stall.take_if(|(before, _)| !is_blocked || *before != accepted);
+            // A stall ends when the kernel accepts a write, even if it refuses the next.
+            if stall.as_ref().is_some_and(|(before, _)| !is_blocked || *before != accepted) {
+                stall = None;
+            }
             if !is_blocked {
                 return Poll::Pending;
             }
@@ -338,7 +362,7 @@ mod tests {
     /// if that is unlimited.
     #[derive(Debug, Default)]
     struct FakeSocket {
-        got: Vec<u8>,
+        received: Vec<u8>,
         calls: Vec<String>,
         capacity: Option<usize>,
         input: VecDeque<&'static [u8]>,
@@ -358,7 +382,7 @@ mod tests {
             let mut count = 0;
             for slice in slices {
                 let accepted = &slice[..slice.len().min(capacity - count)];
-                self.got.extend_from_slice(accepted);
+                self.received.extend_from_slice(accepted);
                 count += accepted.len();
             }
 
@@ -485,6 +509,7 @@ mod tests {
                 [5, 700, DIRECT_WRITE_BYTES_MIN.get() + 10, 40, DIRECT_WRITE_BYTES_MIN.get()]
                     .into_iter()
                     .cycle();
+
             while !rest.is_empty() {
                 let mut slice = &rest[..lengths.next().unwrap().min(rest.len())];
                 rest = &rest[slice.len()..];
@@ -498,10 +523,11 @@ mod tests {
                     }
                 }
             }
+
             while drain(&flush).is_pending() {
                 flush.0.borrow_mut().stream.capacity = Some(capacity);
             }
-            assert!(flush.0.borrow().stream.got == input, "capacity {capacity}");
+            assert!(flush.0.borrow().stream.received == input, "capacity {capacity}");
         }
     }
 

@@ -5,7 +5,7 @@ use super::*;
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 const VALUE_BYTES: [usize; 4] = [100, 3_000, 40_000, 700_000];
-/// The allocator's arenas and threads, the Raft log, and a step of a long response.
+/// The allocator's arenas and threads, the Raft log, and a step of a large response.
 const FIXED_BYTES: u64 = 25_000_000;
 const CONNECTION_BYTES: u64 = 200_000;
 const WATCH_STREAM_BYTES: u64 = 7_000;

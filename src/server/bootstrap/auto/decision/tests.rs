@@ -60,6 +60,7 @@ fn bootstrap_needs_two_equal_rounds_of_all_members() {
         Ok(Report { id: 3, directory: Directory::Empty { list, may_bootstrap }, details: None })
     };
     let wait = Decision::Wait;
+
     for (name, responses, confirming, expected) in [
         ("a", [empty(2), empty(3)], None, Confirm(members([1, 2, 3]))),
         ("a", [empty(2), empty(3)], all, Bootstrap(members([1, 2, 3]))),
@@ -93,7 +94,8 @@ fn empty_member_starts_only_under_its_own_id() {
     learner.members[2].is_learner = true;
     let removed = Cluster { has_removed_sender: true, ..theirs.clone() };
     let newer = Cluster { leader: 1, term: 3, ..theirs.clone() };
-    for (a, b, expected) in [
+
+    for (of_a, of_b, expected) in [
         (&ours, None, Decision::Bootstrap(members([1, 2, 3]))),
         (&published, None, Decision::Bootstrap(members([1, 2, 3]))),
         (&changed, None, Decision::GenerateId),
@@ -105,8 +107,9 @@ fn empty_member_starts_only_under_its_own_id() {
         // The survivor of an earlier cluster does not keep a member from a restored one.
         (&cluster([7, 8, 9], 0), Some(&theirs), ask("b")),
     ] {
-        let b = b.map_or_else(silent, |b| initialized(2, b.clone()));
-        assert_eq!(decide_as("c", [initialized(1, a.clone()), b], None), expected, "{a:?}");
+        let from_a = initialized(1, of_a.clone());
+        let from_b = of_b.map_or_else(silent, |cluster| initialized(2, cluster.clone()));
+        assert_eq!(decide_as("c", [from_a, from_b], None), expected, "{of_a:?}");
     }
 }
 
@@ -115,6 +118,7 @@ fn empty_member_waits_beside_any_data() {
     let lost = [initialized(2, cluster([7, 2, 9], 0)), empty(3)];
     let decision = decide_as("a", lost, Some([1, 2, 3]));
     assert_eq!(decision, Decision::Blocked);
+
     let two = [initialized(2, cluster([7, 2, 9], 2)), initialized(3, cluster([7, 8, 3], 3))];
     let decision = decide_as("a", two, None);
     assert_eq!(decision, Decision::Blocked);
@@ -143,6 +147,7 @@ fn only_an_unused_member_without_a_possible_quorum_starts_over() {
     let used = cluster([1, 2, 3], 1);
     let other = cluster([7, 8, 9], 8);
     let learner = Cluster { members: Vec::new(), ..unused.clone() };
+
     for (own, responses, expected) in [
         (&unused, [empty(8), empty(9)], true),
         (&unused, [initialized(8, other.clone()), initialized(9, other)], true),
@@ -167,9 +172,9 @@ fn member_that_an_operator_has_added_is_adopted_only_if_it_has_never_started() {
         let others = voters.iter().map(|(name, id)| member(name, *id));
         Cluster { members: others.chain([own]).collect(), ..cluster([7, 2, 3], leader) }
     };
-    let decide = |b: &Cluster, c: Option<&Cluster>| {
-        let c = c.map_or_else(silent, |c| initialized(3, c.clone()));
-        decide_as("a", [initialized(2, b.clone()), c], None)
+    let decide = |of_b: &Cluster, of_c: Option<&Cluster>| {
+        let from_c = of_c.map_or_else(silent, |cluster| initialized(3, cluster.clone()));
+        decide_as("a", [initialized(2, of_b.clone()), from_c], None)
     };
 
     let second_voter = added(false, &[("b", 2)], 0);
@@ -178,7 +183,7 @@ fn member_that_an_operator_has_added_is_adopted_only_if_it_has_never_started() {
     let standby = added(true, &[("b", 2), ("c", 3)], 2);
     assert_eq!(decide(&standby, Some(&standby)), Decision::Adopt(7, standby.clone()));
 
-    // It may have run with `c` as its quorum.
+    // The added member may have run with `c` as its quorum.
     let third_voter = added(false, &[("b", 2), ("c", 3)], 0);
     assert_eq!(decide(&third_voter, None), Decision::Blocked);
     assert_eq!(decide(&third_voter, Some(&cluster([7, 2, 3], 0))), Decision::Blocked);

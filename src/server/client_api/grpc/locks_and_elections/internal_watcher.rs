@@ -27,7 +27,7 @@ pub(super) fn watch_request(
 pub(super) struct InternalWatcher {
     account: Arc<Account>,
     parts: WatchResponses,
-    /// What is left of the last part.
+    /// The unread bytes of the last part.
     frames: Bytes,
 }
 
@@ -43,6 +43,7 @@ impl InternalWatcher {
     pub(super) async fn next(&mut self) -> Result<pb::WatchResponse, Status> {
         let frame = self.next_frame().await?.slice(FRAME_HEAD_BYTES..);
         let response = pb::WatchResponse::decode(frame).map_err(unknown_status)?;
+
         if response.compact_revision != 0 {
             return Err(unknown_status(Error::Compacted));
         }
@@ -52,15 +53,18 @@ impl InternalWatcher {
         Ok(response)
     }
 
-    /// A large response stays in the node until the client's connection has the memory for it.
+    /// The next gRPC frame. A large response stays in the node until the client's connection has
+    /// the memory for it.
     async fn next_frame(&mut self) -> Result<Bytes, Status> {
         if self.frames.is_empty() {
             self.frames = self.next_part().await?;
         }
+
         let len = FRAME_HEAD_BYTES + frame_lengths(&self.frames).next().unwrap_or(0);
         if len <= self.frames.len().min(LARGE_BYTES.get()) {
             return Ok(self.frames.split_to(len));
         }
+
         let reserved = Arc::clone(&self.account).reserve(Use::Events, len).await;
         let mut frame = Vec::with_capacity(len);
         frame.extend_from_slice(&self.frames.split_to(len.min(self.frames.len())));

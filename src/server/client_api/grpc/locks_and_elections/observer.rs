@@ -34,9 +34,10 @@ pub(crate) fn observe(account: &Arc<Account>, rpc: &Rpc, message: Bytes) -> Resu
     let rpc = rpc.clone();
     let account = Arc::clone(account);
     let observer = Observer { rpc, account, prefix: queue_prefix(&request.name), sender };
+
     task::spawn_local(async move {
         let status = runtime::select! {
-            // It only ends with an error, and etcd has one message for all of them.
+            // `follow_leader` only ends with an error, and etcd has one message for all errors.
             _ = observer.follow_leader() => unknown_status("election: observe closed early"),
             () = observer.sender.closed() => Status::OK,
         };
@@ -52,16 +53,17 @@ impl Observer {
             // A slice would keep the value in memory.
             let key = Bytes::copy_from_slice(&kv.key);
             self.send(header, kv).await?;
+
             let create = watch_request(key, Bytes::new(), header.revision + 1);
             let mut watcher = InternalWatcher::open(&self.rpc, &self.account, create);
-            let mut leads = true;
-            while leads {
+            let mut is_leader = true;
+            while is_leader {
                 let response = watcher.next().await?;
                 let header = response.header.unwrap_or_default();
                 for event in response.events {
-                    leads = !is_delete(&event);
+                    is_leader = !is_delete(&event);
                     match event.kv {
-                        Some(kv) if leads => self.send(header, kv).await?,
+                        Some(kv) if is_leader => self.send(header, kv).await?,
                         _ => break,
                     }
                 }
@@ -69,17 +71,19 @@ impl Observer {
         }
     }
 
-    /// The oldest key of the election, or else the first that is put.
+    /// The oldest key of the election. If there is none, waits for the first key that is put.
     async fn next_leader(&self) -> Result<(pb::ResponseHeader, mvccpb::KeyValue), Status> {
-        // The read has its own memory, but nothing else would limit the responses that are unsent.
+        // The read is charged separately, but nothing else would limit the unsent responses.
         let reserved = Arc::clone(&self.account).reserve(Use::Events, READ_BYTES.get()).await;
         let client = RecipeClient(&self.rpc);
         let mut reply = client.range(oldest_key_request(&self.prefix)).await?;
         drop(reserved);
+
         let header = reply.header.unwrap_or_default();
         if let Some(kv) = reply.kvs.pop() {
             return Ok((header, kv));
         }
+
         let create = watch_request(self.prefix.clone(), prefix_end(&self.prefix), header.revision);
         let mut watcher = InternalWatcher::open(&self.rpc, &self.account, create);
         loop {

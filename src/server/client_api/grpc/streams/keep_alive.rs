@@ -23,20 +23,20 @@ use crate::telemetry::metrics::StreamFailure;
 /// Number of concurrent renewals per stream. A follower forwards each to the leader in a separate
 /// request.
 const RENEWALS_MAX: Knob<usize> = Knob::new(32, 1..=3);
-/// What a busy stream may have in flight beyond its window, which is tiny on a throttled
-/// connection: 4,000 renewals in a round trip.
+/// The most bytes that a busy stream may have in flight beyond its window, which is tiny on a
+/// throttled connection. This allows 4,000 renewals in a round trip.
 const EXTRA_WINDOW_MAX: usize = 64 << 10;
 /// The extra window is renewed in steps of this size.
 const EXTRA_WINDOW_STEP: usize = 1 << 10;
 
 /// Serves a LeaseKeepAlive stream. Responses are produced when the connection polls for them, so a
 /// renewal needs no task or queue.
-pub fn keep_alive(requests_in: RequestStream, needs_leader: bool) -> Body {
-    let core = Rc::clone(&requests_in.caller.core);
+pub fn keep_alive(requests: RequestStream, needs_leader: bool) -> Body {
+    let core = Rc::clone(&requests.caller.core);
     let leaderless = needs_leader.then(|| Box::pin(wait_until_leaderless(Rc::clone(&core))));
     let window = ExtraWindow::default();
-    let mut stream =
-        KeepAliveStream { core, requests: requests_in, leaderless, is_renewing: false, window };
+    let mut stream = KeepAliveStream { core, requests, leaderless, is_renewing: false, window };
+
     Body::from_stream(generate(async move |yielder| {
         loop {
             let (replies, end) = stream.next().await;
@@ -61,7 +61,8 @@ struct KeepAliveStream<L> {
     window: ExtraWindow,
 }
 
-/// It grows with the bytes that the stream has had, so a new or quiet stream gets none.
+/// The flow-control window that a stream gets in addition to its own. It grows with the bytes that
+/// the stream has received, so a new or quiet stream gets none.
 #[derive(Default)]
 struct ExtraWindow {
     size: usize,
@@ -69,11 +70,15 @@ struct ExtraWindow {
 }
 
 impl ExtraWindow {
-    /// Returns the bytes to release.
+    /// Counts bytes that were read. Returns the number of bytes to release to the client, if a step
+    /// is due.
     fn on_read(&mut self, bytes: usize) -> Option<usize> {
         self.size = (self.size + bytes).min(EXTRA_WINDOW_MAX);
         self.unused = self.unused.saturating_sub(bytes);
-        let more = Some(self.size - self.unused).filter(|more| *more >= EXTRA_WINDOW_STEP)?;
+        let more = self.size - self.unused;
+        if more < EXTRA_WINDOW_STEP {
+            return None;
+        }
         self.unused = self.size;
         Some(more)
     }
@@ -84,16 +89,17 @@ impl<L: Future<Output = ()>> KeepAliveStream<L> {
     /// arrive together share a turn. A client with many leases sends them all at once, and gives up
     /// on those without a response within seconds.
     async fn next(&mut self) -> (Vec<Bytes>, Option<Status>) {
-        let KeepAliveStream { core, requests: requests_in, leaderless, is_renewing, window } = self;
+        let KeepAliveStream { core, requests, leaderless, is_renewing, window } = self;
         let responses = async {
+            // Wait for one renewal, and take those that have arrived with it.
             let mut renewals = Vec::new();
             let mut end = None;
-            let mut next = Some(requests_in.next().await);
+            let mut next = Some(requests.next().await);
             while let Some(received) = next {
-                match received.map(|received| {
-                    received.and_then(validate_message::<pb::LeaseKeepAliveRequest>)
-                }) {
-                    Some(Ok(message)) => renewals.push((Rpc::from(&requests_in.caller), message)),
+                let validated = received
+                    .map(|message| message.and_then(validate_message::<pb::LeaseKeepAliveRequest>));
+                match validated {
+                    Some(Ok(message)) => renewals.push((Rpc::from(&requests.caller), message)),
                     Some(Err(status)) => {
                         core.grpc_metrics.borrow_mut().stream_failed(StreamFailure::LeaseReceive);
                         end = Some(status);
@@ -104,19 +110,21 @@ impl<L: Future<Output = ()>> KeepAliveStream<L> {
                         break;
                     }
                 }
-                next =
-                    if renewals.len() < RENEWALS_MAX.get() { requests_in.try_next() } else { None };
+                next = if renewals.len() < RENEWALS_MAX.get() { requests.try_next() } else { None };
             }
+
             *is_renewing = !renewals.is_empty();
             let bytes = renewals.iter().map(|(_, message)| FRAME_HEAD_BYTES + message.len()).sum();
             if let Some(more) = window.on_read(bytes) {
-                requests_in.release_ahead(more);
+                requests.release_ahead(more);
             }
-            let span = requests_in.span.as_ref();
+
+            let span = requests.span.as_ref();
             let renewed = renewals.into_iter().map(async |(rpc, message)| {
                 let _span = span.map(|span| span.operation(&message));
                 renew(&rpc, message).await
             });
+
             let mut replies = Vec::new();
             for reply in join_all(renewed).await {
                 match reply {
@@ -129,6 +137,7 @@ impl<L: Future<Output = ()>> KeepAliveStream<L> {
             }
             (replies, end)
         };
+
         let responses = match leaderless {
             None => responses.await,
             Some(leaderless) => runtime::select! {

@@ -16,7 +16,7 @@ use crate::admission::budget::Use;
 use crate::client_api::auth::Rpc;
 use crate::connections::reply::{Body, BodyPart, Status, frame_head, frame_lengths};
 use crate::event_loop::UnaryResponse;
-use crate::event_loop::chunked_reads::response_reader::{ResponseReader, Step};
+use crate::event_loop::large_reads::response_reader::{ResponseReader, Step};
 use crate::platform::runtime::sync::mpsc;
 use crate::platform::runtime::{self, task};
 
@@ -33,27 +33,30 @@ pub(crate) async fn range(rpc: &Rpc, message: Bytes) -> Result<Body, Status> {
     if request.limit < 0 {
         return range_as_one_chunk(rpc, encoded).await;
     }
+
     if !stream.is_serializable {
         rpc.call(Method::Barrier, Bytes::new()).await?;
     }
     rpc.call(Method::MayRead, encoded).await?;
+
     let core = Rc::clone(&rpc.core);
     let account = Arc::clone(&rpc.client_at(rpc.context.origin.address).account);
     let mut reader = ResponseReader::new(rpc.shared_node(), account);
+
     // An error before the first chunk fails the whole call, so no stream is opened until then.
     let first = core.check_read_result(next_chunk(&mut reader, &mut stream).await)?;
+
     let (sender, mut parts) = mpsc::channel(PARTS_MAX.get());
     task::spawn_local(async move {
-        // `send_chunks` also reports an error to the client.
-        let _ = core.check_read_result(
-            match send_chunks(reader, stream, sender, INLINE_CHUNKS.get()).await {
-                Ok(Some((reader, stream, sender))) => {
-                    runtime::run_on_helper(send_chunks(reader, stream, sender, usize::MAX)).await
-                }
-                done => done,
-            },
-        );
+        let mut result = send_chunks(reader, stream, sender, INLINE_CHUNKS.get()).await;
+        if let Ok(Some((reader, stream, sender))) = result {
+            result = runtime::run_on_helper(send_chunks(reader, stream, sender, usize::MAX)).await;
+        }
+
+        // `send_chunks` has already reported any error to the client.
+        let _ = core.check_read_result(result);
     });
+
     let rest = poll_fn(move |cx| parts.poll_recv(cx));
     Ok(Body::from_stream(iter(first.map(BodyPart::Message)).chain(rest)))
 }
@@ -66,23 +69,25 @@ async fn range_as_one_chunk(rpc: &Rpc, request: Bytes) -> Result<Body, Status> {
         encoding::encode_varint(len as u64, &mut field);
         [&frame_head(field.len() + len)[..], &field].concat()
     };
+
     match rpc.call_streamed(rpc.context.clone(), Method::Range, request).await? {
         UnaryResponse::Whole(range) => {
             let chunk = [&chunk_prefix(range.len())[..], &range].concat().into();
-            let chunk = rpc
-                .client_at(rpc.context.origin.address)
-                .account
-                .charge_buffer(Use::Responses, chunk);
+            let client = rpc.client_at(rpc.context.origin.address);
+            let chunk = client.account.charge_buffer(Use::Responses, chunk);
             Ok(Body::from_stream(iter([BodyPart::Message(chunk), BodyPart::End(Status::OK)])))
         }
-        UnaryResponse::Parts(mut parts) => Ok(Body::from_stream(
-            poll_fn(move |cx| parts.poll_part(cx)).map(move |part| match part {
+        UnaryResponse::Parts(mut parts) => {
+            // Only the length prefix is a `Message` part. It is replaced by that of the chunk.
+            let parts = poll_fn(move |cx| parts.poll_part(cx));
+            let wrapped = parts.map(move |part| match part {
                 BodyPart::Message(prefix) => {
                     BodyPart::Message(chunk_prefix(frame_lengths(&prefix).sum()).into())
                 }
                 part => part,
-            }),
-        )),
+            });
+            Ok(Body::from_stream(wrapped))
+        }
     }
 }
 
@@ -98,8 +103,12 @@ async fn send_chunks(
             next = next_chunk(&mut reader, &mut stream) => next,
             () = sender.closed() => return Ok(None),
         };
+
         let Ok(Some(chunk)) = next else {
-            let status = next.as_ref().map_or_else(|error| error.clone().into(), |_| Status::OK);
+            let status = match &next {
+                Ok(_) => Status::OK,
+                Err(error) => error.clone().into(),
+            };
             let _ = sender.send(BodyPart::End(status)).await;
             return next.map(|_| None);
         };

@@ -29,6 +29,7 @@ pub(crate) async fn snapshot(rpc: &Rpc) -> Result<Body, Status> {
     let began = Instant::now();
     let export = rpc.core.export(rpc.context.clone()).await?;
     let version = rpc.with_node(|node| node.storage_version()).unwrap_or_default();
+
     let (sender, parts) = mpsc::channel(PARTS_MAX.get());
     let core = Rc::clone(&rpc.core);
     task::spawn_local(async move {
@@ -47,6 +48,7 @@ pub(crate) async fn snapshot(rpc: &Rpc) -> Result<Body, Status> {
         core.disk_metrics.export.observe(began.elapsed());
         let _ = sender.send(BodyPart::End(status)).await;
     });
+
     Ok(Body::Stream(parts))
 }
 
@@ -59,6 +61,7 @@ async fn send_blobs(
     let hash = Context::new(&SHA256);
     let rest = BytesMut::new();
     let mut encoder = BlobEncoder { version, hash, rest, remaining_bytes: export.len() };
+
     while let Some(data) = export.read().await? {
         let frames;
         (frames, encoder) =
@@ -68,6 +71,7 @@ async fn send_blobs(
             let _ = parts.send(BodyPart::Message(frame)).await;
         }
     }
+
     let hash = Bytes::copy_from_slice(encoder.hash.clone().finish().as_ref());
     let _ = parts.send(BodyPart::Message(encoder.frame(hash))).await;
     Ok(())
@@ -90,6 +94,8 @@ impl BlobEncoder {
             while !bytes.is_empty() {
                 let len = self.remaining_bytes.min(BLOB_BYTES.get() as u64) as usize;
                 assert!(len > 0, "the database is longer than announced");
+
+                // A blob that spans several buffers is collected in `rest`.
                 let mut blob = bytes.split_to(bytes.len().min(len - self.rest.len()));
                 if blob.len() < len {
                     self.rest.extend_from_slice(&blob);
@@ -109,6 +115,7 @@ impl BlobEncoder {
         let remaining_bytes = self.remaining_bytes;
         let version = self.version.clone();
         let message = pb::SnapshotResponse { remaining_bytes, blob, version, ..Default::default() };
+
         let mut frame = Vec::with_capacity(FRAME_HEAD_BYTES + message.encoded_len());
         frame.extend_from_slice(&frame_head(message.encoded_len()));
         message.encode(&mut frame).expect("a vector grows");

@@ -22,16 +22,20 @@ use crate::telemetry::metrics::StreamFailure;
 /// Size of the slices in which a connection takes a large watch response: one HTTP/2 frame.
 const SLICE_BYTES: Knob<usize> = Knob::new(16 << 10, 30..=1_000);
 
+/// Serves a Watch stream. A task passes the client's requests to the node, and the returned body
+/// yields the node's responses.
 pub fn watch(mut requests_in: RequestStream, needs_leader: bool) -> Body {
     let Caller { core, by } = requests_in.caller.clone();
     let (mut requests, responses) = core.watch(requests_in.client(), by, requests_in.accepts_parts);
     let may_slice = requests_in.accepts_parts && !requests_in.needs_previews;
+
     if requests_in.needs_previews {
         requests.enable_previews();
     }
     if needs_leader {
         requests.require_leader();
     }
+
     task::spawn_local(async move {
         let result = runtime::select! {
             result = read_requests(&mut requests_in, &mut requests) => result,
@@ -41,13 +45,16 @@ pub fn watch(mut requests_in: RequestStream, needs_leader: bool) -> Body {
             requests.end(status);
         }
     });
-    match may_slice {
-        true => Body::from_stream(responses.flat_map(|part| stream::iter(slices(part)))),
-        false => Body::from_stream(responses),
+
+    if may_slice {
+        Body::from_stream(responses.flat_map(|part| stream::iter(slices(part))))
+    } else {
+        Body::from_stream(responses)
     }
 }
 
-/// Cuts a large part into slices, so that the next one is requested only when it is nearly sent.
+/// Cuts a large part into slices, so that the connection asks for the next part only when this part
+/// is nearly sent.
 fn slices(mut part: BodyPart) -> impl Iterator<Item = BodyPart> {
     let mut rest = match &mut part {
         BodyPart::Message(bytes) | BodyPart::Raw(bytes) if bytes.len() > SLICE_BYTES.get() => {
@@ -55,6 +62,7 @@ fn slices(mut part: BodyPart) -> impl Iterator<Item = BodyPart> {
         }
         _ => Bytes::new(),
     };
+
     iter::once(part).chain(iter::from_fn(move || {
         let len = rest.len().min(SLICE_BYTES.get());
         (len > 0).then(|| BodyPart::Raw(rest.split_to(len)))
@@ -68,11 +76,16 @@ async fn read_requests(
     requests: &mut WatchRequests,
 ) -> Result<(), Status> {
     while let Some(next) = requests_in.next().await {
-        let body = next.and_then(validate_message::<pb::WatchRequest>).inspect_err(|_| {
-            let metrics = &requests_in.caller.core.grpc_metrics;
-            metrics.borrow_mut().stream_failed(StreamFailure::WatchReceive);
-        })?;
-        // Boxed, so that an idle stream does not hold its state.
+        let body = match next.and_then(validate_message::<pb::WatchRequest>) {
+            Ok(body) => body,
+            Err(status) => {
+                let metrics = &requests_in.caller.core.grpc_metrics;
+                metrics.borrow_mut().stream_failed(StreamFailure::WatchReceive);
+                return Err(status);
+            }
+        };
+
+        // The future is boxed, so that an idle stream does not carry its size.
         Box::pin(submit(requests_in, requests, body)).await;
     }
     Ok(())
@@ -81,9 +94,12 @@ async fn read_requests(
 async fn submit(requests_in: &RequestStream, requests: &mut WatchRequests, body: Bytes) {
     let core = &requests_in.caller.core;
     let _span = requests_in.span.as_ref().map(|span| span.operation(&body));
+
     if creates_watch(&body) && !requests_in.client().account.admits_watcher() {
-        return requests.respond(|| watch_rejection(core, &Error::TooManyRequests)).await;
+        requests.respond(|| watch_rejection(core, &Error::TooManyRequests)).await;
+        return;
     }
+
     if let Credentials::Token(_) = requests_in.caller.by {
         // The node learns of a token later than the member that issued it, so this call waits
         // until it has caught up. If the token is invalid, the node rejects the watch request.
@@ -92,9 +108,11 @@ async fn submit(requests_in: &RequestStream, requests: &mut WatchRequests, body:
             && requests_in.has_expired()
             && creates_watch(&body)
         {
-            return requests.respond(|| watch_rejection(core, &error)).await;
+            requests.respond(|| watch_rejection(core, &error)).await;
+            return;
         }
     }
+
     requests.submit(body);
     requests.ready().await;
 }

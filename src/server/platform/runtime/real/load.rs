@@ -25,8 +25,10 @@ pub struct ThreadLoad {
     parked_ns: AtomicU64,
     /// When it last parked, in ns since `began`. 0 while it is running.
     parked_since: AtomicU64,
-    /// The time of the last measurement, and `parked_ns` at that time.
-    measured: [AtomicU64; 2],
+    /// The time of the last measurement, in ns since `began`.
+    measured_at: AtomicU64,
+    /// The value of `parked_ns` at that time, including a park that was in progress.
+    measured_parked_ns: AtomicU64,
     last_percent: AtomicU8,
 }
 
@@ -36,7 +38,8 @@ impl ThreadLoad {
             began: Instant::now(),
             parked_ns: AtomicU64::new(0),
             parked_since: AtomicU64::new(0),
-            measured: Default::default(),
+            measured_at: AtomicU64::new(0),
+            measured_parked_ns: AtomicU64::new(0),
             last_percent: AtomicU8::new(0),
         })
     }
@@ -67,9 +70,13 @@ impl ThreadLoad {
         let since = self.parked_since.load(Ordering::Relaxed);
         let parked_now = if since > 0 { now.saturating_sub(since) } else { 0 };
         let parked = self.parked_ns.load(Ordering::Relaxed) + parked_now;
-        let time = now.saturating_sub(self.measured[0].swap(now, Ordering::Relaxed)).max(1);
-        let parked = parked.saturating_sub(self.measured[1].swap(parked, Ordering::Relaxed));
-        let percent = 100 - (parked.min(time) * 100 / time) as u8;
+
+        let previous_at = self.measured_at.swap(now, Ordering::Relaxed);
+        let previous_parked = self.measured_parked_ns.swap(parked, Ordering::Relaxed);
+        let interval = now.saturating_sub(previous_at).max(1);
+        let parked_in_interval = parked.saturating_sub(previous_parked).min(interval);
+
+        let percent = 100 - (parked_in_interval * 100 / interval) as u8;
         self.last_percent.store(percent, Ordering::Relaxed);
         percent
     }
@@ -82,10 +89,12 @@ impl ThreadLoad {
 
 /// A runtime for one thread that measures its load.
 pub fn runtime(load: &Arc<ThreadLoad>) -> std::io::Result<Runtime> {
-    let rests = Arc::clone(load);
-    let works = Arc::clone(load);
+    let parking = Arc::clone(load);
+    let unparking = Arc::clone(load);
     let mut builder = Builder::new_current_thread();
-    builder.on_thread_park(move || rests.on_park()).on_thread_unpark(move || works.on_unpark());
+    builder
+        .on_thread_park(move || parking.on_park())
+        .on_thread_unpark(move || unparking.on_unpark());
     builder.enable_all().build()
 }
 

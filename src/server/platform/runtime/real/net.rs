@@ -53,6 +53,7 @@ impl Listener {
         remove(Path::new(path)).map_err(|source| {
             io::Error::other(SocketFileError::Remove { path: path.to_owned(), source })
         })?;
+
         let listener = UnixListener::bind(path).map_err(|source| {
             io::Error::other(SocketFileError::Bind { path: path.to_owned(), source })
         })?;
@@ -100,6 +101,7 @@ enum SocketFileError {
 fn error_message(error: &io::Error) -> String {
     let text = error.to_string();
     let text = text.split_once(" (os error").map_or(text.as_str(), |(text, _)| text);
+
     let mut chars = text.chars();
     let first = chars.next().map(|first| first.to_ascii_lowercase());
     first.into_iter().chain(chars).collect()

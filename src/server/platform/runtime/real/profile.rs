@@ -44,6 +44,7 @@ impl Sampling {
             pprof::Error::Running => ProfileError::InUse,
             error => ProfileError::Profiler(error),
         })?;
+
         Ok(Sampling { guard, began: SystemTime::now() })
     }
 
@@ -52,25 +53,27 @@ impl Sampling {
     /// # Errors
     /// The samples cannot be read.
     pub(crate) async fn into_file(self) -> Result<Vec<u8>, ProfileError> {
-        let seen = self.guard.report().build_unresolved().map_err(ProfileError::Profiler)?;
+        let report = self.guard.report().build_unresolved().map_err(ProfileError::Profiler)?;
         let began = self.began;
         drop(self.guard);
+
         // Symbolization reads the symbols of the whole program, so it must not run on the thread
         // that serves clients.
-        let named = tokio::task::spawn_blocking(move || encode(seen, began));
-        named.await.map_err(ProfileError::Symbols)
+        let encoded = tokio::task::spawn_blocking(move || encode(report, began));
+        encoded.await.map_err(ProfileError::Symbols)
     }
 }
 
-fn encode(seen: UnresolvedReport, began: SystemTime) -> Vec<u8> {
+fn encode(report: UnresolvedReport, began: SystemTime) -> Vec<u8> {
     let mut file = ProfileFile::new(&[("samples", "count"), ("cpu", "nanoseconds")]);
     file.set_timing(began, PERIOD_NANOS);
-    for (stack, times) in seen.data {
+
+    for (stack, count) in report.data {
         let stack = Frames::from(stack);
-        let times = i64::try_from(times).unwrap_or(i64::MAX);
+        let count = i64::try_from(count).unwrap_or(i64::MAX);
         let locations: Vec<Vec<Frame>> =
             stack.frames.iter().map(|location| location.iter().map(frame).collect()).collect();
-        let values = vec![times, times.saturating_mul(PERIOD_NANOS)];
+        let values = vec![count, count.saturating_mul(PERIOD_NANOS)];
         file.sample(&locations, values, Some(&stack.thread_name_or_id()));
     }
     file.encode()
@@ -120,23 +123,31 @@ mod tests {
             drop(Sampling::begin().expect("the first is done"));
             profile
         });
+
         let profile = Profile::decode(&taken.expect("a runtime")[..]).expect("a profile");
         let text = |number: i64| &profile.strings[number as usize];
         assert_eq!(text(0), "");
-        let kinds: Vec<_> =
-            profile.sample_types.iter().map(|t| (text(t.kind), text(t.unit))).collect();
+        let kinds: Vec<_> = profile
+            .sample_types
+            .iter()
+            .map(|sample_type| (text(sample_type.kind), text(sample_type.unit)))
+            .collect();
         assert_eq!(format!("{kinds:?}"), r#"[("samples", "count"), ("cpu", "nanoseconds")]"#);
+
         let values = profile.samples.iter().map(|sample| sample.values[1]).sum::<i64>();
         assert!(values >= 100_000_000, "{values} ns seen of half a second");
         let is_here = |line: &Line| {
-            let function = profile.functions.iter().find(|f| f.id == line.function);
+            let function = profile.functions.iter().find(|function| function.id == line.function);
             let name = text(function.expect("a function that is listed").name);
             // The loop is the innermost function, apart from the clock that it reads.
             name.contains("busy_loop") || name.contains("cpu_profile_names_hot")
         };
+
         let named = profile.samples.iter().filter(|sample| {
-            let of = |id: &u64| profile.locations.iter().find(|l| l.id == *id).expect("listed");
-            sample.locations.iter().flat_map(|id| &of(id).lines).any(is_here)
+            let location_of = |id: &u64| {
+                profile.locations.iter().find(|location| location.id == *id).expect("listed")
+            };
+            sample.locations.iter().flat_map(|id| &location_of(id).lines).any(is_here)
         });
         assert!(named.count() > 0, "{profile:?}");
     }

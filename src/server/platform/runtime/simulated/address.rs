@@ -23,8 +23,10 @@ pub(super) async fn lookup(target: &str) -> io::Result<SocketAddr> {
     if let Ok(address) = target.parse() {
         return Ok(address);
     }
+
     let parts = target.rsplit_once(':').and_then(|(name, port)| Some((name, port.parse().ok()?)));
     let ((name, port), from) = parts.zip(current_host()).ok_or(io::ErrorKind::InvalidInput)?;
+
     let (delay, host) = with_world(|world| world.fate.resolve(from, name));
     madsim::time::sleep(delay).await;
     let host = host.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "no such host"))?;

@@ -69,13 +69,14 @@ impl Connection {
         if let Segment::Data(data) = &segment
             && (side, self.directions[0].sent) == (0, 0)
         {
-            let asks = |path: &[u8]| data.starts_with(path);
+            let requests = |path: &[u8]| data.starts_with(path);
             self.stream_kind = match () {
-                () if asks(b"GET /raft/stream/msgapp/") => Some(RaftStreamKind::Appends),
-                () if asks(b"GET /raft/stream/message/") => Some(RaftStreamKind::Messages),
+                () if requests(b"GET /raft/stream/msgapp/") => Some(RaftStreamKind::Appends),
+                () if requests(b"GET /raft/stream/message/") => Some(RaftStreamKind::Messages),
                 () => None,
             };
         }
+
         self.directions[side].push(is_cut, env, segment);
     }
 
@@ -94,6 +95,7 @@ impl Connection {
         if !is_head && stream_kind.is_none() {
             return false;
         }
+
         let direction = &mut self.directions[side];
         direction.first_corrupt.get_or_insert(direction.sent);
         let (first, rest) = corruption.apply(stream_kind, data);
@@ -123,10 +125,12 @@ impl Direction {
     }
 
     fn push(&mut self, is_cut: bool, env: &mut dyn Environment, segment: Segment) {
+        // A segment that follows a held segment is held too, so that the order is kept.
         let is_held = is_cut
             || self.is_silent
             || self.segments.back().is_some_and(|(arrival, _)| arrival.is_none());
         let arrival = (!is_held).then(|| now() + env.link_delay(self.from, self.to));
+
         let mut transmission = Duration::ZERO;
         if let Segment::Data(data) = &segment {
             self.bytes += data.len();
@@ -136,6 +140,7 @@ impl Direction {
                 transmission = Duration::from_micros(data.len() as u64 * 1_000_000 / rate.max(1));
             }
         }
+
         let arrival = arrival.map(|arrival| arrival.max(self.last_arrival) + transmission);
         self.last_arrival = arrival.unwrap_or(self.last_arrival);
         self.segments.push_back((arrival, segment));

@@ -55,6 +55,7 @@ impl Corruption {
                 return (chunk(&self.message(stream_kind)), Bytes::copy_from_slice(data));
             }
         };
+
         let mut noise = vec![0xff; data.len()];
         let mut state = draw;
         for byte in noise.iter_mut().skip(8) {

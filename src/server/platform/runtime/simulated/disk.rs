@@ -38,10 +38,11 @@ pub const MIRROR: Option<norn_flight::MirrorFn> = Some(|to| {
     norn_files::copy_to_dir(&super::disk_of(current_host().expect("disks belong to machines")), to)
 });
 
-/// One in so many reads misses the page cache. Each start of a member draws one. 0: none.
+/// The choices for how often a read misses the page cache: one read in this many, or none for 0.
+/// Each start of a member draws one of them.
 const PAGE_CACHE_MISSES: [u64; 4] = [0, 0, 1, 5];
 
-/// Batch ids from this one on are not the node's.
+/// Batch IDs from this value on belong to foreign batches, which are not the node's.
 const FIRST_FOREIGN_BATCH_ID: u64 = 1 << 60;
 
 type CompletionSenders = BTreeMap<u64, oneshot::Sender<Result<(), DiskError>>>;
@@ -80,6 +81,7 @@ impl Disk {
         let inner = with_world(|world| world.machines[host].disk.clone());
         inner.defer(true);
         inner.miss_page_cache(PAGE_CACHE_MISSES[super::seed() as usize % PAGE_CACHE_MISSES.len()]);
+
         let disk = Disk {
             host,
             inner,
@@ -89,6 +91,7 @@ impl Disk {
             foreign: Rc::default(),
             next_foreign: Rc::new(Cell::new(FIRST_FOREIGN_BATCH_ID)),
         };
+
         OPEN.with_borrow_mut(|open| open.insert(host, disk.clone()));
         Ok(disk)
     }
@@ -107,6 +110,7 @@ impl Disk {
         if self.is_busy[queue as usize].replace(true) {
             return;
         }
+
         let disk = self.clone();
         madsim::task::spawn_local(async move {
             while disk.inner.waiting(queue) > 0 {
@@ -124,6 +128,7 @@ impl Disk {
         let number = self.next_foreign.replace(self.next_foreign.get() + 1);
         let (done, waiting) = oneshot::channel();
         self.foreign.borrow_mut().insert(number, done);
+
         let batch = DiskBatch { id: BatchId(number), queue: DiskQueue::Bulk, ops };
         norn_storage::Disk::submit(&mut self.clone(), batch);
         async { waiting.await.map_err(io::Error::other)?.map_err(io::Error::other) }
@@ -158,6 +163,7 @@ impl norn_storage::Disk for Disk {
                 self.complete_foreign(done);
             }
         }
+
         self.inner.execute(op)
     }
 
@@ -178,7 +184,7 @@ impl norn_storage::Disk for Disk {
     }
 }
 
-// The operations of a scrub, as in `machine::disk::scrub`. A simulated disk has no page cache to
+// The operations of a scrub, as in `platform::disk::scrub`. A simulated disk has no page cache to
 // bypass, and no threads.
 
 #[allow(clippy::unused_async)]
@@ -244,6 +250,7 @@ impl SnapshotReceiver {
         let temporary =
             name.parent().join(&format!("{TEMPORARY_PREFIX}{}-{number:x}", name.base()));
         drop(disk.submit_foreign(vec![DiskOp::Create { file: temporary.clone() }]));
+
         // A task removes the file: destructors also run when a process is killed, and tasks do not.
         let (removal, is_wanted) = oneshot::channel();
         let remover = disk.clone();
@@ -253,6 +260,7 @@ impl SnapshotReceiver {
                 drop(remover.submit_foreign(vec![DiskOp::Remove { file }]));
             }
         });
+
         let target = name.clone();
         let removal = Some(removal);
         let file = SimulatedFile { disk, temporary, target, written: 0, removal };

@@ -84,6 +84,7 @@ impl Net {
                 if !is_held || direction.is_silent {
                     continue;
                 }
+
                 let delay = env.resend_delay() + env.link_delay(direction.from, direction.to);
                 let arrival = (now() + delay).max(direction.last_arrival);
                 direction.last_arrival = arrival;
@@ -141,6 +142,7 @@ impl Net {
                 }
             }
         }
+
         self.listening.retain(|address, _| host_at(*address) != Some(host));
     }
 
@@ -148,6 +150,7 @@ impl Net {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let link = (connection.directions[side].from, connection.directions[side].to);
         let is_cut = self.cut.contains(&link);
+
         if let Segment::Data(data) = &segment
             && let Some(corruption) = self.pending_corruption.get(&link)
             && connection.push_corrupted(side, is_cut, env, *corruption, data)
@@ -155,6 +158,7 @@ impl Net {
             self.pending_corruption.remove(&link);
             return env.spoilt(link.0, link.1);
         }
+
         connection.push(side, is_cut, env, segment);
     }
 
@@ -164,19 +168,21 @@ impl Net {
         if connection.sides[side] != Side::Open {
             return;
         }
+
         connection.sides[side] = Side::Closed;
-        let left = connection.directions[1 - side].bytes > 0;
+        let has_unread = connection.directions[1 - side].bytes > 0;
         let is_over = connection.sides[1 - side] != Side::Open;
         if is_over {
             self.connections.remove(&id);
         } else {
-            self.send(id, side, env, if left { Segment::Reset } else { Segment::End });
+            self.send(id, side, env, if has_unread { Segment::Reset } else { Segment::End });
         }
     }
 
     fn open(&mut self, from: (Host, SocketAddr), to: SocketAddr) -> Option<u64> {
         let listening = self.listening.get_mut(&to)?;
         let host = host_at(to)?;
+
         self.opened += 1;
         self.connections.insert(self.opened, Connection::new(from.0, host));
         listening.backlog.push_back((self.opened, from.1));
@@ -210,6 +216,7 @@ impl Listener {
         let host = current_host().ok_or(ErrorKind::AddrNotAvailable)?;
         let address = SocketAddr::new(self::address(host), wanted.port());
         let node = madsim::plugin::node();
+
         with_world(|world| {
             if world.net.listening.contains_key(&address) {
                 return Err(ErrorKind::AddrInUse.into());
@@ -238,7 +245,7 @@ impl Listener {
         poll_fn(|cx| {
             with_world(|world| {
                 let listening = world.net.listening.get_mut(&self.address);
-                let Some(listening) = listening.filter(|l| l.node == self.node) else {
+                let Some(listening) = listening.filter(|queue| queue.node == self.node) else {
                     return Poll::Ready(Err(ErrorKind::NotConnected.into()));
                 };
                 if let Some((id, _)) = listening.backlog.pop_front() {
@@ -256,7 +263,7 @@ impl Drop for Listener {
     fn drop(&mut self) {
         with_world_if_any(|world| {
             let listening = &mut world.net.listening;
-            if listening.get(&self.address).is_some_and(|l| l.node == self.node)
+            if listening.get(&self.address).is_some_and(|queue| queue.node == self.node)
                 && let Some(listening) = listening.remove(&self.address)
             {
                 for (id, _) in listening.backlog {
@@ -291,28 +298,31 @@ impl Stream {
     pub async fn connect(target: &str) -> io::Result<Stream> {
         let to = lookup(target).await?;
         let host = host_at(to).ok_or(ErrorKind::HostUnreachable)?;
-        let own = current_host().unwrap_or(SIMULATOR_HOST);
-        let from = SocketAddr::new(address(own.min(1 << 16)), 0);
-        let trip = |a, b| with_world(|world| world.fate.link_delay(a, b));
+        let own_host = current_host().unwrap_or(SIMULATOR_HOST);
+        let from = SocketAddr::new(address(own_host.min(1 << 16)), 0);
+        let link_delay = |a, b| with_world(|world| world.fate.link_delay(a, b));
+
         loop {
-            madsim::time::sleep(trip(own, host)).await;
+            madsim::time::sleep(link_delay(own_host, host)).await;
+            // `None` means no response, and `Some(None)` that the connection is refused.
             let reached = with_world(|world| {
-                if world.net.rejecting.contains(&(own, host)) {
+                if world.net.rejecting.contains(&(own_host, host)) {
                     return Some(None);
                 }
-                let is_connected = !world.net.is_cut(own, host) && !world.net.is_cut(host, own);
-                let is_powered = world.machines.get(host).is_some_and(|m| m.is_powered);
-                (is_connected && is_powered).then(|| world.net.open((own, from), to))
+                let is_connected =
+                    !world.net.is_cut(own_host, host) && !world.net.is_cut(host, own_host);
+                let is_powered = world.machines.get(host).is_some_and(|machine| machine.is_powered);
+                (is_connected && is_powered).then(|| world.net.open((own_host, from), to))
             });
             match reached {
                 None => madsim::time::sleep(CONNECT_RETRY).await,
                 Some(None) => {
-                    madsim::time::sleep(trip(host, own)).await;
+                    madsim::time::sleep(link_delay(host, own_host)).await;
                     return Err(ErrorKind::ConnectionRefused.into());
                 }
                 Some(Some(id)) => {
                     let stream = Stream::new(id, 0);
-                    madsim::time::sleep(trip(host, own)).await;
+                    madsim::time::sleep(link_delay(host, own_host)).await;
                     return Ok(stream);
                 }
             }
@@ -446,34 +456,38 @@ impl Net {
         let Some(connection) = self.connections.get_mut(&id) else {
             return Err(ErrorKind::BrokenPipe.into());
         };
+
         let was_reset = connection.directions[1 - side].segments.iter().any(|(at, segment)| {
             matches!(segment, Segment::Reset) && at.is_some_and(|at| at <= now())
         });
         if was_reset {
             return Err(ErrorKind::BrokenPipe.into());
         }
+
         let other = connection.sides[1 - side];
-        let own = connection.directions[side].from;
-        let there = connection.directions[side].to;
+        let own_host = connection.directions[side].from;
+        let peer_host = connection.directions[side].to;
         let sends_reset = match other {
             Side::Open => {
-                let small = env.link_buffer(own, there);
+                let small_buffer = env.link_buffer(own_host, peer_host);
                 let unread = connection.directions[side].bytes;
                 // As in Linux, a writer waits until a third of its buffer is free. Otherwise writes
                 // get ever shorter, until TLS records are mostly overhead.
-                if unread >= small.map_or(WINDOW_BYTES, |bytes| bytes - bytes / 3) {
+                if unread >= small_buffer.map_or(WINDOW_BYTES, |bytes| bytes - bytes / 3) {
                     return Ok(None);
                 }
-                let data = small.map_or(data, |bytes| &data[..data.len().min(bytes - unread)]);
+                let data =
+                    small_buffer.map_or(data, |bytes| &data[..data.len().min(bytes - unread)]);
                 self.send(id, side, env, Segment::Data(Bytes::copy_from_slice(data)));
                 return Ok(Some(data.len()));
             }
             Side::Closed => true,
-            Side::Lost => is_powered(there),
+            Side::Lost => is_powered(peer_host),
         };
+
         // If the link to the other machine is cut, that machine never learns of this data, unless
         // more is sent later.
-        if sends_reset && !self.is_cut(own, there) {
+        if sends_reset && !self.is_cut(own_host, peer_host) {
             self.send(id, 1 - side, env, Segment::Reset);
         }
         Ok(Some(data.len()))
@@ -513,9 +527,11 @@ impl AsyncWrite for Stream {
         if data.is_empty() {
             return Poll::Ready(Ok(0));
         }
+
         with_world(|world| {
             let machines = &world.machines;
-            let is_powered = |host: Host| machines.get(host).is_some_and(|m| m.is_powered);
+            let is_powered =
+                |host: Host| machines.get(host).is_some_and(|machine| machine.is_powered);
             let env = world.fate.as_mut();
             match world.net.write(self.id, self.side, env, is_powered, data) {
                 Ok(Some(count)) => Poll::Ready(Ok(count)),

@@ -63,8 +63,8 @@ impl Sub for Instant {
 }
 
 /// A timer on true time that is not re-armed while it is still armed. madsim's own timer adds an
-/// entry on every poll, and each entry keeps its task's memory until it fires, so one call's
-/// deadline kept 30 kB for seconds.
+/// entry on every poll, and each entry keeps its task's memory until it fires. One call's deadline
+/// would thus keep 30 kB for seconds.
 #[derive(Debug, Default)]
 pub(super) struct WakeTimer(Option<(Duration, Arc<WakerSlot>)>);
 
@@ -93,14 +93,17 @@ impl WakeTimer {
             slot.put(Some(cx.waker().clone()));
             return;
         }
+
         self.cancel();
         let slot = Arc::new(WakerSlot(Mutex::new(Some(cx.waker().clone()))));
         let time = TimeHandle::current();
         let left = when.saturating_sub(now());
         let mut sleep = time.sleep(left);
+
         // This poll puts the entry into the queue of timers. Its result does not matter.
         let _ =
             Pin::new(&mut sleep).poll(&mut Context::from_waker(&Waker::from(Arc::clone(&slot))));
+
         let at = now() + left.max(Duration::from_millis(1));
         self.0 = Some((at, slot));
     }

@@ -1,4 +1,4 @@
-//! Unary calls of tasks that take a long response in parts instead of as a whole.
+//! Unary calls of tasks that take a large response in parts instead of as a whole.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -11,12 +11,12 @@ use crate::connections::reply::{Body, BodyPart};
 use crate::event_loop::{CallContext, Core};
 use crate::platform::runtime::sync::mpsc;
 
-/// The calls in flight, each with its long response once that has begun.
+/// The calls in flight. Each has the receiver of its large response once that response has begun.
 #[derive(Default)]
 pub(super) struct StreamedCalls(RefCell<BTreeMap<CallId, Option<mpsc::Receiver<BodyPart>>>>);
 
 impl StreamedCalls {
-    /// Begins a long response, if the caller takes it in parts. The call must then be completed.
+    /// Begins a large response, if the caller takes it in parts. The call must then be completed.
     pub(super) fn begin(&self, call_id: CallId, capacity: usize) -> Option<mpsc::Sender<BodyPart>> {
         let mut calls = self.0.borrow_mut();
         let response = calls.get_mut(&call_id)?;
@@ -51,29 +51,32 @@ impl Drop for Registration<'_> {
 }
 
 impl Core {
-    /// Like [`call_in`](Self::call_in), but a long response is read only as it is consumed.
+    /// Like [`call_in`](Self::call_in), but a large response is read only as it is consumed.
     pub(crate) async fn call_streamed(
         &self,
         context: CallContext,
         method: Method,
         body: Bytes,
     ) -> Result<UnaryResponse, Error> {
-        let call = Registration { calls: &self.chunked_reads.streamed, call_id: Cell::new(None) };
+        let call = Registration { calls: &self.large_reads.streamed, call_id: Cell::new(None) };
         let register = |call_id| {
             call.call_id.set(Some(call_id));
             call.calls.0.borrow_mut().insert(call_id, None);
         };
         let response = self.call_in(context, method, body, register).await?;
         let Some(mut parts) = call.remove() else { return Ok(UnaryResponse::Whole(response)) };
+
         let mut is_first = true;
-        Ok(UnaryResponse::Parts(Body::from_stream(stream::poll_fn(move |cx| {
+        let parts = stream::poll_fn(move |cx| {
             parts.poll_recv(cx).map(|part| match part {
                 // Metrics count a message by the part that has its length prefix.
-                Some(BodyPart::Raw(prefix)) if std::mem::take(&mut is_first) => {
+                Some(BodyPart::Raw(prefix)) if is_first => {
+                    is_first = false;
                     Some(BodyPart::Message(prefix))
                 }
                 part => part,
             })
-        }))))
+        });
+        Ok(UnaryResponse::Parts(Body::from_stream(parts)))
     }
 }

@@ -1,6 +1,7 @@
-//! Responses that a turn has left unread: see [`ChunkedRange`]. Each waits until its connection has
-//! memory. A short one is then read on this thread. Helper threads read a long one in chunks, no
-//! faster than the client consumes them. Connections take turns in both.
+//! Reads the responses that a turn has left unread: see [`LargeRange`]. Each response waits until
+//! its connection has memory. A short response is then read on this thread. Helper threads read a
+//! large response in chunks, no faster than the client consumes them. Connections take turns in both
+//! cases.
 
 pub(crate) mod response_reader;
 pub(super) mod streamed_calls;
@@ -10,7 +11,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use norn_node::{CallId, ChunkedRange, Code, Error, Method, NodeInput, RangeStep};
+use norn_node::{CallId, Code, Error, LargeRange, Method, NodeInput, RangeStep};
 
 use self::response_reader::{PrefetchBackoff, ResponseReader, Step};
 use self::streamed_calls::StreamedCalls;
@@ -27,22 +28,24 @@ use crate::platform::runtime::{self, run_on_helper, task, time};
 use crate::telemetry::metrics::RequestInfo;
 use crate::telemetry::slow_log::ResponseStats;
 
-/// The reader limits the chunks that are queued for the connection, so their channel need not.
+/// The capacity of a response's channel. It is never reached, because [`ResponseReader`] limits the
+/// chunks that are queued for the connection.
 const QUEUED_CHUNKS_MAX: usize = 1 << 24;
-/// Estimated memory of a response that waits, and of the tasks and the channel of a long one.
+/// Estimated memory of a response that waits.
 const WAITING_BYTES: usize = 2 << 10;
+/// Estimated memory of the tasks and the channel of a large response.
 const RUNNING_BYTES: usize = 5 << 10;
 
-pub(super) struct ChunkedReads {
+pub(super) struct LargeReads {
     running: Cell<usize>,
     /// Lets one short response be read between two passes over the connections.
     at_once: Semaphore,
     streamed: StreamedCalls,
 }
 
-impl Default for ChunkedReads {
-    fn default() -> ChunkedReads {
-        ChunkedReads {
+impl Default for LargeReads {
+    fn default() -> LargeReads {
+        LargeReads {
             running: Cell::new(0),
             at_once: Semaphore::new(1),
             streamed: StreamedCalls::default(),
@@ -50,7 +53,7 @@ impl Default for ChunkedReads {
     }
 }
 
-impl ChunkedReads {
+impl LargeReads {
     pub(super) fn are_running(&self) -> bool {
         self.running.get() > 0
     }
@@ -62,7 +65,7 @@ pub(super) struct UnreadResponse {
     pub(super) waiter: Waiter,
     pub(super) client: Rc<Client>,
     pub(super) info: RequestInfo,
-    pub(super) range: ChunkedRange,
+    pub(super) range: LargeRange,
 }
 
 /// Counts a response as running until dropped.
@@ -70,16 +73,17 @@ struct RunningGuard(Rc<Core>);
 
 impl Drop for RunningGuard {
     fn drop(&mut self) {
-        let running = &self.0.chunked_reads.running;
+        let running = &self.0.large_reads.running;
         running.set(running.get() - 1);
     }
 }
 
 /// Reads a response and sends it to its waiter.
 pub(super) fn spawn(core: &Rc<Core>, unread: UnreadResponse) {
-    let running = &core.chunked_reads.running;
+    let running = &core.large_reads.running;
     running.set(running.get() + 1);
     let running = RunningGuard(Rc::clone(core));
+
     task::spawn_local(async move {
         let core = &running.0;
         let account = Arc::clone(&unread.client.account);
@@ -90,7 +94,8 @@ pub(super) fn spawn(core: &Rc<Core>, unread: UnreadResponse) {
     });
 }
 
-/// Tells the account when a compaction waits for a response. It never returns.
+/// Tells the account when a compaction waits for the response that reads `revision`. This function
+/// never returns.
 async fn watch_for_compaction(core: &Core, account: &Account, revision: i64) {
     while core.with_node(|node| node.store().compacted()) <= revision {
         time::sleep(CHECK_INTERVAL).await;
@@ -99,28 +104,42 @@ async fn watch_for_compaction(core: &Core, account: &Account, revision: i64) {
     std::future::pending::<()>().await;
 }
 
+/// What a response becomes once its connection has memory.
+enum Admitted {
+    /// The response was short and has been read, or reading it has failed.
+    Short(Result<Bytes, Error>),
+    /// The response must be read in chunks.
+    Long,
+}
+
 async fn read(core: &Rc<Core>, mut unread: UnreadResponse) {
     let UnreadResponse { waiter, client, range, .. } = &mut unread;
     let mut overhead = client.account.charge(Use::Streams, WAITING_BYTES);
+
+    // The memory for sorting stays reserved until the whole response is sent.
     let mut _sort_memory = None;
     let admit = async {
-        let response = read_if_short(core, client, range).await.transpose();
-        if response.is_none()
-            && let bytes @ 1.. = core.with_node(|node| range.sort_bytes(node))
-        {
+        if let Some(result) = read_if_short(core, client, range).await.transpose() {
+            return Admitted::Short(result);
+        }
+
+        let bytes = core.with_node(|node| range.sort_bytes(node));
+        if bytes > 0 {
             _sort_memory = Some(Arc::clone(&client.account).reserve(Use::Sorts, bytes).await);
         }
-        response
+        Admitted::Long
     };
+
     let admitted = runtime::select! {
         admitted = admit => Some(admitted),
         () = waiter.cancelled() => None,
     };
+
     match admitted {
-        Some(Some(result)) => {
+        Some(Admitted::Short(result)) => {
             finish(core, unread.waiter, &unread.info, core.check_read_result(result));
         }
-        Some(None) => {
+        Some(Admitted::Long) => {
             overhead.resize(RUNNING_BYTES);
             Box::pin(read_long(core, unread)).await;
         }
@@ -133,33 +152,38 @@ async fn read(core: &Rc<Core>, mut unread: UnreadResponse) {
     }
 }
 
-/// Reads the whole response once the connection has memory, unless it is long.
+/// Reads the whole response once the connection has memory. Returns `None` if the response is long.
 async fn read_if_short(
     core: &Core,
     client: &Client,
-    range: &mut ChunkedRange,
+    range: &mut LargeRange,
 ) -> Result<Option<Bytes>, Error> {
     let mut backoff = PrefetchBackoff::default();
     loop {
         let turn = client.account.turn(Use::Responses).await;
         let reserved = turn.reserve(READ_BYTES.get()).await;
-        let permits = (turn, reserved, core.chunked_reads.at_once.acquire().await);
-        // While others wait for the permit, the connections and the node run in between.
+        let permits = (turn, reserved, core.large_reads.at_once.acquire().await);
+        // While other responses wait for the permit, the connections and the node get to run.
         task::yield_now().await;
+
         let response = core.with_node(|node| range.try_read_all(node, READ_BYTES.get()))?;
         if !range.would_block() {
             client.charge_bytes(response.as_ref().map_or(0, Bytes::len));
             return Ok(response);
         }
+
+        // The read has missed the page cache. Other responses may go ahead during the prefetch.
         drop(permits);
-        backoff.wait(&core.event_loop.node).await;
+        backoff.wait(core.event_loop.node()).await;
     }
 }
 
+/// Records a response that was read as a whole, and sends it to its waiter.
 fn finish(core: &Core, waiter: Waiter, info: &RequestInfo, response: Result<Bytes, Error>) {
     let stats = response.as_ref().ok().map(|bytes| ResponseStats::of(info.method(), bytes));
     core.slow_log.log_request(info, stats);
     core.count_response(info, stats);
+
     match waiter {
         Waiter::Client(responder) => {
             responder.finish(&core.grpc_metrics, response.map_err(Status::from));
@@ -169,49 +193,60 @@ fn finish(core: &Core, waiter: Waiter, info: &RequestInfo, response: Result<Byte
     }
 }
 
-async fn read_long(
-    core: &Rc<Core>,
-    UnreadResponse { call_id, waiter, client, info, range }: UnreadResponse,
-) {
-    let reader =
-        ResponseReader::new(Arc::clone(&core.event_loop.node), Arc::clone(&client.account));
+/// Reads a large response in chunks on a helper thread, and sends it to its waiter.
+async fn read_long(core: &Rc<Core>, unread: UnreadResponse) {
+    let UnreadResponse { call_id, waiter, client, info, range } = unread;
     let account = Arc::clone(&client.account);
+    let reader = ResponseReader::new(core.shared_node(), Arc::clone(&account));
     let method = info.method();
-    let UnaryResponder { respond, call } = match waiter {
-        Waiter::Client(responder) => responder,
-        Waiter::Task(mut waiter) => {
-            if let Some(parts) = core.chunked_reads.streamed.begin(call_id, QUEUED_CHUNKS_MAX) {
-                // The caller takes the parts when its call completes, and records their metrics.
-                drop(waiter.send(Ok(Bytes::new())));
-                let (stats, end) =
-                    run_on_helper(stream_response(reader, (account, method), range, parts)).await;
-                let end = end.map(|end| core.check_read_result(end));
-                return core
-                    .slow_log
-                    .log_request(&info, stats.filter(|_| matches!(end, Some(Ok(())))));
+
+    match waiter {
+        Waiter::Client(UnaryResponder { respond, call }) => {
+            let (sender, parts) = mpsc::channel(QUEUED_CHUNKS_MAX);
+            let body = core.count_chunked_response(&info, Body::Stream(parts));
+            task::spawn_local(http2_stream::send(respond, grpc_response(body)));
+            let streamed =
+                run_on_helper(stream_response(reader, account, method, range, sender)).await;
+
+            core.slow_log.log_request(&info, streamed.stats_if_complete());
+            if let Some(stats) = streamed.stats {
+                core.grpc_metrics.borrow_mut().record_sent(call.route, stats.bytes);
             }
+            let code = match streamed.result {
+                Some(result) => match core.check_read_result(result) {
+                    Ok(()) => 0,
+                    Err(error) => error.code() as u8,
+                },
+                None => Code::Canceled as u8,
+            };
+            core.grpc_metrics.borrow_mut().record_handled(call, code);
+        }
+        Waiter::Task(mut waiter) => {
+            if let Some(parts) = core.large_reads.streamed.begin(call_id, QUEUED_CHUNKS_MAX) {
+                // The caller takes the parts when its call completes, and records their metrics.
+                let _ = waiter.send(Ok(Bytes::new()));
+                let streamed =
+                    run_on_helper(stream_response(reader, account, method, range, parts)).await;
+
+                let stats = streamed.stats_if_complete();
+                if let Some(result) = streamed.result {
+                    // The caller has got the error as the last part.
+                    let _ = core.check_read_result(result);
+                }
+                core.slow_log.log_request(&info, stats);
+                return;
+            }
+
             let response = runtime::select! {
                 response = run_on_helper(collect_response(reader, account, range)) => response,
-                () = waiter.closed() => return core.slow_log.log_request(&info, None),
+                () = waiter.closed() => {
+                    core.slow_log.log_request(&info, None);
+                    return;
+                }
             };
-            return finish(core, Waiter::Task(waiter), &info, core.check_read_result(response));
+            finish(core, Waiter::Task(waiter), &info, core.check_read_result(response));
         }
-    };
-    let (sender, parts) = mpsc::channel(QUEUED_CHUNKS_MAX);
-    let body = core.count_chunked_response(&info, Body::Stream(parts));
-    task::spawn_local(http2_stream::send(respond, grpc_response(body)));
-    let (stats, end) =
-        run_on_helper(stream_response(reader, (account, method), range, sender)).await;
-    core.slow_log.log_request(&info, stats.filter(|_| matches!(end, Some(Ok(())))));
-    if let Some(stats) = stats {
-        core.grpc_metrics.borrow_mut().record_sent(call.route, stats.bytes);
     }
-    let code = match end.map(|end| core.check_read_result(end)) {
-        Some(Ok(())) => 0,
-        Some(Err(error)) => error.code() as u8,
-        None => Code::Canceled as u8,
-    };
-    core.grpc_metrics.borrow_mut().record_handled(call, code);
 }
 
 impl Core {
@@ -227,7 +262,7 @@ impl Core {
 
 async fn next_step(
     reader: &mut ResponseReader,
-    range: &mut ChunkedRange,
+    range: &mut LargeRange,
 ) -> Result<RangeStep, Error> {
     let step = reader.step(|node| {
         let step = match range.next(node) {
@@ -236,6 +271,7 @@ async fn next_step(
         };
         (step, range.would_block())
     });
+
     match step.await {
         Step::Chunk(bytes) => Ok(RangeStep::Bytes(bytes)),
         Step::Partial => Ok(RangeStep::Later),
@@ -243,21 +279,39 @@ async fn next_step(
     }
 }
 
-/// Sends the response as one gRPC message, followed by the status. Returns the message's
-/// statistics, if sending began, and the call's result, which is `None` if the client is gone.
+/// How a response that was sent in parts has ended.
+struct Streamed {
+    /// The statistics of the message, if sending it has begun.
+    stats: Option<ResponseStats>,
+    /// The result of the call, or `None` if the client is gone.
+    result: Option<Result<(), Error>>,
+}
+
+impl Streamed {
+    fn stats_if_complete(&self) -> Option<ResponseStats> {
+        match self.result {
+            Some(Ok(())) => self.stats,
+            _ => None,
+        }
+    }
+}
+
+/// Sends the response as one gRPC message, followed by the status.
 async fn stream_response(
     mut reader: ResponseReader,
-    (account, method): (Arc<Account>, Method),
-    mut range: ChunkedRange,
+    account: Arc<Account>,
+    method: Method,
+    mut range: LargeRange,
     parts: mpsc::Sender<BodyPart>,
-) -> (Option<ResponseStats>, Option<Result<(), Error>>) {
+) -> Streamed {
     let mut stats = None;
-    let end = loop {
+    let result = loop {
         let step = runtime::select! {
             step = next_step(&mut reader, &mut range) => step,
             () = parts.closed() => break None,
         };
         let Ok(slot) = parts.try_reserve() else { break None };
+
         match step {
             Ok(RangeStep::Later) => {}
             Ok(RangeStep::Length(length)) => {
@@ -267,7 +321,9 @@ async fn stream_response(
             }
             Ok(RangeStep::Bytes(bytes)) => {
                 // The chunks of a range end between fields, so each can be searched for its count.
-                if let (Some(stats), Method::Range) = (&mut stats, method) {
+                if let Some(stats) = &mut stats
+                    && method == Method::Range
+                {
                     stats.count += ResponseStats::of(method, &bytes).count;
                 }
                 slot.send(BodyPart::Raw(bytes));
@@ -282,21 +338,27 @@ async fn stream_response(
             }
         }
     };
+
     while !range.free_incrementally() {
         task::yield_now().await;
     }
-    if let Some(end) = &end {
-        let status = end.as_ref().map_or_else(|error| error.clone().into(), |()| Status::OK);
+
+    if let Some(result) = &result {
+        let status = match result {
+            Ok(()) => Status::OK,
+            Err(error) => error.clone().into(),
+        };
+        // A send error means that the client is gone.
         let _ = parts.send(BodyPart::End(status)).await;
     }
-    (stats, end)
+    Streamed { stats, result }
 }
 
 /// Reads the whole response into memory, which is reserved first.
 async fn collect_response(
     mut reader: ResponseReader,
     account: Arc<Account>,
-    mut range: ChunkedRange,
+    mut range: LargeRange,
 ) -> Result<Bytes, Error> {
     let mut all = Vec::new();
     let mut reserved = None;
@@ -304,13 +366,14 @@ async fn collect_response(
         match next_step(&mut reader, &mut range).await? {
             RangeStep::Later => {}
             RangeStep::Length(length) => {
-                reserved =
-                    Some(Arc::clone(&account).reserve(Use::Responses, length as usize).await);
-                all.reserve_exact(length as usize);
+                let length = length as usize;
+                reserved = Some(Arc::clone(&account).reserve(Use::Responses, length).await);
+                all.reserve_exact(length);
             }
             RangeStep::Bytes(bytes) => all.extend_from_slice(&bytes),
             RangeStep::Over => {
-                return Ok(reserved.expect("the length comes first").attach(all.into()));
+                let charge = reserved.expect("the length comes first");
+                return Ok(charge.attach(all.into()));
             }
         }
     }

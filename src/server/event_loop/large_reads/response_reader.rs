@@ -18,14 +18,15 @@ use crate::platform::runtime::disk::Reader;
 use crate::platform::runtime::sync::{Notify, OwnedSemaphorePermit};
 use crate::platform::runtime::{self, task, time};
 
-/// Number of unsent chunks of a response: the next is read while one is sent.
+/// Number of unsent chunks of a response: the next chunk is read while one is being sent.
 const UNSENT_CHUNKS_MAX: usize = 2;
-/// What a response holds from its first chunk on. That limits how many have begun.
+/// The memory that is charged for a response from its first chunk on. The charge limits how many
+/// responses can have begun.
 const BEGUN_BYTES: Knob<usize> = Knob::new(128 << 10, 20..=200);
-/// Number of retries at the end of the next turn, before the backoff begins. On an idle member that
-/// is the turn that the completed prefetch causes.
+/// Number of retries that wait only for the end of the next turn, before the backoff begins. On an
+/// idle member, the completed prefetch causes that turn.
 const PROMPT_RETRIES: u32 = 3;
-/// Bounds of the backoff. The lower one is the resolution of timers.
+/// Bounds of the backoff. The lower bound is the resolution of timers.
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
 const BACKOFF_MAX: Duration = Duration::from_millis(50);
 
@@ -40,11 +41,13 @@ impl PrefetchBackoff {
     pub(crate) async fn wait(&mut self, node: &SharedNode) {
         self.retries = self.retries.saturating_add(1);
         if self.retries <= PROMPT_RETRIES {
-            return runtime::select! {
+            runtime::select! {
                 () = node.next_turn_end() => {}
                 () = time::sleep(BACKOFF_MIN) => {}
-            };
+            }
+            return;
         }
+
         let backoff = (self.waited / 4).clamp(BACKOFF_MIN, BACKOFF_MAX);
         self.waited += backoff;
         time::sleep(backoff).await;
@@ -79,27 +82,30 @@ pub(crate) enum Step<T> {
     Other(T),
 }
 
+/// Paces the steps of one response.
 pub(crate) struct ResponseReader {
     unsent: Arc<Unsent>,
     node: Arc<SharedNode>,
     account: Arc<Account>,
     backoff: PrefetchBackoff,
+    /// Whether the last step has missed the page cache.
     would_block: bool,
     /// The memory of the chunk that is being read.
     reserved: Option<Charge>,
+    /// The charge of [`BEGUN_BYTES`], from the first chunk on.
     begun: Option<Charge>,
+    /// Completes when this response is the oldest of its connection.
     oldest: MaybeDone<BoxFuture<'static, OwnedSemaphorePermit>>,
 }
 
 impl ResponseReader {
     pub(crate) fn new(node: Arc<SharedNode>, account: Arc<Account>) -> ResponseReader {
-        let (unsent, backoff) = Default::default();
         let oldest = maybe_done(Arc::clone(&account).become_oldest_response().boxed());
         ResponseReader {
-            unsent,
+            unsent: Arc::default(),
             node,
             account,
-            backoff,
+            backoff: PrefetchBackoff::default(),
             would_block: false,
             reserved: None,
             begun: None,
@@ -107,8 +113,9 @@ impl ResponseReader {
         }
     }
 
-    /// Whether the client has read enough for the next chunk. If a compaction waits for it, it
-    /// need not: the rest of the response then takes memory, as all of it does in etcd.
+    /// Whether the client has read enough for the next chunk. A response for which a compaction
+    /// waits ignores the client: the rest of it then takes memory, as the whole response does in
+    /// etcd.
     fn may_read(&self) -> bool {
         let is_urgent = self.account.blocked_compactions.load(Relaxed) > 0;
         let is_urgent = is_urgent && self.account.budget().is_mostly_free();
@@ -119,8 +126,8 @@ impl ResponseReader {
     }
 
     /// Runs one step once the connection has memory for it. The responses of a connection take
-    /// turns, so it gets no more time than one with a single response. `step` also returns whether
-    /// it missed the page cache.
+    /// turns, so the connection gets no more time than one with a single response. The closure
+    /// `step` also returns whether it has missed the page cache.
     pub(crate) async fn step<T>(
         &mut self,
         step: impl FnMut(&Node<Reader>) -> (Step<T>, bool),
@@ -130,16 +137,22 @@ impl ResponseReader {
         } else {
             self.backoff = PrefetchBackoff::default();
         }
+
+        // The response keeps its place at the front of its connection's queue until the step ends.
         let mut _turns = (None, None);
         if self.reserved.is_none() {
             while !self.may_read() {
                 let _ = time::timeout(CHECK_INTERVAL, self.unsent.sent.notified()).await;
             }
+
             let account = &self.account;
             let oldest = &mut self.oldest;
             let begun = &self.begun;
-            // The first poll takes the response's place in the order.
+            // The first poll gives the response its position among those of its connection.
             let _ = poll_immediate(&mut *oldest).await;
+
+            // The memory comes from the connection's share, or from beyond the share once this
+            // response is the oldest, whichever is first.
             let in_turn = async {
                 if begun.is_some() {
                     let (turn, charge) = account.reserve_next_chunk().await;
@@ -159,24 +172,27 @@ impl ResponseReader {
             };
             self.reserved = Some(charge);
         }
+
         task::yield_now().await;
-        let result;
-        (result, self.would_block) = self.node.read_between_turns(step).await;
+        let (result, would_block) = self.node.read_between_turns(step).await;
+        self.would_block = would_block;
+
         match (result, self.reserved.take()) {
             (Step::Chunk(chunk), Some(mut charge)) => {
-                self.begun
-                    .get_or_insert_with(|| self.account.charge(Use::Streaming, BEGUN_BYTES.get()));
+                if self.begun.is_none() {
+                    self.begun = Some(self.account.charge(Use::Streaming, BEGUN_BYTES.get()));
+                }
+
                 charge.resize(chunk.len());
                 self.unsent.count.fetch_add(1, Relaxed);
-                Step::Chunk(hold_with(
-                    chunk,
-                    ChunkGuard { unsent: Arc::clone(&self.unsent), _charge: charge },
-                ))
+                let guard = ChunkGuard { unsent: Arc::clone(&self.unsent), _charge: charge };
+                Step::Chunk(hold_with(chunk, guard))
             }
-            (result, charge) => {
-                self.reserved = charge.filter(|_| matches!(result, Step::Partial));
-                result
+            (Step::Partial, charge) => {
+                self.reserved = charge;
+                Step::Partial
             }
+            (result, _) => result,
         }
     }
 }

@@ -1,0 +1,43 @@
+//! The event loop's table of pending calls.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use norn_node::{CallId, Time};
+
+use super::EventLoop;
+use crate::admission::fair_queue::Client;
+use crate::event_loop::pending_calls::{self, PendingCalls, Waiter};
+use crate::telemetry::metrics::RequestInfo;
+
+impl EventLoop {
+    /// The node's time by which a client that waits for `timeout` from now has given up.
+    pub(in crate::event_loop) fn client_deadline(&self, timeout: Duration) -> Time {
+        pending_calls::client_deadline(self.started.elapsed(), timeout)
+    }
+
+    /// Registers a call of a connection. Returns the waiter if there are too many calls.
+    pub(in crate::event_loop) fn add_call(
+        &self,
+        client: &Rc<Client>,
+        waiter: Waiter,
+        info: RequestInfo,
+        deadline: Option<Time>,
+    ) -> Result<CallId, Waiter> {
+        let call = client.begin_call();
+        self.outputs.borrow_mut().calls.add_for(Some(call), waiter, info, deadline)
+    }
+
+    /// Forgets a call whose caller is gone. Its result is then discarded.
+    pub(in crate::event_loop) fn remove_call(&self, call_id: CallId) {
+        self.outputs.borrow_mut().calls.take(call_id);
+    }
+
+    pub(in crate::event_loop) fn has_calls(&self) -> bool {
+        !self.outputs.borrow().calls.is_empty()
+    }
+
+    pub(in crate::event_loop) fn take_all_calls(&self) -> PendingCalls {
+        self.outputs.borrow_mut().calls.take_all()
+    }
+}
