@@ -3,6 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
+use norn_faults::relay::{Link, Relay};
 use norn_tests::command::{server_is_etcd, server_path};
 use norn_tests::forwarder::Forwarder;
 use norn_tests::lockpb::{LockRequest, UnlockRequest};
@@ -14,8 +15,6 @@ use norn_tests::raw_grpc::{Connection, OpenCall};
 use norn_tests::req::*;
 use norn_tests::{Client, Cluster, ServerSetup};
 use prost::Message;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
 use tonic::Code;
 
 use crate::api::auth::{authenticate, enable_auth, with_metadata};
@@ -135,29 +134,6 @@ async fn stalled_reader_whose_token_has_become_invalid_must_reconnect() {
     }
 }
 
-/// Relays connections to `target`, and delays everything that it sends.
-async fn start_slow_relay(target: String, delay: Duration) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    tokio::spawn(async move {
-        while let Ok((near, _)) = listener.accept().await {
-            let (mut from_near, mut to_near) = near.into_split();
-            let (mut from_far, mut to_far) =
-                TcpStream::connect(&target).await.unwrap().into_split();
-            tokio::spawn(async move { tokio::io::copy(&mut from_near, &mut to_far).await });
-            tokio::spawn(async move {
-                let mut buffer = vec![0; 1 << 20];
-                while let Ok(len @ 1..) = from_far.read(&mut buffer).await {
-                    tokio::time::sleep(delay).await;
-                    to_near.write_all(&buffer[..len]).await?;
-                }
-                std::io::Result::Ok(())
-            });
-        }
-    });
-    address
-}
-
 /// One request per round trip would take 50 s for each stream.
 #[tokio::test]
 async fn proxy_pipelines_renewals_and_watch_requests_in_order() {
@@ -166,10 +142,11 @@ async fn proxy_pipelines_renewals_and_watch_requests_in_order() {
     }
     const COUNT: i64 = 1_000;
     let cluster = Cluster::start_with(1, &ServerSetup::single_member());
-    let far =
-        start_slow_relay(cluster.servers[0].client_address(), Duration::from_millis(50)).await;
+    let link = Link { delay: Duration::from_millis(25), ..Link::default() };
+    let relay = Relay::start(&cluster.servers[0].client_address(), link).expect("a free port");
     let mut command = Command::new(server_path());
-    let proxy = Forwarder::start(command.args(["grpc-proxy", "start", "--endpoints", &far]));
+    let proxy =
+        Forwarder::start(command.args(["grpc-proxy", "start", "--endpoints", &relay.address()]));
     let connection = Connection::open(&proxy.port.address()).await.unwrap();
     let mut renewals = connection.open_call(KEEP_ALIVE, &[]).await;
     let mut watches = Client::new(&proxy.port.url()).open_watch();
