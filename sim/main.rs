@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-use norn_sim::cli::args::{self, USAGE};
-use norn_sim::cli::{command, coverage};
+use norn_sim::cli::args::USAGE;
+use norn_sim::cli::command;
 use norn_sim::event_log::report::RunStatus;
 
 /// An allocator that is fast for small allocations: a run makes millions of them.
@@ -26,16 +26,8 @@ fn main() -> ExitCode {
             "built without debug assertions, so fewer bugs are found: use `cargo sim` in a checkout, or `cargo install --profile sim`"
         );
     }
-    // It selects its cases as a sweep does.
-    let mut words: Vec<_> = std::env::args().skip(1).collect();
-    let subcommand = words.first_mut().filter(|word| *word == "coverage");
-    let is_coverage = subcommand.map(|word| *word = "sweep".to_owned()).is_some();
-    let result = match args::parse(words.into_iter()) {
-        Ok(args) if is_coverage => coverage::report(&args),
-        Ok(args) => command::execute(&args),
-        Err(error) => Err(format!("{error}\nsee --help")),
-    };
-    match result {
+
+    match command::execute_line(std::env::args().skip(1).collect()) {
         Ok(exit) => exit.into(),
         Err(error) => {
             eprintln!("{error}");

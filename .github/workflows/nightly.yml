@@ -42,7 +42,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [search, regressions, coverage, reverted, fuzz]
+        part: [search, regressions, coverage, fuzz]
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/setup

@@ -38,15 +38,13 @@ mod world;
 #[cfg(feature = "programs")]
 pub mod x509;
 
-use norn_planted::Mutant;
-
 /// A fuzz target: its body, and how it is tested.
 pub struct FuzzTarget {
     pub name: &'static str,
     pub body: fn(&[u8]),
     /// The mutant that this target must detect from an empty corpus. `None` if it has none, like
     /// the canary, which is a bug itself.
-    pub bug: Option<Mutant>,
+    pub bug: Option<&'static str>,
     /// Length limit of the random inputs of the stable test.
     pub bytes_max: usize,
     /// Number of random inputs in the stable test: about a second's worth.
@@ -59,63 +57,63 @@ pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget {
         name: "wal_frame",
         body: wal_frame::body,
-        bug: Some(Mutant::WalChecksumUnread),
+        bug: Some("WalChecksumUnread"),
         bytes_max: 400,
         cases: 2000,
     },
     FuzzTarget {
         name: "wal_replay",
         body: wal_replay::body,
-        bug: Some(Mutant::WalTailUnrepaired),
+        bug: Some("WalTailUnrepaired"),
         bytes_max: 600,
         cases: 1000,
     },
     FuzzTarget {
         name: "raft_log",
         body: raft_log::body,
-        bug: Some(Mutant::LogStableWithoutTerm),
+        bug: Some("LogStableWithoutTerm"),
         bytes_max: 600,
         cases: 2000,
     },
     FuzzTarget {
         name: "raft_cluster",
         body: raft_cluster::body,
-        bug: Some(Mutant::VoteTwice),
+        bug: Some("VoteTwice"),
         bytes_max: 1200,
         cases: 300,
     },
     FuzzTarget {
         name: "revision_log",
         body: revision_log::body,
-        bug: Some(Mutant::RevlogChainUnread),
+        bug: Some("RevlogChainUnread"),
         bytes_max: 700,
         cases: 500,
     },
     FuzzTarget {
         name: "bbolt",
         body: bbolt::body,
-        bug: Some(Mutant::BoltElementUnchecked),
+        bug: Some("BoltElementUnchecked"),
         bytes_max: 500,
         cases: 500,
     },
     FuzzTarget {
         name: "snapshot_file",
         body: snapshot_file::body,
-        bug: Some(Mutant::SnapChecksumUnread),
+        bug: Some("SnapChecksumUnread"),
         bytes_max: 300,
         cases: 2000,
     },
     FuzzTarget {
         name: "mvcc_ops",
         body: mvcc_ops::body,
-        bug: Some(Mutant::TombstoneDropped),
+        bug: Some("TombstoneDropped"),
         bytes_max: 400,
         cases: 300,
     },
     FuzzTarget {
         name: "node_ops",
         body: node_ops::body,
-        bug: Some(Mutant::ProposalNeverExpires),
+        bug: Some("ProposalNeverExpires"),
         bytes_max: 300,
         cases: 30,
     },
@@ -123,21 +121,21 @@ pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget {
         name: "peer_stream",
         body: peer_stream::body,
-        bug: Some(Mutant::AppendPositionKept),
+        bug: Some("AppendPositionKept"),
         bytes_max: 300,
         cases: 2000,
     },
     FuzzTarget {
         name: "grpc_convert",
         body: grpc_convert::body,
-        bug: Some(Mutant::RequestLengthUnchecked),
+        bug: Some("RequestLengthUnchecked"),
         bytes_max: 200,
         cases: 100,
     },
     FuzzTarget {
         name: "http2",
         body: http2::body,
-        bug: Some(Mutant::PaddingKept),
+        bug: Some("PaddingKept"),
         bytes_max: 400,
         cases: 2000,
     },
@@ -145,7 +143,7 @@ pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget {
         name: "flags",
         body: flags::body,
-        bug: Some(Mutant::DurationWithoutUnit),
+        bug: Some("DurationWithoutUnit"),
         bytes_max: 80,
         cases: 2000,
     },
@@ -153,7 +151,7 @@ pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget {
         name: "gateway_json",
         body: gateway_json::body,
-        bug: Some(Mutant::JsonEscapeUnread),
+        bug: Some("JsonEscapeUnread"),
         bytes_max: 120,
         cases: 2000,
     },
@@ -161,7 +159,7 @@ pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget {
         name: "config",
         body: config::body,
-        bug: Some(Mutant::FileDurationInMillis),
+        bug: Some("FileDurationInMillis"),
         bytes_max: 120,
         cases: 1000,
     },
@@ -169,7 +167,7 @@ pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget {
         name: "x509",
         body: x509::body,
-        bug: Some(Mutant::PathLengthOffByOne),
+        bug: Some("PathLengthOffByOne"),
         bytes_max: 40,
         cases: 1000,
     },
@@ -193,7 +191,7 @@ pub fn init() {
     if std::env::var_os("NORN_FUZZ_LIST").is_some() {
         for target in TARGETS {
             let Some(mutant) = target.bug else { continue };
-            println!("{} {}", target.name, mutant.name());
+            println!("{} {mutant}", target.name);
         }
         std::process::exit(0);
     }

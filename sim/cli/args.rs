@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use norn_command::command_line::{CommandLine, UsageError};
 
-use crate::run_plan::case::{Case, Tier, parse_seed_file};
+use crate::run_plan::case::{Case, Tier};
+use crate::run_plan::experiment::Experiment;
 
 pub const USAGE: &str = "\
 usage: norn-sim run --seed N             run one seed, and describe its setup and result
@@ -118,27 +119,52 @@ fn parse_command(subcommand: &str) -> Option<Command> {
     })
 }
 
-/// Parses the command line. The error is a message for the user.
-pub fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
-    read(CommandLine::new(args)).map_err(|error| error.to_string())
+/// A command line, with the mutant that `--plant` names.
+pub(crate) struct Invocation {
+    pub(crate) args: Args,
+    pub(crate) mutant: Option<String>,
 }
 
-/// Consumes the flags that describe a case.
-pub(crate) fn read_case(line: &mut CommandLine) -> Result<Case, UsageError> {
-    let mut case = Case::default();
+/// Parses the command line. The error is a message for the user.
+pub(crate) fn parse_invocation(words: impl Iterator<Item = String>) -> Result<Invocation, String> {
+    read(CommandLine::new(words)).map_err(|error| error.to_string())
+}
+
+/// Parses a command line that names no mutant that is newer than version 0.3.0. The error is a
+/// message for the user.
+pub fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
+    let Invocation { mut args, mutant } = parse_invocation(args)?;
+
+    for case in &mut args.cases {
+        *case = Experiment::new(case, mutant.as_deref()).into_released()?;
+    }
+    Ok(args)
+}
+
+impl Args {
+    /// The mutant of the first case, for callers that have used [`parse`].
+    pub(crate) fn released_mutant(&self) -> Option<String> {
+        Experiment::new(self.cases.first()?, None).mutant
+    }
+}
+
+/// Consumes the flags that describe a case and its mutant.
+pub(crate) fn read_experiment(line: &mut CommandLine) -> Result<Experiment, UsageError> {
+    let mut experiment = Experiment::default();
+
     for flag in ["--seed", "--tier", "--profile", "--bug", "--plant", "--less"] {
         for value in line.values(flag)? {
-            case.apply_flag(flag, || Ok(value)).map_err(UsageError::Rejected)?;
+            experiment.apply_flag(flag, || Ok(value)).map_err(UsageError::Rejected)?;
         }
     }
-    Ok(case)
+    Ok(experiment)
 }
 
 fn reject<T>(message: impl Into<String>) -> Result<T, UsageError> {
     Err(UsageError::Rejected(message.into()))
 }
 
-fn read(mut line: CommandLine) -> Result<Args, UsageError> {
+fn read(mut line: CommandLine) -> Result<Invocation, UsageError> {
     let subcommand = line.subcommand(parse_command);
     let selection = Selection::read(&mut line)?;
     let implied = match (&selection.seed_file, selection.has_seed) {
@@ -183,6 +209,9 @@ fn read(mut line: CommandLine) -> Result<Args, UsageError> {
         }
         (command, [_]) => return reject(format!("{} takes no file", command_name(command))),
     }
+
+    // Regression cases must pass, so they run without a mutant.
+    let mutant = selection.mutant.clone().filter(|_| args.command != Command::Bugs);
     args.cases = selection.into_cases(args.command, args.file.is_some())?;
     if args.command == Command::Report && args.out.is_none() {
         return reject("report requires --out FILE");
@@ -190,12 +219,13 @@ fn read(mut line: CommandLine) -> Result<Args, UsageError> {
     if args.command == Command::Report && args.out == args.file {
         return reject("--out would overwrite the case; name an HTML file");
     }
-    Ok(args)
+    Ok(Invocation { args, mutant })
 }
 
 /// The flags that select the cases to run.
 struct Selection {
     case: Case,
+    mutant: Option<String>,
     has_seed: bool,
     /// The tier, if one is given.
     tier: Option<Tier>,
@@ -208,7 +238,7 @@ impl Selection {
     fn read(line: &mut CommandLine) -> Result<Selection, UsageError> {
         let has_seed = line.has("--seed");
         let has_tier = line.has("--tier");
-        let case = read_case(line)?;
+        let Experiment { case, mutant } = read_experiment(line)?;
         let seeds = line.range::<u64>("--seeds")?;
         if let Some(seeds) = &seeds
             && seeds.end.saturating_sub(seeds.start) > SEEDS_MAX
@@ -218,21 +248,20 @@ impl Selection {
         let tier = has_tier.then_some(case.tier);
         let seed_file = line.value("--file")?;
         let shard = line.value::<String>("--shard")?.as_deref().map(parse_shard).transpose()?;
-        Ok(Selection { case, has_seed, tier, seeds, seed_file, shard })
+        Ok(Selection { case, mutant, has_seed, tier, seeds, seed_file, shard })
     }
 
     fn into_cases(self, command: Command, has_file: bool) -> Result<Vec<Case>, UsageError> {
-        let Selection { case, has_seed, tier, seeds, seed_file, shard } = self;
+        let Selection { case, has_seed, tier, seeds, seed_file, shard, .. } = self;
         let cases = match command {
             Command::Mutants | Command::Flight => vec![case],
             Command::Bugs => {
                 let file = seed_file.unwrap_or_else(|| "sim/seeds.txt".to_owned());
                 let text =
                     norn_text::read_text_file(&file).or_else(|e| reject(format!("{file}: {e}")))?;
-                let all = parse_seed_file(&text).map_err(UsageError::Rejected)?;
-                let cases =
-                    all.into_iter().filter(|case| tier.is_none_or(|tier| tier == case.tier));
-                cases.map(|case| Case { plant: None, ..case }).collect()
+                let all = Experiment::parse_file(&text).map_err(UsageError::Rejected)?;
+                let cases = all.into_iter().map(|experiment| experiment.case);
+                cases.filter(|case| tier.is_none_or(|tier| tier == case.tier)).collect()
             }
             Command::Sweep => {
                 let seeds =

@@ -13,9 +13,11 @@ use super::case_result::CaseResult;
 use super::launch::Launcher;
 use super::parallel;
 use super::runner::run_core;
-use crate::event_log::api_coverage;
+use crate::checkers::responses::allowances::Allowance;
+use crate::event_log::api_coverage::{self, Coverage};
 use crate::event_log::report::RunStatus;
 use crate::run_plan::case::{Case, Tier};
+use crate::run_plan::experiment::Experiment;
 use crate::run_plan::overlap::{self, Activity, Interruption};
 
 /// Begins the lines of a run's output that have one fact each.
@@ -44,26 +46,40 @@ const OF_SERVERS: [&str; 4] = [
     "AuthUserChangePasswordRequest.password",
 ];
 
+/// Allowances that only the core tier needs, and those that only the cluster tier needs.
+const ALLOWANCES_OF_NODES: [Allowance; 1] = [Allowance::TokenWithLogin];
+const ALLOWANCES_OF_SERVERS: [Allowance; 7] = [
+    Allowance::AuthChangedDuringRead,
+    Allowance::LaterMembers,
+    Allowance::LibraryLogin,
+    Allowance::ProxyRestart,
+    Allowance::SkewedToken,
+    Allowance::UnforwardedCertificate,
+    Allowance::UnknownLearner,
+];
+
 static POOL: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(norn_proto::DESCRIPTORS).expect("etcd's descriptors"));
 
 /// Runs a case, and adds what it covers to its output.
 pub(crate) fn with_facts(run: impl FnOnce() -> CaseResult) -> CaseResult {
     let mut ran = None;
-    let (api, overlaps) = api_coverage::collect_with_overlaps(|| ran = Some(run()));
+    let Coverage { api, overlaps, allowances } = api_coverage::collect_all(|| ran = Some(run()));
     let mut fields = BTreeMap::new();
     for (name, body) in api.requests {
         let name = format!("{name}Request");
-        let message = POOL.all_messages().find(|it| it.name().eq_ignore_ascii_case(&name));
+        let message =
+            POOL.all_messages().find(|message| message.name().eq_ignore_ascii_case(&name));
         let message = DynamicMessage::decode(message.expect("a message of etcd's"), body);
         add_values(&message.expect("the simulator has encoded it"), &mut fields);
     }
-    let fields = fields
-        .iter()
-        .flat_map(|(field, values)| values.iter().map(move |it| format!("field {field} {it}")));
+    let fields = fields.iter().flat_map(|(field, values)| {
+        values.iter().map(move |value| format!("field {field} {value}"))
+    });
     let facts = fields
         .chain(api.errors.iter().map(|error| format!("error {error}")))
-        .chain(overlaps.iter().map(|overlap| format!("overlap {overlap:?}")));
+        .chain(overlaps.iter().map(|overlap| format!("overlap {overlap:?}")))
+        .chain(allowances.iter().map(|(name, uses)| format!("allowance {name} {uses}")));
     let mut ran = ran.expect("it has run");
     ran.text.extend(facts.map(|fact| format!("{PREFIX}{fact}\n")));
     ran
@@ -103,8 +119,8 @@ fn add_names(message: &MessageDescriptor, names: &mut BTreeSet<String>) {
 fn all_fields() -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     let services = POOL.services().filter(|service| service.package_name() == "etcdserverpb");
-    for input in
-        services.flat_map(|service| service.methods().map(|it| it.input()).collect::<Vec<_>>())
+    for input in services
+        .flat_map(|service| service.methods().map(|method| method.input()).collect::<Vec<_>>())
     {
         let create = input.get_field_by_name("create_request").map(|field| field.kind());
         add_names(create.as_ref().and_then(Kind::as_message).unwrap_or(&input), &mut names);
@@ -117,7 +133,7 @@ pub fn report(args: &Args) -> Result<RunStatus, String> {
     let is_cluster = args.cases.iter().any(|case| case.tier == Tier::Cluster);
     let launcher = is_cluster.then(|| Launcher::build(false)).transpose()?;
     let run = |case: &Case| match &launcher {
-        Some(launcher) => launcher.run_with(case, &["--coverage".as_ref()]),
+        Some(launcher) => launcher.run_with(&Experiment::new(case, None), &["--coverage".as_ref()]),
         None => Ok(with_facts(|| run_core(case, false).0)),
     };
     let seeds = Mutex::new((BTreeMap::new(), RunStatus::Pass));
@@ -135,10 +151,14 @@ pub fn report(args: &Args) -> Result<RunStatus, String> {
         Ok(true)
     })?;
     let (counts, exit) = seeds.into_inner().expect("no job panics");
-    let is_complete = print_matrix(&counts) & print_gaps(&counts, is_cluster);
+    let has_all_overlaps = print_matrix(&counts);
+    let needs_all_allowances = print_allowances(&counts, is_cluster);
+    let has_no_gaps = print_gaps(&counts, is_cluster);
+
+    let is_complete = has_all_overlaps && needs_all_allowances && has_no_gaps;
     if !is_complete {
         println!(
-            "FAILED: {OVERLAPS_MIN}% of the overlaps are needed, and no gap without a reason. Run more seeds"
+            "FAILED: {OVERLAPS_MIN}% of the overlaps and all allowances are needed, and no gap without a reason. Run more seeds"
         );
     }
     Ok(if is_complete || exit != RunStatus::Pass { exit } else { RunStatus::Harness })
@@ -148,15 +168,15 @@ fn print_matrix(seeds: &BTreeMap<String, usize>) -> bool {
     let count =
         |pair: overlap::Overlap| seeds.get(&format!("overlap {pair:?}")).copied().unwrap_or(0);
     let row = |name: String, cell: &dyn Fn(Interruption) -> String| {
-        let cells = Interruption::ALL
-            .iter()
-            .map(|it| format!(" {:>1$}", cell(*it), format!("{it:?}").len()));
+        let cells = Interruption::ALL.iter().map(|interruption| {
+            format!(" {:>1$}", cell(*interruption), format!("{interruption:?}").len())
+        });
         println!("{name:<19}{}", cells.into_iter().collect::<String>());
     };
-    row("seeds with".to_owned(), &|it| format!("{it:?}"));
+    row("seeds with".to_owned(), &|interruption| format!("{interruption:?}"));
     for activity in Activity::ALL {
-        row(format!("{activity:?}"), &|it| {
-            let pair = overlap::all().find(|pair| *pair == (*activity, it));
+        row(format!("{activity:?}"), &|interruption| {
+            let pair = overlap::all().find(|pair| *pair == (*activity, interruption));
             pair.map_or("-".to_owned(), |pair| count(pair).to_string())
         });
     }
@@ -166,22 +186,55 @@ fn print_matrix(seeds: &BTreeMap<String, usize>) -> bool {
     reached * 100 >= all * OVERLAPS_MIN
 }
 
+/// Prints how often each allowance was used. Returns whether all that this tier can use were.
+fn print_allowances(seeds: &BTreeMap<String, usize>, is_cluster: bool) -> bool {
+    let of_other_tier: &[Allowance] =
+        if is_cluster { &ALLOWANCES_OF_NODES } else { &ALLOWANCES_OF_SERVERS };
+    let mut unused = Vec::new();
+
+    println!("{:<23}{:>9}{:>7}  reason", "allowance", "uses", "seeds");
+    for allowance in Allowance::ALL {
+        // Each fact has a number of uses, and counts the seeds that had exactly so many.
+        let prefix = format!("allowance {} ", allowance.name());
+        let mut use_count = 0;
+        let mut seed_count = 0;
+        for (fact, count) in seeds {
+            if let Some(Ok(uses)) = fact.strip_prefix(&prefix).map(str::parse::<usize>) {
+                use_count += uses * count;
+                seed_count += count;
+            }
+        }
+
+        println!("{:<23}{use_count:>9}{seed_count:>7}  {}", allowance.name(), allowance.reason());
+        if use_count == 0 && !of_other_tier.contains(allowance) {
+            unused.push(allowance.name());
+        }
+    }
+
+    if !unused.is_empty() {
+        println!("allowances that no seed has needed: {}", unused.join(", "));
+    }
+    unused.is_empty()
+}
+
 fn print_gaps(seeds: &BTreeMap<String, usize>, is_cluster: bool) -> bool {
     let count = |prefix: String| {
-        seeds.range(prefix.clone()..).take_while(|(it, _)| it.starts_with(&prefix)).count()
+        seeds.range(prefix.clone()..).take_while(|(fact, _)| fact.starts_with(&prefix)).count()
     };
     let mut constant: Vec<_> =
-        all_fields().into_iter().filter(|it| count(format!("field {it} ")) < 2).collect();
+        all_fields().into_iter().filter(|field| count(format!("field {field} ")) < 2).collect();
     let errors = Error::FIXED.iter().map(|error| format!("{error:?}"));
     let mut unseen: Vec<_> =
-        errors.filter(|it| !seeds.contains_key(&format!("error {it}"))).collect();
+        errors.filter(|error| !seeds.contains_key(&format!("error {error}"))).collect();
     for names in [&mut constant, &mut unseen] {
         names.retain(|name| is_cluster || !OF_SERVERS.contains(&name.as_str()));
     }
     for (name, reason) in
         NEVER_RETURNED.into_iter().chain(OF_NODES.into_iter().filter(|_| is_cluster))
     {
-        unseen.extract_if(.., |it| it == name).for_each(|_| println!("excused: {name}: {reason}"));
+        unseen
+            .extract_if(.., |error| error == name)
+            .for_each(|_| println!("excused: {name}: {reason}"));
     }
     let list =
         |names: &[String]| if names.is_empty() { "none".to_owned() } else { names.join(", ") };

@@ -11,6 +11,7 @@ use bincode::{Decode, Encode};
 
 use crate::cli::runner::CaseResult;
 use crate::run_plan::case::Case;
+use crate::run_plan::experiment::Experiment;
 
 const MAGIC: &[u8; 9] = b"norn case";
 const VERSION: u32 = 1;
@@ -34,23 +35,35 @@ fn bincode_config() -> impl bincode::config::Config {
 
 impl SavedFailure {
     pub fn new(case: &Case, ran: &CaseResult, commit: &str) -> SavedFailure {
-        let hash = ran.stats.hash;
-        let promise = ran.promise.clone();
-        SavedFailure { flags: case.flags(), commit: commit.to_owned(), hash, promise }
+        SavedFailure::of(&Experiment::new(case, None), ran, commit)
+    }
+
+    pub(crate) fn of(experiment: &Experiment, ran: &CaseResult, commit: &str) -> SavedFailure {
+        SavedFailure {
+            flags: experiment.flags(),
+            commit: commit.to_owned(),
+            hash: ran.stats.hash,
+            promise: ran.promise.clone(),
+        }
     }
 
     /// # Errors
-    /// This version does not understand the case's flags.
+    /// This version does not understand the case's flags, or a [`Case`] cannot name its mutant.
     pub fn case(&self) -> Result<Case, String> {
-        let mut case = Case::default();
+        self.experiment()?.into_released()
+    }
+
+    pub(crate) fn experiment(&self) -> Result<Experiment, String> {
+        let mut experiment = Experiment::default();
         let mut flags = self.flags.iter();
+
         while let Some(flag) = flags.next() {
             let value = || flags.next().cloned().ok_or(format!("{flag} without a value"));
-            if !case.apply_flag(flag, value)? {
+            if !experiment.apply_flag(flag, value)? {
                 return Err(format!("unknown flag {flag}"));
             }
         }
-        Ok(case)
+        Ok(experiment)
     }
 
     pub fn encode(&self) -> Vec<u8> {

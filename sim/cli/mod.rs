@@ -6,6 +6,7 @@ pub mod command;
 pub mod coverage;
 pub mod failure_file;
 pub mod launch;
+pub(crate) mod mutant_list;
 pub mod mutants;
 mod parallel;
 pub mod progress;

@@ -1,25 +1,26 @@
 //! Mutation testing: measures how long the simulator needs to detect each mutant.
 //!
-//! Each mutant in the catalogue (`norn-planted`) gets several trials, in the tier and profile that
-//! the catalogue names. A trial runs consecutive seeds until an invariant is violated or its CPU
-//! budget is spent. The core tier uses one process per trial, the cluster tier one per seed.
+//! Each mutant gets several trials, in the tier and profile that its patch names. A trial runs
+//! consecutive seeds until an invariant is violated or its CPU budget is spent. The core tier uses
+//! one process per trial, the cluster tier one per seed.
 
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
 
-use norn_mutate::Patch;
-use norn_planted::{Detector, Mutant};
+use norn_mutate::Detector;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::time::ClockId;
 
 use crate::cli::args::Args;
 use crate::cli::launch::{Launcher, cpu_us};
+use crate::cli::mutant_list::{self, Mutant};
 use crate::cli::parallel;
 use crate::core_tier::restored::restore;
 use crate::core_tier::run::run;
 use crate::event_log::report::{self, RunStatus};
-use crate::run_plan::case::{self, Case, Tier};
+use crate::run_plan::case::Case;
+use crate::run_plan::experiment::Experiment;
 
 /// Distance between the first seeds of two trials. No trial runs that many seeds.
 const STRIDE: u64 = 1_000_000;
@@ -29,16 +30,6 @@ const STRIDE: u64 = 1_000_000;
 const ADDRESS_SPACE_MAX: u64 = 12 << 30;
 /// Prefix of the result line that a trial process prints.
 const RESULT_PREFIX: &str = "found";
-
-/// No known seed finds these, so they are searched for only with `--plant`. See
-/// docs/internals/simulator/mutants.md.
-const UNDETECTED: [Mutant; 5] = [
-    Mutant::ChangeAfterSnapshot,
-    Mutant::MigrationIsProgress,
-    Mutant::SortWaitsForItself,
-    Mutant::WaitingUploadUnchecked,
-    Mutant::WalReleasedEarly,
-];
 
 /// Result of one trial.
 #[derive(Clone, Debug, Default)]
@@ -61,43 +52,65 @@ struct TrialRunner {
 /// # Errors
 /// A program cannot be built or run.
 pub fn exam(args: &Args) -> Result<RunStatus, String> {
-    let only = args.cases.first().and_then(|case| case.plant);
-    // Some of these are too rare for a search. `mutants FILE` checks their regression cases.
-    let regressions = case::parse_seed_file(include_str!("../seeds.txt"))?;
-    let has_case = |mutant: Mutant| regressions.iter().any(|case| case.plant == Some(mutant));
-    let is_default = |mutant: Mutant| !has_case(mutant) && !UNDETECTED.contains(&mutant);
-    let wanted = |mutant: &&Mutant| only.map_or(is_default(**mutant), |only| **mutant == only);
-    let mutants: Vec<Mutant> = Mutant::ALL
-        .iter()
-        .filter(wanted)
-        .filter(|mutant| mutant.detector() != Detector::Fuzz)
-        .copied()
-        .collect();
-    if mutants.is_empty() {
-        return Err("only a fuzz target detects this mutant: see fuzz/mutants".to_owned());
-    }
-    let is_core =
-        |mutant: &Mutant| matches!(mutant.detector(), Detector::Core(_) | Detector::Restored);
-    let core = mutants.iter().any(is_core).then(Launcher::build_planted_core).transpose()?;
-    let cluster = (!mutants.iter().all(is_core)).then(|| Launcher::build(true)).transpose()?;
-    let limits = getrlimit(Resource::As);
-    let capped =
-        |limit: Option<u64>| limit.map_or(ADDRESS_SPACE_MAX, |limit| limit.min(ADDRESS_SPACE_MAX));
-    // On macOS, every process starts with a larger address space than that.
-    if cfg!(target_os = "linux") {
-        setrlimit(Resource::As, Rlimit { current: Some(capped(limits.current)), ..limits })
-            .map_err(|error| format!("cannot limit the address space: {error}"))?;
-    }
-    let expected = norn_mutate::load().map_err(|error| error.to_string())?;
-    let runner = TrialRunner { core, cluster, budget_us: args.budget_s * 1_000_000 };
-    if only.is_none() {
-        println!("not searched for, because no known seed finds them: {UNDETECTED:?}");
-    }
+    search(args, args.released_mutant().as_deref())
+}
+
+/// Searches for all mutants, or for those with one name.
+pub(super) fn search(args: &Args, only: Option<&str>) -> Result<RunStatus, String> {
+    let mutants = select(only)?;
+
+    let in_cluster = |mutant: &Mutant| mutant.is_detected_by(Detector::Cluster);
+    let needs_core = !mutants.iter().all(in_cluster);
+    let needs_cluster = mutants.iter().any(in_cluster);
+    let runner = TrialRunner {
+        core: needs_core.then(Launcher::build_planted_core).transpose()?,
+        cluster: needs_cluster.then(|| Launcher::build(true)).transpose()?,
+        budget_us: args.budget_s * 1_000_000,
+    };
+    limit_address_space()?;
+
     println!("{} trials per mutant, at most {} CPU seconds each", args.starts, args.budget_s);
     println!("| mutant | mimics | tier, profile | violated invariant | seeds | CPU s | median |");
     println!("|---|---|---|---|---|---|---|");
+    Ok(summary(&run_trials(args, &runner, &mutants)?))
+}
 
-    Ok(summary(&run_trials(args, &runner, &mutants, &expected)?))
+fn select(only: Option<&str>) -> Result<Vec<Mutant>, String> {
+    let mut mutants = mutant_list::all()?;
+
+    if let Some(name) = only {
+        mutants.retain(|mutant| mutant.is_named(name));
+        if mutants.is_empty() {
+            mutant_list::find(name)?;
+        }
+    } else {
+        let undetected = mutants.extract_if(.., |mutant| mutant.patch.is_undetected);
+        let names: Vec<String> = undetected.map(|mutant| mutant.name).collect();
+        println!("not searched for, because no known seed finds them: [{}]", names.join(", "));
+
+        // Some of these are too rare for a search. `mutants FILE` checks their regression cases.
+        let regressions = Experiment::parse_file(include_str!("../seeds.txt"))?;
+        let has_case = |name| regressions.iter().any(|case| case.mutant.as_ref() == Some(&name));
+        mutants.retain(|mutant| !has_case(mutant.name.clone()));
+    }
+
+    mutants.retain(|mutant| !mutant.is_detected_by(Detector::Fuzz));
+    if mutants.is_empty() {
+        return Err("only a fuzz target detects this mutant: see fuzz/mutants".to_owned());
+    }
+    Ok(mutants)
+}
+
+fn limit_address_space() -> Result<(), String> {
+    // On macOS, every process starts with a larger address space than the limit.
+    if !cfg!(target_os = "linux") {
+        return Ok(());
+    }
+
+    let limits = getrlimit(Resource::As);
+    let current = limits.current.map_or(ADDRESS_SPACE_MAX, |limit| limit.min(ADDRESS_SPACE_MAX));
+    setrlimit(Resource::As, Rlimit { current: Some(current), ..limits })
+        .map_err(|error| format!("cannot limit the address space: {error}"))
 }
 
 /// Runs all trials on `args.jobs` threads, and prints a mutant's row after its last one.
@@ -105,23 +118,23 @@ fn run_trials(
     args: &Args,
     runner: &TrialRunner,
     mutants: &[Mutant],
-    expected: &[Patch],
 ) -> Result<Vec<Vec<Trial>>, String> {
     let trials: Vec<Mutex<Vec<Trial>>> = mutants.iter().map(|_| Mutex::default()).collect();
     let all = (0..mutants.len()).flat_map(|at| (0..args.starts as u64).map(move |nth| (at, nth)));
+
     parallel::for_each(args.jobs, all, |(at, start)| {
-        let trial = runner.run_trial(mutants[at], start)?;
+        let trial = runner.run_trial(&mutants[at], start * STRIDE)?;
+
         let mut trials = trials[at].lock().expect("the mutex is not poisoned");
         trials.push(trial);
         if trials.len() == args.starts {
-            println!("{}", row(mutants[at], expected, &mut trials));
+            println!("{}", row(&mutants[at], &mut trials));
         }
         Ok(true)
     })?;
-    Ok(trials
-        .into_iter()
-        .map(|trials| trials.into_inner().expect("the mutex is not poisoned"))
-        .collect())
+
+    let unlock = |trials: Mutex<_>| trials.into_inner().expect("the mutex is not poisoned");
+    Ok(trials.into_iter().map(unlock).collect())
 }
 
 /// `norn-sim hunt`: runs one trial in a build with mutants. The last line of its output is the
@@ -130,20 +143,23 @@ fn run_trials(
 /// # Errors
 /// No mutant was named, or this build has no mutants.
 pub fn hunt(args: &Args) -> Result<RunStatus, String> {
-    let case = args.cases.first().filter(|case| case.plant.is_some());
-    let case = case.ok_or("hunt requires --plant NAME")?;
-    if !norn_planted::is_switchable() {
-        return Err("hunt requires a build with mutants".to_owned());
-    }
-    norn_planted::only(case.plant);
+    run_core_trial(args, args.released_mutant().as_deref())
+}
+
+pub(super) fn run_core_trial(args: &Args, name: Option<&str>) -> Result<RunStatus, String> {
+    let (case, name) = args.cases.first().zip(name).ok_or("hunt requires --plant NAME")?;
+    let is_restored = mutant_list::find(name)?.is_detected_by(Detector::Restored);
+    mutant_list::enable(Some(name))?;
+
     let mut trial = Trial::default();
-    let first = case.seed;
     while trial.invariant.is_none() && trial.cpu_us < args.budget_s * 1_000_000 {
-        let seed = first + trial.seeds;
-        let failure = match case.plant.map(Mutant::detector) {
-            Some(Detector::Restored) => restore(seed).err(),
-            _ => run(Case { seed, ..case.clone() }.options(), false).failure,
+        let seed = case.seed + trial.seeds;
+        let failure = if is_restored {
+            restore(seed).err()
+        } else {
+            run(Case { seed, ..case.clone() }.options(), false).failure
         };
+
         trial.seeds += 1;
         trial.cpu_us = cpu_us(ClockId::ProcessCPUTime);
         if let Some(failure) = failure {
@@ -154,38 +170,40 @@ pub fn hunt(args: &Args) -> Result<RunStatus, String> {
             trial.invariant = Some(failure.promise.to_owned());
         }
     }
+
     let invariant = trial.invariant.unwrap_or_default();
     println!("{RESULT_PREFIX} {} {} {invariant}", trial.seeds, trial.cpu_us);
     Ok(RunStatus::Pass)
 }
 
 impl TrialRunner {
-    fn run_trial(&self, mutant: Mutant, start: u64) -> Result<Trial, String> {
-        let from = start * STRIDE;
-        match mutant.detector() {
-            Detector::Core(profile) => self.core(mutant, profile, from),
-            // A restore begins with a run of this profile.
-            Detector::Restored => self.core(mutant, "storm", from),
-            Detector::Cluster(profile) => self.cluster(mutant, profile, from),
-            Detector::Fuzz => unreachable!("fuzz mutants are filtered out"),
+    fn run_trial(&self, mutant: &Mutant, first_seed: u64) -> Result<Trial, String> {
+        let first = Experiment::new(&mutant.case(first_seed)?, Some(&mutant.name));
+
+        if mutant.is_detected_by(Detector::Cluster) {
+            self.run_in_cluster_tier(first)
+        } else {
+            self.run_in_core_tier(&first)
         }
     }
 
-    fn core(&self, mutant: Mutant, profile: &str, from: u64) -> Result<Trial, String> {
+    fn run_in_core_tier(&self, first: &Experiment) -> Result<Trial, String> {
         let program = self.core.as_ref().expect("the tier was built").program();
         let budget_s = self.budget_us / 1_000_000;
         let output = Command::new(program)
-            .args(["hunt", "--quiet", "--plant", mutant.name(), "--profile", profile])
-            .args(["--seed", &from.to_string(), "--budget-s", &budget_s.to_string()])
+            .args(["hunt", "--quiet", "--budget-s", &budget_s.to_string()])
+            .args(first.flags())
             .stderr(Stdio::piped())
             .output()
             .map_err(|error| format!("{}: {error}", program.display()))?;
+
         let stdout = String::from_utf8_lossy(&output.stdout);
         let last = stdout.lines().last().and_then(|line| line.strip_prefix(RESULT_PREFIX));
         let Some(mut fields) = last.map(|line| line.trim_start().splitn(3, ' ')) else {
             let errors = String::from_utf8_lossy(&output.stderr);
-            return Err(format!("{} from seed {from}: {}\n{errors}", mutant.name(), output.status));
+            return Err(format!("from {}: {}\n{errors}", first.name(), output.status));
         };
+
         let mut number = || fields.next().and_then(|field| field.parse().ok()).unwrap_or(0);
         let seeds = number();
         let cpu_us = number();
@@ -193,16 +211,14 @@ impl TrialRunner {
         Ok(Trial { invariant, seeds, cpu_us })
     }
 
-    fn cluster(&self, mutant: Mutant, profile: &str, from: u64) -> Result<Trial, String> {
+    fn run_in_cluster_tier(&self, mut next: Experiment) -> Result<Trial, String> {
         let launcher = self.cluster.as_ref().expect("the tier was built");
-        let profile = case::parse_profile(profile).ok_or(format!("no profile {profile}"))?;
         let mut trial = Trial::default();
+
         while trial.invariant.is_none() && trial.cpu_us < self.budget_us {
-            let tier = Tier::Cluster;
-            let seed = from + trial.seeds;
-            let plant = Some(mutant);
-            let ran =
-                launcher.run(&Case { tier, profile, seed, plant, ..Case::default() }, None)?;
+            let ran = launcher.run_experiment(&next, None)?;
+            next.case.seed += 1;
+
             trial.seeds += 1;
             trial.cpu_us += ran.stats.cpu_us;
             if ran.exit != RunStatus::Pass {
@@ -224,7 +240,7 @@ fn median_s(trials: &[Trial]) -> f64 {
 }
 
 /// Formats a mutant's row of the result table.
-fn row(mutant: Mutant, patches: &[Patch], trials: &mut [Trial]) -> String {
+fn row(mutant: &Mutant, trials: &mut [Trial]) -> String {
     trials.sort_by_key(|trial| trial.cpu_us);
     let mut violations: BTreeMap<&str, usize> = BTreeMap::new();
     for invariant in trials.iter().filter_map(|trial| trial.invariant.as_deref()) {
@@ -239,25 +255,25 @@ fn row(mutant: Mutant, patches: &[Patch], trials: &mut [Trial]) -> String {
         (Some(invariant), 0) => invariant.to_owned(),
         (Some(invariant), more) => format!("{invariant} (and {more} more)"),
     };
-    let expected = patches.iter().find(|patch| patch.mutant.as_deref() == Some(mutant.name()));
-    let invariant = match expected.and_then(|patch| patch.invariant.as_deref()) {
+    let invariant = match mutant.patch.invariant.as_deref() {
         Some(expected) if !violations.contains_key(expected) => {
             format!("{invariant} (expected: {expected})")
         }
         _ => invariant,
     };
     let list = |of: &dyn Fn(&Trial) -> String| trials.iter().map(of).collect::<Vec<_>>().join(" ");
-    let tier = match mutant.detector() {
-        Detector::Core(profile) => format!("core, {profile}"),
-        Detector::Cluster(profile) => format!("cluster, {profile}"),
-        Detector::Restored => "core, restored".to_owned(),
-        Detector::Fuzz => String::new(),
+    let profile = mutant.patch.profile.as_deref().unwrap_or("storm");
+    let tier = match mutant.patch.detector {
+        Some(Detector::Cluster) => format!("cluster, {profile}"),
+        Some(Detector::Restored) => "core, restored".to_owned(),
+        _ => format!("core, {profile}"),
     };
+
     format!(
         "| `{}`: {} | {} | {tier} | {invariant} | {} | {} | {:.1} |",
-        mutant.name(),
-        mutant.cause(),
-        mutant.origin(),
+        mutant.name,
+        mutant.patch.description,
+        mutant.patch.origin,
         list(&|trial| trial.seeds.to_string()),
         list(&|trial| format!("{:.1}", trial.cpu_us as f64 / 1e6)),
         median_s(trials),

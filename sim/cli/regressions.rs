@@ -5,58 +5,80 @@
 //! shrunk.
 
 use crate::cli::args::Args;
+use crate::cli::mutant_list;
 use crate::cli::runner::Runner;
 use crate::cli::shrink::{Budget, Shrinker};
 use crate::event_log::report::RunStatus;
-use crate::run_plan::case::{Case, parse_seed_file};
+use crate::run_plan::case::Case;
+use crate::run_plan::experiment::Experiment;
 use crate::run_plan::reductions::Reductions;
 
-pub(crate) fn refresh(args: &Args, file: &str) -> Result<RunStatus, String> {
+/// Checks the cases of `file`, or only those of one mutant, and replaces the stale ones.
+pub(crate) fn refresh(args: &Args, only: Option<&str>, file: &str) -> Result<RunStatus, String> {
     let with_path = |error: std::io::Error| format!("{file}: {error}");
     let text = norn_text::read_text_file(file).map_err(with_path)?;
-    let only = args.cases.first().and_then(|case| case.plant);
-    let is_wanted = |case: &Case| case.plant.is_some() && (only.is_none() || only == case.plant);
-    let cases: Vec<Case> = parse_seed_file(&text)?.into_iter().filter(is_wanted).collect();
-    if cases.is_empty() {
+    let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
+
+    // Each is the index of a line, and its experiment.
+    let mut wanted = Vec::new();
+    for (at, line) in lines.iter().enumerate() {
+        if let Some(experiment) = Experiment::parse_line(line)?
+            && let Some(mutant) = &experiment.mutant
+            && only.is_none_or(|only| only == mutant)
+        {
+            wanted.push((at, experiment));
+        }
+    }
+    if wanted.is_empty() {
         return Err(format!("{file}: no case has such a mutant; add @plant=NAME after a seed"));
     }
-    let runner = Runner::new(&cases)?;
-    let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
+
     let mut caught = 0;
-    for at in 0..lines.len() {
-        let Some(case) = parse_seed_file(&lines[at])?.pop().filter(is_wanted) else { continue };
-        let Some(found) = find(&runner, &case, args)? else {
-            println!("NOT FOUND within {} CPU seconds: {}", args.budget_s, case.command_line());
+    for (at, experiment) in &wanted {
+        let runner = Runner::for_experiment(experiment)?;
+        let Some(found) = find(&runner, experiment, args)? else {
+            let command = experiment.command_line();
+            println!("NOT FOUND within {} CPU seconds: {command}", args.budget_s);
             continue;
         };
+
         caught += 1;
-        println!("{}: {}", if found == case { "still fails" } else { "replaced" }, found.name());
-        if found != case {
-            lines[at] = with_case(&lines[at], &found);
+        if found == experiment.case {
+            println!("still fails: {}", experiment.name());
+        } else {
+            println!("replaced: {}", runner.experiment(&found).name());
+            lines[*at] = with_case(&lines[*at], &found);
             std::fs::write(file, lines.join("\n") + "\n").map_err(with_path)?;
         }
     }
-    println!("caught {caught} of {}", cases.len());
-    Ok(if caught == cases.len() { RunStatus::Pass } else { RunStatus::Harness })
+
+    println!("caught {caught} of {}", wanted.len());
+    Ok(if caught == wanted.len() { RunStatus::Pass } else { RunStatus::Harness })
 }
 
-/// Returns a shrunk case that fails with the mutant of `case`: that case itself, if possible.
-fn find(runner: &Runner, case: &Case, args: &Args) -> Result<Option<Case>, String> {
-    let plain = (0..).map(|seed| Case { seed, less: Reductions::default(), ..case.clone() });
+/// Returns a shrunk case that fails with the experiment's mutant: its own case, if possible.
+fn find(runner: &Runner, experiment: &Experiment, args: &Args) -> Result<Option<Case>, String> {
+    let case = &experiment.case;
+    let mutant = mutant_list::find(experiment.mutant.as_deref().ok_or("no mutant")?)?;
+    let less = mutant.case(0)?.less;
+    let unshrunk = (0..).map(|seed| Case { seed, less: less.clone(), ..case.clone() });
+
     let mut cpu_us = 0;
-    for candidate in std::iter::once(case.clone()).chain(plain) {
+    for candidate in std::iter::once(case.clone()).chain(unshrunk) {
         let ran = runner.run(&candidate)?;
-        cpu_us += ran.stats.cpu_us;
-        match ran.promise {
-            Some(_) if candidate.less != Reductions::default() => return Ok(Some(candidate)),
-            Some(_) => {
-                let budget = Budget::new(args.runs, args.time);
-                return Shrinker::new(&candidate, budget, |case| runner.run(case))?
-                    .shrink()
-                    .map(Some);
+        if ran.promise.is_some() {
+            if candidate.less != less {
+                return Ok(Some(candidate));
             }
-            None if cpu_us >= args.budget_s.saturating_mul(1_000_000) => break,
-            None => {}
+
+            let budget = Budget::new(args.runs, args.time);
+            let mut shrinker = Shrinker::new(&candidate, budget, |case| runner.run(case))?;
+            return shrinker.shrink().map(Some);
+        }
+
+        cpu_us += ran.stats.cpu_us;
+        if cpu_us >= args.budget_s.saturating_mul(1_000_000) {
+            break;
         }
     }
     Ok(None)
@@ -82,9 +104,11 @@ mod tests {
     fn replaced_line_keeps_its_tags_and_description() {
         let old = "7 @less=ops=1 @storm @plant=VoteTwice two votes @once";
         let less = Reductions::parse("nodes=3:faults=1,2").unwrap();
-        let case = Case { seed: 9, less, ..parse_seed_file(old).unwrap().remove(0) };
+        let parse = |line: &str| Experiment::parse_line(line).unwrap().unwrap();
+        let case = Case { seed: 9, less, ..parse(old).case };
+
         let new = with_case(old, &case);
         assert_eq!(new, "9 @storm @plant=VoteTwice @less=nodes=3:faults=1,2 two votes @once");
-        assert_eq!(parse_seed_file(&new).unwrap(), [case]);
+        assert_eq!(parse(&new), Experiment::new(&case, Some("VoteTwice")));
     }
 }

@@ -6,11 +6,13 @@ use rustix::time::ClockId::ThreadCPUTime;
 
 pub use crate::cli::case_result::CaseResult;
 use crate::cli::launch::{Launcher, cpu_us};
+use crate::cli::mutant_list;
 use crate::core_tier::panics;
 use crate::core_tier::run::{Report, run};
 use crate::event_log::recording::Recording;
 use crate::event_log::report::{RunStatus, Stats, describe_failure};
 use crate::run_plan::case::{Case, Tier};
+use crate::run_plan::experiment::Experiment;
 
 /// The programs that run cases.
 #[derive(Default)]
@@ -18,6 +20,8 @@ pub struct Runner {
     /// Program of the core tier with mutants.
     mutated_core: Option<Launcher>,
     cluster: Option<Launcher>,
+    /// The mutant under which all cases run.
+    mutant: Option<String>,
 }
 
 impl Runner {
@@ -26,27 +30,53 @@ impl Runner {
     /// # Errors
     /// A program cannot be built, or a case is impossible.
     pub fn new<'a>(cases: impl IntoIterator<Item = &'a Case>) -> Result<Runner, String> {
+        Runner::with_mutant(cases, None)
+    }
+
+    /// Like [`Runner::new`], but all cases run under this mutant.
+    pub(crate) fn with_mutant<'a>(
+        cases: impl IntoIterator<Item = &'a Case>,
+        mutant: Option<&str>,
+    ) -> Result<Runner, String> {
+        // A typo should not cost a build.
+        if let Some(name) = mutant {
+            mutant_list::find(name)?;
+        }
+
         let mut needs_cluster = false;
         let mut cluster_has_mutant = false;
         let mut core_has_mutant = false;
         for case in cases {
             let is_cluster = case.tier == Tier::Cluster;
-            needs_cluster |= is_cluster;
-            cluster_has_mutant |= is_cluster && case.plant.is_some();
-            core_has_mutant |= !is_cluster && case.plant.is_some();
+            let has_mutant = Experiment::new(case, mutant).mutant.is_some();
             if is_cluster && case.bug.is_some() {
                 return Err("--bug is for the core tier, --plant for both".into());
             }
+
+            needs_cluster |= is_cluster;
+            cluster_has_mutant |= is_cluster && has_mutant;
+            core_has_mutant |= !is_cluster && has_mutant;
         }
-        let cluster = if needs_cluster { Some(Launcher::build(cluster_has_mutant)?) } else { None };
+
+        let cluster = needs_cluster.then(|| Launcher::build(cluster_has_mutant)).transpose()?;
         let mutated_core = core_has_mutant.then(Launcher::build_planted_core).transpose()?;
-        Ok(Runner { mutated_core, cluster })
+        Ok(Runner { mutated_core, cluster, mutant: mutant.map(str::to_owned) })
+    }
+
+    pub(crate) fn for_experiment(experiment: &Experiment) -> Result<Runner, String> {
+        Runner::with_mutant([&experiment.case], experiment.mutant.as_deref())
+    }
+
+    /// The case as this runner runs it.
+    pub(crate) fn experiment(&self, case: &Case) -> Experiment {
+        Experiment::new(case, self.mutant.as_deref())
     }
 
     pub fn run(&self, case: &Case) -> Result<CaseResult, String> {
-        match case.tier {
-            Tier::Core if case.plant.is_none() => Ok(run_core(case, false).0),
-            Tier::Core | Tier::Cluster => self.run_in_subprocess(case),
+        if self.runs_in_process(case) {
+            Ok(run_core(case, false).0)
+        } else {
+            self.run_in_subprocess(case)
         }
     }
 
@@ -57,25 +87,31 @@ impl Runner {
 
     /// Runs a case and records all its events.
     pub fn record(&self, case: &Case) -> Result<(CaseResult, Recording), String> {
-        if case.tier == Tier::Core
-            && case.plant.is_none()
+        if self.runs_in_process(case)
             && let (ran, Some(recording)) = run_core(case, true)
         {
             return Ok((ran, recording));
         }
+
         let file = tempfile::NamedTempFile::new().map_err(|error| error.to_string())?;
         Ok((self.launch(case, Some(file.path()))?, Recording::read(file.path())?))
     }
 
+    fn runs_in_process(&self, case: &Case) -> bool {
+        case.tier == Tier::Core && self.experiment(case).mutant.is_none()
+    }
+
     fn launch(&self, case: &Case, recording: Option<&Path>) -> Result<CaseResult, String> {
+        let experiment = self.experiment(case);
         let launcher = match case.tier {
             Tier::Cluster => self.cluster.as_ref().ok_or("the cluster tier was not built")?,
-            Tier::Core if case.plant.is_some() => {
+            Tier::Core if experiment.mutant.is_some() => {
                 self.mutated_core.as_ref().ok_or("the core tier was not built with mutants")?
             }
             Tier::Core => &Launcher::own()?,
         };
-        launcher.run(case, recording)
+
+        launcher.run_experiment(&experiment, recording)
     }
 }
 

@@ -11,7 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 pub use copy::{write_copy, write_copy_with};
-pub use patch::{Patch, load};
+pub use patch::{Detector, Patch, load};
 
 /// Why the mutants could not be applied.
 #[derive(Debug, thiserror::Error)]

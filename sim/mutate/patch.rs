@@ -8,19 +8,53 @@ use serde::Deserialize;
 
 use crate::{Error, files, io_error, workspace};
 
-/// The edits that add one mutant.
+/// The edits that add one mutant, and what is known about it.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Patch {
-    /// Name in the catalogue of `norn-planted`. `None` for edits that only support the mutants.
+    /// The name of the file, in camel case. `None` for edits that only support the mutants.
+    #[serde(skip)]
     pub mutant: Option<String>,
+    /// What is wrong, in one sentence.
+    #[serde(default)]
+    pub description: String,
+    /// Where this bug or a similar one is known from: an etcd issue or pull request unless stated
+    /// otherwise, or a section of the Raft thesis.
+    #[serde(default)]
+    pub origin: String,
+    pub detector: Option<Detector>,
+    /// The simulator's profile that must find it. The default is `storm`.
+    pub profile: Option<String>,
+    /// What the runs that search for it omit, in the syntax of `--less`.
+    pub less: Option<String>,
     /// The invariant whose violation is expected to reveal the mutant.
     pub invariant: Option<String>,
+    /// Whether no known seed finds it.
+    #[serde(default)]
+    pub is_undetected: bool,
+    /// Whether the patch generates a mutant `Name.Method` for each method of the protocol.
+    #[serde(default)]
+    pub for_each_method: bool,
     #[serde(default, rename = "edit")]
     edits: Vec<Edit>,
     #[serde(skip)]
     path: PathBuf,
+}
+
+/// The program that must detect a mutant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Detector {
+    /// The simulator's core tier.
+    Core,
+    /// The simulator's cluster tier.
+    Cluster,
+    /// What `nornutl` restores from a disk of the simulator's core tier.
+    Restored,
+    /// A fuzz target (`fuzz/mutants`).
+    Fuzz,
 }
 
 #[derive(Debug, Deserialize)]
@@ -38,15 +72,33 @@ struct Edit {
 /// # Errors
 /// A patch cannot be read or is malformed.
 pub fn load() -> Result<Vec<Patch>, Error> {
-    let read = |path: PathBuf| {
-        let text = fs::read_to_string(workspace().join(&path)).map_err(io_error(&path))?;
-        match toml::from_str(&text) {
-            Ok(patch) => Ok(Patch { path, ..patch }),
-            Err(error) => Err(Error::Parse { path, source: error.into() }),
-        }
-    };
     let is_patch = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "toml");
+
     files(workspace(), "sim/mutants")?.into_iter().filter(is_patch).map(read).collect()
+}
+
+fn read(path: PathBuf) -> Result<Patch, Error> {
+    let text = fs::read_to_string(workspace().join(&path)).map_err(io_error(&path))?;
+    let patch: Patch = match toml::from_str(&text) {
+        Ok(patch) => patch,
+        Err(error) => return Err(Error::Parse { path, source: error.into() }),
+    };
+
+    let mutant = patch.detector.map(|_| name_of(&path));
+    Ok(Patch { mutant, path, ..patch })
+}
+
+/// The mutant in `vote_twice.toml` is called `VoteTwice`.
+fn name_of(path: &Path) -> String {
+    let stem = path.file_stem().unwrap_or_default().to_string_lossy();
+    let mut name = String::new();
+
+    for word in stem.split('_') {
+        let mut letters = word.chars();
+        name.extend(letters.next().map(|first| first.to_ascii_uppercase()));
+        name.extend(letters);
+    }
+    name
 }
 
 /// Returns the mutated text of every file that `patches` edit.
@@ -99,8 +151,6 @@ fn apply(source: &str, edits: &[(&Path, &Edit)]) -> Result<String, Error> {
 mod tests {
     use std::collections::BTreeSet;
 
-    use norn_planted::Mutant;
-
     use super::*;
 
     #[test]
@@ -111,24 +161,41 @@ mod tests {
     }
 
     #[test]
-    fn every_mutant_in_the_catalogue_has_a_patch_a_switch_and_an_invariant() {
+    fn every_mutant_has_a_unique_name_a_description_an_origin_and_a_switch() {
         let patches = load().unwrap();
-        let catalogue: BTreeSet<&str> = Mutant::ALL.iter().map(|mutant| mutant.name()).collect();
-        let mutants = patches.iter().filter(|patch| patch.invariant.is_some());
-        let mut names: Vec<&str> = mutants.filter_map(|patch| patch.mutant.as_deref()).collect();
-        names.sort_unstable();
-        assert_eq!(names, catalogue.iter().copied().collect::<Vec<_>>());
+
+        let mut names = BTreeSet::new();
+        for patch in &patches {
+            let Some(name) = &patch.mutant else { continue };
+            assert!(names.insert(name.as_str()), "two patches are called {name}");
+            assert!(patch.description.ends_with('.'), "{name} needs a description");
+            assert!(!patch.origin.is_empty(), "{name} needs an origin");
+        }
 
         let edits = patches.iter().flat_map(|patch| &patch.edits);
-        let switches = edits.flat_map(|edit| edit.replacement.split("mutant!(").skip(1));
-        let switches: BTreeSet<&str> = switches.filter_map(|rest| rest.split(')').next()).collect();
-        assert_eq!(switches, catalogue);
+        let uses = edits.flat_map(|edit| edit.replacement.split("mutant!(").skip(1));
+        let switches: BTreeSet<&str> =
+            uses.filter_map(|rest| rest.split([')', ',']).next()).collect();
+        assert_eq!(switches, names);
+    }
+
+    #[test]
+    #[allow(deprecated)]
+    fn every_released_mutant_still_has_its_patch() {
+        let patches = load().unwrap();
+
+        for mutant in norn_planted::Mutant::ALL {
+            let has_patch = |patch: &Patch| patch.mutant.as_deref() == Some(mutant.name());
+            assert!(patches.iter().any(has_patch), "{mutant:?}");
+        }
     }
 
     #[test]
     fn production_crates_have_no_mutant_switches() {
         let sources = files(workspace(), "src").unwrap().into_iter();
-        for file in sources.filter(|file| file.extension().is_none_or(|it| it != "md")) {
+        for file in
+            sources.filter(|file| file.extension().is_none_or(|extension| extension != "md"))
+        {
             let bytes = fs::read(workspace().join(&file)).unwrap();
             let text = String::from_utf8_lossy(&bytes).replace('-', "_");
             assert!(!text.contains("norn_planted"), "{}: use sim/mutants", file.display());

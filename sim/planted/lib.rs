@@ -1,30 +1,36 @@
-//! The catalogue of mutants, and the run-time switch that selects one.
+//! The run-time switch that enables one mutant.
 //!
 //! A mutant is a deliberate bug that the simulator or a fuzz target must detect. The production
 //! crates do not depend on this crate: `norn-mutate` applies the edits in `sim/mutants` to a copy
-//! of the workspace, and only that copy has switches. All of them are off until [`only`] enables
-//! one, so a single build serves every mutant.
+//! of the workspace, and only that copy has switches. All of them are off until [`enable`] turns
+//! one on, so a single build serves every mutant.
+//!
+//! This crate has no list of the mutants, so a new one rebuilds only the crate that it changes.
 
-mod catalogue;
 mod compat;
 
-use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
-pub use catalogue::{Detector, Mutant};
 #[allow(deprecated)]
 pub use compat::*;
 
 /// Whether a mutant is enabled. Always false outside the mutated copy.
+///
+/// A patch that generates one mutant for each method gives that method as a second argument.
 #[macro_export]
 macro_rules! mutant {
     ($mutant:ident) => {
-        $crate::is_on($crate::Mutant::$mutant)
+        $crate::is_enabled(const { $crate::switch_of(stringify!($mutant)) })
+    };
+    ($mutant:ident, $method:expr) => {
+        $crate::is_enabled($crate::switch_of(&format!("{}.{}", stringify!($mutant), $method)))
     };
 }
 
-/// One plus the index of the enabled mutant in the catalogue, or 0 for none.
-static ENABLED: AtomicU16 = AtomicU16::new(0);
+/// The switch of the enabled mutant.
+static ENABLED: AtomicU64 = AtomicU64::new(NO_SWITCH);
+const NO_SWITCH: u64 = 0;
 
 /// Whether this is a build of the mutated copy.
 pub const fn is_switchable() -> bool {
@@ -35,9 +41,11 @@ pub const fn is_switchable() -> bool {
 ///
 /// # Panics
 /// If this is not a build of the mutated copy, where the call would have no effect.
-pub fn only(mutant: Option<Mutant>) {
+pub fn enable(name: Option<&str>) {
     assert!(is_switchable(), "this build has no mutants: see docs/internals/simulator/mutants.md");
-    ENABLED.store(mutant.map_or(0, |mutant| mutant as u16 + 1), Ordering::SeqCst);
+
+    let switch = name.map(current_name).map_or(NO_SWITCH, switch_of);
+    ENABLED.store(switch, Ordering::SeqCst);
 }
 
 /// Enables the mutant that an environment variable names, if it is set.
@@ -46,21 +54,41 @@ pub fn only(mutant: Option<Mutant>) {
 /// If there is no such mutant, or this is not a build of the mutated copy.
 pub fn enable_from_env(variable: &str) {
     let Ok(name) = std::env::var(variable) else { return };
-    let mutant = Mutant::from_name(&name);
-    assert!(mutant.is_some(), "{variable}={name}: no such mutant in sim/planted/catalogue.rs");
-    only(mutant);
+
+    assert!(has_patch(current_name(&name)), "{variable}={name}: no such mutant in sim/mutants");
+    enable(Some(&name));
 }
 
-/// Whether `NORN_REVERT` names this fix. Its patch is in `sim/mutants/reverted`.
-pub fn is_reverted(fix: &str) -> bool {
-    static REVERTED: LazyLock<Option<String>> = LazyLock::new(|| std::env::var("NORN_REVERT").ok());
-    REVERTED.as_deref() == Some(fix)
+/// Whether a folder of `sim/mutants` has a file that is named after a mutant.
+fn has_patch(name: &str) -> bool {
+    let (patch_name, _method) = name.split_once('.').unwrap_or((name, ""));
+    let wanted = format!("{patch_name}.toml");
+    let list = |dir: PathBuf| dir.read_dir().into_iter().flatten().flatten();
+
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../mutants");
+    let mut files = list(root).flat_map(|folder| list(folder.path()));
+    files.any(|file| {
+        file.file_name().to_string_lossy().replace('_', "").eq_ignore_ascii_case(&wanted)
+    })
 }
 
-/// Whether a mutant is enabled; see [`mutant!`].
+/// The number that stands for a mutant's name: its FNV-1a hash, computed by the compiler.
+#[doc(hidden)]
+pub const fn switch_of(name: &str) -> u64 {
+    let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
+    let mut rest = name.as_bytes();
+
+    while let [byte, later @ ..] = rest {
+        hash = (hash ^ *byte as u64).wrapping_mul(0x0100_0000_01b3);
+        rest = later;
+    }
+    hash
+}
+
+#[doc(hidden)]
 #[inline]
-pub fn is_on(mutant: Mutant) -> bool {
-    ENABLED.load(Ordering::Relaxed) == mutant as u16 + 1
+pub fn is_enabled(switch: u64) -> bool {
+    ENABLED.load(Ordering::Relaxed) == switch
 }
 
 #[cfg(test)]
@@ -68,30 +96,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mutants_are_disabled_by_default() {
+    fn a_mutant_exists_if_it_has_a_patch() {
+        assert!(has_patch("VoteTwice"));
+        assert!(has_patch("MethodFails.Put"));
+        assert!(!has_patch("VoteThrice"));
+    }
+
+    #[test]
+    fn only_the_enabled_mutant_is_on() {
         assert!(!mutant!(SyncIgnored));
+
         if is_switchable() {
-            only(Some(Mutant::SyncIgnored));
+            enable(Some("SyncIgnored"));
             assert!(mutant!(SyncIgnored));
-            only(None);
+            assert!(!mutant!(VoteTwice));
+
+            enable(Some("MethodFails.Put"));
+            assert!(mutant!(MethodFails, "Put"));
+            assert!(!mutant!(MethodFails, "Range"));
+
+            enable(None);
             assert!(!mutant!(SyncIgnored));
-        }
-    }
-
-    #[test]
-    fn current_and_earlier_names_select_the_same_mutant() {
-        for &mutant in Mutant::ALL {
-            assert_eq!(Mutant::from_name(mutant.name()), Some(mutant));
-            assert_eq!(Mutant::from_name(&format!("{mutant:?}")), Some(mutant));
-        }
-        assert_eq!(Mutant::AnswerAstray.name(), "ResponseMisrouted");
-    }
-
-    #[test]
-    fn every_mutant_has_a_description_and_an_origin() {
-        for bug in Mutant::ALL {
-            assert!(bug.cause().ends_with('.'), "{}", bug.name());
-            assert!(!bug.origin().is_empty(), "{}", bug.name());
         }
     }
 }

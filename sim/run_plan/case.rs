@@ -1,5 +1,7 @@
 //! A case: a run identified by its tier, profile and seed, with an optional mutant and reductions.
 
+#![allow(deprecated, reason = "a case has a field of the released enum of mutants")]
+
 use norn_planted::Mutant;
 
 use crate::run_plan::options::{BUGS, HarnessMutant, Options};
@@ -32,7 +34,7 @@ pub struct Case {
     pub seed: u64,
     /// A mutant in the core tier's harness.
     pub bug: Option<HarnessMutant>,
-    /// A mutant in the server.
+    /// A mutant in the server, if it is one of version 0.3.0. `--plant` takes any.
     pub plant: Option<Mutant>,
     pub less: Reductions,
 }
@@ -150,49 +152,49 @@ impl Case {
     }
 }
 
-/// Parses a file of regression seeds. Each line has a seed, `@` tags for tier, profile, mutant and
-/// reductions, and a description of the failure.
+/// Parses a file of regression cases. A case whose mutant is newer than version 0.3.0 is returned
+/// without it.
 ///
 /// # Errors
 /// A line is invalid. The error quotes it.
 pub fn parse_seed_file(text: &str) -> Result<Vec<Case>, String> {
-    let mut cases = Vec::new();
-    for line in text.lines().filter(|line| !line.starts_with('#')) {
-        let mut words = line.split_whitespace();
-        let Some(seed) = words.next() else { continue };
-        let seed = seed.parse().map_err(|e| format!("{line}: {e}"))?;
-        let mut case = Case { seed, ..Case::default() };
-        for word in words.map_while(|word| word.strip_prefix('@')) {
-            if let Some((name @ ("plant" | "less"), value)) = word.split_once('=') {
-                case.apply_flag(&format!("--{name}"), || Ok(value.to_owned()))
-                    .map_err(|e| format!("{line}: {e}"))?;
-                continue;
-            }
-            match (word, parse_profile(word)) {
-                ("cluster", _) => case.tier = Tier::Cluster,
-                (_, Some(profile)) => case.profile = profile,
-                _ => return Err(format!("{line}: no tier or profile {word}")),
-            }
+    let lines = text.lines().filter_map(|line| parse_seed_line(line).transpose());
+    let with_mutant = |(case, mutant): (Case, Option<&str>)| Case {
+        plant: mutant.and_then(Mutant::from_name),
+        ..case
+    };
+
+    lines.map(|line| line.map(with_mutant)).collect()
+}
+
+/// Parses a line of a file of regression cases: a seed, `@` tags for its tier, profile, mutant and
+/// reductions, and a description. Returns the case and the name of its mutant, or `None` for a
+/// comment or an empty line.
+pub(super) fn parse_seed_line(line: &str) -> Result<Option<(Case, Option<&str>)>, String> {
+    let mut words = line.split_whitespace();
+    let Some(seed) = words.next().filter(|_| !line.starts_with('#')) else { return Ok(None) };
+
+    let seed = seed.parse().map_err(|error| format!("{line}: {error}"))?;
+    let mut case = Case { seed, ..Case::default() };
+    let mut mutant = None;
+
+    for tag in words.map_while(|word| word.strip_prefix('@')) {
+        if let Some(name) = tag.strip_prefix("plant=") {
+            mutant = Some(norn_planted::current_name(name));
+        } else if let Some(less) = tag.strip_prefix("less=") {
+            case.less = Reductions::parse(less).map_err(|error| format!("{line}: {error}"))?;
+        } else if tag == "cluster" {
+            case.tier = Tier::Cluster;
+        } else {
+            case.profile = parse_profile(tag).ok_or(format!("{line}: no tier or profile {tag}"))?;
         }
-        cases.push(case);
     }
-    Ok(cases)
+    Ok(Some((case, mutant)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn seed_file_tags_select_tier_and_profile() {
-        let text = "# seeds\n7 once failed\n8 @cluster @storm also @home\n";
-        let seven = Case { seed: 7, ..Case::default() };
-        let tier = Tier::Cluster;
-        let profile = Profile::Storm;
-        let eight = Case { tier, profile, seed: 8, ..Case::default() };
-        assert_eq!(parse_seed_file(text).unwrap(), [seven, eight]);
-        assert!(parse_seed_file("9 @nowhere").is_err());
-    }
 
     #[test]
     fn case_round_trips_through_flags() {

@@ -37,6 +37,10 @@ pub const BUGS: [(&str, HarnessMutant); 6] = [
 
 /// Enough extra watchers that many share a member, with overlapping ranges.
 pub(crate) const MANY_WATCHERS: usize = 16;
+/// TTL of an auth token, in seconds. It is short, so that tokens expire during a run.
+pub(crate) const TOKEN_TTL_S: u64 = 2;
+/// The prefix of the generated bulk keys, and the end of its range. Some runs limit its keys.
+pub(crate) const LIMITED_PREFIX: (&str, &str) = ("c/", "c0");
 const SPARE_MACHINES: usize = 4;
 /// The worst clock drift that lock holders must be safe from. Bad real clocks drift by 1,000 ppm.
 const CLIENT_DRIFT_PPM: u64 = 20_000;
@@ -544,6 +548,29 @@ impl Options {
         };
         // Derived instead of drawn, so that saved seeds keep their meaning.
         self.limits.export_unsynced_bytes = self.limits.inflight_bytes;
+    }
+
+    /// The limit on the keys under [`LIMITED_PREFIX`], if the run has one.
+    pub(crate) fn keys_max(&self) -> Option<usize> {
+        *self.rng_for("key limit").pick(&[None, None, None, None, Some(20), Some(200)])
+    }
+
+    /// That limit, as the value of `--max-keys-per-prefix`.
+    pub(crate) fn key_limit(&self) -> Option<String> {
+        self.keys_max().map(|keys_max| format!("{}={keys_max}", LIMITED_PREFIX.0))
+    }
+
+    /// Whether any message or disk write of the fault phase may be lost or late.
+    pub(crate) fn has_noise(&self) -> bool {
+        let rates = [
+            self.loss_permille,
+            self.tail_permille,
+            self.slow_disk_permille,
+            self.garble_permille,
+            self.lost_answer_permille,
+        ];
+
+        rates.iter().any(|permille| *permille > 0)
     }
 
     /// The minimum election timeout, in microseconds.

@@ -25,7 +25,7 @@ listed! {
         Compaction,
         Export,
         WatchBacklog,
-        ChunkedRead,
+        LargeRead,
         /// A write that a follower has passed to its leader.
         ForwardedCall,
         Login,

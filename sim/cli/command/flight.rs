@@ -6,18 +6,17 @@ use std::process::Command;
 use super::git_commit;
 use crate::cli::args::Args;
 use crate::cli::launch::Launcher;
+use crate::cli::mutant_list;
 use crate::event_log::page;
 use crate::event_log::report::{RunStatus, collapse_padding, exit_status_for};
 use crate::flight::{Summary, TimeWindow, replay};
 
-pub fn flight(args: &Args) -> Result<RunStatus, String> {
-    let mutant = args.cases.first().and_then(|case| case.plant);
+pub fn flight(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
     if mutant.is_some() && !norn_planted::is_switchable() {
         return rerun_with_mutants();
     }
-    if mutant.is_some() {
-        norn_planted::only(mutant);
-    }
+    mutant_list::enable(mutant)?;
+
     let members = args.dirs.iter().map(|dir| norn_flight::find_members(Path::new(dir)));
     let dirs = members.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?.concat();
     let us = |seconds: f64| (seconds * 1e6) as u64;

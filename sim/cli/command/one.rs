@@ -2,17 +2,13 @@
 //! statistics.
 
 use crate::cli::args::Args;
+use crate::cli::mutant_list;
 use crate::cli::runner::{self, CaseResult};
 use crate::event_log::report::RunStatus;
 
-pub fn run_one(args: &Args) -> Result<RunStatus, String> {
+pub fn run_one(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
     let case = args.cases.first().ok_or("no case")?;
-    if case.plant.is_some() && !norn_planted::is_switchable() {
-        return Err("this build has no mutants".to_owned());
-    }
-    if case.plant.is_some() {
-        norn_planted::only(case.plant);
-    }
+    mutant_list::enable(mutant)?;
     crate::cli::launch::limit_cpu_time()?;
     let (ran, recording) = runner::run_core(case, args.recording.is_some());
     if let (Some(file), Some(recording)) = (&args.recording, recording) {

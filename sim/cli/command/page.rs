@@ -1,27 +1,22 @@
 //! `norn-sim report`: a run as an HTML page.
 
-use std::path::Path;
-
-use super::{format_result, git_commit};
+use super::{format_result, git_commit, selected_experiment};
 use crate::cli::args::Args;
-use crate::cli::failure_file::SavedFailure;
 use crate::cli::runner::Runner;
 use crate::event_log::page;
 use crate::event_log::report::RunStatus;
-use crate::run_plan::case::Case;
 
-pub fn write_report(args: &Args) -> Result<RunStatus, String> {
-    let (case, replay) = match &args.file {
-        Some(file) => {
-            (SavedFailure::read(Path::new(file))?.case()?, format!("cargo sim replay {file}"))
-        }
-        None => {
-            let case: &Case = args.cases.first().ok_or("no case")?;
-            (case.clone(), case.command_line())
-        }
+pub fn write_report(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
+    let experiment = selected_experiment(args, mutant)?;
+    let case = &experiment.case;
+    let replay = match &args.file {
+        Some(file) => format!("cargo sim replay {file}"),
+        None => experiment.command_line(),
     };
-    let (ran, recording) = Runner::new([&case])?.record(&case)?;
-    print!("{}", format_result(&case, &ran));
+
+    let (ran, recording) = Runner::for_experiment(&experiment)?.record(case)?;
+    print!("{}", format_result(&experiment, &ran));
+
     let head = page::PageHeader {
         title: format!("{}, seed {}", case.tier.name(), case.seed),
         commit: git_commit(),

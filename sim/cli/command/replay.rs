@@ -12,16 +12,16 @@ use crate::event_log::report::RunStatus;
 pub fn replay(args: &Args) -> Result<RunStatus, String> {
     let file = args.file.as_ref().ok_or("no file")?;
     let saved = SavedFailure::read(Path::new(file))?;
-    let case = saved.case().map_err(|error| format!("{file}: {error}"))?;
-    let runner = Runner::new([&case])?;
+    let experiment = saved.experiment().map_err(|error| format!("{file}: {error}"))?;
+    let runner = Runner::for_experiment(&experiment)?;
     println!(
         "{file}: {}\nsaved at commit {}, this is {}",
-        case.command_line(),
+        experiment.command_line(),
         saved.commit,
         git_commit()
     );
-    let ran = run_verbosely(args, &runner, &case)?;
-    print!("{}", format_result(&case, &ran));
+    let ran = run_verbosely(args, &runner, &experiment.case)?;
+    print!("{}", format_result(&experiment, &ran));
     if ran.stats.hash == saved.hash && ran.promise == saved.promise {
         println!("the same run as the saved one: trace {:016x}", ran.stats.hash);
         return Ok(ran.exit);

@@ -15,6 +15,7 @@ use crate::core_tier::raft_runs::RUNS_PER_SEED;
 use crate::event_log::report::{RunStatus, Stats};
 use crate::event_log::tally::EventCounts;
 use crate::run_plan::case::{Case, Tier};
+use crate::run_plan::experiment::Experiment;
 
 /// One seed in this many is rerun in another process, to check determinism.
 const RERUN_ONE_IN: usize = 10;
@@ -34,8 +35,8 @@ struct SweepTotals {
     exit: Option<RunStatus>,
 }
 
-pub fn sweep(args: &Args) -> Result<RunStatus, String> {
-    let runner = Runner::new(&args.cases)?;
+pub fn sweep(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
+    let runner = Runner::with_mutant(&args.cases, mutant)?;
     let first = args.cases.first();
     let last = args.cases.last();
     let (first, last) = first.zip(last).ok_or("no seeds to run")?;
@@ -61,7 +62,7 @@ pub fn sweep(args: &Args) -> Result<RunStatus, String> {
         sum.twice += usize::from(is_twice);
         sum.add(&ran);
         progress.clear();
-        report_case(args, case, &ran)?;
+        report_case(args, &runner.experiment(case), &ran)?;
         progress.report(sum.ran, sum.ran - sum.passed);
         Ok(ran.exit == RunStatus::Pass || args.keeps_going)
     });
@@ -95,17 +96,18 @@ fn run_case(runner: &Runner, case: &Case, at: usize) -> Result<(CaseResult, bool
     Ok((ran, is_twice))
 }
 
-fn report_case(args: &Args, case: &Case, ran: &CaseResult) -> Result<(), String> {
+fn report_case(args: &Args, experiment: &Experiment, ran: &CaseResult) -> Result<(), String> {
+    let case = &experiment.case;
     let has_failed = ran.exit != RunStatus::Pass;
     if !args.is_quiet || has_failed {
-        print!("{}", format_result(case, ran));
+        print!("{}", format_result(experiment, ran));
     }
     if args.command == Command::Bugs && has_failed {
         println!("(seed {} of the {} tier had failed before)", case.seed, case.tier.name());
     }
     if let (Some(dir), true) = (&args.keep, has_failed) {
-        let file = Path::new(dir).join(format!("{}.case", case.name()));
-        SavedFailure::new(case, ran, &git_commit()).write(&file)?;
+        let file = Path::new(dir).join(format!("{}.case", experiment.name()));
+        SavedFailure::of(experiment, ran, &git_commit()).write(&file)?;
         println!("kept: {}", file.display());
     }
     Ok(())
