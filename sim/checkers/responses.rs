@@ -2,12 +2,16 @@
 //!
 //! A member admits a request by its own state. It then serves it from that state, from one that was
 //! the newest during the call, or from the request's own log entry. Each gives a set of responses.
+//! Any other error needs a [cause](causes), and any other difference an [allowance](allowances).
 
-mod circumstances;
+pub(crate) mod allowances;
+mod causes;
+mod comparison;
+mod deployment;
 mod entries;
+mod key_limit;
 mod refused_writes;
 mod snapshots;
-mod variable_fields;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,12 +19,16 @@ use bytes::Bytes;
 use norn_node::{Credentials, Error};
 use norn_proto::etcdserverpb as pb;
 
+use self::allowances::Allowances;
+use self::comparison::Difference;
+pub(crate) use self::deployment::Deployment;
+use super::invariants::lease::ApplyTimes;
 use super::model::Model;
 use super::model::state::{ModelState, User};
 use super::model::users::ROOT;
 use super::model::validation::{Consistency, consistency, validate};
 use crate::event_log::api_coverage;
-use crate::event_log::difference::first_difference;
+use crate::event_log::fault_log::FaultLog;
 use crate::event_log::history::{CheckResult, Failure};
 use crate::workload::rpc::{Request, Response};
 pub(crate) use snapshots::check_database;
@@ -46,27 +54,70 @@ pub(crate) struct Exchange {
     pub request: Request,
     pub credentials: Credentials,
     pub path: Path,
-    /// The ID of the member, if it is known.
+    /// The ID of the member and its machine, if they are known.
     pub member: Option<u64>,
+    pub machine: Option<usize>,
     /// The applied index of that member, and the lowest and highest of any.
     pub applied: u64,
     pub slowest: u64,
     pub newest: u64,
+    pub sent_us: u64,
+    /// The earliest time at which a server may take the client's deadline for expired.
+    pub deadline_us: Option<u64>,
 }
 
-/// What responses depend on besides the log.
-#[derive(Default)]
-pub(crate) struct Deployment {
-    /// The values of the shortest lease TTL, and of the request size limit, that members have had.
-    pub ttl_minimums: BTreeSet<i64>,
-    pub request_limits: BTreeSet<usize>,
-    pub election_ms_max: u64,
-    /// Whether it is known that no quota is small and no disk has been full.
-    pub has_ample_space: bool,
-    /// By member: the index from which on it has applied every entry since its start.
-    pub bases: BTreeMap<u64, u64>,
-    /// By member: the last term that it has led.
-    pub leaders: BTreeMap<u64, u64>,
+/// How a call has ended without a response.
+#[derive(Clone, Debug, PartialEq)]
+#[cfg_attr(not(madsim), allow(dead_code))]
+pub(crate) enum CallFailure {
+    Status(Error),
+    /// A status with a message that no node returns.
+    Unknown(String),
+    /// The connection has broken, or the stream was reset.
+    Broken,
+    /// The server guarantees that it has not processed the request.
+    Unprocessed,
+}
+
+impl CallFailure {
+    /// The failure for a status with this message.
+    #[cfg(madsim)]
+    pub(crate) fn from_message(message: String) -> CallFailure {
+        if let Some(error) = Error::FIXED.iter().find(|error| error.to_string() == message) {
+            return CallFailure::Status(error.clone());
+        }
+
+        // Storage errors name their file, unless they have ended a download.
+        let error = Error::Storage(message.clone());
+        let is_storage_error =
+            error.is_key_limit() || message.contains("member/") || message.contains("snapshot");
+        if is_storage_error { CallFailure::Status(error) } else { CallFailure::Unknown(message) }
+    }
+}
+
+/// What has happened in a run besides its log, until now.
+#[derive(Clone, Copy)]
+pub(crate) struct Circumstances<'a> {
+    pub now_us: u64,
+    pub faults: &'a FaultLog,
+    pub times: &'a ApplyTimes,
+}
+
+/// A call that has just ended, with all that its result may depend on.
+#[derive(Clone, Copy)]
+struct Call<'a> {
+    exchange: &'a Exchange,
+    model: &'a Model,
+    now_us: u64,
+    faults: &'a FaultLog,
+    times: &'a ApplyTimes,
+}
+
+impl<'a> Call<'a> {
+    /// The oldest state in which a member may have admitted the call.
+    fn first_state(&self) -> ModelState<'a> {
+        self.model.state(self.exchange.first_local_index())
+    }
 }
 
 #[derive(Default)]
@@ -75,59 +126,83 @@ pub(crate) struct ResponseCheck {
     cluster_id: Option<u64>,
     /// The entries that explain earlier responses, each with all that would. None explains two.
     claimed: BTreeMap<u64, Vec<u64>>,
-    /// The user of each token, and the index of the entry that issued it.
-    tokens: BTreeMap<String, (String, u64)>,
+    tokens: BTreeMap<String, Token>,
     passwords: entries::Passwords,
     refused: refused_writes::RefusedWrites,
+    /// The times at which the last two membership changes were sent.
+    changes_sent_us: Vec<u64>,
+}
+
+/// A token that a login has returned.
+struct Token {
+    user: String,
+    /// The index of the entry that has issued it.
+    issued: u64,
+    /// When its login was sent. No member has started its TTL earlier.
+    requested_us: u64,
+    /// By member: when the last call was sent that has restarted its TTL there.
+    used_us: BTreeMap<u64, u64>,
 }
 
 type Outcome = Result<Response, Error>;
 
-/// The closest of the outcomes that the model allows, with the index of its state.
-type Mismatch = Option<Box<(u64, Outcome)>>;
+/// The closest of the outcomes that the model allows.
+struct Closest {
+    /// The index of its state.
+    index: u64,
+    expected: Outcome,
+    difference: Difference,
+}
+
+/// The allowances under which the model explains an outcome. The error is `None` if the request
+/// needs an entry, and the log has none.
+type Explanation = Result<Allowances, Option<Box<Closest>>>;
 
 impl ResponseCheck {
-    /// Checks a response as soon as its client has it.
+    /// Call it when a request is sent, whether or not its client will wait for the response.
+    pub(crate) fn on_sent(&mut self, exchange: &Exchange) {
+        self.refused.on_sent(exchange);
+
+        if exchange.request.is_membership_change() {
+            let previous = self.changes_sent_us.pop();
+            self.changes_sent_us = previous.into_iter().chain([exchange.sent_us]).collect();
+        }
+    }
+
+    /// Checks the result of a call as soon as its client has it.
     pub(crate) fn check(
         &mut self,
         model: &Model,
+        circumstances: Circumstances<'_>,
         exchange: &Exchange,
-        result: &Result<Bytes, Error>,
+        result: &Result<Bytes, CallFailure>,
     ) -> CheckResult {
-        const INVARIANT: &str = "A response is one that the model allows.";
-        let Exchange { request, credentials, path, member, applied, newest, .. } = exchange;
-        let context = || {
-            let member = member.map_or("a member".to_owned(), |id| format!("member {id:x}"));
-            let until = model.applied;
-            format!(
-                "{request:?}\nby {credentials:?} to {member} at entry {applied} ({path:?}), during the entries {newest} to {until}"
-            )
+        let Circumstances { now_us, faults, times } = circumstances;
+        let call = Call { exchange, model, now_us, faults, times };
+        let request = &exchange.request;
+
+        // A watch is rejected in a response, so even that may turn out to be a failure.
+        let result = match result {
+            Ok(body) => match outcome_of(request, body) {
+                Some(outcome) => outcome.map_err(CallFailure::Status),
+                None => return Err(call.failure(MODEL_ALLOWS, &format!("malformed: {body:?}"))),
+            },
+            Err(failure) => Err(failure.clone()),
         };
-        let malformed =
-            |body| Failure::new(INVARIANT, format!("{}\nmalformed: {body:?}", context()));
-        let actual = match result {
-            Ok(body) => outcome_of(request, body).ok_or_else(|| malformed(body))?,
-            Err(error) => Err(error.clone()),
+
+        let error = match &result {
+            Err(CallFailure::Status(error)) => Some(error),
+            _ => None,
         };
-        api_coverage::record(request.message_name(), || request.encode(), actual.as_ref().err());
-        self.refused.check(model, exchange, &actual)?;
-        let problem = match self.find(model, exchange, &actual) {
-            Ok(()) => {
-                return self.check_header(model, exchange, actual).map_err(|header| {
-                    Failure::new(
-                        "A response names its cluster, member and term.",
-                        format!("{}\n{header:?}", context()),
-                    )
-                });
-            }
-            Err(None) => format!("no entry of the log has this request, but it got {actual:?}"),
-            Err(Some(closest)) => {
-                let (index, expected) = *closest;
-                let actual = self.comparable(&model.state(index), exchange, &actual, &expected);
-                format!("compared with entry {index}, {}", first_difference(&actual, &expected))
-            }
+        api_coverage::record(request.message_name(), || request.encode(), error);
+        self.refused.check(model, exchange, result.as_ref().err())?;
+
+        let allowances = match result {
+            Ok(response) => self.check_response(&call, response)?,
+            Err(failure) => self.check_failure(&call, failure)?,
         };
-        Err(Failure::new(INVARIANT, format!("{}\n{problem}", context())))
+        api_coverage::record_allowances(allowances.iter().map(allowances::Allowance::name));
+        Ok(())
     }
 
     /// The index of the newest entry that explains a response.
@@ -136,56 +211,138 @@ impl ResponseCheck {
         self.claimed.keys().last().copied().unwrap_or(0)
     }
 
-    /// Looks for an explanation of the outcome.
-    fn find(
+    fn check_response(
         &mut self,
-        model: &Model,
-        exchange: &Exchange,
-        actual: &Outcome,
-    ) -> Result<(), Mismatch> {
-        if actual.as_ref().is_err_and(|error| self.is_circumstantial(model, exchange, error)) {
-            return Ok(());
+        call: &Call<'_>,
+        response: Response,
+    ) -> Result<Allowances, Failure> {
+        let header = response.header().copied();
+        let actual = Ok(response);
+        let allowances = self
+            .explain(call, &actual)
+            .map_err(|closest| call.failure(MODEL_ALLOWS, &describe(&actual, closest)))?;
+
+        if key_limit::must_be_exceeded(&self.deployment, call) {
+            return Err(call.failure("A prefix gets no more keys than its limit.", "it succeeded"));
         }
+        if let Some(header) = header.filter(|header| !self.is_valid_header(call, header)) {
+            let invariant = "A response names its cluster, member and term.";
+            return Err(call.failure(invariant, &format!("{header:?}")));
+        }
+
+        self.record_token_use(call);
+        Ok(allowances)
+    }
+
+    fn check_failure(
+        &mut self,
+        call: &Call<'_>,
+        failure: CallFailure,
+    ) -> Result<Allowances, Failure> {
+        // An error that the log explains needs no allowance, so that is tried first.
+        let mut mismatch = None;
+        if let CallFailure::Status(error) = &failure {
+            let actual = Err(error.clone());
+            match self.explain(call, &actual) {
+                Ok(allowances) => return Ok(allowances),
+                Err(closest) => mismatch = Some((actual, closest)),
+            }
+        }
+
+        if let Some(cause) = self.cause_of(call, &failure) {
+            return Ok(cause.into());
+        }
+
+        let mut detail = format!("{failure:?}: no fault, limit or concurrent call explains it");
+        if let Some((actual, closest @ Some(_))) = mismatch {
+            detail += &format!("\n{}", describe(&actual, closest));
+        }
+        Err(call.failure("Every error has a cause.", &detail))
+    }
+
+    /// Looks for a state or an entry of the log that gives this outcome.
+    fn explain(&mut self, call: &Call<'_>, actual: &Outcome) -> Explanation {
+        let Call { exchange, model, .. } = *call;
+
+        // The permissions of a lease call depend on the lease's keys, which any entry may change.
+        let first = exchange.first_local_index();
+        let states: Vec<_> = if exchange.is_lease_call() && model.users.revision > 1 {
+            (first..=model.applied).map(|index| model.state(index)).collect()
+        } else {
+            model.table_changes(first).collect()
+        };
+
+        // Each of these states either refuses the request, or admits it as that of some user.
         let mut users = BTreeSet::new();
         let mut refusal = None;
-        let first = exchange.first_local_index();
-        // The permissions of a lease call depend on the lease's keys, which any entry may change.
-        let states = match exchange.is_lease_call() && model.users.revision > 1 {
-            true => (first..=model.applied).map(|index| model.state(index)).collect::<Vec<_>>(),
-            false => model.table_changes(first).collect(),
-        };
         for state in states {
             let admitted = self.identify(&state, exchange);
             let errors = self.refusals(&state, exchange, &admitted);
             if actual.as_ref().is_err_and(|error| errors.contains(error)) {
-                return Ok(());
+                return Ok(Allowances::default());
             }
-            match errors.into_iter().next() {
-                Some(error) => refusal = Some((state.index, Err(error))),
-                None => users.extend(admitted.map(|user| user.name)),
+
+            if let Some(error) = errors.into_iter().next() {
+                let difference = Difference::Anywhere;
+                refusal = Some(Closest { index: state.index, expected: Err(error), difference });
+            } else if let Ok(user) = admitted {
+                users.insert(user.name);
             }
         }
-        let from = match consistency(&exchange.request) {
-            _ if users.is_empty() => return Err(refusal.map(Box::new)),
-            Consistency::Logged => return self.find_entry(model, exchange, &users, actual),
-            Consistency::Linearizable => exchange.newest,
-            Consistency::Local => exchange.applied,
-        };
-        let mut closest = None;
+        if users.is_empty() {
+            return Err(refusal.map(Box::new));
+        }
+
+        match consistency(&exchange.request) {
+            Consistency::Logged => self.find_entry(call, &users, actual),
+            Consistency::Linearizable => self.find_state(call, exchange.newest, actual),
+            Consistency::Local => self.find_state(call, exchange.applied, actual),
+        }
+    }
+
+    /// Looks for a state from the entry `oldest` on in which a read has this outcome.
+    fn find_state(&self, call: &Call<'_>, oldest: u64, actual: &Outcome) -> Explanation {
+        let Call { exchange, model, .. } = *call;
+        let header = actual.as_ref().ok().and_then(Response::header);
         let revision =
-            actual.clone().ok().and_then(|mut it| *it.header_mut()).map(|it| it.revision);
-        for state in (from..=model.applied).rev().map(|index| model.state(index)) {
-            let may_match =
-                !exchange.has_exact_revision() || revision.is_none_or(|it| it == state.revision);
-            if may_match || (state.index == from && closest.is_none()) {
-                let expected = self.read(&state, exchange, actual.is_ok());
-                if self.comparable(&state, exchange, actual, &expected) == expected {
-                    return Ok(());
+            header.map(|header| header.revision).filter(|_| exchange.has_exact_revision());
+
+        let mut closest = None;
+        for state in (oldest..=model.applied).rev().map(|index| model.state(index)) {
+            // A state with another revision is read only if the report has no other.
+            let may_match = revision.is_none_or(|revision| revision == state.revision);
+            if !may_match && (state.index > oldest || closest.is_some()) {
+                continue;
+            }
+
+            let expected = self.read(&state, exchange, actual.is_ok());
+            match self.compare(call, &state, actual, &expected) {
+                Ok(allowances) => return Ok(allowances),
+                Err(difference) => {
+                    closest.get_or_insert(Closest { index: state.index, expected, difference });
                 }
-                closest.get_or_insert((state.index, expected));
             }
         }
+
         Err(closest.map(Box::new))
+    }
+
+    /// Records that a member has restarted the TTL of a simple token. It certainly has if it has
+    /// served a read or a write of keys while authentication was enabled.
+    fn record_token_use(&mut self, call: &Call<'_>) {
+        let exchange = call.exchange;
+        let Credentials::Token(text) = &exchange.credentials else { return };
+        let Some(member) = exchange.member else { return };
+
+        let mut states = call.model.table_changes(exchange.applied);
+        let is_checked = matches!(exchange.request, Request::Range(_) | Request::Put(_))
+            && states.all(|state| state.tables.auth.is_enabled);
+        if is_checked
+            && !is_jwt(text)
+            && let Some(token) = self.tokens.get_mut(&**text)
+        {
+            token.used_us.insert(member, exchange.sent_us);
+        }
     }
 
     /// The errors that are due if the request arrives in this state. Their order is unspecified.
@@ -205,21 +362,31 @@ impl ResponseCheck {
         let is_refused = exchange.is_at_learner(state) && !is_served_by_learners;
         let bytes = request.encode().len();
         let is_too_large = self.deployment.request_limits.last().is_some_and(|max| bytes > *max);
-        let errors = [
-            is_refused.then_some(Error::NotSupportedForLearner),
-            validate(request).err(),
-            user.clone().and_then(|user| state.admit(request, &user)).err(),
-            is_too_large.then_some(Error::RequestTooLarge),
+
+        let mut errors = Vec::new();
+        if is_refused {
+            errors.push(Error::NotSupportedForLearner);
+        }
+        if let Err(error) = validate(request) {
+            errors.push(error);
+
             // As in etcd, a watch's permission is checked before its range.
-            (user
-                .as_ref()
-                .ok()
-                .filter(|_| matches!(request, Request::Watch(_)) && validate(request).is_err()))
-            .and_then(|user| state.check_permissions(request, user).err()),
-        ];
-        errors.into_iter().flatten().collect()
+            if let (Request::Watch(_), Ok(user)) = (request, user)
+                && let Err(error) = state.check_permissions(request, user)
+            {
+                errors.push(error);
+            }
+        }
+        if let Err(error) = user.clone().and_then(|user| state.admit(request, &user)) {
+            errors.push(error);
+        }
+        if is_too_large {
+            errors.push(Error::RequestTooLarge);
+        }
+        errors
     }
 
+    /// The outcome of a request that needs no entry, if it is served from this state.
     fn read(&self, state: &ModelState<'_>, exchange: &Exchange, is_served: bool) -> Outcome {
         let was_permitted = |earlier: ModelState<'_>| {
             let user = self.identify(&earlier, exchange);
@@ -255,7 +422,9 @@ impl ResponseCheck {
             Credentials::Token(token) => token,
             _ => return Ok(User::default()),
         };
-        let (name, issued) = self.tokens.get(&**token).ok_or(Error::InvalidAuthToken)?;
+
+        let Token { user: name, issued, .. } =
+            self.tokens.get(&**token).ok_or(Error::InvalidAuthToken)?;
         if is_jwt(token) {
             let is_old = state.model.state(*issued).tables.auth.revision < auth.revision;
             return if is_old { Err(Error::AuthOldRevision) } else { user(name) };
@@ -269,22 +438,48 @@ impl ResponseCheck {
         if has_ended || *issued > state.index { Err(Error::InvalidAuthToken) } else { user(name) }
     }
 
-    fn check_header(
-        &mut self,
-        model: &Model,
-        exchange: &Exchange,
-        actual: Outcome,
-    ) -> Result<(), pb::ResponseHeader> {
-        let header = actual.ok().and_then(|mut response| response.header_mut().take());
-        let Some(header) = header.filter(|_| exchange.path != Path::Library) else { return Ok(()) };
-        let terms =
-            model.state(exchange.applied).tables.term..=model.state(model.applied).tables.term;
-        let is_right = header.cluster_id == *self.cluster_id.get_or_insert(header.cluster_id)
+    fn is_valid_header(&mut self, call: &Call<'_>, header: &pb::ResponseHeader) -> bool {
+        let Call { exchange, model, .. } = *call;
+        if exchange.path == Path::Library {
+            return true;
+        }
+
+        let cluster_id = *self.cluster_id.get_or_insert(header.cluster_id);
+        let first_term = model.state(exchange.applied).tables.term;
+        let last_term = model.state(model.applied).tables.term;
+
+        header.cluster_id == cluster_id
             && header.cluster_id != 0
             && exchange.member.map_or(header.member_id != 0, |id| id == header.member_id)
-            && terms.contains(&header.raft_term);
-        if is_right { Ok(()) } else { Err(header) }
+            && (first_term..=last_term).contains(&header.raft_term)
     }
+}
+
+const MODEL_ALLOWS: &str = "A response is one that the model allows.";
+
+impl Call<'_> {
+    /// A failure that names the request, its caller, and the entries during which it ran.
+    fn failure(&self, invariant: &'static str, problem: &str) -> Failure {
+        let Exchange { request, credentials, path, member, applied, newest, sent_us, .. } =
+            self.exchange;
+        let member = member.map_or("a member".to_owned(), |id| format!("member {id:x}"));
+
+        let detail = format!(
+            "{request:?}\nby {credentials:?} to {member} at entry {applied} ({path:?}), during the \
+             entries {newest} to {}, from {sent_us} to {} us\n{problem}",
+            self.model.applied, self.now_us
+        );
+        Failure::new(invariant, detail)
+    }
+}
+
+fn describe(actual: &Outcome, closest: Option<Box<Closest>>) -> String {
+    let Some(closest) = closest else {
+        return format!("no entry of the log has this request, but it got {actual:?}");
+    };
+
+    let difference = closest.difference.describe(actual, &closest.expected);
+    format!("compared with entry {}, {difference}", closest.index)
 }
 
 impl Exchange {
@@ -298,7 +493,9 @@ impl Exchange {
     }
 
     fn first_local_index(&self) -> u64 {
-        if self.is_forwarded() { self.slowest.min(self.applied) } else { self.applied }
+        let reaches_leader = self.is_forwarded() && self.path != Path::Node;
+
+        if reaches_leader { self.slowest.min(self.applied) } else { self.applied }
     }
 
     /// Other headers may have any revision that the member had during the call.
@@ -311,7 +508,9 @@ impl Exchange {
     }
 
     fn is_at_learner(&self, state: &ModelState<'_>) -> bool {
-        self.member.and_then(|id| state.tables.members.get(&id)).is_some_and(|it| it.is_learner)
+        self.member
+            .and_then(|id| state.tables.members.get(&id))
+            .is_some_and(|member| member.is_learner)
     }
 }
 
@@ -323,7 +522,8 @@ fn is_jwt(token: &str) -> bool {
 fn outcome_of(request: &Request, body: &Bytes) -> Option<Outcome> {
     Some(match request.decode_response(body.clone())? {
         Response::Watch(r) if r.created && r.canceled && r.watch_id == -1 => {
-            let reason = Error::FIXED.iter().find(|it| r.cancel_reason.ends_with(&it.to_string()));
+            let reason =
+                Error::FIXED.iter().find(|error| r.cancel_reason.ends_with(&error.to_string()));
             Err(reason.cloned().unwrap_or(Error::WatchCanceled))
         }
         response => Ok(response),

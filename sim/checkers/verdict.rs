@@ -53,7 +53,11 @@ pub(crate) fn check_run(record: &RunHistory<'_>, effort: &mut SearchStats) -> Ch
     for (at, span) in record.spans.iter().enumerate() {
         // The last events may still be in flight, unless the cluster has converged.
         let until = record.quiet_revision.filter(|_| record.open.contains(&at));
-        watch::check(span, model, until)?;
+        let compacted_at = |response: usize| {
+            let (at_us, _) = span.moments[response];
+            model.state(record.times.applied_index_at(at_us)).compacted
+        };
+        watch::check_with_compactions(span, model, until, compacted_at)?;
     }
     Ok(())
 }

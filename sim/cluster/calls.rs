@@ -118,7 +118,8 @@ async fn watch(
         };
         Ok(received?.ok_or(CallError::Silence)?.encode_to_vec().into())
     };
-    let mut response = decode(channel.checked(Some(Request::Watch(create.clone())), first).await?);
+    let mut response =
+        decode(channel.checked(Some(Request::Watch(create.clone())), None, first).await?);
     while !watch.receive(response) && !is_late {
         // A member ends its watches while it cannot apply.
         let Ok(Some(next)) = stream.recv().await else { break };

@@ -206,17 +206,19 @@ impl Channel {
         deadline: Option<Duration>,
     ) -> Result<Bytes, CallError> {
         let request = rpc.modelled_as.and_then(|method| Request::decode(method, &body));
-        self.checked(request, self.unchecked_unary(rpc, body, deadline)).await
+        self.checked(request, deadline, self.unchecked_unary(rpc, body, deadline)).await
     }
 
     /// Runs a call, and compares its result with the model.
     pub(super) async fn checked(
         &self,
         request: Option<Request>,
+        deadline: Option<Duration>,
         call: impl Future<Output = Result<Bytes, CallError>>,
     ) -> Result<Bytes, CallError> {
         let (Some(state), Some(request)) = (try_state(), request) else { return call.await };
-        let exchange = state.begin_exchange(Some(self.host), request, self.token.borrow().clone());
+        let exchange =
+            state.begin_exchange(Some(self.host), request, self.token.borrow().clone(), deadline);
         let before = state.member_turns(self.host);
         let result = call.await;
         // I/O threads serve reads too, which the node's monitors do not see.
@@ -237,7 +239,7 @@ impl Channel {
                 ),
             ));
         }
-        state.end_exchange(&exchange, &result.clone().map_err(|broken| broken.error()));
+        state.end_exchange(&exchange, &result.clone().map_err(CallError::into_failure));
         result
     }
 
@@ -279,7 +281,7 @@ impl Channel {
             }
             Ok(whole.encode_to_vec().into())
         };
-        self.checked(Some(Request::RangeStream(range.clone())), read).await.map(decode)
+        self.checked(Some(Request::RangeStream(range.clone())), None, read).await.map(decode)
     }
 
     fn start(
@@ -331,7 +333,7 @@ impl Channel {
             let blob = Bytes::copy_from_slice(&saved[..saved.len() - SNAPSHOT_CHECKSUM_BYTES]);
             Ok(pb::SnapshotResponse { blob, ..Default::default() }.encode_to_vec().into())
         };
-        self.checked(Some(Request::Snapshot(Default::default())), database).await?;
+        self.checked(Some(Request::Snapshot(Default::default())), None, database).await?;
         Ok(saved)
     }
 

@@ -72,7 +72,8 @@ impl ClientMachine {
         if !self.channels.contains_key(&host) {
             let style = Style::draw(&self.state, host);
             let channel = Channel::open_in_style(host, within, style).await.ok()?;
-            let incarnation = self.state.members.borrow().get(host).map_or(0, |it| it.incarnation);
+            let incarnation =
+                self.state.members.borrow().get(host).map_or(0, |member| member.incarnation);
             self.channels.insert(host, (channel, incarnation));
         }
         self.channels.get(&host).cloned()

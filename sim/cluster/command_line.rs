@@ -68,6 +68,9 @@ pub fn for_member(state: &State, host: usize) -> Vec<String> {
         let quota = if state.is_healed.get() { -1 } else { options.quota_bytes.cast_signed() };
         args.push(format!("--quota-backend-bytes={quota}"));
     }
+    if let Some(limit) = options.key_limit() {
+        args.push(format!("--max-keys-per-prefix={limit}"));
+    }
     if has_small_budget(options) {
         args.push(format!("--memory-budget={SMALL_BUDGET_BYTES}"));
     }

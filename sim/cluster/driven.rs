@@ -21,6 +21,7 @@ use crate::core_tier::damage;
 use crate::driver::calls::{Call, CallGenerator};
 use crate::driver::operator::{MemberReport, Task};
 use crate::driver::{Cluster, MemberView};
+use crate::event_log::fault_log::{MachineFault, OPEN_ENDED};
 use crate::event_log::history::{OpRequest, Outcome};
 use crate::event_log::record::EventKind;
 use crate::run_plan::disruption::Disruption;
@@ -128,7 +129,10 @@ impl Cluster for DrivenCluster<'_> {
                 }
             }
             Disruption::Pause => members::pause(state, node, for_us),
-            Disruption::HangDisk => state.members.borrow_mut()[node].hung_until_us = until,
+            Disruption::HangDisk => {
+                state.members.borrow_mut()[node].hung_until_us = until;
+                state.log_fault(node, MachineFault::HungDisk, for_us);
+            }
             Disruption::FillDisk => members::limit_disk(node, 0, for_us),
             Disruption::Isolate(direction) => {
                 members::partition(state, direction.links(node, machines), for_us);
@@ -140,6 +144,7 @@ impl Cluster for DrivenCluster<'_> {
                 }
             }
             Disruption::Lag => {
+                state.log_fault(node, MachineFault::Stalled, for_us);
                 let links = Direction::In.links(node, machines).into_iter();
                 state.slow_links.borrow_mut().extend(links.map(|link| (link, (LAG_US, until))));
             }
@@ -151,6 +156,8 @@ impl Cluster for DrivenCluster<'_> {
 
     fn end_disruption(&mut self, node: usize, how: Disruption) {
         let state = self.state;
+        state.trace.borrow_mut().faults.end_disruption(node, how, State::now_us());
+
         match how {
             Disruption::Kill | Disruption::PowerLoss => members::start(state, node),
             Disruption::Pause => {
@@ -176,8 +183,11 @@ impl Cluster for DrivenCluster<'_> {
 
     fn lose_store(&mut self, node: usize) {
         let mut members = self.state.members.borrow_mut();
-        if scenarios::can_repair(&self.state.options) && members.iter().all(|it| !it.is_rotten) {
+        if scenarios::can_repair(&self.state.options)
+            && members.iter().all(|member| !member.is_rotten)
+        {
             members[node].is_rotten = true;
+            self.state.log_fault(node, MachineFault::BadDisk, OPEN_ENDED);
             self.state.counts.borrow_mut().flipped_bits += 1;
             damage::remove_store(&world::disk_of(node));
         }
@@ -192,7 +202,11 @@ impl Cluster for DrivenCluster<'_> {
     }
 
     fn spare_machine(&mut self) -> Option<usize> {
-        self.state.members.borrow().iter().position(|it| !it.is_member && !it.is_retired)
+        self.state
+            .members
+            .borrow()
+            .iter()
+            .position(|member| !member.is_member && !member.is_retired)
     }
 
     fn peer_url(&self, node: usize) -> String {
@@ -227,7 +241,7 @@ impl Cluster for DrivenCluster<'_> {
         make: impl FnOnce(&mut CallGenerator, &Model, MemberView) -> Call,
     ) {
         if let Some(target) =
-            self.members().into_iter().find(|it| it.node == node && it.status.is_some())
+            self.members().into_iter().find(|member| member.node == node && member.status.is_some())
         {
             let call =
                 make(&mut self.state.calls.borrow_mut(), &self.state.raft.borrow().model, target);

@@ -166,11 +166,14 @@ impl Environment for SeededEnvironment {
     fn turned(&mut self, host: Host, node: &Node<Reader>) {
         let place = (node.applied(), node.raft().term().0, node.raft().leader().0);
         let state = &self.state;
-        let restored_index =
-            state.members.borrow_mut().get_mut(host).and_then(|it| it.restored_index.take());
+        let restored_index = state
+            .members
+            .borrow_mut()
+            .get_mut(host)
+            .and_then(|member| member.restored_index.take());
         if let Some(index) = restored_index {
             check_data(host, node, &state.raft.borrow().model, index)
-                .unwrap_or_else(|it| state.fail(it));
+                .unwrap_or_else(|failure| state.fail(failure));
         }
         if state.is_over.get() {
             return;

@@ -18,10 +18,11 @@ use norn_server::platform::runtime::net::address;
 use norn_server::platform::runtime::simulated as world;
 use prost::Message;
 
-use super::channel::{CLIENT_PORT, CallError};
+use super::channel::CLIENT_PORT;
 use super::credentials::{PASSWORD, ROOT};
 use super::state::{State, state};
 use crate::checkers::invariants::queues;
+use crate::checkers::responses::CallFailure;
 use crate::event_log::history::{Failure, OpRequest, Outcome};
 use crate::rng::Rng;
 use crate::workload;
@@ -52,7 +53,7 @@ pub async fn run_op(client: &Client, ask: &OpRequest, within: Duration) -> Outco
     let (method, body) = workload::encode(ask);
     let state = state();
     let request = Request::decode(method, &body).expect("a request of the API");
-    let exchange = state.begin_exchange(None, request, None);
+    let exchange = state.begin_exchange(None, request, None, Some(within));
     let response = match (typed::run(&client, ask).await, method) {
         (Some(response), _) => response,
         (_, Asked::Range) if ask.is_serializable() => {
@@ -66,12 +67,26 @@ pub async fn run_op(client: &Client, ask: &OpRequest, within: Duration) -> Outco
         (_, Asked::LeaseKeepAlive) => call(&client, &method::LEASE_KEEP_ALIVE, body).await,
         (_, other) => panic!("no client sends {other:?}"),
     };
-    let status = |error: &Error| CallError::Status(error.to_string()).error();
-    state.end_exchange(&exchange, &response.as_ref().cloned().map_err(status));
+    state.end_exchange(&exchange, &response.as_ref().cloned().map_err(failure_of));
+
     match response {
         Ok(response) => workload::decode_outcome(ask, Ok(response)),
         Err(error) if error.may_have_happened() => Outcome::Unknown,
         Err(error) => Outcome::Refused(error.to_string()),
+    }
+}
+
+/// What the library's error tells the model.
+fn failure_of(error: &Error) -> CallFailure {
+    match error {
+        Error::NotSent(_) => CallFailure::Unprocessed,
+        Error::Refused(status) => CallFailure::from_message(status.message.clone()),
+        // The library describes a broken connection, and its own timeout, in its own words.
+        Error::Unanswered(status) => match CallFailure::from_message(status.message.clone()) {
+            CallFailure::Unknown(_) => CallFailure::Broken,
+            known => known,
+        },
+        other => CallFailure::Unknown(other.to_string()),
     }
 }
 

@@ -16,6 +16,7 @@ use super::{command_line, rot};
 use crate::core_tier::member::CrashPoint;
 use crate::core_tier::network::Network;
 use crate::driver::operator::Task;
+use crate::event_log::fault_log::{self, MachineFault, OPEN_ENDED};
 use crate::event_log::history::Failure;
 use crate::event_log::record::EventKind;
 use crate::rng::Rng;
@@ -24,6 +25,8 @@ use crate::run_plan::fault::Fault;
 /// Of this many partitions, two reject connections instead of dropping packets, and after one the
 /// old connections stay dead.
 const PARTITION_STYLES: u64 = 6;
+/// The longest time after which a leader gives up a snapshot transfer that has gone silent.
+const SILENT_TRANSFER_US: u64 = 40_000_000;
 
 /// Runs `nornd` with a command line.
 pub async fn run_nornd(args: Vec<String>) -> Result<ProcessExit, String> {
@@ -189,6 +192,7 @@ pub fn inject(state: &Rc<State>, rng: &mut Rng, strike: ClusterFault) {
         ClusterFault::Jump { node, by_us } => {
             let node = state.pick_member(node);
             state.counts.borrow_mut().jumps += 1;
+            state.log_fault(node, MachineFault::Clock, 0);
             world::jump_clock(node, Duration::from_micros(by_us));
         }
         ClusterFault::Drift { node, ppm } => world::set_clock_rate(state.pick_member(node), ppm),
@@ -206,13 +210,17 @@ pub fn inject(state: &Rc<State>, rng: &mut Rng, strike: ClusterFault) {
             inject_shared(state, rng, Fault::Pause { node, for_us });
         }
         ClusterFault::SlowLinks { draw, by_us, for_us } => {
+            state.log_cluster_fault(fault_log::ClusterFault::BadLinks, for_us);
             state.slow_links.borrow_mut().extend(random_links(state, draw, (by_us, for_us)));
         }
         ClusterFault::NarrowLinks { draw, rate, for_us } => {
+            state.log_cluster_fault(fault_log::ClusterFault::BadLinks, for_us);
             state.narrow_links.borrow_mut().extend(random_links(state, draw, (rate, for_us)));
         }
         ClusterFault::SetBack { node, by_us } => {
-            world::set_wall_clock_back(state.pick_member(node), Duration::from_micros(by_us));
+            let node = state.pick_member(node);
+            state.log_fault(node, MachineFault::Clock, 0);
+            world::set_wall_clock_back(node, Duration::from_micros(by_us));
         }
         ClusterFault::SlowTurns { node, turn_us, for_us } => {
             let node = state.pick_member(node);
@@ -246,6 +254,8 @@ pub async fn run_slow_turns(state: Rc<State>) {
 
 /// Pauses a member. It resumes when the last of its overlapping pauses ends.
 pub(super) fn pause(state: &Rc<State>, host: usize, for_us: u64) {
+    state.log_fault(host, MachineFault::Stalled, for_us);
+
     let until = State::now_us() + for_us;
     let mut members = state.members.borrow_mut();
     if members[host].still_until_us >= until {
@@ -267,7 +277,7 @@ pub(super) fn pause(state: &Rc<State>, host: usize, for_us: u64) {
 
 pub(super) fn limit_disk(host: usize, bytes: u64, for_us: u64) {
     world::disk_of(host).limit_bytes(Some(bytes));
-    state().raft.borrow_mut().set_ample_space(false);
+    state().log_fault(host, MachineFault::FullDisk, for_us);
     state().counts.borrow_mut().full_disks += 1;
     spawn_local(async move {
         madsim::time::sleep(Duration::from_micros(for_us)).await;
@@ -279,6 +289,7 @@ fn terminate(state: &State, host: usize) {
     let member = &mut state.members.borrow_mut()[host];
     member.may_end = true;
     member.asked_to_end = Some(member.incarnation);
+    state.trace.borrow_mut().faults.on_stop_requested(host, State::now_us());
     world::terminate(host);
 }
 
@@ -318,6 +329,7 @@ fn inject_shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
             let node = state.pick_member(node);
             if world::is_running(node) {
                 world::disk_of(node).fail_sync(nth);
+                state.log_fault(node, MachineFault::BadDisk, OPEN_ENDED);
                 state.members.borrow_mut()[node].may_end = true;
             }
         }
@@ -333,6 +345,7 @@ fn inject_shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
             if rot::may_rot(state, node) {
                 crash(state, rng, node, CrashKind::Power, down_us);
                 rot::damage_disk(state, node, draw);
+                state.log_fault(node, MachineFault::BadDisk, OPEN_ENDED);
             }
         }
         // These do not occur in this tier.
@@ -368,6 +381,8 @@ pub fn maybe_break_snapshot(state: &Rc<State>, from: usize, to: usize) {
     }
     let after = Duration::from_micros(rng.heavy_tailed(8 * state.options.latency_us));
     let is_silent = rng.chance_permille(400);
+    state.log_fault(to, MachineFault::Stalled, if is_silent { SILENT_TRANSFER_US } else { 0 });
+    state.log_cluster_fault(fault_log::ClusterFault::BadLinks, after.as_micros() as u64);
     state.counts.borrow_mut().severed += 1;
     spawn_local(async move {
         madsim::time::sleep(after).await;

@@ -34,8 +34,10 @@ impl Membership {
     pub fn permit_removal(&mut self, id: u64, now_us: u64) -> bool {
         self.leaving.retain(|_, until_us| *until_us > now_us);
         // A member has a name once it has started.
-        let voters = self.members.iter().filter(|it| !it.is_learner && !it.name.is_empty());
-        let staying = voters.filter(|it| it.id != id && !self.leaving.contains_key(&it.id));
+        let voters =
+            self.members.iter().filter(|member| !member.is_learner && !member.name.is_empty());
+        let staying =
+            voters.filter(|voter| voter.id != id && !self.leaving.contains_key(&voter.id));
         let is_permitted = staying.count() >= VOTERS_MIN;
         self.leaving.extend(is_permitted.then_some((id, now_us + REMOVAL_US)));
         is_permitted

@@ -6,14 +6,14 @@ use std::process::ExitCode;
 use norn_command::command_line::{CommandLine, UsageError};
 
 use super::run::{Report, run};
-use crate::cli::args::read_case;
+use crate::cli::args::read_experiment;
 use crate::cli::command::print_result;
 use crate::cli::coverage::with_facts;
 use crate::cli::runner::CaseResult;
 use crate::event_log::history::Outcome;
 use crate::event_log::recording::Recording;
 use crate::event_log::report::{RunStatus, Stats, describe_failure};
-use crate::run_plan::case::Case;
+use crate::run_plan::experiment::Experiment;
 
 pub fn main() -> ExitCode {
     match run_case() {
@@ -26,22 +26,15 @@ pub fn main() -> ExitCode {
 }
 
 /// Returns the case, the file for its recording, and whether to print what it covers.
-fn read_flags(mut line: CommandLine) -> Result<(Case, Option<String>, bool), UsageError> {
-    let flags = (read_case(&mut line)?, line.value("--recording")?, line.flag("--coverage"));
+fn read_flags(mut line: CommandLine) -> Result<(Experiment, Option<String>, bool), UsageError> {
+    let flags = (read_experiment(&mut line)?, line.value("--recording")?, line.flag("--coverage"));
     line.check_empty().map(|()| flags)
 }
 
 fn run_case() -> Result<RunStatus, String> {
-    let (case, file, prints_coverage) = read_flags(CommandLine::from_env())
+    let (Experiment { case, mutant }, file, prints_coverage) = read_flags(CommandLine::from_env())
         .map_err(|error| format!("{error}; this program is run by `cargo sim --tier cluster`"))?;
-    if case.plant.is_some() {
-        if !norn_planted::is_switchable() {
-            return Err(
-                "this build has no mutants: use `cargo sim run --tier cluster --plant`".into()
-            );
-        }
-        norn_planted::only(case.plant);
-    }
+    crate::cli::mutant_list::enable(mutant.as_deref())?;
     crate::cli::launch::limit_cpu_time()?;
     if prints_coverage {
         return Ok(print_result(&with_facts(|| summarize(&run(case.options(), false)))));

@@ -12,6 +12,7 @@ use super::addresses::url;
 use super::certificates::Certificates;
 use super::channel::CLIENT_PORT;
 use super::state::{State, state};
+use crate::event_log::fault_log::ClusterFault;
 use crate::event_log::history::Failure;
 use crate::event_log::record::EventKind;
 
@@ -24,6 +25,7 @@ pub async fn run(state: Rc<State>, host: usize) {
         let hosts =
             if state.counts.borrow().joins > 0 { options.machines() } else { options.nodes };
         start(&state, host, hosts);
+        state.log_cluster_fault(ClusterFault::ProxyRestart, 0);
         madsim::time::sleep(Duration::from_micros(rng.below(2 * options.unreduced().safety_us)))
             .await;
         // It would refuse to start with a certificate and a key that do not match.

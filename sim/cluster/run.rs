@@ -21,7 +21,7 @@ use crate::components;
 use crate::core_tier::panics;
 use crate::driver::recovery::{self, CONVERGENCE_US};
 use crate::driver::rules::ArmedRules;
-use crate::driver::{idle, operator, outage, overlap};
+use crate::driver::{every_call, idle, operator, outage, overlap};
 use crate::event_log::history::Failure;
 use crate::rng::Rng;
 use crate::run_plan::options::Options;
@@ -171,7 +171,7 @@ async fn run_fault_phase(state: &Rc<State>, rng: &mut Rng, faults: Vec<(u64, Clu
     if let Some(pair) = state.options.overlap() {
         return overlap::run(&mut DrivenCluster { state, rng }, pair)
             .await
-            .unwrap_or_else(|it| state.fail(it));
+            .unwrap_or_else(|failure| state.fail(failure));
     }
     for (at, strike) in faults {
         run_until(state, rng, at).await;
@@ -199,6 +199,7 @@ async fn run_recovery_phase(state: &Rc<State>, rng: &mut Rng) {
         if state.options.goes_back {
             recovery::wait_for_newest_version(&mut cluster).await?;
         }
+        every_call::run(&mut cluster).await?;
         scenarios::run_alone(state, &mut cluster).await?;
         if state.options.overlap().is_none() {
             quiet_log::check_log(state, cluster.rng).await;

@@ -76,7 +76,9 @@ struct Scenario {
 }
 
 fn possible_scenarios(options: &Options) -> impl Iterator<Item = &'static Scenario> {
-    SCENARIOS.iter().filter(|it| !it.needs_default_limits || has_default_limits(options))
+    SCENARIOS
+        .iter()
+        .filter(|scenario| !scenario.needs_default_limits || has_default_limits(options))
 }
 
 struct Context {
@@ -92,7 +94,7 @@ struct Context {
 pub(super) fn start_for_rule(state: &State, member: usize, draw: u64) {
     let options = &state.options;
     let allowed: Vec<_> =
-        possible_scenarios(options).filter(|it| (it.runs_in_rules)(options)).collect();
+        possible_scenarios(options).filter(|scenario| (scenario.runs_in_rules)(options)).collect();
     if !allowed.is_empty() && !state.is_scenario_running.get() {
         let mut rng = Rng::new(draw);
         start(state, rng.pick::<&Scenario>(&allowed), member, rng, false);
@@ -103,7 +105,7 @@ pub(super) fn start_for_rule(state: &State, member: usize, draw: u64) {
 pub(super) async fn run_alone(state: &Rc<State>, cluster: &mut impl Cluster) -> CheckResult {
     let options = &state.options;
     let mut rng = state.options.rng_for("scenarios");
-    for scenario in possible_scenarios(options).filter(|it| (it.runs_alone)(options)) {
+    for scenario in possible_scenarios(options).filter(|scenario| (scenario.runs_alone)(options)) {
         if state.counts.borrow().full_disks > 0 {
             cluster.run_for(outage::FREE_SPACE_DELAY_US).await;
         }
@@ -165,7 +167,8 @@ pub(super) fn has_default_limits(options: &Options) -> bool {
 
 /// A voter that does not lead: `preferred`, if it is one.
 fn find_follower(state: &State, preferred: usize) -> Result<usize, Stop> {
-    let followers = state.running_voters().into_iter().filter(|it| Some(*it) != state.leader());
+    let followers =
+        state.running_voters().into_iter().filter(|voter| Some(*voter) != state.leader());
     followers.max_by_key(|host| *host == preferred).ok_or(Stop::Inconclusive)
 }
 

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_node::{Credentials, Error};
+use norn_node::Credentials;
 use norn_server::connections::tls::PeerTlsConnector;
 use norn_server::platform::runtime::simulated as world;
 use tempfile::TempDir;
@@ -24,13 +24,14 @@ use crate::checkers::invariants::lease::ApplyTimes;
 use crate::checkers::invariants::raft::RaftCheck;
 use crate::checkers::model::Model;
 use crate::checkers::monitors::node::Monitors;
-use crate::checkers::responses::{Exchange, Path};
+use crate::checkers::responses::{CallFailure, Circumstances, Exchange, Path};
 use crate::core_tier::member::CrashPoint;
 use crate::driver::calls::{Abilities, CallGenerator};
 use crate::driver::operator::{MemberReport, Task};
 use crate::driver::rules::{ArmedRules, DueStep};
 use crate::driver::watcher::WatchContext;
 use crate::driver::{MemberStatus, MemberView};
+use crate::event_log::fault_log::{ClusterFault, MachineFault, OPEN_ENDED};
 use crate::event_log::history::{CheckResult, Failure, Op, OpRequest, Outcome};
 use crate::event_log::record::EventKind;
 use crate::event_log::trace::Trace;
@@ -299,7 +300,10 @@ impl State {
             sequence: Cell::new(0),
             options,
         });
-        state.raft.borrow_mut().set_ample_space(state.options.quota_bytes == 0);
+        state.raft.borrow_mut().configure(&state.options);
+        if state.options.has_noise() {
+            state.trace.borrow_mut().faults.add_to_cluster(ClusterFault::Noise, 0, OPEN_ENDED);
+        }
         STATE.set(Some(Rc::clone(&state)));
         state
     }
@@ -351,6 +355,16 @@ impl State {
         self.trace.borrow_mut().record_with_detail(State::now_us(), what, more);
     }
 
+    /// Records a fault that begins now, and that no event of the trace shows.
+    pub(super) fn log_fault(&self, host: usize, fault: MachineFault, for_us: u64) {
+        self.trace.borrow_mut().faults.add(host, fault, State::now_us(), for_us);
+    }
+
+    /// Like [`State::log_fault`], for a fault of more than one machine.
+    pub(super) fn log_cluster_fault(&self, fault: ClusterFault, for_us: u64) {
+        self.trace.borrow_mut().faults.add_to_cluster(fault, State::now_us(), for_us);
+    }
+
     pub fn fail(&self, failure: Failure) {
         self.failure.borrow_mut().get_or_insert(failure);
         self.bell.notify_one();
@@ -374,6 +388,7 @@ impl State {
         host: Option<usize>,
         request: Request,
         token: Option<String>,
+        timeout: Option<Duration>,
     ) -> Exchange {
         let members = self.members.borrow();
         let setting = &self.options.setting;
@@ -391,29 +406,49 @@ impl State {
             (_, None) => Path::Proxy,
             _ => Path::Server,
         };
-        Exchange {
+
+        // A server measures the timeout on its own clock, and gRPC rounds it to a coarser unit.
+        let sent_us = State::now_us();
+        let deadline_us = timeout.map(|timeout| sent_us + timeout.as_micros() as u64 * 9 / 10);
+
+        let running = members.iter().filter(|member| member.place.is_some());
+        let exchange = Exchange {
             request,
             credentials,
             path,
             member: member.filter(|member| member.place.is_some()).map(|member| member.id),
+            machine: host.filter(|_| path == Path::Server),
             applied: member.map_or(0, applied),
-            slowest: members.iter().filter(|it| it.place.is_some()).map(applied).min().unwrap_or(0),
+            slowest: running.map(applied).min().unwrap_or(0),
             newest: self.raft.borrow().model.applied,
-        }
+            sent_us,
+            deadline_us,
+        };
+        self.raft.borrow_mut().on_request_sent(&exchange, &mut self.trace.borrow_mut().faults);
+        exchange
     }
 
     /// The incarnation of the member on a host, its last turn, and its last confirmed turn.
     pub(super) fn member_turns(&self, host: usize) -> Option<(u64, u64, u64)> {
         let members = self.members.borrow();
-        let member = members.get(host).filter(|it| it.place.is_some() && !self.is_over.get())?;
+        let member =
+            members.get(host).filter(|member| member.place.is_some() && !self.is_over.get())?;
         let (last, confirmed) = self.monitors.borrow_mut().turns(host);
         Some((member.incarnation, last, confirmed))
     }
 
-    pub(super) fn end_exchange(&self, exchange: &Exchange, result: &Result<Bytes, Error>) {
-        if !self.is_over.get() {
-            let checked = self.raft.borrow_mut().check_response(exchange, result);
-            checked.unwrap_or_else(|failure| self.fail(failure));
+    pub(super) fn end_exchange(&self, exchange: &Exchange, result: &Result<Bytes, CallFailure>) {
+        if self.is_over.get() {
+            return;
+        }
+
+        let trace = self.trace.borrow();
+        let times = self.times.borrow();
+        let circumstances =
+            Circumstances { now_us: State::now_us(), faults: &trace.faults, times: &times };
+        if let Err(failure) = self.raft.borrow_mut().check_response(circumstances, exchange, result)
+        {
+            self.fail(failure);
         }
     }
 

@@ -3,9 +3,7 @@
 
 use super::state::State;
 use crate::rng::mix;
-
-/// TTL of a token, in seconds.
-const TOKEN_TTL_S: u64 = 2;
+use crate::run_plan::options::TOKEN_TTL_S;
 
 /// Flags of `nornd`. The cheapest hash suffices for a hard-coded password.
 pub fn flags(state: &State) -> [String; 2] {

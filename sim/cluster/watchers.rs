@@ -111,7 +111,9 @@ impl WatcherMachine {
             let watch_id = response.watch_id;
             match self.consume(response).await {
                 Reaction::Reopen => return Ok(()),
-                reaction => reaction.request(watch_id).iter().for_each(|it| stream.send(it)),
+                reaction => {
+                    reaction.request(watch_id).iter().for_each(|request| stream.send(request))
+                }
             }
             is_response_due = self.role.has_partial_response();
         }

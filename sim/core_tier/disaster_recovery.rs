@@ -119,7 +119,7 @@ impl Survivor {
         let now = norn_node::Time::from_ms(now_ms);
         let node = Node::open(&mut disk, reader, config, now);
         let node = node.map_err(|error| violation(place, &error.to_string()))?;
-        let host = Host::streaming(node, disk.clone());
+        let host = Host::for_large_reads(node, disk.clone());
         Ok(Survivor { host, disk, index: place, now_ms, call_ids: 0 })
     }
 

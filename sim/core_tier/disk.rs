@@ -4,6 +4,7 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use norn_storage::revlog::SegmentList;
 use norn_storage::{
     BatchId, Completion, Disk, DiskBatch, DiskError, DiskOp, DiskQueue, DiskRead, FileName, MemDisk,
 };
@@ -31,15 +32,40 @@ impl SimDisk {
     /// Writes a received snapshot as the server does: to a temporary file that is synced and
     /// renamed, followed by a directory sync.
     pub fn store_snapshot(&mut self, number: u64, file: &FileName, data: Bytes) {
-        let aside = FileName::new(format!("member/snap/tmp-received-{number}"));
-        let ops = vec![
-            DiskOp::Create { file: aside.clone() },
-            DiskOp::Write { file: aside.clone(), offset: 0, data },
-            DiskOp::Sync { file: aside.clone() },
-            DiskOp::Rename { from: aside, to: file.clone() },
-            DiskOp::SyncDir { dir: FileName::new("member/snap") },
-        ];
+        self.submit_own(number, snapshot_file_ops(number, file, data));
+    }
+
+    /// Writes received segments as the server does: their files are synced, and then their list is
+    /// stored like a database.
+    pub(crate) fn store_segments(
+        &mut self,
+        number: u64,
+        list_file: &FileName,
+        store: &FileName,
+        list: &SegmentList,
+        mut bytes: Bytes,
+    ) {
+        let dir = list.id().dir(store);
+        let mut ops = vec![DiskOp::MakeDir { dir: dir.clone() }];
+
+        for (file, len) in list.files(store) {
+            let data = bytes.split_to(len as usize);
+            ops.push(DiskOp::Create { file: file.clone() });
+            ops.push(DiskOp::Write { file: file.clone(), offset: 0, data });
+            ops.push(DiskOp::Sync { file });
+        }
+        ops.push(DiskOp::SyncDir { dir: dir.clone() });
+        ops.push(DiskOp::SyncDir { dir: dir.parent() });
+
+        ops.extend(snapshot_file_ops(number, list_file, list.encode()));
         self.submit_own(number, ops);
+    }
+
+    pub(crate) fn remove_segments(&mut self, number: u64, dir: &FileName) {
+        let names = self.inner.list(dir).unwrap_or_default();
+        let files = names.iter().map(|name| dir.join(name)).chain([dir.clone()]);
+
+        self.submit_own(number, files.map(|file| DiskOp::Remove { file }).collect());
     }
 
     /// Removes what is left of a snapshot that did not fit.
@@ -71,6 +97,18 @@ impl SimDisk {
     fn should_execute(&self, op: &DiskOp) -> bool {
         !self.ignores_sync || !matches!(op, DiskOp::Sync { .. } | DiskOp::SyncDir { .. })
     }
+}
+
+fn snapshot_file_ops(number: u64, file: &FileName, data: Bytes) -> Vec<DiskOp> {
+    let temporary = FileName::new(format!("member/snap/tmp-received-{number}"));
+
+    vec![
+        DiskOp::Create { file: temporary.clone() },
+        DiskOp::Write { file: temporary.clone(), offset: 0, data },
+        DiskOp::Sync { file: temporary.clone() },
+        DiskOp::Rename { from: temporary, to: file.clone() },
+        DiskOp::SyncDir { dir: file.parent() },
+    ]
 }
 
 norn_storage::reads_through! { SimDisk, inner }

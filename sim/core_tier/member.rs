@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 use norn_node::{
-    CallId, ChunkedRange, Config, Error, Host, HostEvent, NodeEvent, NodeInput, Ports, StreamId,
-    Time,
+    CallId, Config, Error, ExportPart, Host, HostEvent, LargeRange, NodeEvent, NodeInput, Ports,
+    StreamId, Time,
 };
 use norn_raft::Message;
+use norn_storage::FileName;
 
 use crate::checkers::monitors::node::MemberMonitors;
 use crate::core_tier::disk::SimDisk;
@@ -63,9 +64,12 @@ pub struct Member {
 impl Member {
     pub(crate) fn hold_inputs(&mut self, inputs: Vec<NodeInput>) {
         let convert = |input| norn_node::Input::from_node_input(input).expect("a simulated input");
-        // A paused process does not poll its disk.
-        let held = inputs.into_iter().filter(|input| !matches!(input, NodeInput::FreeSpace { .. }));
-        self.inbox.extend(held.map(convert));
+
+        // A paused process does not poll its disk, and learns about its peers when it resumes.
+        let is_held = |input: &NodeInput| {
+            !matches!(input, NodeInput::FreeSpace { .. } | NodeInput::PeerAcceptsSegments { .. })
+        };
+        self.inbox.extend(inputs.into_iter().filter(is_held).map(convert));
     }
 
     pub(crate) fn take_held_inputs(&mut self) -> Vec<NodeInput> {
@@ -106,13 +110,13 @@ impl Clock {
 pub struct TurnOutputs {
     pub sent: Vec<Message>,
     pub replies: Vec<(CallId, Result<Bytes, Error>)>,
-    pub ranges: Vec<(CallId, ChunkedRange)>,
+    pub ranges: Vec<(CallId, LargeRange)>,
     pub watch: Vec<(StreamId, Bytes)>,
     pub events: Vec<NodeEvent>,
 }
 
 impl TurnOutputs {
-    /// Reads each chunked response at once, for a run that does not pace its clients.
+    /// Reads each large response at once, for a run that does not pace its clients.
     pub(crate) fn read_ranges(&mut self, node: &norn_node::Node<impl norn_node::Reader>) {
         for (call_id, mut range) in std::mem::take(&mut self.ranges) {
             let mut response = Vec::new();
@@ -138,7 +142,7 @@ impl Ports for TurnOutputs {
         self.replies.push((call_id, result));
     }
 
-    fn range(&mut self, call_id: CallId, chunks: ChunkedRange) {
+    fn range(&mut self, call_id: CallId, chunks: LargeRange) {
         self.ranges.push((call_id, chunks));
     }
 
@@ -158,37 +162,46 @@ impl Ports for TurnOutputs {
 }
 
 /// Collects the outputs of a turn, and shows them to the member's monitors.
-pub(crate) struct MonitoredOutputs<'a>(pub &'a mut TurnOutputs, pub &'a mut MemberMonitors);
+pub(crate) struct MonitoredOutputs<'a> {
+    pub outputs: &'a mut TurnOutputs,
+    /// The released `TurnOutputs` has no field for these.
+    pub export_parts: &'a mut Vec<(FileName, ExportPart)>,
+    pub monitors: &'a mut MemberMonitors,
+}
 
 impl Ports for MonitoredOutputs<'_> {
     fn send(&mut self, messages: Vec<Message>) {
-        self.0.send(messages);
+        self.outputs.send(messages);
     }
 
     fn reply(&mut self, call_id: CallId, result: Result<Bytes, Error>) {
-        self.0.reply(call_id, result);
+        self.outputs.reply(call_id, result);
     }
 
-    fn range(&mut self, call_id: CallId, chunks: ChunkedRange) {
-        self.0.range(call_id, chunks);
+    fn range(&mut self, call_id: CallId, chunks: LargeRange) {
+        self.outputs.range(call_id, chunks);
     }
 
     fn watch(&mut self, stream: StreamId, response: Bytes) {
-        self.0.watch(stream, response);
+        self.outputs.watch(stream, response);
     }
 
     fn watch_part(&mut self, stream: StreamId, part: norn_node::WatchPart) {
-        self.0.watch_part(stream, part);
+        self.outputs.watch_part(stream, part);
+    }
+
+    fn export_part(&mut self, file: FileName, part: ExportPart) {
+        self.export_parts.push((file, part));
     }
 
     fn event(&mut self, event: NodeEvent) {
-        self.0.event(event);
+        self.outputs.event(event);
     }
 
     fn observe(&mut self, event: HostEvent<'_>) {
         match event {
-            HostEvent::Output(output) => self.1.on_output(output),
-            HostEvent::DiskCompleted(completion) => self.1.on_disk_completion(completion),
+            HostEvent::Output(output) => self.monitors.on_output(output),
+            HostEvent::DiskCompleted(completion) => self.monitors.on_disk_completion(completion),
             _ => {}
         }
     }

@@ -94,7 +94,7 @@ impl RestoredCluster {
             let node = Node::open(&mut disk, reader, config, Time::from_ms(1));
             let node = node.map_err(|error| violation(format!("{name}: {error}")))?;
             state::check_data(hosts.len(), &node, model, index)?;
-            hosts.insert(node.id(), Host::streaming(node, disk));
+            hosts.insert(node.id(), Host::for_large_reads(node, disk));
         }
         let on_their_way = Vec::new();
         let replies = BTreeMap::new();

@@ -117,6 +117,7 @@ fn recover(world: &mut World) {
         world.wait_for_leases_to_expire();
     }
     world.check_version_recovers();
+    world.check_every_call();
     world.check_leftover_files();
     world.quiet_revision = world.raft.model.revision;
     world.quiet_spans = world.spans.len();

@@ -93,7 +93,8 @@ fn locate(
 ) -> Option<(FileName, usize)> {
     let record = [&main.to_le_bytes()[..], &sub.to_le_bytes(), value].concat();
     let mut places = Vec::new();
-    for target in ScrubTarget::for_revision_log(log).filter(|it| it.file().base().ends_with(".seg"))
+    for target in
+        ScrubTarget::for_revision_log(log).filter(|target| target.file().base().ends_with(".seg"))
     {
         let len = disk.len(target.file()).ok()??;
         let bytes = disk.read_at(target.file(), 0, len as usize).ok()?;
@@ -164,7 +165,8 @@ fn damage_file(store: &mut Workload) {
     if rng.one_in(2) && target.verify_live_revisions(&disk).is_ok() {
         rewrite(&mut disk, &mut log, file).expect("the live records are intact");
         is_repaired = !log.has_segment_to_rewrite();
-        let is_intact = ScrubTarget::for_revision_log(&log).all(|it| it.verify(&disk).is_ok());
+        let is_intact =
+            ScrubTarget::for_revision_log(&log).all(|target| target.verify(&disk).is_ok());
         assert_eq!(is_intact, is_repaired, "after the rewrite of {at}");
     }
     let model = &store.model;

@@ -82,17 +82,45 @@ pub(crate) struct CallGenerator {
     leases: Vec<i64>,
     /// Calls that must be served and have not been, by number.
     unserved: BTreeMap<u64, String>,
+    /// The number of the call that a role waits for, and its result once it has one.
+    awaited: Option<(u64, Option<Result<Bytes, Error>>)>,
 }
 
 impl CallGenerator {
     pub(crate) fn new(options: &Options, abilities: Abilities) -> CallGenerator {
-        let rng = options.rng_for("calls");
-        let tokens = BTreeMap::new();
-        let unserved = BTreeMap::new();
-        let is_burst = false;
-        let repeatable = None;
-        let leases = Vec::new();
-        CallGenerator { rng, abilities, drawn: 0, is_burst, repeatable, tokens, leases, unserved }
+        CallGenerator {
+            rng: options.rng_for("calls"),
+            abilities,
+            drawn: 0,
+            is_burst: false,
+            repeatable: None,
+            tokens: BTreeMap::new(),
+            leases: Vec::new(),
+            unserved: BTreeMap::new(),
+            awaited: None,
+        }
+    }
+
+    /// Whether the run's other clients can work while authentication is enabled.
+    pub(crate) fn may_enable_authentication(&self) -> bool {
+        self.abilities.guests > 0
+    }
+
+    /// Makes a call whose result [`CallGenerator::awaited_result`] will return.
+    pub(crate) fn call_to_await(
+        &mut self,
+        target: MemberView,
+        request: Request,
+        caller: Caller,
+    ) -> Call {
+        let call = Call { caller, ..self.call_of_root(target, request) };
+        self.awaited = Some((call.number, None));
+        call
+    }
+
+    /// `None` unless the call with this number is awaited, and has ended.
+    pub(crate) fn awaited_result(&self, number: u64) -> Option<Result<Bytes, Error>> {
+        self.awaited.clone().filter(|(awaited, _)| *awaited == number)?.1
     }
 
     /// Whether this run has such calls in its fault phase.
@@ -120,7 +148,7 @@ impl CallGenerator {
         let last = self.repeatable.take().filter(|_| self.is_burst);
         let (request, caller) = match last.filter(|_| self.rng.chance_permille(REPEAT_PERMILLE)) {
             Some(last) => {
-                target = **running.iter().find(|it| it.node == last.target.node)?;
+                target = **running.iter().find(|member| member.node == last.target.node)?;
                 (last.request, last.caller)
             }
             None => self.draw_request(options, model),
@@ -164,14 +192,23 @@ impl CallGenerator {
 
     /// Takes arguments for later calls from a response.
     pub(crate) fn on_response(&mut self, call: &Call, result: &Result<Bytes, Error>) {
+        if let Some((number, awaited)) = &mut self.awaited
+            && *number == call.number
+        {
+            *awaited = Some(result.clone());
+        }
+
         match (&call.request, result.clone()) {
             (Request::Authenticate(r), Ok(body)) => {
                 let tokens = self.tokens.entry(r.name.clone()).or_default();
-                tokens.extend(pb::AuthenticateResponse::decode(body).map(|it| it.token.into()));
+                tokens.extend(
+                    pb::AuthenticateResponse::decode(body).map(|response| response.token.into()),
+                );
                 tokens.drain(..tokens.len().saturating_sub(TOKENS_MAX));
             }
             (Request::LeaseGrant(_), Ok(body)) => {
-                self.leases.extend(pb::LeaseGrantResponse::decode(body).map(|it| it.id));
+                self.leases
+                    .extend(pb::LeaseGrantResponse::decode(body).map(|response| response.id));
             }
             _ => {}
         }

@@ -4,6 +4,7 @@
 
 pub(crate) mod calls;
 pub(crate) mod client;
+pub(crate) mod every_call;
 pub(crate) mod idle;
 pub(crate) mod operator;
 pub(crate) mod outage;
@@ -56,8 +57,8 @@ pub(crate) struct MemberStatus {
 impl MemberStatus {
     pub(crate) fn of<R: Reader>(node: &Node<R>) -> MemberStatus {
         let raft = node.raft();
-        let is_sending_snapshot =
-            raft.is_leader() && raft.progress().any(|(_, it)| it.state == ProgressState::Snapshot);
+        let is_sending_snapshot = raft.is_leader()
+            && raft.progress().any(|(_, progress)| progress.state == ProgressState::Snapshot);
         let term = raft.term().0;
         let leader = raft.leader().0;
         MemberStatus { applied: node.applied(), term, leader, is_sending_snapshot }

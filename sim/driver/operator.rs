@@ -77,8 +77,8 @@ pub(crate) fn run(cluster: &mut impl Cluster, task: Task) {
     let mut rng = rng_at(cluster);
     let members = cluster.members();
     // A learner would reject the operator's calls.
-    let running = members.iter().filter(|it| it.is_voter && it.status.is_some());
-    let running: Vec<_> = running.map(|it| it.node).collect();
+    let running = members.iter().filter(|member| member.is_voter && member.status.is_some());
+    let running: Vec<_> = running.map(|member| member.node).collect();
     let at = (!running.is_empty()).then(|| *rng.pick(&running));
     let pause_us = match task {
         Task::ChangeMembership if cluster.is_healed() => return,
@@ -100,7 +100,7 @@ pub(crate) fn run(cluster: &mut impl Cluster, task: Task) {
         }
         Task::Disarm => return at.into_iter().for_each(|at| disarm_alarms(cluster, at)),
         Task::Replace { node } => {
-            let Some(old) = members.iter().find(|it| it.node == node) else {
+            let Some(old) = members.iter().find(|member| member.node == node) else {
                 let spare = cluster.spare_machine();
                 return spare.into_iter().for_each(|node| run(cluster, Task::AddMachine { node }));
             };
@@ -108,7 +108,7 @@ pub(crate) fn run(cluster: &mut impl Cluster, task: Task) {
             at.into_iter().for_each(|at| send(cluster, at, removal.clone()));
             REPLACE_RETRY_US
         }
-        Task::AddMachine { node } if members.iter().any(|it| it.node == node) => return,
+        Task::AddMachine { node } if members.iter().any(|member| member.node == node) => return,
         Task::AddMachine { node } => {
             at.into_iter().for_each(|at| add_machine(cluster, at, node, false));
             REPLACE_RETRY_US
@@ -136,7 +136,7 @@ pub(crate) fn change_membership(cluster: &mut impl Cluster, at: usize) {
     let mut rng = rng_at(cluster).fork(at as u64);
     let members = cluster.members();
     // The IDs are unknown until a member has applied its first entries.
-    if members.iter().any(|it| it.id == 0) {
+    if members.iter().any(|member| member.id == 0) {
         return;
     }
     match weighted_index(&mut rng, &weights) {
@@ -145,7 +145,7 @@ pub(crate) fn change_membership(cluster: &mut impl Cluster, at: usize) {
             add_machine(cluster, at, spare, rng.chance_permille(learner_permille));
         }
         1 => {
-            let Some(learner) = members.iter().find(|it| !it.is_voter) else { return };
+            let Some(learner) = members.iter().find(|member| !member.is_voter) else { return };
             let at = cluster.leader().filter(|_| !cluster.forwards_to_leader()).unwrap_or(at);
             send(cluster, at, Request::MemberPromote(pb::MemberPromoteRequest { id: learner.id }));
         }

@@ -24,8 +24,8 @@ const FOREVER_US: u64 = 1 << 40;
 /// Keys of one transaction: more than a task handles in one step.
 const BATCH_KEYS: usize = 100;
 /// Batches for a range that no member reads at once, and that no socket buffers.
-const LONG_RANGE_BATCHES: usize = 11;
-const LONG_RANGE_VALUE_BYTES: usize = 200;
+const LARGE_RANGE_BATCHES: usize = 11;
+const LARGE_RANGE_VALUE_BYTES: usize = 200;
 
 struct OverlapRun<'a, C> {
     cluster: &'a mut C,
@@ -41,7 +41,7 @@ pub(crate) async fn run(cluster: &mut impl Cluster, overlap: Overlap) -> CheckRe
     let Some(leader) = converge(cluster).await? else { return Ok(()) };
     let mut rng = cluster.options().rng_for("overlap run");
     let mut others: Vec<_> =
-        cluster.members().iter().map(|it| it.node).filter(|it| *it != leader).collect();
+        cluster.members().iter().map(|member| member.node).filter(|node| *node != leader).collect();
     let Some(follower) = others.pop().filter(|_| !others.is_empty()) else { return Ok(()) };
     let subject = match overlap {
         (Activity::SendingSnapshot, _) => leader,
@@ -108,7 +108,7 @@ impl<C: Cluster> OverlapRun<'_, C> {
         }
         let last = format!("o/{:04}", batches * BATCH_KEYS - 1);
         self.wait(|run| {
-            run.cluster.with_model(|it| it.get_at(last.as_bytes(), it.revision).is_some())
+            run.cluster.with_model(|model| model.get_at(last.as_bytes(), model.revision).is_some())
         })
         .await;
         self.cluster.run_for(STEP_US).await;
@@ -127,8 +127,8 @@ impl<C: Cluster> OverlapRun<'_, C> {
                 run.send_to_leader(Request::Put(put));
             }
             let leader = run.cluster.leader();
-            leader.is_some_and(|it| {
-                run.cluster.with_overlaps(|overlaps| overlaps.first_index(it) > needed)
+            leader.is_some_and(|leader| {
+                run.cluster.with_overlaps(|overlaps| overlaps.first_index(leader) > needed)
             })
         })
         .await;
@@ -139,7 +139,7 @@ impl<C: Cluster> OverlapRun<'_, C> {
         let (activity, interruption) = self.overlap;
         let subject = self.subject;
         match activity {
-            Activity::ChunkedRead => self.fill(LONG_RANGE_BATCHES, LONG_RANGE_VALUE_BYTES).await,
+            Activity::LargeRead => self.fill(LARGE_RANGE_BATCHES, LARGE_RANGE_VALUE_BYTES).await,
             _ => self.fill(3, 0).await,
         }
         let is_call = matches!(
@@ -195,7 +195,7 @@ impl<C: Cluster> OverlapRun<'_, C> {
                 };
                 self.cluster.send(subject, Request::Watch(watch));
             }
-            Activity::ChunkedRead => {
+            Activity::LargeRead => {
                 self.cluster.send_held_range(
                     subject,
                     pb::RangeRequest { key, range_end, ..Default::default() },
@@ -227,11 +227,12 @@ impl<C: Cluster> OverlapRun<'_, C> {
                     .cluster
                     .members()
                     .into_iter()
-                    .filter(|it| Some(it.node) != self.cluster.leader());
-                let successor = members.max_by_key(|it| it.status.map(|status| status.applied));
+                    .filter(|member| Some(member.node) != self.cluster.leader());
+                let successor =
+                    members.max_by_key(|member| member.status.map(|status| status.applied));
                 return successor
                     .into_iter()
-                    .for_each(|it| rules::move_leader(self.cluster, it.node));
+                    .for_each(|member| rules::move_leader(self.cluster, member.node));
             }
             Interruption::AuthChange => {
                 return self.send_to_leader(Request::RoleAdd(pb::AuthRoleAddRequest {
@@ -240,7 +241,7 @@ impl<C: Cluster> OverlapRun<'_, C> {
             }
             Interruption::Compaction => {
                 self.fill(4, 0).await;
-                let revision = self.cluster.with_model(|it| it.revision);
+                let revision = self.cluster.with_model(|model| model.revision);
                 let physical = self.rng.below(2) == 0;
                 return self.send_to_leader(Request::Compact(pb::CompactionRequest {
                     revision,

@@ -45,7 +45,7 @@ pub(crate) async fn wait_until_served(cluster: &mut impl Cluster) -> Result<Vec<
         let members = cluster.members().into_iter().map(|member| {
             // Learners serve no writes.
             let has_served = served.contains(&member.node) || !member.is_voter;
-            let progress = member.status.map(|it| (it.applied, it.term, it.leader));
+            let progress = member.status.map(|status| (status.applied, status.term, status.leader));
             (has_served && !cluster.is_restart_pending(member.node), progress)
         });
         let status =
@@ -64,7 +64,9 @@ pub(crate) async fn wait_for_newest_version(cluster: &mut impl Cluster) -> Check
     while !cluster.has_failed() {
         let nodes = cluster.members().into_iter().map(|member| member.node);
         let mut reports = nodes.filter_map(|node| Some((node, cluster.report(node)?)));
-        let Some((node, report)) = reports.find(|(_, it)| it.is_downgraded()) else { break };
+        let Some((node, report)) = reports.find(|(_, report)| report.is_downgraded()) else {
+            break;
+        };
         if cluster.now_us() - from_us > VERSION_TIMEOUT_US {
             return Err(versions::stale_version_failure(node, report.version.as_deref()));
         }

@@ -1,8 +1,8 @@
-//! Coverage: the requests whose clients got a response on this thread, the errors among those, and
-//! the overlaps that occurred. They show what is never exercised.
+//! Coverage: the requests whose clients got a response on this thread, the errors among those, the
+//! allowances that they needed, and the overlaps that occurred. They show what is never exercised.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use norn_node::Error;
@@ -16,32 +16,62 @@ pub struct ApiCoverage {
     pub errors: BTreeSet<String>,
 }
 
+#[derive(Debug, Default)]
+pub(crate) struct Coverage {
+    pub(crate) api: ApiCoverage,
+    pub(crate) overlaps: BTreeSet<Overlap>,
+    /// The number of uses, by the allowance's name.
+    pub(crate) allowances: BTreeMap<&'static str, u64>,
+}
+
 thread_local! {
-    static COVERAGE: RefCell<Option<(ApiCoverage, BTreeSet<Overlap>)>> = const { RefCell::new(None) };
+    /// `None` unless coverage is being collected.
+    static COVERAGE: RefCell<Option<Coverage>> = const { RefCell::new(None) };
 }
 
 /// Runs a function, and returns the requests and errors that clients had in the meantime.
 pub fn collect(run: impl FnOnce()) -> ApiCoverage {
-    collect_with_overlaps(run).0
+    collect_all(run).api
 }
 
-pub(crate) fn collect_with_overlaps(run: impl FnOnce()) -> (ApiCoverage, BTreeSet<Overlap>) {
-    COVERAGE.set(Some(Default::default()));
+pub(crate) fn collect_all(run: impl FnOnce()) -> Coverage {
+    COVERAGE.set(Some(Coverage::default()));
     run();
+
     COVERAGE.take().unwrap_or_default()
 }
 
 /// Records a request whose client has got a response, or this error.
 /// `message` is the name of the request's type.
 pub(crate) fn record(message: &str, encode: impl FnOnce() -> Bytes, error: Option<&Error>) {
-    COVERAGE.with_borrow_mut(|coverage| {
-        let Some((coverage, _)) = coverage else { return };
+    update(|coverage| {
         let name = message.trim_end_matches("Request");
-        coverage.requests.insert((name.to_owned(), encode()));
-        coverage.errors.extend(error.map(|error| format!("{error:?}")));
+        coverage.api.requests.insert((name.to_owned(), encode()));
+
+        if let Some(error) = error {
+            coverage.api.errors.insert(format!("{error:?}"));
+        }
+    });
+}
+
+pub(crate) fn record_allowances(names: impl Iterator<Item = &'static str>) {
+    update(|coverage| {
+        for name in names {
+            *coverage.allowances.entry(name).or_default() += 1;
+        }
     });
 }
 
 pub(crate) fn record_overlap(overlap: Overlap) {
-    COVERAGE.with_borrow_mut(|all| all.iter_mut().for_each(|(_, it)| it.extend([overlap])));
+    update(|coverage| {
+        coverage.overlaps.insert(overlap);
+    });
+}
+
+fn update(change: impl FnOnce(&mut Coverage)) {
+    COVERAGE.with_borrow_mut(|coverage| {
+        if let Some(coverage) = coverage {
+            change(coverage);
+        }
+    });
 }

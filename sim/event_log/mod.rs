@@ -3,6 +3,7 @@
 
 pub mod api_coverage;
 pub(crate) mod difference;
+pub(crate) mod fault_log;
 pub mod history;
 pub mod page;
 pub mod record;

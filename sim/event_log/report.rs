@@ -61,7 +61,7 @@ pub fn exit_status_for(failure: &Failure) -> RunStatus {
 pub fn describe_failure(seed: u64, failure: Option<&Failure>, text: &mut String) -> RunStatus {
     let Some(failure) = failure else { return RunStatus::Pass };
     text.push_str(&format!("{FAILURE_PREFIX} {seed}: {}\n", failure.promise));
-    for line in collapse_padding(&failure.detail).lines() {
+    for line in with_hexadecimal_ids(&collapse_padding(&failure.detail)).lines() {
         let shown = line.char_indices().nth(LINE_CHARS_MAX).map_or(line.len(), |(at, _)| at);
         text.extend([&line[..shown], if shown < line.len() { " ...\n" } else { "\n" }]);
     }
@@ -76,6 +76,23 @@ pub fn parse_invariant(line: &str) -> Option<&str> {
 const FAILURE_PREFIX: &str = "FAILED seed";
 /// A line of a failure is cut here. The trace has every request and response in full.
 const LINE_CHARS_MAX: usize = 480;
+
+/// Writes the IDs of members and leases in hexadecimal, as etcd does. `Debug` prints them in
+/// decimal, and no other number in a run has that many digits.
+fn with_hexadecimal_ids(text: &str) -> String {
+    const ID_DIGITS_MIN: usize = 17;
+
+    let is_boundary = |letter: char| !letter.is_ascii_alphanumeric();
+    let convert = |piece: &str| {
+        let word = piece.trim_end_matches(is_boundary);
+        match word.parse::<u64>() {
+            Ok(id) if word.len() >= ID_DIGITS_MIN => format!("{id:x}{}", &piece[word.len()..]),
+            _ => piece.to_owned(),
+        }
+    };
+
+    text.split_inclusive(is_boundary).map(convert).collect()
+}
 
 /// Shortens runs of dots, which values are padded with, to three.
 pub fn collapse_padding(text: &str) -> String {
@@ -187,5 +204,13 @@ mod tests {
         assert_eq!(describe_failure(7, Some(&failure), &mut text), RunStatus::Safety);
         assert_eq!(text.lines().find_map(parse_invariant), Some("Water flows down."));
         assert!(text.ends_with("b1: up...\n"));
+    }
+
+    #[test]
+    fn a_failure_shows_ids_in_hexadecimal() {
+        let detail = "Member { id: 2579831631071519638, term: 12 } is 1234567890123456";
+        let expected = "Member { id: 23cd67332e55a396, term: 12 } is 1234567890123456";
+
+        assert_eq!(with_hexadecimal_ids(detail), expected);
     }
 }

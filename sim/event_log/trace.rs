@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use norn_node::Error;
 
+use crate::event_log::fault_log::FaultLog;
 use crate::event_log::record::{EventKind, NodeStatus, TraceRecord};
 use crate::event_log::tally::EventCounts;
 use crate::rng::mix;
@@ -13,12 +14,19 @@ pub struct Trace {
     pub records: Option<Vec<TraceRecord>>,
     /// Last state of each member.
     statuses: Vec<NodeStatus>,
+    pub(crate) faults: FaultLog,
 }
 
 impl Trace {
     pub fn new(keeps_records: bool) -> Trace {
         let records = keeps_records.then(Vec::new);
-        Trace { hash: 0, tally: EventCounts::default(), records, statuses: Vec::new() }
+        Trace {
+            hash: 0,
+            tally: EventCounts::default(),
+            records,
+            statuses: Vec::new(),
+            faults: FaultLog::default(),
+        }
     }
 
     pub fn record(&mut self, at: u64, kind: EventKind) {
@@ -41,6 +49,7 @@ impl Trace {
             ^ d.wrapping_mul(0xe703_7ed1_a0b4_28db).rotate_left(11);
         self.fold(words.wrapping_add(at.wrapping_mul(0x8ebc_6af0_9c88_c6e3)));
         self.tally.count(&kind);
+        self.faults.on_event(at, &kind);
         if let Some(records) = &mut self.records {
             records.push(TraceRecord { at, what: kind, more: detail() });
         }
@@ -70,6 +79,8 @@ impl Trace {
     /// Adds the state of a member after a turn. It is recorded only if it changed, but every turn
     /// is part of the hash.
     pub fn record_status(&mut self, at: u64, node: usize, place: NodeStatus) {
+        self.faults.on_turn(at, node, &place);
+
         if self.statuses.len() <= node {
             self.statuses.resize(node + 1, NodeStatus::default());
         }

@@ -13,7 +13,7 @@ use norn_flight::{
     TurnOutcome, WAL_PREFIX_BYTES, open_runs,
 };
 use norn_node::{
-    CallId, ChunkedRange, Config, Error, Host, HostEvent, Node, NodeEvent, NodeInput, Ports,
+    CallId, Config, Error, Host, HostEvent, LargeRange, Node, NodeEvent, NodeInput, Ports,
     ReaderGuards, Start, StreamId, WatchAssembler, WatchPart,
 };
 use norn_raft::Message;
@@ -34,7 +34,7 @@ pub struct TurnOutputs {
     pub watch: Vec<(StreamId, Bytes)>,
     pub events: Vec<NodeEvent>,
     /// Streamed range responses that clients are still reading.
-    ranges: BTreeMap<CallId, ChunkedRange>,
+    ranges: BTreeMap<CallId, LargeRange>,
     /// Streamed range responses that were in progress when the replay started mid-incarnation.
     readers: ReaderGuards,
     witness: TurnObserver,
@@ -54,7 +54,7 @@ impl Ports for TurnOutputs {
         self.replies.push((call_id, result));
     }
 
-    fn range(&mut self, call_id: CallId, chunks: ChunkedRange) {
+    fn range(&mut self, call_id: CallId, chunks: LargeRange) {
         self.ranges.insert(call_id, chunks);
     }
 
@@ -363,7 +363,7 @@ impl RecordedMember {
         };
         self.running = Some(RunningNode {
             reader: files,
-            host: Host::streaming(node, disk),
+            host: Host::for_large_reads(node, disk),
             received: 0,
             part: life.part.clone(),
             has_diverged: false,

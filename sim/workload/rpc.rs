@@ -1,5 +1,7 @@
 //! Every request of etcd's API, and its response.
 
+use std::sync::LazyLock;
+
 use bytes::Bytes;
 use norn_node::{AuthCall, Method};
 use norn_proto::etcdserverpb as pb;
@@ -39,6 +41,13 @@ macro_rules! rpcs {
                 }
             }
 
+            /// The name of its method in `rpc.proto`, but for the case of letters.
+            pub(crate) fn method_name(&self) -> &'static str {
+                match self {
+                    $(Request::$name(_) => stringify!($name),)*
+                }
+            }
+
             /// The name of its message in `rpc.proto`, but for the case of letters.
             pub(crate) fn message_name(&self) -> &'static str {
                 match self {
@@ -61,6 +70,24 @@ macro_rules! rpcs {
         }
 
         impl Response {
+            pub(crate) fn header(&self) -> Option<&pb::ResponseHeader> {
+                match self {
+                    $(Response::$name(response) => response.header.as_ref(),)*
+                }
+            }
+
+            pub(crate) fn without_header(mut self) -> Response {
+                *self.header_mut() = None;
+                self
+            }
+
+            /// Whether all fields but the header are equal.
+            pub(crate) fn has_same_body(&self, other: &Response) -> bool {
+                let mut other = other.clone();
+                *other.header_mut() = self.header().copied();
+                *self == other
+            }
+
             pub(crate) fn header_mut(&mut self) -> &mut Option<pb::ResponseHeader> {
                 match self {
                     $(Response::$name(response) => &mut response.header,)*
@@ -127,4 +154,42 @@ impl Request {
         use Request::{MemberAdd, MemberPromote, MemberRemove, MemberUpdate};
         matches!(self, MemberAdd(_) | MemberRemove(_) | MemberUpdate(_) | MemberPromote(_))
     }
+}
+
+/// The names of the methods in `rpc.proto`, in lower case. The locks and elections of the other
+/// protocol files have runs of their own, in `cluster/services`.
+pub(crate) static METHODS: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let files = FileDescriptorSet::decode(norn_proto::DESCRIPTORS).expect("etcd's descriptors");
+
+    let own_files = files.file.iter().filter(|file| file.package == "etcdserverpb");
+    let methods = own_files.flat_map(|file| &file.service).flat_map(|service| &service.method);
+    methods.map(|method| method.name.to_lowercase()).collect()
+});
+
+// These are the parts of `descriptor.proto` that name the methods. The playground's build has no
+// crate for reflection.
+#[derive(Message)]
+struct FileDescriptorSet {
+    #[prost(message, repeated, tag = "1")]
+    file: Vec<FileDescriptor>,
+}
+
+#[derive(Message)]
+struct FileDescriptor {
+    #[prost(string, tag = "2")]
+    package: String,
+    #[prost(message, repeated, tag = "6")]
+    service: Vec<ServiceDescriptor>,
+}
+
+#[derive(Message)]
+struct ServiceDescriptor {
+    #[prost(message, repeated, tag = "2")]
+    method: Vec<MethodDescriptor>,
+}
+
+#[derive(Message)]
+struct MethodDescriptor {
+    #[prost(string, tag = "1")]
+    name: String,
 }

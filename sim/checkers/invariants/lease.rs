@@ -31,7 +31,7 @@ impl ApplyTimes {
         self.applied_us.partition_point(|applied| *applied <= at_us) as u64
     }
 
-    fn time_of(&self, index: u64) -> Option<u64> {
+    pub(crate) fn time_of(&self, index: u64) -> Option<u64> {
         self.applied_us.get(index as usize - 1).copied()
     }
 }

@@ -4,14 +4,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use norn_node::{Command, Error, Node, Reader};
+use norn_node::{Command, Node, Reader};
 use norn_raft::{Entry, Index};
 
 use crate::checkers::invariants::disks::DurableStateCheck;
 use crate::checkers::invariants::{bounds, state};
 use crate::checkers::model::Model;
-use crate::checkers::responses::{Exchange, ResponseCheck};
+use crate::checkers::responses::{CallFailure, Circumstances, Exchange, ResponseCheck};
+use crate::event_log::fault_log::{ClusterFault, FaultLog};
 use crate::event_log::history::{CheckResult, Failure};
+use crate::run_plan::options::Options;
+use crate::workload::rpc::Request;
 
 /// Entries after which a member's whole state is compared again.
 const COMPARE_INTERVAL: u64 = 256;
@@ -42,6 +45,8 @@ pub struct RaftCheck {
     responses: ResponseCheck,
     /// Members whose state is compared in their next turn.
     due: BTreeSet<u64>,
+    /// By member: the applied index at which its state has last matched the model.
+    matched_at: BTreeMap<u64, u64>,
 }
 
 impl RaftCheck {
@@ -59,9 +64,9 @@ impl RaftCheck {
         RaftCheck { response_slack: bounds::RESPONSE_SLACK.max(2 * count), ..RaftCheck::new() }
     }
 
-    /// While members have ample space, only an alarm explains a request that fails for lack of it.
-    pub(crate) fn set_ample_space(&mut self, is_ample: bool) {
-        self.responses.deployment.has_ample_space = is_ample;
+    /// Tells the model the limits and the timing of a run.
+    pub(crate) fn configure(&mut self, options: &Options) {
+        self.responses.deployment.configure(options);
     }
 
     /// A check for real members. Some of them may not be observed, or not from the beginning.
@@ -123,6 +128,7 @@ impl RaftCheck {
 
     pub fn set_host(&mut self, id: u64, host: usize) {
         self.hosts.insert(id, host);
+        self.responses.deployment.machines.insert(id, host);
     }
 
     pub fn host_of(&self, id: u64) -> Option<usize> {
@@ -179,7 +185,10 @@ impl RaftCheck {
         }
         // It may also have applied these entries, and dropped them in the same turn.
         let has_installed = now.2 > before.2 && raft.storage().first_index().0 > before.2 + 1;
-        self.observe_deployment(node, is_start || has_installed);
+        self.responses.deployment.observe(node, self.model.applied);
+        if is_start || has_installed {
+            self.responses.deployment.observe_new_state(node);
+        }
         let has_table_changed =
             self.model.state_change_at(now.2) > before.2 - before.2 % TABLE_COMPARE_INTERVAL;
         let interval = if has_table_changed { TABLE_COMPARE_INTERVAL } else { COMPARE_INTERVAL };
@@ -188,37 +197,45 @@ impl RaftCheck {
             || has_installed
             || now.2 / interval > before.2 / interval;
         if is_due && !self.has_real_members && self.lost_at.is_none() && !node.has_failed() {
-            state::check(self.host_of(id).unwrap_or_default(), node, &self.model)?;
+            let matched_at = self.matched_at.insert(id, node.applied()).unwrap_or(0);
+            let step = match (is_start, has_installed) {
+                (true, _) => state::Step::Start,
+                (_, true) => state::Step::Snapshot,
+                _ => state::Step::EntriesAfter(matched_at),
+            };
+            state::check_after(step, self.host_of(id).unwrap_or_default(), node, &self.model)?;
         }
         Ok(())
-    }
-
-    fn observe_deployment<R: Reader>(&mut self, node: &Node<R>, has_new_state: bool) {
-        let known = &mut self.responses.deployment;
-        let config = node.config();
-        known.leaders.extend(node.is_leader().then_some((node.id(), node.raft().term().0)));
-        if has_new_state {
-            known.bases.insert(node.id(), node.applied());
-            known.ttl_minimums.insert(config.lease_ttl_min());
-            known.request_limits.insert(config.request_bytes_max);
-            known.election_ms_max = known.election_ms_max.max(config.election_ms());
-        }
     }
 
     pub(crate) fn compare_states_again(&mut self) {
         self.due.extend(self.last.keys());
     }
 
-    /// Checks a response that a client has just received.
+    pub(crate) fn on_request_sent(&mut self, exchange: &Exchange, faults: &mut FaultLog) {
+        self.responses.on_sent(exchange);
+
+        // A transfer of the leadership interrupts other calls.
+        if let Request::MoveLeader(request) = &exchange.request
+            && self.hosts.contains_key(&request.target_id)
+            && exchange.member != Some(request.target_id)
+        {
+            faults.add_to_cluster(ClusterFault::LeadershipTransfer, exchange.sent_us, 0);
+        }
+    }
+
+    /// Checks the result that a client has just received.
     pub(crate) fn check_response(
         &mut self,
+        circumstances: Circumstances<'_>,
         exchange: &Exchange,
-        result: &Result<Bytes, Error>,
+        result: &Result<Bytes, CallFailure>,
     ) -> CheckResult {
-        match self.lost_at {
-            Some(_) => Ok(()),
-            None => self.responses.check(&self.model, exchange, result),
+        if self.lost_at.is_some() {
+            return Ok(());
         }
+
+        self.responses.check(&self.model, circumstances, exchange, result)
     }
 
     fn compare_entry<R: Reader>(&mut self, node: &Node<R>, index: u64) -> CheckResult {

@@ -15,6 +15,50 @@ type Rows = BTreeMap<String, String>;
 /// The rows that a new cluster takes over from the one whose data it has.
 const DATA_ROWS: [&str; 6] = ["key ", "lease", "stored lease", "authentication", "user ", "role "];
 
+/// Entries that a failure lists as its possible causes.
+const SUSPECTS_MAX: usize = 5;
+
+/// What a member has done since its state last matched the model.
+#[derive(Clone, Copy)]
+pub(crate) enum Step {
+    Start,
+    Snapshot,
+    /// It has applied the entries after this index.
+    EntriesAfter(u64),
+}
+
+/// Like [`check`], but a failure also names the step that has caused it.
+pub(crate) fn check_after<R: Reader>(
+    step: Step,
+    host: usize,
+    node: &Node<R>,
+    model: &Model,
+) -> CheckResult {
+    let Err(mut failure) = check(host, node, model) else { return Ok(()) };
+
+    failure.detail += &match step {
+        Step::Start => "\nThe member has just started.".to_owned(),
+        Step::Snapshot => "\nThe member has just installed a snapshot.".to_owned(),
+        Step::EntriesAfter(index) => describe_suspects(&failure, model, index, node.applied()),
+    };
+    Err(failure)
+}
+
+/// Lists the entries since the last match. Those that name the differing row's subject come first.
+fn describe_suspects(failure: &Failure, model: &Model, matched_at: u64, applied: u64) -> String {
+    let row = failure.detail.lines().next().unwrap_or_default();
+    let subject = row.split(", ").nth(1).and_then(|name| name.rsplit(' ').next()).unwrap_or(row);
+
+    let entries = model.requests.range(matched_at + 1..).take_while(|(at, _)| **at <= applied);
+    let mut suspects: Vec<String> =
+        entries.map(|(at, logged)| format!("\n  entry {at}: {:?}", logged.request)).collect();
+    suspects.reverse();
+    suspects.sort_by_key(|suspect| !suspect.contains(subject));
+    suspects.truncate(SUSPECTS_MAX);
+
+    format!("\nThe state matched at entry {matched_at}. Likely causes:{}", suspects.concat())
+}
+
 /// Checks a member, unless it has applied more than the model.
 pub fn check<R: Reader>(host: usize, node: &Node<R>, model: &Model) -> CheckResult {
     check_log_bytes(host, node)?;

@@ -10,6 +10,17 @@ use crate::event_log::watch_history::{WatchHistory, header_revision};
 /// Checks all responses to a watcher. `until`: it must have received everything up to this
 /// revision.
 pub fn check(span: &WatchHistory, model: &Model, until: Option<i64>) -> CheckResult {
+    check_with_compactions(span, model, until, |_| model.compacted)
+}
+
+/// Like [`check`], after the end of the watch. `compacted_at` gives the compacted revision at the
+/// time of the n-th response, because a later compaction excuses nothing.
+pub(crate) fn check_with_compactions(
+    span: &WatchHistory,
+    model: &Model,
+    until: Option<i64>,
+    compacted_at: impl Fn(usize) -> i64,
+) -> CheckResult {
     let Some(created) = span.responses.iter().find(|r| r.created) else {
         return match until {
             Some(_) => Err(violation(
@@ -28,8 +39,10 @@ pub fn check(span: &WatchHistory, model: &Model, until: Option<i64>) -> CheckRes
     let is_delivered = |kv: &KeyValue| {
         span.responses.iter().flat_map(|r| &r.events).any(|event| event.kv.as_ref() == Some(kv))
     };
+    let first_delivery = span.responses.iter().position(|response| !response.events.is_empty());
+    let compacted_at_first = first_delivery.map_or(model.compacted, &compacted_at);
     let is_gone = |kv: &KeyValue| {
-        let is_at_edge = kv.mod_revision == start && start <= model.compacted;
+        let is_at_edge = kv.mod_revision == start && start <= compacted_at_first;
         is_at_edge && is_replaced(kv, &model.events[&start]) && !is_delivered(kv)
     };
     let mut wanted = model
@@ -63,7 +76,7 @@ pub fn check(span: &WatchHistory, model: &Model, until: Option<i64>) -> CheckRes
             );
         }
         if r.canceled {
-            let is_compacted = r.compact_revision <= model.compacted;
+            let is_compacted = r.compact_revision <= compacted_at(at);
             if (r.compact_revision <= last + 1 || !is_compacted) && r.compact_revision > 0 {
                 let what = format!("cancelled as compacted at {}", r.compact_revision);
                 return violated(
@@ -84,7 +97,7 @@ pub fn check(span: &WatchHistory, model: &Model, until: Option<i64>) -> CheckRes
                 return violated("A watch delivers every event once and in order.", what);
             }
             let before = model.previous_of(&got);
-            let may_miss = before.is_none() || got.mod_revision <= model.compacted;
+            let may_miss = before.is_none() || got.mod_revision <= compacted_at(at);
             if event.prev_kv != before && !(event.prev_kv.is_none() && may_miss) {
                 let what = format!("{:?}, expected {before:?}", event.prev_kv);
                 return violated("An event's prev_kv is the key's previous value.", what);

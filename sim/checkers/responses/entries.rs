@@ -7,8 +7,9 @@ use norn_node::Error;
 use norn_proto::etcdserverpb as pb;
 use pb::downgrade_request::DowngradeAction;
 
-use super::{Exchange, Mismatch, Outcome, Path, ResponseCheck, is_jwt};
-use crate::checkers::model::Model;
+use super::allowances::Allowances;
+use super::key_limit;
+use super::{Call, Closest, Exchange, Explanation, Outcome, Path, ResponseCheck, Token, is_jwt};
 use crate::checkers::model::state::{ModelState, User};
 use crate::checkers::model::validation::minor_version;
 use crate::workload::rpc::{Request, Response};
@@ -33,43 +34,50 @@ impl Passwords {
 }
 
 impl ResponseCheck {
-    /// `users`: those whom the member may have taken the caller for.
+    /// Looks for an entry of the call's own with this outcome. `users` are those whom the member
+    /// may have taken the caller for.
     pub(super) fn find_entry(
         &mut self,
-        model: &Model,
-        exchange: &Exchange,
+        call: &Call<'_>,
         users: &BTreeSet<String>,
         actual: &Outcome,
-    ) -> Result<(), Mismatch> {
-        if model
-            .table_changes(exchange.first_local_index())
-            .any(|state| self.needs_no_entry(&state, exchange, actual))
-        {
-            return Ok(());
+    ) -> Explanation {
+        let Call { exchange, model, .. } = *call;
+        let mut states = model.table_changes(exchange.first_local_index());
+        if states.any(|state| self.needs_no_entry(call, &state, actual)) {
+            return Ok(Allowances::default());
         }
+
         let mut fitting = Vec::new();
+        let mut used = Allowances::default();
         let mut closest = None;
-        for (index, logged) in model.requests.range(exchange.newest + 1..) {
-            let state = model.state(*index);
-            let is_own = (users.contains(&logged.user) || !has_user(&logged.request))
-                && self.is_logged_as(&state, exchange, &logged.request);
-            if !is_own {
+        for (&index, logged) in model.requests.range(exchange.newest + 1..) {
+            let state = model.state(index);
+            let is_own_user = users.contains(&logged.user) || !has_user(&logged.request);
+            if !is_own_user || !self.is_logged_as(&state, exchange, &logged.request) {
                 continue;
             }
-            let is_match =
-                self.comparable(&state, exchange, actual, &logged.result) == logged.result;
-            if is_match && self.learn_token(&state, &logged.request, actual) {
-                fitting.push(*index);
-            } else {
-                closest = Some(Box::new((*index, logged.result.clone())));
+
+            match self.compare(call, &state, actual, &logged.result) {
+                Ok(allowances) => {
+                    if self.learn_token(&state, exchange, actual) {
+                        fitting.push(index);
+                        used = allowances;
+                    }
+                }
+                Err(difference) => {
+                    let expected = logged.result.clone();
+                    closest = Some(Box::new(Closest { index, expected, difference }));
+                }
             }
         }
+
         let is_explained = match (&exchange.request, actual) {
             // A failed grant does not tell which ID its member had drawn, and so which entry.
-            (Request::LeaseGrant(r), Err(_)) if r.id == 0 => !fitting.is_empty(),
+            (Request::LeaseGrant(grant), Err(_)) if grant.id == 0 => !fitting.is_empty(),
             _ => self.claim(&fitting, &mut BTreeSet::new()),
         };
-        if is_explained { Ok(()) } else { Err(closest) }
+        if is_explained { Ok(used) } else { Err(closest) }
     }
 
     /// Assigns one of the entries to a response. Equal requests may fit the same entries, so an
@@ -87,28 +95,33 @@ impl ResponseCheck {
     /// Whether a member in this state may respond like this instead of proposing the request.
     fn needs_no_entry(
         &mut self,
+        call: &Call<'_>,
         state: &ModelState<'_>,
-        exchange: &Exchange,
         actual: &Outcome,
     ) -> bool {
+        let exchange = call.exchange;
         let request = &exchange.request;
         let tables = state.tables;
         let is_server = exchange.path != Path::Node;
         let is_current = state.index >= state.model.state_change_at(exchange.newest);
         let error = match request {
             Request::Downgrade(r) if r.action == DowngradeAction::Cancel as i32 => {
-                match is_server {
-                    // A server reports success, whatever has happened.
-                    true => {
-                        let expected = Ok(state.with_header(tables.downgrade_response()));
-                        return self.comparable(state, exchange, actual, &expected) == expected;
-                    }
-                    false => (is_current && tables.downgrade.is_none())
-                        .then_some(Error::NoInflightDowngrade),
+                // A server reports success, whatever has happened.
+                if is_server {
+                    let expected = Ok(state.with_header(tables.downgrade_response()));
+                    return self.compare(call, state, actual, &expected).is_ok();
                 }
+                (is_current && tables.downgrade.is_none()).then_some(Error::NoInflightDowngrade)
             }
             Request::Downgrade(_) => {
                 state.read(request, &User::default()).err().filter(|_| is_current)
+            }
+            // The error of a key limit tells something about the keys, so permissions come first.
+            Request::Put(_) | Request::Txn(_)
+                if key_limit::may_be_exceeded(&self.deployment, call) =>
+            {
+                let user = self.identify(state, exchange);
+                user.and_then(|user| state.check_permissions(request, &user)).err()
             }
             Request::MemberPromote(r) => match tables.members.get(&r.id) {
                 None => Some(Error::MemberNotFound),
@@ -176,18 +189,30 @@ impl ResponseCheck {
     }
 
     /// Remembers the token of a login. False if it is not that of this entry.
-    fn learn_token(&mut self, state: &ModelState<'_>, logged: &Request, actual: &Outcome) -> bool {
-        let (Request::Authenticate(r), Ok(Response::Authenticate(response))) = (logged, actual)
-        else {
-            return true;
+    fn learn_token(
+        &mut self,
+        state: &ModelState<'_>,
+        exchange: &Exchange,
+        actual: &Outcome,
+    ) -> bool {
+        let Request::Authenticate(login) = &exchange.request else { return true };
+        let Ok(Response::Authenticate(response)) = actual else { return true };
+
+        // A server logs in again if the users have changed meanwhile, which leaves two entries.
+        let is_own = if is_jwt(&response.token) {
+            jwt_revision(&response.token) == Some(state.tables.auth.revision)
+        } else {
+            response.token.ends_with(&format!(".{}", state.index - 1))
         };
-        let is_own = match is_jwt(&response.token) {
-            // A server logs in again if the users have changed meanwhile, which leaves two entries.
-            true => jwt_revision(&response.token) == Some(state.tables.auth.revision),
-            false => response.token.ends_with(&format!(".{}", state.index - 1)),
-        };
+
         if is_own {
-            self.tokens.insert(response.token.clone(), (r.name.clone(), state.index));
+            let token = Token {
+                user: login.name.clone(),
+                issued: state.index,
+                requested_us: exchange.sent_us,
+                used_us: BTreeMap::new(),
+            };
+            self.tokens.insert(response.token.clone(), token);
         }
         is_own
     }

@@ -1,5 +1,6 @@
 //! The controller: it creates the tenants, and then restarts, wipes and resizes them at any step.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -15,6 +16,8 @@ const ACTIONS_MAX: u64 = 14;
 /// Typical time between two actions, and of a restart, in microseconds.
 const ACTION_PAUSE_US: u64 = 1_500_000;
 const DOWN_US: u64 = 200_000;
+/// Typical time between a pod's step and its interruption, in microseconds.
+const STEP_DELAY_US: u64 = 1_000;
 /// Longest pause or partition, in microseconds.
 const OUTAGE_US_MAX: u64 = 3_000_000;
 
@@ -27,6 +30,8 @@ enum Action {
     Reschedule,
     Wipe,
     WipeAll,
+    /// The new pod is then restarted or paused at each step of its way back into the cluster.
+    WipeAndInterrupt,
     /// The old process keeps running, as on a node that has lost contact with the controller.
     WipeAndLeaveRunning,
     Grow,
@@ -41,7 +46,7 @@ enum Action {
     Pause,
 }
 
-const ACTIONS: [Action; 18] = {
+const ACTIONS: [Action; 19] = {
     use Action::*;
     [
         Crash,
@@ -53,6 +58,7 @@ const ACTIONS: [Action; 18] = {
         Wipe,
         Wipe,
         WipeAll,
+        WipeAndInterrupt,
         WipeAndLeaveRunning,
         Grow,
         Grow,
@@ -109,9 +115,8 @@ pub(super) async fn run(deployment: &Rc<Deployment>, rng: &mut Rng) {
     let burst_permille = *rng.pick(&[100, 500, 800]);
     for _ in 0..rng.between(1, ACTIONS_MAX) {
         let pause = Duration::from_micros(rng.heavy_tailed(ACTION_PAUSE_US));
-        let (last, progress) = &deployment.last_progress;
         if rng.chance_permille(burst_permille) {
-            let _ = timeout(pause, progress.notified()).await;
+            let _ = timeout(pause, deployment.progressed.notified()).await;
             let typical_us = *rng.pick(&[100, 5_000, 200_000]);
             sleep(Duration::from_micros(rng.heavy_tailed(typical_us))).await;
         } else {
@@ -119,8 +124,9 @@ pub(super) async fn run(deployment: &Rc<Deployment>, rng: &mut Rng) {
         }
         let tenants = deployment.tenants.borrow().len();
         let listed: Vec<_> = (0..tenants).flat_map(|tenant| deployment.listed(tenant)).collect();
-        let is_aimed = rng.chance_permille(400) && listed.contains(&last.get());
-        let host = if is_aimed { last.get() } else { *rng.pick(&listed) };
+        let last = deployment.last_progress.get().host;
+        let is_aimed = rng.chance_permille(400) && listed.contains(&last);
+        let host = if is_aimed { last } else { *rng.pick(&listed) };
         act(deployment, *rng.pick(&actions), host, rng);
     }
     sleep(Duration::from_micros(rng.heavy_tailed(2 * ACTION_PAUSE_US))).await;
@@ -146,7 +152,14 @@ fn act(deployment: &Rc<Deployment>, action: Action, host: Host, rng: &mut Rng) {
         Action::Reschedule => start(deployment.recreate(host, kind, true)),
         Action::Wipe => start(deployment.recreate(host, kind, false)),
         Action::WipeAll => {
-            listed.iter().for_each(|it| start(deployment.recreate(*it, kind, false)));
+            for host in listed {
+                start(deployment.recreate(host, kind, false));
+            }
+        }
+        Action::WipeAndInterrupt => {
+            let joiner = deployment.recreate(host, kind, false);
+            start(joiner);
+            spawn_local(interrupt_each_step(Rc::clone(deployment), joiner, Rng::new(rng.next())));
         }
         Action::WipeAndLeaveRunning => {
             edit(&|tenant| tenant.has_left_processes = true);
@@ -182,6 +195,28 @@ fn act(deployment: &Rc<Deployment>, action: Action, host: Host, rng: &mut Rng) {
             world::pause(host);
             after(outage, move || world::resume(host));
         }
+    }
+}
+
+/// Interrupts a pod once after each step that it or its cluster logs, until the faults end.
+async fn interrupt_each_step(deployment: Rc<Deployment>, joiner: Host, mut rng: Rng) {
+    let mut interrupted = BTreeSet::new();
+
+    loop {
+        deployment.progressed.notified().await;
+        let step = deployment.last_progress.get().step;
+        if !interrupted.insert(step) {
+            continue;
+        }
+
+        // The step may be logged before or after its writes and messages.
+        sleep(Duration::from_micros(rng.heavy_tailed(STEP_DELAY_US))).await;
+        if deployment.is_healed.get() || !deployment.pod(joiner).is_current {
+            return;
+        }
+
+        let action = *rng.pick(&[Action::Crash, Action::Crash, Action::Terminate, Action::Pause]);
+        act(&deployment, action, joiner, &mut rng);
     }
 }
 

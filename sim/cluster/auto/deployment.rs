@@ -114,6 +114,13 @@ pub(super) struct Pod {
     pub(super) killed_at: Duration,
 }
 
+/// A step towards voting that a pod has logged.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Progress {
+    pub(super) host: Host,
+    pub(super) step: &'static str,
+}
+
 /// The end of a process, with its pod's incarnation.
 type Exit = (Host, u64, ProcessExit);
 
@@ -132,8 +139,9 @@ pub(super) struct Deployment {
     pub(super) removals: RefCell<Vec<u64>>,
     /// The newest applied index of each cluster, and its members then.
     pub(super) newest_members: RefCell<BTreeMap<u64, (u64, Members)>>,
-    /// The last pod that took a step towards voting, and a notification of each such step.
-    pub(super) last_progress: (Cell<Host>, Notify),
+    pub(super) last_progress: Cell<Progress>,
+    /// Notified at each change of `last_progress`.
+    pub(super) progressed: Notify,
     pub(super) is_healed: Cell<bool>,
     /// Whether an accident has cut links.
     pub(super) is_partitioned: Cell<bool>,
@@ -171,7 +179,8 @@ impl Deployment {
             link_delay_max: Cell::new(Duration::MAX),
             removals: RefCell::default(),
             newest_members: RefCell::default(),
-            last_progress: Default::default(),
+            last_progress: Cell::default(),
+            progressed: Notify::new(),
             is_healed: Cell::new(false),
             steps: RefCell::default(),
             failure: RefCell::default(),

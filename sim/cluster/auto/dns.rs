@@ -54,7 +54,9 @@ impl Dns {
                 None => current,
                 Some(0) => None,
                 // Another tenant's pod of the same name.
-                Some(1) => rng.pick(&tenants).records.get(name).and_then(|it| it.last().copied()),
+                Some(1) => {
+                    rng.pick(&tenants).records.get(name).and_then(|hosts| hosts.last().copied())
+                }
                 Some(2) if !history.is_empty() => Some(*rng.pick(history)),
                 Some(_) => Some(rng.below(pods.len() as u64) as Host),
             };

@@ -10,7 +10,7 @@ use norn_server::platform::runtime::simulated::{Environment, Host};
 
 use norn_server::serve::ProcessExit;
 
-use super::deployment::{Deployment, Status};
+use super::deployment::{Deployment, Progress, Status};
 use super::dns::Dns;
 use super::monitors::Monitors;
 use crate::rng::{Rng, mix};
@@ -151,14 +151,14 @@ impl Environment for SeededEnvironment {
     fn said(&mut self, host: Host, line: &str) {
         let fields: serde_json::Value = serde_json::from_str(line).expect("the log is JSON");
         let field = |name: &str| fields[name].as_str().unwrap_or_default();
-        let is_progress = PROGRESS.iter().any(|step| field("msg").contains(step));
-        if is_progress || field("msg") == "waiting to serve" || field("level") == "fatal" {
+        let step = PROGRESS.into_iter().find(|step| field("msg").contains(step));
+        if step.is_some() || field("msg") == "waiting to serve" || field("level") == "fatal" {
             let details = ["msg", "local-member-id", "member-id", "reason", "error"].map(field);
             self.deployment.note(host, details.join(" "));
         }
-        if is_progress {
-            self.deployment.last_progress.0.set(host);
-            self.deployment.last_progress.1.notify_waiters();
+        if let Some(step) = step {
+            self.deployment.last_progress.set(Progress { host, step });
+            self.deployment.progressed.notify_waiters();
         }
         // With `new`, a member cannot tell a stranger that awaits its URL from its own cluster.
         let has_strangers = self.deployment.pods.borrow().iter().any(|pod| pod.tenant != 0);

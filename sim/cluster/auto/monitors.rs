@@ -156,7 +156,7 @@ impl Monitors {
             return Ok(());
         }
         require(!volume.is_used, NEVER_REUSED, || format!("{volume:x?} is now {id:x}"))?;
-        let is_own = self.ids.get(&id).is_some_and(|it| it.pod.volume == pod.volume);
+        let is_own = self.ids.get(&id).is_some_and(|generated| generated.pod.volume == pod.volume);
         require(is_own, ONE_DIRECTORY, || format!("it has not generated {id:x}"))?;
         if is_new_cluster { self.check_bootstrap(&pod, node) } else { Ok(()) }
     }
@@ -218,7 +218,9 @@ impl Monitors {
         let leader = self.deployment.pod(host);
         let volume = self.deployment.volume(&sender);
         let is_invited = sender.tenant == leader.tenant && leader.spec.state != "new";
-        let is_free = volume.identity.is_none_or(|it| it.1 != join.id || it.0 == node.cluster_id());
+        let is_free = volume
+            .identity
+            .is_none_or(|identity| identity.1 != join.id || identity.0 == node.cluster_id());
         require(is_invited && (is_free || !context.is_promote), ONLY_ON_REQUEST, describe)?;
 
         let process = self.process(host);

@@ -52,7 +52,8 @@ pub(super) async fn converge(deployment: &Deployment, tenant: usize) {
     while world::now() - began < CONVERGENCE_TIMEOUT {
         sleep(POLL_INTERVAL).await;
         let listed = deployment.listed(tenant);
-        let statuses: Vec<_> = listed.iter().filter_map(|it| deployment.pod(*it).status).collect();
+        let statuses: Vec<_> =
+            listed.iter().filter_map(|host| deployment.pod(*host).status).collect();
         match statuses.iter().find(|status| status.has_leader) {
             Some(status) if has_converged(deployment, &listed, status.cluster).await => return,
             Some(status) => {
@@ -121,8 +122,9 @@ async fn clear_leftovers(deployment: &Deployment, tenant: usize, cluster: u64) {
             deployment.start(deployment.recreate(host, CrashKind::Process, false));
         }
     }
-    let leads =
-        |pod: &Pod| pod.status.as_ref().is_some_and(|it| it.cluster == cluster && it.is_leader);
+    let leads = |pod: &Pod| {
+        pod.status.as_ref().is_some_and(|status| status.cluster == cluster && status.is_leader)
+    };
     let Some(&leader) = deployment.hosts(leads).first() else { return };
     let members = deployment.pod(leader).status.expect("it leads").members;
     let is_full = members.len() >= VOTERS_MAX;
@@ -148,11 +150,12 @@ fn recover(deployment: &Deployment, tenant: usize) {
     let needs_person = |host: &Host| {
         let pod = deployment.pod(*host);
         // It cannot know what has become of a member that is no longer listed.
-        let knows_all =
-            |status: &Status| status.members.iter().all(|it| is_listed(deployment, tenant, it));
+        let knows_all = |status: &Status| {
+            status.members.iter().all(|member| is_listed(deployment, tenant, member))
+        };
         pod.was_removed
             || pod.is_superseded
-            || pod.status.is_some_and(|it| it.has_leaders_entries || !knows_all(&it))
+            || pod.status.is_some_and(|status| status.has_leaders_entries || !knows_all(&status))
     };
     let is_join_only = deployment.spec(tenant).state == "join";
     let statuses = || listed.iter().filter_map(|host| Some((*host, deployment.pod(*host).status?)));
@@ -173,7 +176,7 @@ fn recover(deployment: &Deployment, tenant: usize) {
         deployment.tenants.borrow_mut()[tenant].spec.state = "auto";
     }
     for host in deployment.hosts(|pod| pod.tenant == tenant) {
-        let is_survivor = survivor.as_ref().is_some_and(|it| it.0 == host);
+        let is_survivor = survivor.as_ref().is_some_and(|survivor| survivor.0 == host);
         if !listed.contains(&host) {
             deployment.delete(host, CrashKind::Process);
         } else if is_survivor || needs_person(&host) || is_join_only {

@@ -3,6 +3,7 @@
 use h2::Reason;
 use norn_node::{Code, Error};
 
+use crate::checkers::responses::CallFailure;
 use crate::cluster::state::try_state;
 use crate::driver::client::AttemptEnd;
 use crate::event_log::history::Failure;
@@ -87,6 +88,15 @@ impl CallError {
         let CallError::Status(text) = self else { return Error::Timeout };
         let known = Error::FIXED.iter().find(|error| error.to_string() == *text);
         known.cloned().unwrap_or(Error::Timeout)
+    }
+
+    /// The failure as the model sees it. Unlike [`CallError::error`], it loses nothing.
+    pub(crate) fn into_failure(self) -> CallFailure {
+        match self {
+            CallError::Status(message) => CallFailure::from_message(message),
+            CallError::Canceled | CallError::Silence => CallFailure::Broken,
+            CallError::Untouched => CallFailure::Unprocessed,
+        }
     }
 
     /// Whether the server timed the request out, so that its outcome is unknown.

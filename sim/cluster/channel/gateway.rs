@@ -71,7 +71,8 @@ pub(super) async fn run(connection: Connection, exchange: TransportCall) -> Resu
             // Requests that are ready share a chunk.
             let ready =
                 [message].into_iter().chain(std::iter::from_fn(|| requests.try_recv().ok()));
-            let text: String = ready.map(|it| to_json(&method, it, style.variant)).collect();
+            let text: String =
+                ready.map(|request| to_json(&method, request, style.variant)).collect();
             for part in style.split(text.into()) {
                 let _ = parts.send(Ok(Frame::data(part)));
                 style.pause_between_parts().await;

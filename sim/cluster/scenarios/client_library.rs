@@ -38,7 +38,10 @@ async fn run(Context { mut rng, .. }: Context) -> Result<(), Stop> {
         inspect(&client),
     );
     let results = [results.0, results.1, results.2, results.3, manage_users(&client).await];
-    results.into_iter().find(|it| !matches!(it, Ok(()) | Err(Stop::Inconclusive))).unwrap_or(Ok(()))
+    results
+        .into_iter()
+        .find(|result| !matches!(result, Ok(()) | Err(Stop::Inconclusive)))
+        .unwrap_or(Ok(()))
 }
 
 async fn hand_over_lock(client: &Client) -> Result<(), Stop> {
@@ -157,6 +160,13 @@ async fn manage_users(client: &Client) -> Result<(), Stop> {
     );
     client.delete_user(name).await?;
     client.delete_role(name).await?;
-    require!(!client.users().await?.into_iter().chain(client.roles().await?).any(|it| it == name));
+    require!(
+        !client
+            .users()
+            .await?
+            .into_iter()
+            .chain(client.roles().await?)
+            .any(|listed| listed == name)
+    );
     Ok(())
 }

@@ -49,7 +49,7 @@ async fn measure(member: usize) -> Result<(), Stop> {
         while watch
             .recv()
             .await?
-            .filter(|it| !it.canceled)
+            .filter(|response| !response.canceled)
             .ok_or(Stop::Inconclusive)?
             .events
             .is_empty()

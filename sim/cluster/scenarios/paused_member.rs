@@ -9,6 +9,7 @@ use norn_server::platform::runtime::simulated as world;
 use super::{Context, REQUEST_TIMEOUT, Scenario, Stop, find_follower, put_probe};
 use crate::cluster::channel::Channel;
 use crate::cluster::state::state;
+use crate::event_log::fault_log::MachineFault;
 use crate::run_plan::focus::Focus;
 
 /// How long the member is paused: longer than the idle timeout of peer streams.
@@ -29,6 +30,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 async fn run(context: Context) -> Result<(), Stop> {
     let member = find_follower(&state(), context.member)?;
     let channel = Channel::open(member, REQUEST_TIMEOUT).await.or(Err(Stop::Inconclusive))?;
+    state().log_fault(member, MachineFault::Stalled, PAUSE_DURATION.as_micros() as u64);
     world::pause(member);
     sleep(PAUSE_DURATION - WRITE_LEAD_TIME).await;
     let pending = spawn_local(async move { put_probe(&channel, "waits").await });

@@ -10,6 +10,8 @@ use norn_server::platform::runtime::simulated as world;
 use super::{POLL_INTERVAL, REQUEST_TIMEOUT, Scenario, Stop, find_follower, put_probe};
 use crate::cluster::channel::Channel;
 use crate::cluster::state::{State, state};
+use crate::event_log::fault_log::{ClusterFault, OPEN_ENDED};
+use crate::event_log::record::EventKind;
 
 /// Writes while the member is cut off: more than any member's log retains.
 const MISSED_WRITES: usize = 150;
@@ -38,10 +40,12 @@ async fn run(member: usize) -> Result<(), Stop> {
     for _ in 0..2 {
         sleep(LOG_RETENTION).await;
         write_many(leader, PART_WRITES, PART_VALUE_BYTES).await;
+        state.log_cluster_fault(ClusterFault::Partition, OPEN_ENDED);
         world::cut(voters.iter().map(|other| (*other, away)));
         write_many(leader, MISSED_WRITES, 0).await;
         voters.iter().for_each(|other| world::reset_connections(*other, away));
         world::heal_links();
+        state.record(EventKind::Mend);
         let wanted = state.raft.borrow().model.applied;
         while state.applied(away) < wanted {
             sleep(POLL_INTERVAL).await;

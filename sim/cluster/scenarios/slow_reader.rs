@@ -31,7 +31,7 @@ const SLOW_BYTES_PER_S: u64 = 5_000;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     invariant: "A slow client gets complete responses.",
-    // TLS has its own buffer, and the flight recorder must record when long responses end.
+    // TLS has its own buffer, and the flight recorder must record when large responses end.
     runs_alone: |options| {
         options.has_part("slow reader", 1, &[Focus::Requests, Focus::Watches])
             || options.setting.has_tls

@@ -68,15 +68,18 @@ pub(super) async fn run(setup: Setup) -> Check {
         Episode { setup, twin, streams, revision: FIRST_REVISION, is_bypassed: false };
     let grant = pb::LeaseGrantRequest { id: LEASE, ttl: 10_000 };
     episode
-        .compare(Method::LeaseGrant, grant, |it: &mut pb::LeaseGrantResponse| it.header.take())
+        .compare(Method::LeaseGrant, grant, |response: &mut pb::LeaseGrantResponse| {
+            response.header.take()
+        })
         .await?;
     for _ in 0..STEPS {
         episode.step().await?;
     }
     episode.settle().await?;
     let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
-    let count =
-        async |of| call::<pb::RangeResponse>(of, Method::Range, &all).await.map(|it| it.count);
+    let count = async |of| {
+        call::<pb::RangeResponse>(of, Method::Range, &all).await.map(|response| response.count)
+    };
     let neighbours = if episode.setup.namespace.is_empty() { 0 } else { NEIGHBOURS.len() as i64 };
     require_eq!(count(&episode.setup.member).await?, count(&episode.twin).await? + neighbours);
     Ok(())
@@ -98,8 +101,8 @@ impl Episode {
                 self.settle().await?;
                 let request =
                     pb::CompactionRequest { revision: self.draw_revision(), physical: true };
-                self.compare(Method::Compact, request, |it: &mut pb::CompactionResponse| {
-                    it.header.take()
+                self.compare(Method::Compact, request, |response: &mut pb::CompactionResponse| {
+                    response.header.take()
                 })
                 .await
             }
@@ -107,10 +110,10 @@ impl Episode {
             10..=12 => self.race().await,
             9 => {
                 let request = pb::LeaseTimeToLiveRequest { id: LEASE, keys: true };
-                let normalize = |it: &mut pb::LeaseTimeToLiveResponse| {
-                    it.ttl = 0;
-                    it.keys.sort();
-                    it.header.take()
+                let normalize = |response: &mut pb::LeaseTimeToLiveResponse| {
+                    response.ttl = 0;
+                    response.keys.sort();
+                    response.header.take()
                 };
                 self.compare(Method::LeaseTimeToLive, request, normalize).await
             }
@@ -118,20 +121,26 @@ impl Episode {
                 Request::RequestRange(request) => {
                     // A cached response has an old header.
                     let is_fresh = !request.serializable;
-                    let header = |it: &mut pb::RangeResponse| it.header.take().filter(|_| is_fresh);
+                    let header = |response: &mut pb::RangeResponse| {
+                        response.header.take().filter(|_| is_fresh)
+                    };
                     self.compare(Method::Range, request, header).await
                 }
                 Request::RequestPut(request) => {
-                    self.compare(Method::Put, request, |it: &mut pb::PutResponse| it.header.take())
-                        .await
+                    self.compare(Method::Put, request, |response: &mut pb::PutResponse| {
+                        response.header.take()
+                    })
+                    .await
                 }
                 Request::RequestDeleteRange(request) => {
-                    let header = |it: &mut pb::DeleteRangeResponse| it.header.take();
+                    let header = |response: &mut pb::DeleteRangeResponse| response.header.take();
                     self.compare(Method::DeleteRange, request, header).await
                 }
                 Request::RequestTxn(request) => {
-                    self.compare(Method::Txn, request, |it: &mut pb::TxnResponse| it.header.take())
-                        .await
+                    self.compare(Method::Txn, request, |response: &mut pb::TxnResponse| {
+                        response.header.take()
+                    })
+                    .await
                 }
             },
         }
@@ -146,7 +155,7 @@ impl Episode {
     ) -> Check {
         self.setup.note(format!("{request:?}").split_whitespace().collect::<Vec<_>>().join(" "));
         let essence =
-            |mut response: R| (take_header(&mut response).map(|it| it.revision), response);
+            |mut response: R| (take_header(&mut response).map(|header| header.revision), response);
         let expected = call(&self.twin, method, &request).await.map(essence);
         require_eq!(call(&self.setup.proxy, method, &request).await.map(essence), expected);
         self.revision = expected.ok().and_then(|(revision, _)| revision).unwrap_or(self.revision);
@@ -245,8 +254,10 @@ impl Episode {
         read_result.and(written).and(call::<()>(twin, Method::Put, &write).await)?;
         self.revision += 1;
         self.setup.note(format!("a race with {write:?}"));
-        self.compare(Method::Range, read, |it: &mut pb::RangeResponse| it.header.take().and(None))
-            .await
+        self.compare(Method::Range, read, |response: &mut pb::RangeResponse| {
+            response.header.take().and(None)
+        })
+        .await
     }
 
     /// The proxy must resume its watches without a gap, and on a member that lags without a repeat.
@@ -258,9 +269,9 @@ impl Episode {
         };
         let chosen = self.setup.rng.below(members.end as u64) as usize;
         let status: pb::StatusResponse = call(&connect(chosen).await, Method::Status, &()).await?;
-        let lags =
-            chosen != MEMBER && status.header.is_some_and(|it| it.member_id != status.leader);
-        let others: Vec<_> = members.filter(|it| !lags || *it != chosen).collect();
+        let lags = chosen != MEMBER
+            && status.header.is_some_and(|header| header.member_id != status.leader);
+        let others: Vec<_> = members.filter(|member| !lags || *member != chosen).collect();
         if lags {
             self.setup.note(format!("member {chosen} lags, and becomes the proxy's only one"));
             world::reject(links(chosen, &[&others[..], &[PROXY]].concat()));

@@ -77,10 +77,10 @@ pub(super) static OF_SERVER: LazyLock<Vec<ErrorStatus>> = LazyLock::new(|| {
 
 /// Those of the server after which some calls are retried.
 pub(super) fn retryable() -> Vec<ErrorStatus> {
-    let is_retryable = |it: &ErrorStatus| {
-        matches!(it.code, 1 | 4 | UNAVAILABLE)
-            || it.is_token_rejection()
-            || it.known_as == Some(NotSupportedForLearner)
+    let is_retryable = |status: &ErrorStatus| {
+        matches!(status.code, 1 | 4 | UNAVAILABLE)
+            || status.is_token_rejection()
+            || status.known_as == Some(NotSupportedForLearner)
     };
     OF_SERVER.iter().copied().filter(is_retryable).collect()
 }

@@ -2,15 +2,19 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use norn_node::{CallId, Credentials, Error, Method, NodeInput, RangeStream, StreamId, StreamStep};
+use norn_node::{
+    CallId, Credentials, EXPORT_IN_PARTS, Error, Method, NodeInput, RangeStream, StreamId,
+    StreamStep,
+};
 use norn_proto::etcdserverpb as pb;
-use norn_storage::{DiskRead, FileName};
+use norn_storage::FileName;
 use prost::Message as _;
 
+use super::exports::{Export, Recipient};
 use super::{PendingCall, ScheduledEvent, World};
 use crate::checkers::invariants::permissions::AuthAttempt;
 use crate::checkers::model::users::ROOT;
-use crate::checkers::responses::{Exchange, Path};
+use crate::checkers::responses::{CallFailure, Circumstances, Exchange, Path};
 use crate::driver::Cluster as _;
 use crate::driver::calls::{Abilities, Call, CallGenerator, Caller, HistoryWatch, create_watch};
 use crate::event_log::record::EventKind;
@@ -48,6 +52,7 @@ fn prepare_for_node(request: &mut Request, number: u64) -> Bytes {
     match request {
         // Otherwise the server would ask for a read index first.
         Request::RangeStream(r) => r.serializable = true,
+        Request::Snapshot(_) => return EXPORT_IN_PARTS,
         Request::UserAdd(r) => r.hashed_password = hash(&mut r.password),
         Request::UserChangePassword(r) if !r.password.is_empty() => {
             r.hashed_password = hash(&mut r.password);
@@ -86,22 +91,41 @@ impl World {
         request: Request,
         by: &Credentials,
     ) {
-        let Some(node) = self.members[node].host.as_ref().map(|host| host.node()) else { return };
-        let member = Some(node.id());
-        let applied = node.applied();
-        let newest = self.raft.model.applied;
-        let credentials = by.clone();
-        let path = Path::Node;
-        let exchange =
-            Exchange { request, credentials, path, member, applied, slowest: applied, newest };
+        let Some(host) = &self.members[node].host else { return };
+        let running = self.members.iter().filter(|member| member.is_member);
+        let applied = running.filter_map(|member| Some(member.host.as_ref()?.node().applied()));
+
+        let exchange = Exchange {
+            request,
+            credentials: by.clone(),
+            path: Path::Node,
+            member: Some(host.node().id()),
+            machine: Some(node),
+            applied: host.node().applied(),
+            slowest: applied.min().unwrap_or(0),
+            newest: self.raft.model.applied,
+            sent_us: self.now,
+            deadline_us: None,
+        };
+        self.raft.on_request_sent(&exchange, &mut self.trace.faults);
         self.exchanges.insert(call_id, exchange);
     }
 
+    /// Records that the member has been told that a call's deadline has passed.
+    pub(super) fn expire_exchange(&mut self, call_id: u64) {
+        if let Some(exchange) = self.exchanges.get_mut(&call_id) {
+            exchange.deadline_us = Some(self.now);
+        }
+    }
+
     pub(super) fn end_exchange(&mut self, call_id: u64, result: &Result<Bytes, Error>) {
-        if let Some(exchange) = self.exchanges.remove(&call_id) {
-            self.raft
-                .check_response(&exchange, result)
-                .unwrap_or_else(|failure| self.fail(failure));
+        let Some(exchange) = self.exchanges.remove(&call_id) else { return };
+        let circumstances =
+            Circumstances { now_us: self.now, faults: &self.trace.faults, times: &self.times };
+
+        let result = result.clone().map_err(CallFailure::Status);
+        if let Err(failure) = self.raft.check_response(circumstances, &exchange, &result) {
+            self.fail(failure);
         }
     }
 
@@ -174,15 +198,26 @@ impl World {
             }
             (Request::Snapshot(_), Ok(name)) => {
                 let file = FileName::new(String::from_utf8_lossy(name));
-                // If the file cannot be read, the server sends nothing.
-                if let Ok(blob) = self.members[node].disk.read_at(&file, 0, usize::MAX) {
-                    let response = pb::SnapshotResponse { blob, ..Default::default() };
-                    self.complete_call(call_id, &call, &Ok(response.encode_to_vec().into()));
-                }
-                self.deliver_input_later(node, NodeInput::ExportDone { file });
+                self.open_export(node, file, Recipient::Client { call_id, call });
             }
             _ => self.complete_call(call_id, &call, &result),
         }
+    }
+
+    pub(super) fn complete_download(
+        &mut self,
+        call_id: u64,
+        call: &Call,
+        export: Result<Export, Error>,
+    ) {
+        let response =
+            export.map(|export| pb::SnapshotResponse { blob: export.bytes, ..Default::default() });
+
+        self.complete_call(
+            call_id,
+            call,
+            &response.map(|response| response.encode_to_vec().into()),
+        );
     }
 
     fn complete_call(&mut self, call_id: u64, call: &Call, result: &Result<Bytes, Error>) {

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use norn_node::{CallId, Error, Method, NodeInput};
+use norn_storage::FileName;
 
+use super::exports::Recipient;
 use super::{CallPurpose, PendingCall, ScheduledEvent, World};
 use crate::driver::client::AttemptEnd;
 use crate::event_log::history::{CheckResult, Failure, Op, OpRequest, Outcome};
@@ -38,7 +40,10 @@ impl World {
     /// The machines that clients know. A removed member may still run.
     fn endpoints(&self) -> Vec<usize> {
         let members = self.members.iter().enumerate();
-        members.filter(|(_, it)| it.is_member || it.is_leaving).map(|(node, _)| node).collect()
+        members
+            .filter(|(_, member)| member.is_member || member.is_leaving)
+            .map(|(node, _)| node)
+            .collect()
     }
 
     pub(super) fn start_client_op(&mut self, client: usize) {
@@ -107,6 +112,7 @@ impl World {
         }
         self.complete_op(op, outcome);
         if let Some((node, _)) = pending {
+            self.expire_exchange(call_id);
             let call_id = CallId(call_id);
             // A server that knows the call's deadline sees it expire. Otherwise it sees the client
             // cancel.
@@ -147,7 +153,12 @@ impl World {
             PendingCall::Probe => self.served[node] |= result.is_ok(),
             // The result shows in the state of the cluster.
             PendingCall::Change | PendingCall::Generated(_) => {}
-            PendingCall::Donor { to } => self.on_state_fetched(node, to, result),
+            PendingCall::Donor { to } => {
+                if let Ok(name) = result {
+                    let file = FileName::new(String::from_utf8_lossy(&name));
+                    self.open_export(node, file, Recipient::Repair { node: to });
+                }
+            }
         }
     }
 

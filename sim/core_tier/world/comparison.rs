@@ -46,7 +46,8 @@ impl World {
         // a scan omits. Such hashes are compared only with each other.
         let host = self.members[node].host.as_ref();
         let kept = host.and_then(|host| host.node().store().compaction_hash(r.hash_revision));
-        let from = (r.hash_revision, r.compact_revision, kept.is_some_and(|it| it.hash == r.hash));
+        let from =
+            (r.hash_revision, r.compact_revision, kept.is_some_and(|kept| kept.hash == r.hash));
         let verdict = self.hashes.check_hash(node, from, r.hash);
         if let Err(failure) = verdict {
             self.fail(failure);

@@ -14,7 +14,10 @@ use crate::checkers::monitors::node::{FileHistory, Overlaps};
 use crate::core_tier::damage;
 use crate::driver::calls::{Call, CallGenerator};
 use crate::driver::operator::{MemberReport, Task};
-use crate::driver::{Cluster, MemberStatus, MemberView, idle, outage, overlap, recovery};
+use crate::driver::{
+    Cluster, MemberStatus, MemberView, every_call, idle, outage, overlap, recovery,
+};
+use crate::event_log::fault_log::{MachineFault, OPEN_ENDED};
 use crate::event_log::history::{OpRequest, Outcome};
 use crate::event_log::record::EventKind;
 use crate::run_plan::disruption::Disruption;
@@ -33,7 +36,9 @@ fn complete<T>(future: impl Future<Output = T>) -> T {
 impl World {
     pub(crate) fn run_fault_phase(&mut self) {
         match self.options.overlap() {
-            Some(pair) => complete(overlap::run(self, pair)).unwrap_or_else(|it| self.fail(it)),
+            Some(pair) => {
+                complete(overlap::run(self, pair)).unwrap_or_else(|failure| self.fail(failure))
+            }
             None => self.run_until(self.options.safety_us),
         }
     }
@@ -56,7 +61,8 @@ impl World {
 
     pub(crate) fn wait_for_leases_to_expire(&mut self) {
         self.final_leader_pause();
-        complete(recovery::wait_for_leases_to_expire(self)).unwrap_or_else(|it| self.fail(it));
+        complete(recovery::wait_for_leases_to_expire(self))
+            .unwrap_or_else(|failure| self.fail(failure));
     }
 
     /// Checks that the cluster reaches the version that all members run. The operator cancels all
@@ -65,11 +71,16 @@ impl World {
         // Real servers poll each other's versions periodically.
         for node in 0..self.members.len() {
             let peers = self.members.iter().filter(|other| other.is_member);
-            let polled =
-                peers.map(|it| NodeInput::PeerVersion { peer: it.id, version: Some(it.version) });
+            let polled = peers
+                .map(|peer| NodeInput::PeerVersion { peer: peer.id, version: Some(peer.version) });
             self.turns(node, polled.collect());
         }
-        complete(recovery::wait_for_newest_version(self)).unwrap_or_else(|it| self.fail(it));
+        complete(recovery::wait_for_newest_version(self))
+            .unwrap_or_else(|failure| self.fail(failure));
+    }
+
+    pub(crate) fn check_every_call(&mut self) {
+        complete(every_call::run(self)).unwrap_or_else(|failure| self.fail(failure));
     }
 
     pub(crate) fn check_leftover_files(&mut self) {
@@ -179,13 +190,24 @@ impl Cluster for World {
                     self.reject(vec![(leader, node), (node, leader)], for_us);
                 }
             }
-            Disruption::LoseAppends => drop(self.losing_appends.insert(node, until)),
-            Disruption::Lag => self.lagging = Some((node, until)),
-            Disruption::HangBackgroundWrites => self.stalled = Some((node, until)),
+            Disruption::LoseAppends => {
+                self.losing_appends.insert(node, until);
+                self.log_fault(node, MachineFault::Stalled, for_us);
+            }
+            Disruption::Lag => {
+                self.lagging = Some((node, until));
+                self.log_fault(node, MachineFault::Stalled, for_us);
+            }
+            Disruption::HangBackgroundWrites => {
+                self.stalled = Some((node, until));
+                self.log_fault(node, MachineFault::HungDisk, for_us);
+            }
         }
     }
 
     fn end_disruption(&mut self, node: usize, how: Disruption) {
+        self.trace.faults.end_disruption(node, how, self.now);
+
         match how {
             Disruption::Kill | Disruption::PowerLoss => self.start(node),
             Disruption::Pause => {
@@ -210,6 +232,7 @@ impl Cluster for World {
     fn lose_store(&mut self, node: usize) {
         if self.members.iter().all(|member| !member.is_rotten) {
             self.members[node].is_rotten = true;
+            self.log_fault(node, MachineFault::BadDisk, OPEN_ENDED);
             damage::remove_store(&self.members[node].disk.inner);
         }
     }
@@ -258,7 +281,7 @@ impl Cluster for World {
         make: impl FnOnce(&mut CallGenerator, &Model, MemberView) -> Call,
     ) {
         if let Some(target) =
-            self.members().into_iter().find(|it| it.node == node && it.status.is_some())
+            self.members().into_iter().find(|member| member.node == node && member.status.is_some())
         {
             let call = make(&mut self.calls, &self.raft.model, target);
             self.send_generated(call);

@@ -6,6 +6,7 @@ use super::{ScheduledEvent, World};
 use crate::checkers::invariants::versions::NEWEST;
 use crate::core_tier::member::CrashPoint;
 use crate::core_tier::network::Network;
+use crate::event_log::fault_log::{ClusterFault, MachineFault, OPEN_ENDED};
 use crate::event_log::record::EventKind;
 use crate::rng::{Rng, mix};
 use crate::run_plan::fault::Fault;
@@ -16,10 +17,15 @@ const PAUSES_PER_HANG: u64 = 4;
 const PARTITION_STYLES: u64 = 6;
 
 impl World {
+    /// Records a fault that begins now, and that no event of the trace shows.
+    pub(super) fn log_fault(&mut self, node: usize, fault: MachineFault, for_us: u64) {
+        self.trace.faults.add(node, fault, self.now, for_us);
+    }
+
     /// A short fault does not end a longer one that it overlaps.
     pub(super) fn limit_disk(&mut self, node: usize, bytes: u64, for_us: u64) {
         self.members[node].disk.inner.limit_bytes(Some(bytes));
-        self.raft.set_ample_space(false);
+        self.log_fault(node, MachineFault::FullDisk, for_us);
         let until = self.full.entry(node).or_default();
         *until = (*until).max(self.now + for_us);
         self.schedule(for_us, ScheduledEvent::FreeDiskSpace { node });
@@ -27,12 +33,22 @@ impl World {
 
     pub(super) fn free_disk(&mut self, node: usize) {
         self.full.remove(&node);
+        self.trace.faults.end(node, MachineFault::FullDisk, self.now);
         self.members[node].disk.inner.limit_bytes(None);
     }
 
     pub(super) fn inject(&mut self, fault: Fault) {
         let kind = EventKind::Fault { kind: fault.kind(), node: fault.node() };
         self.trace.record_with_detail(self.now, kind, || format!("{fault:?}"));
+
+        if let Fault::FailSync { node, .. }
+        | Fault::Rot { node, .. }
+        | Fault::Unreadable { node, .. }
+        | Fault::Stray { node, .. } = fault
+        {
+            self.log_fault(self.fault_target(node), MachineFault::BadDisk, OPEN_ENDED);
+        }
+
         match fault {
             Fault::Crash { node, power, in_batches, sends, down_us, boot_syncs } => {
                 let node = self.fault_target(node);
@@ -93,6 +109,7 @@ impl World {
                 }
             }
             Fault::Transfer { node } => {
+                self.trace.faults.add_to_cluster(ClusterFault::LeadershipTransfer, self.now, 0);
                 self.turn(self.fault_target(node), NodeInput::TransferLeadership);
             }
             Fault::AtElection { .. } | Fault::Upon { .. } | Fault::PauseLeader { .. } => {
@@ -130,6 +147,7 @@ impl World {
             format!("disk hangs for {for_us} us")
         });
         self.hung.insert(node, self.now + for_us);
+        self.log_fault(node, MachineFault::HungDisk, for_us);
     }
 
     /// Tells `observer` that its connections from `peer` were reset, and a new one refused.
@@ -151,11 +169,15 @@ impl World {
     }
 
     pub(super) fn resume(&mut self, node: usize) {
-        let member = &mut self.members[node];
-        if member.paused_until > self.now {
+        if self.members[node].paused_until > self.now {
             return;
         }
-        let mut inputs = member.take_held_inputs();
+
+        let peers = (0..self.members.len()).filter(|at| *at != node && self.members[*at].is_member);
+        let mut inputs: Vec<_> = peers.map(|peer| self.accepts_segments(peer)).collect();
+        let member = &mut self.members[node];
+        inputs.extend(member.take_held_inputs());
+
         if std::mem::take(&mut member.calls_first) {
             member.is_waking = true;
             self.renew_lease_after_pause(node);

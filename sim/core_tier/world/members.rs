@@ -1,11 +1,13 @@
 //! Member lifecycle: starts, turns, disk completions and crashes.
 
 use norn_node::{
-    AutoCompaction, Config, Error, Host, Inspection, Method, NodeEvent, NodeInput, Start,
+    AutoCompaction, Config, Error, ExportPart, Host, Inspection, Method, NodeEvent, NodeInput,
+    Start,
 };
 use norn_storage::{DiskRead, FileName};
 
-use super::chunked_reads::ChunkedRead;
+use super::exports::Recipient;
+use super::large_reads::LargeRead;
 use super::{PendingCall, QUEUES, ScheduledEvent, World};
 use crate::checkers::invariants::bounds;
 use crate::checkers::invariants::versions::NEWEST;
@@ -16,7 +18,9 @@ use crate::driver::client::AttemptEnd;
 use crate::event_log::history::{Failure, Outcome};
 use crate::event_log::record::{EventKind, NodeStatus};
 use crate::rng::{Rng, mix};
-use crate::run_plan::options::{HarnessMutant, Options, checkpoint_interval_ms, watch_limits};
+use crate::run_plan::options::{
+    HarnessMutant, Options, TOKEN_TTL_S, checkpoint_interval_ms, watch_limits,
+};
 use crate::workload::retries::AttemptError;
 
 /// How long a member keeps running after it learns of its removal.
@@ -71,7 +75,7 @@ impl World {
             Ok(Err(error)) => return self.on_start_error(node, &error.to_string(), ops_before),
             Ok(Ok(Some(opened))) => {
                 begin_incarnation(member, node, &self.options);
-                member.host = Some(Host::streaming(opened, disk));
+                member.host = Some(Host::for_large_reads(opened, disk));
             }
         }
         self.raft.on_restart(self.members[node].id);
@@ -79,7 +83,10 @@ impl World {
         self.monitors.on_start(node);
         let incarnation_number = self.members[node].incarnation;
         self.trace.record(self.now, EventKind::Start { node, life: incarnation_number });
-        let mut inputs = vec![NodeInput::Wake];
+        let mut inputs = vec![NodeInput::Wake, NodeInput::StreamSnapshots];
+        if let Some(limit) = self.options.key_limit() {
+            inputs.push(NodeInput::SetKeyLimits(vec![limit.parse().expect("a valid limit")]));
+        }
         inputs.extend(self.connect_peers(node));
         self.turns(node, inputs);
     }
@@ -193,6 +200,7 @@ impl World {
         member.crash_in = None;
         member.may_fail = false;
         self.monitors.overlaps.on_exit(node);
+        self.exports.retain(|(exporter, _), _| *exporter != node);
         let lost: Vec<u64> = self
             .waiting
             .iter()
@@ -241,8 +249,11 @@ impl World {
         let could_read = member.disk.inner.unreadable().is_none();
         let had_exports = host.node().export_count() > 0 || inputs.iter().any(is_export);
         let mut outputs = TurnOutputs::default();
-        let mut ports = MonitoredOutputs(&mut outputs, self.monitors.of(node));
-        ports.1.on_inputs(&inputs);
+        let mut export_parts = Vec::new();
+        let monitors = self.monitors.of(node);
+        monitors.on_inputs(&inputs);
+        let mut ports =
+            MonitoredOutputs { outputs: &mut outputs, export_parts: &mut export_parts, monitors };
         let deadline = match panics::catch(|| host.run_turn(now, inputs, &mut ports)) {
             Ok(deadline) => deadline,
             Err(message) => return self.on_panic(node, "in a turn", &message),
@@ -250,7 +261,8 @@ impl World {
         let has_failed = host.node().has_failed();
         if let (true, false, Some(file)) = (could_read, has_failed, member.disk.inner.unreadable())
         {
-            return self.on_survived_read_error(node, &file.to_string(), &outputs, had_exports);
+            let failed_export = export_error(&outputs, &export_parts).filter(|_| had_exports);
+            return self.on_survived_read_error(node, &file.to_string(), &outputs, failed_export);
         }
         // A failed member keeps its pending calls, and one that is resuming from a pause may not
         // know yet which clients are gone.
@@ -292,6 +304,9 @@ impl World {
         {
             return self.fail(failure);
         }
+        for (file, part) in export_parts {
+            self.on_export_part(node, file, part);
+        }
         self.finish_turn(node, incarnation, outputs, submitted);
     }
 
@@ -302,13 +317,9 @@ impl World {
         node: usize,
         file: &str,
         outputs: &TurnOutputs,
-        had_exports: bool,
+        failed_export: Option<String>,
     ) {
-        let error = outputs.replies.iter().find_map(|(_, result)| match result {
-            Err(Error::Storage(reason)) if had_exports => Some(reason.clone()),
-            _ => None,
-        });
-        if let Some(reason) = error.or_else(|| catch_up_error(outputs)) {
+        if let Some(reason) = failed_export.or_else(|| catch_up_error(outputs)) {
             return self.on_read_error(node, &reason);
         }
         let detail = format!("n{} could not read {file}, but kept running", node + 1);
@@ -402,7 +413,7 @@ impl World {
             self.on_reply(node, call_id, result);
         }
         for (call_id, chunks) in outputs.ranges {
-            self.schedule_range_chunk(node, ChunkedRead { call_id, chunks, read: Vec::new() });
+            self.schedule_range_chunk(node, LargeRead { call_id, chunks, read: Vec::new() });
         }
         for (stream, response) in outputs.watch {
             self.on_watch_output(node, stream, response);
@@ -443,7 +454,9 @@ impl World {
             }
             NodeEvent::Serving => {}
             NodeEvent::MembersChanged => self.on_members_changed(node),
-            NodeEvent::SendSnapshot { message, file } => self.send_snapshot(node, message, file),
+            NodeEvent::SendSnapshot { message, file } => {
+                self.open_export(node, file, Recipient::Member(message));
+            }
             NodeEvent::Removed if !self.membership.has(self.members[node].id) => {
                 self.schedule(STOP_AFTER_REMOVAL_US, ScheduledEvent::Retire { node });
             }
@@ -498,6 +511,20 @@ impl World {
     pub fn fail(&mut self, failure: Failure) {
         self.failure.get_or_insert(failure);
     }
+}
+
+/// The storage error with which a turn has ended an export, before or after its announcement.
+fn export_error(outputs: &TurnOutputs, parts: &[(FileName, ExportPart)]) -> Option<String> {
+    let of_replies = outputs.replies.iter().filter_map(|(_, result)| result.as_ref().err());
+    let of_parts = parts.iter().filter_map(|(_, part)| match part {
+        ExportPart::Failed(error) => Some(error),
+        _ => None,
+    });
+
+    of_replies.chain(of_parts).find_map(|error| match error {
+        Error::Storage(reason) => Some(reason.clone()),
+        _ => None,
+    })
 }
 
 fn is_export(input: &NodeInput) -> bool {
@@ -603,6 +630,7 @@ pub(super) fn empty_machine(options: &Options, number: usize, rng: &mut Rng) -> 
     config.watch_limits = watch_limits(options.watch_responses, options.watch_revisions);
     config.limits = options.limits;
     config.lease_checkpoint = options.lease_checkpoint;
+    config.auth_token_ttl_ms = TOKEN_TTL_S * 1_000;
     if options.has_long_values {
         config.request_bytes_max = LONG_REQUEST_BYTES;
     }

@@ -3,6 +3,7 @@
 use norn_node::{NodeInput, Start};
 
 use super::{ScheduledEvent, World, members};
+use crate::checkers::invariants::versions::NEWEST;
 use crate::event_log::record::EventKind;
 use crate::rng::Rng;
 
@@ -164,12 +165,14 @@ impl World {
                 peer: id,
                 version: Some(self.members[other].version),
             });
+            inputs.push(self.accepts_segments(other));
             if self.members[other].host.is_some() && !self.network.is_cut(node, other) {
                 inputs.push(NodeInput::PeerActive { peer: id, is_active: true });
                 self.deliver_input_later(
                     other,
                     NodeInput::PeerActive { peer: own, is_active: true },
                 );
+                self.deliver_input_later(other, self.accepts_segments(node));
                 if !self.members[node].is_founder || self.options.is_mixed {
                     let version = Some(self.members[node].version);
                     self.deliver_input_later(other, NodeInput::PeerVersion { peer: own, version });
@@ -177,5 +180,12 @@ impl World {
             }
         }
         inputs
+    }
+
+    /// What the peers of `node` learn from its streams. A member of an older version stands for
+    /// etcd, which accepts snapshots only in its own format.
+    pub(super) fn accepts_segments(&self, node: usize) -> NodeInput {
+        let member = &self.members[node];
+        NodeInput::PeerAcceptsSegments { peer: member.id, accepts: member.version == NEWEST }
     }
 }

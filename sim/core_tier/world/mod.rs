@@ -3,13 +3,14 @@
 
 mod actions;
 mod calls;
-mod chunked_reads;
 mod clients;
 mod comparison;
 mod disk_corruption;
 mod driven;
+mod exports;
 mod faults;
 mod images;
+mod large_reads;
 mod members;
 mod membership;
 mod message_corruption;
@@ -22,13 +23,13 @@ mod watchers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use norn_node::{NodeInput, StreamId};
 use norn_raft::Message;
 use norn_storage::{DiskError, DiskQueue, FileName};
 
 use self::calls::StreamedRange;
-use self::chunked_reads::ChunkedRead;
+use self::exports::{Export, ExportReader};
+use self::large_reads::LargeRead;
 use self::membership::Membership;
 use self::watchers::{WatchIds, WatchSlot};
 use crate::checkers::invariants::hash::HashCheck;
@@ -45,6 +46,7 @@ use crate::driver::calls::{Call, CallGenerator, HistoryWatch};
 use crate::driver::client::Client;
 use crate::driver::operator::{self, Task};
 use crate::driver::rules::{ArmedRules, DueStep};
+use crate::event_log::fault_log::{ClusterFault, OPEN_ENDED};
 use crate::event_log::history::{CheckResult, Failure, Op};
 use crate::event_log::record::EventKind;
 use crate::event_log::trace::Trace;
@@ -88,7 +90,7 @@ enum ScheduledEvent {
     Read {
         node: usize,
         incarnation: u64,
-        range: Box<ChunkedRead>,
+        range: Box<LargeRead>,
     },
     /// The next chunk of a streamed range response.
     Chunk(Box<StreamedRange>),
@@ -123,9 +125,15 @@ enum ScheduledEvent {
     PowerLoss {
         node: usize,
     },
+    ReadExport {
+        node: usize,
+        incarnation: u64,
+        file: FileName,
+    },
+    /// A transfer arrives. It has no export if it has failed.
     Snapshot {
         number: u64,
-        body: Bytes,
+        export: Option<Export>,
     },
     Stored {
         number: u64,
@@ -174,7 +182,6 @@ struct SnapshotTransfer {
     from: (usize, u64),
     to: usize,
     message: Message,
-    file: FileName,
     /// The index of its database, once the receiver is storing that.
     stored: Option<u64>,
 }
@@ -261,6 +268,8 @@ pub struct World {
     /// Watch responses of which some parts have arrived.
     watch_parts: BTreeMap<StreamId, norn_node::WatchAssembler>,
     transfers: BTreeMap<u64, SnapshotTransfer>,
+    /// By machine and file.
+    exports: BTreeMap<(usize, FileName), ExportReader>,
     /// Whether the next snapshot that a leader sends is lost.
     loses_next_snapshot: bool,
     /// A member that receives all messages but heartbeats late, and until when.
@@ -285,7 +294,7 @@ pub struct World {
     /// What the model needs to know of each call without a response, by ID.
     exchanges: BTreeMap<u64, Exchange>,
     generated_watches: BTreeMap<StreamId, (Call, HistoryWatch)>,
-    /// Whether the clients of long ranges have stopped reading.
+    /// Whether the clients of large ranges have stopped reading.
     holds_readers: bool,
     focus: Focus,
     monitors: Monitors,
@@ -336,6 +345,7 @@ impl World {
             watch_ids: BTreeMap::new(),
             watch_parts: BTreeMap::new(),
             transfers: BTreeMap::new(),
+            exports: BTreeMap::new(),
             loses_next_snapshot: false,
             lagging: None,
             stalled: None,
@@ -366,7 +376,10 @@ impl World {
             failure: None,
             options,
         };
-        world.raft.set_ample_space(world.options.quota_bytes == 0);
+        world.raft.configure(&world.options);
+        if world.options.has_noise() {
+            world.trace.faults.add_to_cluster(ClusterFault::Noise, 0, OPEN_ENDED);
+        }
         world.schedule_first_events(&mut fault_rng);
         world
     }
@@ -484,7 +497,14 @@ impl World {
                     self.crash(node, true, 100_000);
                 }
             }
-            ScheduledEvent::Snapshot { number, body } => self.on_snapshot_received(number, body),
+            ScheduledEvent::ReadExport { node, incarnation, file } => {
+                if self.members[node].incarnation == incarnation {
+                    self.read_export(node, file);
+                }
+            }
+            ScheduledEvent::Snapshot { number, export } => {
+                self.on_snapshot_received(number, export)
+            }
             ScheduledEvent::Stored { number, result } => self.on_snapshot_stored(number, &result),
             ScheduledEvent::Watch { watcher } => self.open_watch(watcher),
             ScheduledEvent::Scrub { node } => self.scrub(node),
@@ -500,6 +520,7 @@ impl World {
             ScheduledEvent::Retire { node } => self.retire(node),
             ScheduledEvent::Compare => {
                 self.compare_members();
+                self.remove_unneeded_segments();
                 let slowdown = if self.is_healed { HEALED_SLOWDOWN } else { 1 };
                 self.schedule(COMPARE_INTERVAL_US * slowdown, ScheduledEvent::Compare);
             }

@@ -2,9 +2,9 @@
 //! a peer's state. The cluster tier runs the server's real code for this.
 
 use bytes::Bytes;
-use norn_node::{CallId, Credentials, Error, Host, Method, Node, NodeInput, Reader};
+use norn_node::{CallId, Credentials, EXPORT_IN_PARTS, Host, Method, Node, NodeInput, Reader};
 use norn_storage::scrub::ScrubTarget;
-use norn_storage::{Disk, DiskOp, DiskRead, FileName, MemDisk};
+use norn_storage::{Disk, DiskOp, MemDisk};
 
 use super::{PendingCall, ScheduledEvent, World};
 use crate::core_tier::member::CrashPoint;
@@ -89,7 +89,7 @@ impl World {
             rewriting.rewrite(target);
         }
         let member = &mut self.members[node];
-        member.host = Some(Host::streaming(rewriting, disk));
+        member.host = Some(Host::for_large_reads(rewriting, disk));
         if has_faults && rng.chance_permille(CRASH_PERMILLE) {
             let batches = rng.between(1, 8);
             let sends = rng.chance_permille(500);
@@ -127,7 +127,7 @@ impl World {
                 NodeInput::Call {
                     id: call_id,
                     method: Method::Export,
-                    body: Bytes::new(),
+                    body: EXPORT_IN_PARTS,
                     credentials: by,
                 },
             );
@@ -135,26 +135,12 @@ impl World {
     }
 
     /// Stores a donor's export on the disk of the member that requested it.
-    pub(super) fn on_state_fetched(
-        &mut self,
-        donor: usize,
-        to: usize,
-        result: Result<Bytes, Error>,
-    ) {
-        let Ok(name) = result else { return };
-        let export = FileName::new(String::from_utf8_lossy(&name));
-        let data = self.members[donor].disk.inner.snapshot_image().read_at(&export, 0, usize::MAX);
-        let incarnation = self.members[donor].incarnation;
-        self.schedule(
-            0,
-            ScheduledEvent::Input {
-                node: donor,
-                incarnation,
-                input: NodeInput::ExportDone { file: export },
-            },
-        );
+    pub(super) fn on_state_fetched(&mut self, donor: usize, to: usize, data: Bytes) {
         let member = &mut self.members[to];
-        let Some(data) = data.ok().filter(|_| member.host.is_none()) else { return };
+        if member.host.is_some() {
+            return;
+        }
+
         let dir = member.config.snap_dir.clone();
         let file = member.config.fetched_database_file();
         let tmp = dir.join("tmp-received-repair.db");

@@ -1,12 +1,13 @@
 //! Peer traffic: Raft messages and snapshot transfers.
 
-use bytes::Bytes;
 use norn_node::NodeInput;
 use norn_raft::{Message, MessageKind};
+use norn_storage::revlog::TransferId;
 use norn_storage::{DiskError, DiskRead, FileName};
 
+use super::exports::Export;
 use super::{ScheduledEvent, SnapshotTransfer, World};
-use crate::event_log::history::Failure;
+use crate::core_tier::member::Member;
 use crate::event_log::record::EventKind;
 
 /// Delay of late messages: longer than the half second after which a ReadIndex request is retried.
@@ -71,24 +72,17 @@ impl World {
         }
     }
 
-    pub(super) fn send_snapshot(&mut self, from: usize, message: Message, file: FileName) {
+    /// Sends an export that has been read. `None`: the export has failed.
+    pub(super) fn send_snapshot(&mut self, from: usize, message: Message, export: Option<Export>) {
         let Some(&to) = self.by_id.get(&message.to.0) else {
-            self.deliver_input_later(from, NodeInput::ExportDone { file });
             let input = NodeInput::SnapshotSent { peer: message.to.0, is_ok: false };
-            return self.deliver_input_later(from, input);
+            self.deliver_input_later(from, input);
+            return;
         };
+
         self.next_call_id += 1;
         let number = self.next_call_id;
         let delay = self.network.delay() * 2;
-        let whole = match self.members[from].disk.read_at(&file, 0, usize::MAX) {
-            Ok(body) => body,
-            // A sender that cannot read the file aborts mid-transfer.
-            Err(_) if self.members[from].disk.inner.unreadable().is_some() => Bytes::new(),
-            Err(error) => {
-                let detail = format!("n{}: {file}: {error}", from + 1);
-                return self.fail(Failure::new("An outgoing snapshot's file exists.", detail));
-            }
-        };
         let incarnation = self.members[from].incarnation;
         let ok = !self.network.is_cut(from, to) && !self.network.delays(&message).is_empty();
         let ok = ok && !std::mem::take(&mut self.loses_next_snapshot);
@@ -96,30 +90,57 @@ impl World {
         let id = self.counts.messages;
         self.trace.record(self.now, EventKind::sent(id, from, to, &message, ok.into()));
         let transfer =
-            SnapshotTransfer { id, from: (from, incarnation), to, message, file, stored: None };
+            SnapshotTransfer { id, from: (from, incarnation), to, message, stored: None };
         self.transfers.insert(number, transfer);
-        let body = if ok { whole } else { Bytes::new() };
-        self.schedule(delay, ScheduledEvent::Snapshot { number, body });
+        self.schedule(delay, ScheduledEvent::Snapshot { number, export: export.filter(|_| ok) });
     }
 
-    pub(super) fn on_snapshot_received(&mut self, number: u64, body: Bytes) {
+    pub(super) fn on_snapshot_received(&mut self, number: u64, export: Option<Export>) {
         let Some(transfer) = self.transfers.get(&number) else { return };
         let to = transfer.to;
         let index = transfer.message.snapshot.as_ref().map_or(0, |s| s.index.0);
-        let file = FileName::new(format!("member/snap/{index:016x}.snap.db"));
+        let file = snapshot_file(index);
         // A server never replaces a database that it has received.
         let is_being_stored =
             |other: &SnapshotTransfer| other.to == to && other.stored == Some(index);
         let is_in_use = self.transfers.values().any(is_being_stored)
             || (self.monitors.file_history(to).received.contains(&file)
                 && self.members[to].disk.inner.snapshot_image().len(&file) != Ok(None));
-        if body.is_empty() || self.members[to].host.is_none() || is_in_use {
-            return self.finish_transfer(number, false);
-        }
+        let Some(export) = export.filter(|_| self.members[to].host.is_some() && !is_in_use) else {
+            self.finish_transfer(number, false);
+            return;
+        };
+
         self.transfers.entry(number).and_modify(|transfer| transfer.stored = Some(index));
         self.trace.record(self.now, EventKind::Snapshot { node: to, index });
-        self.members[to].disk.store_snapshot(number, &file, body);
+        let Member { disk, config, .. } = &mut self.members[to];
+        match export.segments {
+            Some(list) => disk.store_segments(number, &file, &config.rev_dir, &list, export.bytes),
+            None => disk.store_snapshot(number, &file, export.bytes),
+        }
         self.schedule_disk_completions(to);
+    }
+
+    /// Removes the segments of transfers that have failed, or that a node has refused.
+    pub(super) fn remove_unneeded_segments(&mut self) {
+        for node in 0..self.members.len() {
+            let member = &self.members[node];
+            let is_receiving = self.transfers.values().any(|transfer| transfer.to == node);
+            if member.host.is_none() || is_receiving {
+                continue;
+            }
+
+            let store = member.config.rev_dir.clone();
+            let disk = member.disk.inner.clone();
+            let names = disk.list(&store.parent()).unwrap_or_default();
+            for id in names.iter().filter_map(|name| TransferId::of_dir(&store, name)) {
+                if disk.len(&snapshot_file(id.index)) == Ok(None) {
+                    self.next_call_id += 1;
+                    self.members[node].disk.remove_segments(self.next_call_id, &id.dir(&store));
+                    self.schedule_disk_completions(node);
+                }
+            }
+        }
     }
 
     pub(super) fn on_snapshot_stored(&mut self, number: u64, result: &Result<(), DiskError>) {
@@ -130,7 +151,7 @@ impl World {
             let message = transfer.message.clone();
             self.trace.record(self.now, EventKind::Arrive { id: transfer.id, to });
             let index = message.snapshot.as_ref().map_or(0, |s| s.index.0);
-            let file = FileName::new(format!("member/snap/{index:016x}.snap.db"));
+            let file = snapshot_file(index);
             self.turn(to, NodeInput::SnapshotReceived { message, file });
         }
         let to = self.transfers.get(&number).map(|transfer| transfer.to);
@@ -145,6 +166,7 @@ impl World {
             self.crash(to, true, 100_000);
         } else if let (false, Some(to)) = (ok, to) {
             self.members[to].disk.remove_partial_snapshot(number);
+            self.remove_unneeded_segments();
             self.schedule_disk_completions(to);
         }
     }
@@ -153,11 +175,6 @@ impl World {
         let Some(transfer) = self.transfers.remove(&number) else { return };
         let (node, incarnation) = transfer.from;
         let to = self.members[transfer.to].id;
-        let file = transfer.file;
-        self.schedule(
-            0,
-            ScheduledEvent::Input { node, incarnation, input: NodeInput::ExportDone { file } },
-        );
         self.schedule(
             0,
             ScheduledEvent::Input {
@@ -167,4 +184,8 @@ impl World {
             },
         );
     }
+}
+
+fn snapshot_file(index: u64) -> FileName {
+    FileName::new(format!("member/snap/{index:016x}.snap.db"))
 }

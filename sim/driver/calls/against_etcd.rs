@@ -16,10 +16,12 @@ use prost::Message;
 use prost_reflect::DescriptorPool;
 
 use super::{Abilities, CallGenerator, Caller, HistoryWatch, ROOT_PASSWORD, create_watch};
+use crate::checkers::invariants::lease::ApplyTimes;
 use crate::checkers::model::Model;
 use crate::checkers::model::users::ROOT;
-use crate::checkers::responses::{Exchange, Path, ResponseCheck};
+use crate::checkers::responses::{CallFailure, Circumstances, Exchange, Path, ResponseCheck};
 use crate::driver::MemberView;
+use crate::event_log::fault_log::{FaultLog, MachineFault};
 use crate::event_log::history::CheckResult;
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;
@@ -45,6 +47,9 @@ struct Etcd {
     wal_offset: u64,
     model: Model,
     check: ResponseCheck,
+    faults: FaultLog,
+    times: ApplyTimes,
+    started: std::time::Instant,
     root_token: String,
     /// The model has an entry as soon as it is written, which is before etcd applies it.
     applied: u64,
@@ -71,13 +76,18 @@ impl Etcd {
         }
     }
 
+    fn now_us(&self) -> u64 {
+        self.started.elapsed().as_micros() as u64
+    }
+
     async fn open(&self, request: &Request, token: &str) -> OpenCall {
         let pool = DescriptorPool::decode(norn_proto::DESCRIPTORS).unwrap();
         let name = request.message_name().replace("Create", "");
         let is_stream = matches!(request, Request::RangeStream(_));
         let methods = pool.services().flat_map(|service| service.methods().collect::<Vec<_>>());
-        let mut methods = methods.filter(|it| it.input().name().eq_ignore_ascii_case(&name));
-        let method = methods.find(|it| (it.name() == "RangeStream") == is_stream).unwrap();
+        let mut methods =
+            methods.filter(|method| method.input().name().eq_ignore_ascii_case(&name));
+        let method = methods.find(|method| (method.name() == "RangeStream") == is_stream).unwrap();
         let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
         let headers: Vec<_> =
             [("token", token)].into_iter().filter(|_| !token.is_empty()).collect();
@@ -102,13 +112,20 @@ impl Etcd {
             credentials,
             path: Path::Server,
             member,
+            machine: Some(0),
             applied,
             slowest: applied,
             newest: applied,
+            sent_us: self.now_us(),
+            deadline_us: None,
         };
+        self.check.on_sent(&exchange);
+        // The entries of this call are applied no earlier than now.
+        let sent_us = exchange.sent_us;
+
         let mut call = self.open(request, token).await;
         let result = read_response(request, &mut call).await.map_err(|status| {
-            let is_status = |it: &&Error| {
+            let is_status = |error: &&Error| {
                 (it.code() as i32, it.to_string()) == (status.code, status.message.clone())
             };
             Error::FIXED
@@ -118,7 +135,11 @@ impl Etcd {
                 .unwrap_or_else(|| panic!("{request:?}: {status:?}"))
         });
         self.follow_log();
-        expect(self.check.check(&self.model, &exchange, &result));
+        self.times.observe(sent_us, self.model.applied);
+        let now_us = self.now_us();
+        let circumstances = Circumstances { now_us, faults: &self.faults, times: &self.times };
+        let checked = result.clone().map_err(CallFailure::Status);
+        expect(self.check.check(&self.model, circumstances, &exchange, &checked));
         self.applied = self.check.last_claimed().max(self.applied);
         if let (Request::Watch(create), Ok(first)) = (request, &result) {
             let mut watch = HistoryWatch::new(0, create, &self.model);
@@ -198,8 +219,23 @@ async fn run_seed(binary: &std::path::Path, seed: u64) {
     let wal = File::open(wal).unwrap();
     let model = Model::new();
     let check = ResponseCheck::default();
+    let times = ApplyTimes::default();
+    let started = std::time::Instant::now();
+    let mut faults = FaultLog::default();
+    faults.add(0, MachineFault::Down, 0, 0);
     let root_token = String::new();
-    let mut etcd = Etcd { connection, wal, wal_offset: 0, model, check, root_token, applied: 0 };
+    let mut etcd = Etcd {
+        connection,
+        wal,
+        wal_offset: 0,
+        model,
+        check,
+        faults,
+        times,
+        started,
+        root_token,
+        applied: 0,
+    };
     // Until then, etcd differs as documented. Before its first commit it reports no version at all.
     until_async("etcd's storage version", Duration::from_secs(60), async || {
         let response = etcd.open(&Request::Status(pb::StatusRequest {}), "").await.next().await;
@@ -211,6 +247,7 @@ async fn run_seed(binary: &std::path::Path, seed: u64) {
     etcd.applied = etcd.model.applied;
     let id = *etcd.model.state(etcd.applied).tables.members.keys().next().unwrap();
     let known = &mut etcd.check.deployment;
+    known.token_ttl_us = 300_000_000;
     known.ttl_minimums = [1].into();
     known.request_limits = [3 << 19].into();
     known.bases = [(id, 0)].into();

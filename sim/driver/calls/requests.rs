@@ -42,7 +42,9 @@ impl CallGenerator {
     }
 
     pub(super) fn past(&self, model: &Model) -> Past {
-        let recent = model.histories(key_requests::PREFIX).flat_map(|it| it.values().rev().take(2));
+        let recent = model
+            .histories(key_requests::PREFIX)
+            .flat_map(|history| history.values().rev().take(2));
         let leases = self.leases.iter().rev().take(4).chain(&LEASES[..2]).copied().collect();
         let permissions = model.users.roles.values().flatten();
         Past {
@@ -50,7 +52,9 @@ impl CallGenerator {
             compacted: model.compacted,
             pairs: recent.cloned().collect(),
             leases,
-            permitted: permissions.map(|it| (it.key.clone(), it.range_end.clone())).collect(),
+            permitted: permissions
+                .map(|permission| (permission.key.clone(), permission.range_end.clone()))
+                .collect(),
         }
     }
 

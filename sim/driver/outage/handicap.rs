@@ -66,11 +66,12 @@ impl<C: Cluster> OutageRun<'_, C> {
     }
 
     async fn wait_for_catch_up(&mut self, member: usize) -> Checked {
-        let wanted = self.cluster.with_model(|it| it.applied);
+        let wanted = self.cluster.with_model(|model| model.applied);
         let from_us = self.cluster.now_us();
         loop {
             let members = self.cluster.members();
-            let status = members.iter().find(|view| view.node == member).and_then(|it| it.status);
+            let status =
+                members.iter().find(|view| view.node == member).and_then(|view| view.status);
             if status.is_some_and(|status| status.applied >= wanted) {
                 return Ok(());
             }

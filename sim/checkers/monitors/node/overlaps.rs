@@ -39,7 +39,7 @@ pub(super) struct Noticed {
 }
 
 impl Activity {
-    /// The name of the failpoint that holds it. A long range is held by its client.
+    /// The name of the failpoint that holds it. A large range is held by its client.
     fn task(self) -> &'static str {
         match self {
             Activity::SendingSnapshot | Activity::Export => "export",
@@ -47,7 +47,7 @@ impl Activity {
             Activity::Hash => "hash",
             Activity::Compaction => "compaction",
             Activity::WatchBacklog => "watch",
-            Activity::ChunkedRead => "",
+            Activity::LargeRead => "",
             Activity::ForwardedCall | Activity::Login | Activity::MembershipChange => "apply",
         }
     }
@@ -72,7 +72,7 @@ impl Activity {
             Activity::Compaction => node.store().is_compacting(),
             Activity::Export => node.export_count() > 0,
             Activity::WatchBacklog => node.watchers().catching_up_count() > 0,
-            Activity::ChunkedRead => node.long_read_count() > 0,
+            Activity::LargeRead => node.large_read_count() > 0,
             Activity::ForwardedCall => !node.is_leader() && has_call(&[Put]),
             Activity::Login => has_call(&[Password, Auth(AuthCall::Authenticate)]),
             Activity::MembershipChange => {

@@ -2,7 +2,7 @@
 //! chunks.
 
 use bytes::Bytes;
-use norn_node::{CallId, ChunkedRange, Error, NodeInput, RangeStep};
+use norn_node::{CallId, Error, LargeRange, NodeInput, RangeStep};
 
 use super::{ScheduledEvent, World};
 use crate::core_tier::panics;
@@ -14,9 +14,9 @@ const PAUSE_US: u64 = 300;
 const SLOW_PAUSE_US: u64 = 100_000;
 const SLOW_ONE_IN: u64 = 4;
 
-pub(super) struct ChunkedRead {
+pub(super) struct LargeRead {
     pub(super) call_id: CallId,
-    pub(super) chunks: ChunkedRange,
+    pub(super) chunks: LargeRange,
     pub(super) read: Vec<u8>,
 }
 
@@ -26,7 +26,7 @@ fn is_slow(call_id: CallId) -> bool {
 }
 
 impl World {
-    pub(super) fn schedule_range_chunk(&mut self, node: usize, range: ChunkedRead) {
+    pub(super) fn schedule_range_chunk(&mut self, node: usize, range: LargeRead) {
         let incarnation = self.members[node].incarnation;
         let range = Box::new(range);
         let is_slow = is_slow(range.call_id) && !self.is_healed;
@@ -34,7 +34,7 @@ impl World {
         self.schedule(pause, ScheduledEvent::Read { node, incarnation, range });
     }
 
-    pub(super) fn read_range_chunk(&mut self, node: usize, mut range: ChunkedRead) {
+    pub(super) fn read_range_chunk(&mut self, node: usize, mut range: LargeRead) {
         let member = &self.members[node];
         let Some(host) = &member.host else { return };
         if member.paused_until > self.now || self.holds_readers {

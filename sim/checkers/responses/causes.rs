@@ -1,0 +1,429 @@
+//! Errors that do not follow from the log. Each needs a cause: a fault, a limit or a concurrent
+//! call that affects the call's member at the time of the call.
+
+use std::collections::BTreeMap;
+
+use norn_node::{Credentials, Error};
+use norn_proto::etcdserverpb as pb;
+
+use super::allowances::Allowance;
+use super::{Call, CallFailure, Path, ResponseCheck, is_jwt, key_limit};
+use crate::checkers::model::validation::{Consistency, consistency, needs_space};
+use crate::event_log::fault_log::{ClusterFault, MachineFault};
+use crate::workload::rpc::Request;
+
+/// A request's entry is at most this much longer than the request.
+const ENTRY_OVERHEAD_BYTES: usize = 200;
+/// What etcd's quota charges for a put, besides its key and its value.
+const PUT_OVERHEAD_BYTES: u64 = 256;
+/// Time in which a member works off what has waited during a fault of its own, or an election.
+const SETTLING_US: u64 = 500_000;
+/// Time for which the effects of other faults outlast them, apart from elections. A member notices
+/// a dead peer connection after 5 s, and measures its free space as often.
+const RECOVERY_US: u64 = 6_000_000;
+/// Election timeouts in which a cluster finds a leader, split votes included.
+const RECOVERY_ELECTIONS: u64 = 6;
+/// A JWT's expiry is rounded down to a whole second.
+const JWT_RESOLUTION_US: u64 = 1_000_000;
+
+/// Messages of a server or a proxy that etcd does not have, and that mean that a member is
+/// unavailable. Any other unknown status fails the run.
+const UNAVAILABLE_MESSAGES: [&str; 3] = [
+    "the member has no leader or does not respond",
+    "the member ended the stream",
+    "the member ended the watch",
+];
+
+impl ResponseCheck {
+    /// The allowance for a failure, if it has a cause.
+    pub(super) fn cause_of(&self, call: &Call<'_>, failure: &CallFailure) -> Option<Allowance> {
+        match failure {
+            CallFailure::Status(error) => self.cause_of_error(call, error),
+            CallFailure::Broken | CallFailure::Unprocessed => {
+                call.missed_deadline().or_else(|| self.unavailability(call))
+            }
+            CallFailure::Unknown(message) => {
+                let is_listed = UNAVAILABLE_MESSAGES.iter().any(|known| message.starts_with(known));
+                if is_listed { self.unavailability(call) } else { None }
+            }
+        }
+    }
+
+    fn cause_of_error(&self, call: &Call<'_>, error: &Error) -> Option<Allowance> {
+        let exchange = call.exchange;
+        let request = &exchange.request;
+        let deployment = &self.deployment;
+
+        // A node serves these from its own state, without waiting for anything.
+        let is_local = consistency(request) == Consistency::Local && exchange.path == Path::Node;
+        match error {
+            Error::Timeout | Error::DeadlineExceeded => {
+                call.missed_deadline().or_else(|| self.slowness(call))
+            }
+            Error::TimeoutWaitAppliedIndex
+            | Error::TimeoutDueToLeaderFail
+            | Error::TimeoutDueToConnectionLost
+                if !is_local =>
+            {
+                call.missed_deadline().or_else(|| self.slowness(call))
+            }
+            Error::TransferTimeout if matches!(request, Request::MoveLeader(_)) => {
+                self.slowness(call)
+            }
+            Error::LeaderChanged if !is_local && call.faults.had_election(exchange.sent_us) => {
+                self.unavailability(call)
+            }
+            Error::NoLeader if exchange.path != Path::Node => self.unavailability(call),
+            Error::Stopped => self.stop(call),
+            Error::TooManyRequests => self.overload(call),
+            Error::ProposalDropped if !is_local => self.overload(call),
+            Error::NoSpace if needs_space(request) => self.lack_of_space(call),
+            Error::Storage(_) if error.is_key_limit() => {
+                allow(Allowance::KeyLimit, key_limit::may_be_exceeded(deployment, call))
+            }
+            Error::Storage(message) => self.storage_fault(call, message),
+            Error::RequestTooLarge => {
+                let entry_bytes = request.encode().len() + ENTRY_OVERHEAD_BYTES;
+                let limit = deployment.request_limits.first();
+                allow(Allowance::EntrySize, limit.is_some_and(|limit| entry_bytes > *limit))
+            }
+            Error::Compacted => {
+                let is_overtaken = call.first_state().revision < call.model.compacted;
+                let is_current =
+                    matches!(request, Request::RangeStream(range) if range.revision <= 0);
+                allow(Allowance::CompactedStream, is_current && is_overtaken)
+            }
+            Error::InvalidAuthToken | Error::UserEmpty | Error::AuthOldRevision => {
+                self.authentication(call, error)
+            }
+            _ => self.role(call, error),
+        }
+    }
+
+    /// The earliest end of a fault whose effects may still be felt during a call.
+    fn horizon_us(&self, call: &Call<'_>) -> u64 {
+        let elections_us = RECOVERY_ELECTIONS * self.deployment.election_ms_max * 1_000;
+
+        call.exchange.sent_us.saturating_sub(RECOVERY_US + elections_us)
+    }
+
+    /// The index of the newest entry that had been applied at the horizon.
+    fn horizon_index(&self, call: &Call<'_>) -> u64 {
+        call.times.applied_index_at(self.horizon_us(call)).min(call.model.applied)
+    }
+
+    /// Why the call's member may be unable to serve.
+    ///
+    /// A fault explains a failure only while it lasts, or while an election that it has caused
+    /// lasts. A fault of the network is the exception, because its victims notice it late.
+    fn unavailability(&self, call: &Call<'_>) -> Option<Allowance> {
+        let Call { exchange, faults, model, .. } = *call;
+        let settled_us = exchange.sent_us.saturating_sub(SETTLING_US);
+        let horizon_us = self.horizon_us(call);
+        let members = &model.state(model.applied).tables.members;
+
+        // A client that has not chosen its member may have reached any of them.
+        let impaired = self.impaired_members(call, settled_us);
+        let is_own_impaired = match exchange.machine {
+            Some(machine) => is_impaired(call, machine, settled_us, horizon_us),
+            None => !impaired.is_empty(),
+        };
+        if is_own_impaired || members.is_empty() {
+            return Some(Allowance::MemberFault);
+        }
+
+        let has_led = |id: &u64| {
+            let machine = self.deployment.machines.get(id);
+            machine.is_some_and(|machine| faults.has_led(*machine, horizon_us))
+        };
+        if impaired.iter().any(has_led) {
+            return Some(Allowance::LeaderFault);
+        }
+
+        let voters = members.values().filter(|member| !member.is_learner).count();
+        let impaired_voters = impaired.iter().filter(|id| !members[id].is_learner).count();
+        if 2 * impaired_voters >= voters {
+            return Some(Allowance::QuorumFault);
+        }
+
+        if faults.network_impaired_until() >= Some(horizon_us) {
+            return Some(Allowance::NetworkFault);
+        }
+        if exchange.path == Path::Proxy
+            && faults.cluster_had(ClusterFault::ProxyRestart, horizon_us)
+        {
+            return Some(Allowance::ProxyRestart);
+        }
+        if faults.cluster_had(ClusterFault::LeadershipTransfer, horizon_us) {
+            return Some(Allowance::LeadershipTransfer);
+        }
+
+        let is_removed = exchange.member.is_some_and(|id| !members.contains_key(&id));
+        if is_removed || self.has_membership_changed(call) {
+            return Some(Allowance::MembershipChange);
+        }
+
+        if faults.had_election(settled_us) || faults.is_leaderless(exchange.machine) {
+            let has_had_fault = !self.impaired_members(call, horizon_us).is_empty();
+            if has_had_fault {
+                return Some(Allowance::Election);
+            }
+            if self.deployment.has_tight_timing {
+                return Some(Allowance::TightTiming);
+            }
+        }
+
+        allow(Allowance::CatchingUp, call.is_catching_up())
+    }
+
+    /// The members that have had a fault from `since_us` on, or have never started.
+    fn impaired_members(&self, call: &Call<'_>, since_us: u64) -> Vec<u64> {
+        let horizon_us = self.horizon_us(call);
+        let is_impaired = |id: &u64| {
+            let machine = self.deployment.machines.get(id);
+            machine.is_none_or(|machine| is_impaired(call, *machine, since_us, horizon_us))
+        };
+
+        let members = &call.model.state(call.model.applied).tables.members;
+        members.keys().copied().filter(is_impaired).collect()
+    }
+
+    fn has_membership_changed(&self, call: &Call<'_>) -> bool {
+        let before = call.model.state(self.horizon_index(call));
+        let roles = |members: &BTreeMap<u64, pb::Member>| -> Vec<_> {
+            let role =
+                |member: &pb::Member| (member.id, member.is_learner, member.peer_ur_ls.clone());
+            members.values().map(role).collect()
+        };
+
+        let mut states = call.model.table_changes(before.index);
+        states.any(|state| roles(&state.tables.members) != roles(&before.tables.members))
+    }
+
+    /// Why a call may time out.
+    fn slowness(&self, call: &Call<'_>) -> Option<Allowance> {
+        self.unavailability(call)
+            .or_else(|| allow(Allowance::ShortTimeout, self.deployment.has_short_timeout))
+    }
+
+    /// Why a queue may be full. Queues of the default size fill up only while nothing is applied.
+    fn overload(&self, call: &Call<'_>) -> Option<Allowance> {
+        let is_change = call.exchange.request.is_membership_change();
+        if is_change && self.has_concurrent_change(call) {
+            return Some(Allowance::ConcurrentChange);
+        }
+
+        self.unavailability(call)
+            .or_else(|| allow(Allowance::SmallQueues, self.deployment.has_small_queues))
+    }
+
+    /// Whether another membership change was sent so recently that it may still be in progress.
+    fn has_concurrent_change(&self, call: &Call<'_>) -> bool {
+        let since_us = self.horizon_us(call);
+
+        self.changes_sent_us.iter().filter(|sent_us| **sent_us >= since_us).count() > 1
+    }
+
+    /// Why a member may be stopping.
+    fn stop(&self, call: &Call<'_>) -> Option<Allowance> {
+        let members = &call.model.state(call.model.applied).tables.members;
+        let is_removed = match call.exchange.member {
+            Some(id) => !members.contains_key(&id),
+            None => self.has_membership_changed(call),
+        };
+        if is_removed {
+            return Some(Allowance::MembershipChange);
+        }
+
+        // A member whose disk has failed rejects calls before it exits.
+        allow(Allowance::MemberFault, call.had(MachineFault::Down, call.exchange.sent_us))
+            .or_else(|| allow(Allowance::BadDisk, call.had(MachineFault::BadDisk, 0)))
+    }
+
+    /// An alarm is in the log. Without one, only the member's own quota or disk explains NOSPACE.
+    fn lack_of_space(&self, call: &Call<'_>) -> Option<Allowance> {
+        let exchange = call.exchange;
+        if call.had(MachineFault::FullDisk, self.horizon_us(call)) {
+            return Some(Allowance::FullDisk);
+        }
+
+        let puts = key_limit::puts(&exchange.request).len() as u64;
+        let cost = exchange.request.encode().len() as u64 + puts * PUT_OVERHEAD_BYTES;
+        let is_near_quota = self.deployment.quotas.iter().any(|(id, quota)| {
+            let is_own = exchange.member.is_none_or(|member| member == *id);
+            let is_crowded = quota.half_used_at >= Some(exchange.newest);
+            is_own && (is_crowded || 2 * cost >= quota.bytes)
+        });
+        allow(Allowance::Quota, is_near_quota)
+    }
+
+    fn storage_fault(&self, call: &Call<'_>, message: &str) -> Option<Allowance> {
+        let exchange = call.exchange;
+        let is_download = matches!(exchange.request, Request::Snapshot(_));
+
+        let base = exchange.member.and_then(|id| self.deployment.bases.get(&id));
+        let has_installed = base.is_some_and(|base| *base > exchange.applied);
+        if is_download && has_installed && message.contains("replaced its state") {
+            return Some(Allowance::InstalledSnapshot);
+        }
+
+        let needs_space = is_download || matches!(exchange.request, Request::Defragment(_));
+        if needs_space && call.had(MachineFault::FullDisk, self.horizon_us(call)) {
+            return Some(Allowance::FullDisk);
+        }
+
+        allow(Allowance::BadDisk, call.had(MachineFault::BadDisk, 0))
+    }
+
+    /// Why a member may refuse a call because of its own role, or of that of another member.
+    fn role(&self, call: &Call<'_>, error: &Error) -> Option<Allowance> {
+        let Call { exchange, faults, model, .. } = *call;
+        let request = &exchange.request;
+        let since_us = self.horizon_us(call);
+
+        // A new leader serves these only after it has applied an entry of its term.
+        let has_led =
+            exchange.machine.is_some_and(|machine| faults.has_led(machine, exchange.sent_us));
+        let has_led_throughout = has_led && !faults.had_election(since_us);
+
+        let had_learner = |from: u64| {
+            let mut states = model.table_changes(from);
+            states.any(|state| state.tables.members.values().any(|member| member.is_learner))
+        };
+        match (error, request) {
+            (Error::NotPrimaryLessor, _)
+                if exchange.is_lease_call() && exchange.path == Path::Node =>
+            {
+                allow(Allowance::NotLeader, !has_led_throughout)
+            }
+            (Error::NotLeader, Request::MoveLeader(_)) => {
+                allow(Allowance::NotLeader, !has_led_throughout)
+            }
+            // A server forwards a promotion to the leader.
+            (Error::NotLeader, Request::MemberPromote(_)) if exchange.path == Path::Node => {
+                allow(Allowance::NotLeader, !has_led_throughout)
+            }
+            (Error::NotLeader, Request::MemberPromote(_)) => self.unavailability(call),
+            (Error::Unhealthy | Error::MemberNotEnoughStarted, _)
+                if request.is_membership_change() =>
+            {
+                allow(Allowance::UnsafeChange, self.has_unsteady_member(call))
+            }
+            (Error::LearnerNotReady, Request::MemberPromote(_)) => {
+                allow(Allowance::LearnerBehind, self.has_unsteady_member(call))
+            }
+            (Error::TooManyLearners, Request::MemberAdd(add)) if add.is_learner => {
+                allow(Allowance::LearnerLimit, had_learner(exchange.newest))
+            }
+            (Error::NotSupportedForLearner, _) if exchange.member.is_none() => {
+                allow(Allowance::UnknownLearner, had_learner(exchange.slowest))
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether any member may be absent or behind, even if the cluster can do without it.
+    fn has_unsteady_member(&self, call: &Call<'_>) -> bool {
+        let has_had_fault = !self.impaired_members(call, self.horizon_us(call)).is_empty();
+        let is_any_behind = call.exchange.slowest < self.horizon_index(call);
+
+        has_had_fault || is_any_behind || self.unavailability(call).is_some()
+    }
+
+    /// Why credentials that the model accepts may be rejected.
+    fn authentication(&self, call: &Call<'_>, error: &Error) -> Option<Allowance> {
+        let exchange = call.exchange;
+        let request = &exchange.request;
+        let is_server = exchange.path != Path::Node;
+        let has_token = matches!(exchange.credentials, Credentials::Token(_));
+
+        let first = call.first_state();
+        let mut states = call.model.table_changes(first.index);
+        let was_enabled = states.any(|state| state.tables.auth.is_enabled);
+        match (error, request) {
+            (Error::InvalidAuthToken, Request::Authenticate(_)) => {
+                allow(Allowance::TokenWithLogin, !is_server && has_token)
+            }
+            _ if !was_enabled => None,
+            _ if exchange.path == Path::Library => Some(Allowance::LibraryLogin),
+            (Error::InvalidAuthToken, _) => self.lost_token(call),
+            (Error::UserEmpty, Request::MemberPromote(_)) => {
+                allow(Allowance::UnforwardedCertificate, is_server && !has_token)
+            }
+            (Error::AuthOldRevision, _) => {
+                let is_read = consistency(request) != Consistency::Logged;
+                let has_changed = first.tables.auth.revision != call.model.users.revision;
+                allow(Allowance::AuthChangedDuringRead, is_server && is_read && has_changed)
+            }
+            _ => None,
+        }
+    }
+
+    /// Why a member may not accept a token that no entry has revoked.
+    fn lost_token(&self, call: &Call<'_>) -> Option<Allowance> {
+        let Call { exchange, faults, .. } = *call;
+        let deployment = &self.deployment;
+        let Credentials::Token(text) = &exchange.credentials else { return None };
+        let token = self.tokens.get(&**text)?;
+
+        // The leader checks the token of a forwarded call again, by its own record of it.
+        let checker = exchange.member.filter(|_| !exchange.is_forwarded());
+        let used_us = checker.and_then(|id| token.used_us.get(&id));
+        let valid_from_us = used_us.copied().unwrap_or(token.requested_us);
+
+        let resolution_us = if is_jwt(text) { JWT_RESOLUTION_US } else { 0 };
+        let age_us = deployment.longest_reading_us(call.now_us - valid_from_us) + resolution_us;
+        if age_us >= deployment.token_ttl_us || faults.any_had(MachineFault::Clock, valid_from_us) {
+            return Some(Allowance::ExpiredToken);
+        }
+
+        if is_jwt(text) {
+            let is_skewed = deployment.drift_ppm > 0 || faults.any_had(MachineFault::Clock, 0);
+            return allow(Allowance::SkewedToken, is_skewed);
+        }
+
+        // A member knows only the tokens of entries that it has applied since its start.
+        let is_forgotten = match checker {
+            Some(id) => deployment.bases.get(&id).is_none_or(|base| *base >= token.issued),
+            None => deployment.bases.values().any(|base| *base >= token.issued),
+        };
+        allow(Allowance::ForgottenToken, is_forgotten)
+    }
+}
+
+impl Call<'_> {
+    /// Whether the call's machine has had a fault. If that machine is not known, whether any has.
+    fn had(&self, fault: MachineFault, since_us: u64) -> bool {
+        match self.exchange.machine {
+            Some(machine) => self.faults.had(machine, fault, since_us),
+            None => self.faults.any_had(fault, since_us),
+        }
+    }
+
+    fn missed_deadline(&self) -> Option<Allowance> {
+        let deadline_us = self.exchange.deadline_us?;
+
+        allow(Allowance::ClientDeadline, self.now_us >= deadline_us)
+    }
+
+    /// Whether the member had not applied the entries that existed when its last fault ended.
+    fn is_catching_up(&self) -> bool {
+        let exchange = self.exchange;
+        let own_until_us = exchange.machine.and_then(|machine| self.faults.impaired_until(machine));
+        let until_us = own_until_us.max(self.faults.network_impaired_until());
+
+        let applied = if exchange.machine.is_some() { exchange.applied } else { exchange.slowest };
+        until_us.is_some_and(|until_us| applied < self.times.applied_index_at(until_us))
+    }
+}
+
+/// Whether a machine has had a fault from `since_us` on. A full disk counts from `horizon_us` on,
+/// because a member notices its end only when it next measures its free space.
+fn is_impaired(call: &Call<'_>, machine: usize, since_us: u64, horizon_us: u64) -> bool {
+    call.faults.impaired_until(machine) >= Some(since_us)
+        || call.faults.had(machine, MachineFault::FullDisk, horizon_us)
+}
+
+fn allow(allowance: Allowance, applies: bool) -> Option<Allowance> {
+    applies.then_some(allowance)
+}

@@ -1,0 +1,92 @@
+//! What responses depend on besides the log: the members' flags, limits and clocks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use norn_node::{Limits, Node, Reader};
+
+use crate::run_plan::options::{Options, TOKEN_TTL_S};
+
+/// Ordinary delays can cause an election if its timeout is shorter than this many typical trips of
+/// a message and typical syncs. A vote takes two of each, and each may take twice as long.
+const DELAYS_PER_ELECTION_MIN: u64 = 8;
+
+#[derive(Default)]
+pub(crate) struct Deployment {
+    /// The values of the shortest lease TTL, and of the request size limit, that members have had.
+    pub ttl_minimums: BTreeSet<i64>,
+    pub request_limits: BTreeSet<usize>,
+    pub election_ms_max: u64,
+    pub token_ttl_us: u64,
+    pub drift_ppm: u64,
+    /// The limit on the keys under the [limited prefix](crate::run_plan::options::LIMITED_PREFIX).
+    pub keys_max: Option<usize>,
+    pub has_tight_timing: bool,
+    pub has_short_timeout: bool,
+    pub has_small_queues: bool,
+    /// By member: its machine.
+    pub machines: BTreeMap<u64, usize>,
+    /// By member: the index from which on it has applied every entry since its start.
+    pub bases: BTreeMap<u64, u64>,
+    /// By member: the last term that it has led.
+    pub leaders: BTreeMap<u64, u64>,
+    /// Number of terms that have had a leader.
+    pub term_count: usize,
+    /// By member that has had a quota.
+    pub quotas: BTreeMap<u64, Quota>,
+}
+
+pub(crate) struct Quota {
+    pub bytes: u64,
+    /// The length of the log when the member's store last took half of the quota or more. Requests
+    /// in flight may take the rest.
+    pub half_used_at: Option<u64>,
+}
+
+impl Deployment {
+    pub(crate) fn configure(&mut self, options: &Options) {
+        let defaults = Limits::default();
+        let delay_us = options.latency_us + options.disk_us;
+
+        self.token_ttl_us = TOKEN_TTL_S * 1_000_000;
+        self.drift_ppm = options.drift_ppm;
+        self.keys_max = options.keys_max();
+        self.has_tight_timing = options.election_us() < DELAYS_PER_ELECTION_MIN * delay_us;
+        self.has_short_timeout = options.limits.request_ms < defaults.request_ms;
+        self.has_small_queues =
+            options.limits != Limits { request_ms: options.limits.request_ms, ..defaults };
+    }
+
+    /// Records a member after a turn. `log_len` is the newest index that any member has applied.
+    pub(crate) fn observe<R: Reader>(&mut self, node: &Node<R>, log_len: u64) {
+        if node.is_leader() {
+            let term = node.raft().term().0;
+            if self.leaders.insert(node.id(), term) != Some(term) {
+                self.term_count += 1;
+            }
+        }
+
+        if let Some(bytes) = node.config().quota() {
+            let quota = self.quotas.entry(node.id()).or_insert(Quota { bytes, half_used_at: None });
+            quota.bytes = bytes;
+            if 2 * node.db_bytes().0 >= bytes {
+                quota.half_used_at = Some(log_len);
+            }
+        }
+    }
+
+    /// Records a member that has started, or has installed a snapshot.
+    pub(crate) fn observe_new_state<R: Reader>(&mut self, node: &Node<R>) {
+        let config = node.config();
+
+        self.bases.insert(node.id(), node.applied());
+        self.ttl_minimums.insert(config.lease_ttl_min());
+        self.request_limits.insert(config.request_bytes_max);
+        self.election_ms_max = self.election_ms_max.max(config.election_ms());
+    }
+
+    /// The most that a member's clock may advance in a real duration, unless it jumps. Members count
+    /// in whole milliseconds.
+    pub(super) fn longest_reading_us(&self, real_us: u64) -> u64 {
+        real_us + real_us * self.drift_ppm / 1_000_000 + 2_000
+    }
+}
