@@ -1,5 +1,7 @@
 //! Deprecated names from earlier releases.
 
+pub(crate) mod history_checks;
+
 norn_alias::reexport! { Bug = crate::HarnessMutant }
 
 #[cfg(not(target_family = "wasm"))]

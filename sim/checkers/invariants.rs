@@ -8,14 +8,14 @@ pub mod hash;
 pub mod inspection;
 pub mod lease;
 pub mod linearizable;
-pub mod permissions;
 #[cfg(madsim)]
 pub(crate) mod queues;
 pub mod raft;
-pub mod rejections;
 pub mod revision;
 pub mod state;
 pub mod versions;
 pub mod watch;
-pub mod watch_visibility;
 pub mod workloads;
+
+#[doc(hidden)]
+pub use crate::compat::history_checks::{permissions, rejections, watch_visibility};

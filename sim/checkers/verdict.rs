@@ -4,9 +4,9 @@ use crate::checkers::invariants::lease::ApplyTimes;
 use crate::checkers::invariants::linearizable::{self, SearchStats};
 use crate::checkers::invariants::permissions::AuthAttempt;
 use crate::checkers::invariants::raft::RaftCheck;
-use crate::checkers::invariants::{
-    durability, lease, permissions, rejections, revision, watch, watch_visibility, workloads,
-};
+use crate::checkers::invariants::{durability, lease, watch, workloads};
+#[doc(hidden)]
+pub use crate::compat::history_checks::check_history;
 use crate::event_log::history::{CheckResult, Op};
 use crate::event_log::watch_history::WatchHistory;
 
@@ -25,37 +25,24 @@ pub struct RunHistory<'a> {
     pub quiet_revision: Option<i64>,
 }
 
-/// Checks a history whose responses have not been compared with the model yet.
-pub fn check_history(record: &RunHistory<'_>, effort: &mut SearchStats) -> CheckResult {
-    check_run(record, effort)?;
-    let RunHistory {
-        ops, spans, visits, raft: RaftCheck { model, lost_at: None, .. }, times, ..
-    } = record
-    else {
-        return Ok(());
-    };
-    permissions::check(visits, ops, model)?;
-    revision::check(ops, model)?;
-    watch_visibility::check(ops, spans)?;
-    rejections::check(ops, model, times)
-}
-
 /// The checks that no single response decides.
-pub(crate) fn check_run(record: &RunHistory<'_>, effort: &mut SearchStats) -> CheckResult {
-    *effort = linearizable::check(record.ops)?;
-    if record.raft.lost_at.is_some() {
+pub(crate) fn check_run(history: &RunHistory<'_>, stats: &mut SearchStats) -> CheckResult {
+    *stats = linearizable::check(history.ops)?;
+    if history.raft.lost_at.is_some() {
         return Ok(());
     }
-    let model = &record.raft.model;
-    durability::check(record.ops, model)?;
-    lease::check(record.ops, model, record.times, record.drift_ppm)?;
-    workloads::check(record.ops, model)?;
-    for (at, span) in record.spans.iter().enumerate() {
+
+    let model = &history.raft.model;
+    durability::check(history.ops, model)?;
+    lease::check(history.ops, model, history.times, history.drift_ppm)?;
+    workloads::check(history.ops, model)?;
+
+    for (at, span) in history.spans.iter().enumerate() {
         // The last events may still be in flight, unless the cluster has converged.
-        let until = record.quiet_revision.filter(|_| record.open.contains(&at));
+        let until = history.quiet_revision.filter(|_| history.open.contains(&at));
         let compacted_at = |response: usize| {
             let (at_us, _) = span.moments[response];
-            model.state(record.times.applied_index_at(at_us)).compacted
+            model.state(history.times.applied_index_at(at_us)).compacted
         };
         watch::check_with_compactions(span, model, until, compacted_at)?;
     }

@@ -41,13 +41,13 @@ pub enum AuthTarget {
 fn required_permissions(ask: &OpRequest) -> Option<Vec<RequiredPermission>> {
     Some(match ask {
         OpRequest::Get { key, .. } => vec![(Access::Read, key.clone(), Bytes::new())],
-        OpRequest::Query(r) => vec![needed_for_range(r)],
+        OpRequest::Query(request) => vec![needed_for_range(request)],
         OpRequest::Put { key, lease: 0, .. } => needed_for_put(
             &pb::PutRequest { key: key.clone(), ..Default::default() },
             &BTreeSet::new(),
         ),
-        OpRequest::DeleteRange(r) => needed_for_delete(r),
-        OpRequest::Txn(r) => needed_for_txn(r, &Default::default()),
+        OpRequest::DeleteRange(request) => needed_for_delete(request),
+        OpRequest::Txn(request) => needed_for_txn(request, &Default::default()),
         _ => return None,
     })
 }
@@ -55,37 +55,41 @@ fn required_permissions(ask: &OpRequest) -> Option<Vec<RequiredPermission>> {
 pub fn check(attempts: &[AuthAttempt], ops: &[Op], model: &Model) -> CheckResult {
     for attempt in attempts {
         let Some((until, is_permitted)) = attempt.end else { continue };
+
         // An invalid token must be rejected as such, before any permission is checked.
         if let Some(issued) = attempt.token {
-            let is_its_end = |(at, name): &&(u64, Option<String>)| {
+            let invalidates_token = |(at, name): &&(u64, Option<String>)| {
                 let concerns = name.as_ref().is_none_or(|name| *name == attempt.name);
                 concerns && issued < *at && *at <= attempt.here
             };
             // Tokens are not checked while authentication is disabled. The token of a write is
             // checked only when the member gets the request, not when it is applied.
             let mut users = model.users_between(attempt.here, until.max(attempt.here));
-            if let Some((at, _)) = model.token_ends.iter().find(is_its_end)
+            if let Some((at, _)) = model.token_ends.iter().find(invalidates_token)
                 && users.all(|users| users.is_enabled)
             {
                 let detail = format!("{attempt:?}, over since index {at}");
                 return Err(Failure::new("A password change invalidates earlier tokens.", detail));
             }
         }
+
         let needs = match &attempt.wish {
             AuthTarget::Op(op) => required_permissions(&ops[*op].ask),
-            AuthTarget::Watch(r) => Some(vec![needed_for_range(r)]),
+            AuthTarget::Watch(request) => Some(vec![needed_for_range(request)]),
         };
         let Some(needs) = needs else { continue };
         let from = if is_permitted { attempt.from } else { attempt.here };
-        let mut may = model
+        let mut decisions = model
             .users_between(from, until.max(from))
             .map(|users| needs.iter().all(|need| users.is_permitted(&attempt.name, need)));
-        if may.any(|may| may == is_permitted) {
+        if decisions.any(|decision| decision == is_permitted) {
             continue;
         }
-        let invariant = match is_permitted {
-            true => "No read, write or watch succeeds without permission.",
-            false => "An authorized request is not denied.",
+
+        let invariant = if is_permitted {
+            "No read, write or watch succeeds without permission."
+        } else {
+            "An authorized request is not denied."
         };
         let shown = if let AuthTarget::Op(op) = attempt.wish { vec![&ops[op]] } else { vec![] };
         return Err(Failure::new(invariant, format!("{attempt:?} {needs:?}")).with_ops(&shown));

@@ -12,6 +12,7 @@ pub fn check(ops: &[Op], model: &Model, times: &ApplyTimes) -> CheckResult {
         let (Outcome::Refused(reason), Some(returned)) = (&op.outcome, op.returned) else {
             continue;
         };
+
         let from = times.applied_index_at(op.called.0);
         let until = times.applied_index_at(returned.0);
         if !reason_held(&op.ask, reason, model, (from, until)) {
@@ -30,28 +31,31 @@ fn reason_held(ask: &OpRequest, reason: &str, model: &Model, (from, until): (u64
     // A lease counts as existing only if it did at all of these indexes. Leases that were granted
     // twice are left out.
     let life = |id: &i64| model.lives.get(id).filter(|life| !life.is_again);
-    let is_there = |id: &i64| {
-        life(id).is_some_and(|l| l.granted <= from && l.ended.is_none_or(|ended| ended > until))
+    let exists = |id: &i64| {
+        life(id).is_some_and(|life| {
+            life.granted <= from && life.ended.is_none_or(|ended| ended > until)
+        })
     };
+
     match ask {
-        OpRequest::Put { lease, .. } if is(Error::LeaseNotFound) => !is_there(lease),
-        OpRequest::Revoke { id } if is(Error::LeaseNotFound) => !is_there(id),
+        OpRequest::Put { lease, .. } if is(Error::LeaseNotFound) => !exists(lease),
+        OpRequest::Revoke { id } if is(Error::LeaseNotFound) => !exists(id),
         OpRequest::Grant { id, .. } if is(Error::LeaseExists) => {
             model.lives.get(id).is_some_and(|life| life.granted <= until)
         }
         OpRequest::Range { revision, .. } if is(Error::Compacted) => *revision < at(until).1,
-        OpRequest::Query(r) if is(Error::Compacted) => r.revision < at(until).1,
+        OpRequest::Query(request) if is(Error::Compacted) => request.revision < at(until).1,
         OpRequest::Compact { revision } if is(Error::Compacted) => *revision <= at(until).1,
         OpRequest::Range { revision, .. } | OpRequest::Compact { revision }
             if is(Error::FutureRevision) =>
         {
             *revision > at(from).0
         }
-        OpRequest::Query(r) if is(Error::FutureRevision) => r.revision > at(from).0,
-        OpRequest::Write(r) if is(Error::KeyNotFound) => {
+        OpRequest::Query(request) if is(Error::FutureRevision) => request.revision > at(from).0,
+        OpRequest::Write(request) if is(Error::KeyNotFound) => {
             let first = at(from).0;
             let last = at(until).0;
-            (first..=last).any(|revision| model.get_at(&r.key, revision).is_none())
+            (first..=last).any(|revision| model.get_at(&request.key, revision).is_none())
         }
         _ => true,
     }

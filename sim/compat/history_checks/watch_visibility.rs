@@ -27,11 +27,13 @@ pub fn check(ops: &[Op], spans: &[WatchHistory]) -> CheckResult {
         }
     }
     delivered.sort_by_key(|(moment, _)| *moment);
+
     // Skip lease renewals: as in etcd, they are served from memory, without a current revision.
     let counts =
         |op: &&Op| op.revision().is_some() && !matches!(op.ask, OpRequest::KeepAlive { .. });
     let mut reads: Vec<&Op> = ops.iter().filter(counts).collect();
     reads.sort_by_key(|op| op.called);
+
     let mut anywhere: Option<DeliveredRevision<'_>> = None;
     let mut lives: BTreeMap<(usize, u64), DeliveredRevision<'_>> = BTreeMap::new();
     let mut delivered = delivered.into_iter().peekable();
@@ -45,12 +47,14 @@ pub fn check(ops: &[Op], spans: &[WatchHistory]) -> CheckResult {
                 *here = next;
             }
         }
-        let (invariant, most) = match op.ask.is_serializable() {
-            true => (
+
+        let (invariant, most) = if op.ask.is_serializable() {
+            (
                 "A member's reads reflect the events that it has sent to watchers.",
                 lives.get(&(op.node, op.incarnation)).copied(),
-            ),
-            false => ("A delivered watch event is visible to later reads.", anywhere),
+            )
+        } else {
+            ("A delivered watch event is visible to later reads.", anywhere)
         };
         if let Some(most) = most
             && op.revision() < Some(most.revision)
