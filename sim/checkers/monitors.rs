@@ -7,12 +7,10 @@
 /// Fails with `rule` unless the condition holds.
 macro_rules! demand {
     ($condition:expr, $rule:expr, $($detail:tt)*) => {
-        match $condition {
-            true => {}
-            false => {
-                let detail = format!($($detail)*);
-                return Err($crate::event_log::history::Failure::new($rule, detail));
-            }
+        let holds: bool = $condition;
+        if !holds {
+            let detail = format!($($detail)*);
+            return Err($crate::event_log::history::Failure::new($rule, detail));
         }
     };
 }

@@ -12,7 +12,8 @@ const BYTES_SLACK: usize = 64 << 10;
 /// requests are always queued, and many watches may share a stream. One event can also take 16
 /// parts.
 pub const RESPONSE_SLACK: usize = 64;
-/// The same for real clients: the server checks the count only once per this many requests.
+/// The slack in responses for real clients. The server checks the count only once per this many
+/// requests.
 pub const RESPONSE_SLACK_REAL: usize = 64;
 
 /// Checks the queues of a member. Call it after every turn. A member that has failed is not
@@ -21,10 +22,11 @@ pub fn check_limits<R: Reader>(node: &Node<R>, response_slack: usize) -> CheckRe
     if node.has_failed() {
         return Ok(());
     }
-    for holding in node.resource_usage() {
-        let more = if holding.is_bytes { BYTES_SLACK } else { response_slack };
-        if holding.count > holding.limit.saturating_add(more) {
-            let detail = format!("{:x}: {holding:?}", node.id());
+
+    for usage in node.resource_usage() {
+        let slack = if usage.is_bytes { BYTES_SLACK } else { response_slack };
+        if usage.count > usage.limit.saturating_add(slack) {
+            let detail = format!("{:x}: {usage:?}", node.id());
             return Err(Failure::new("Resource usage stays within its bounds.", detail));
         }
     }
@@ -41,10 +43,12 @@ pub fn check_abandoned_calls<R: Reader>(
     if held == 0 {
         return Ok(());
     }
+
     let calls = calls();
     if held <= calls {
         return Ok(());
     }
+
     let detail = format!("{:x}: {held} calls, of which {calls} are waited for", node.id());
     Err(Failure::new("Abandoned requests are released.", detail))
 }

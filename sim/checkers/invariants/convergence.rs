@@ -17,15 +17,18 @@ pub struct ClusterStatus {
 
 impl ClusterStatus {
     pub fn is_converged(&self) -> bool {
-        let first = self.members.first().and_then(|m| m.1);
-        self.members.iter().all(|(served, at)| *served && at.is_some() && *at == first)
+        let first = self.members.first().and_then(|member| member.1);
+        self.members
+            .iter()
+            .all(|(served, progress)| *served && progress.is_some() && *progress == first)
     }
 }
 
-pub fn check(standing: &ClusterStatus, bound_us: u64) -> CheckResult {
-    if standing.is_converged() || standing.waited_us <= bound_us {
+pub fn check(status: &ClusterStatus, bound_us: u64) -> CheckResult {
+    if status.is_converged() || status.waited_us <= bound_us {
         return Ok(());
     }
-    let detail = format!("after {} s: {:?}", standing.waited_us / 1_000_000, standing.members);
+
+    let detail = format!("after {} s: {:?}", status.waited_us / 1_000_000, status.members);
     Err(Failure::new("A healed cluster serves through every member and converges.", detail))
 }

@@ -24,6 +24,7 @@ struct DurableState {
     vote: u64,
     /// Index of the last entry in the snapshot.
     base: u64,
+    /// Term and index of the last entry.
     last: (u64, u64),
     /// Terms of the entries after the snapshot, by index.
     terms: BTreeMap<u64, u64>,
@@ -93,9 +94,11 @@ impl DurableStateCheck {
     ) -> CheckResult {
         let id = raft.id().0;
         let known = CommittedLog { terms: &self.committed, by_term: &self.by_term };
-        if self.members.entry(id).or_default().update(id, raft, &known)? && raft.is_leader() {
+        let has_log_changed = self.members.entry(id).or_default().update(id, raft, &known)?;
+        if has_log_changed && raft.is_leader() {
             check_single_pending_conf_change(id, raft)?;
         }
+
         let commit = raft.committed().0;
         if commit < applied || commit > raft.last_index().0 {
             let detail = format!("{id:x}: applied {applied}, {:?}", raft.status());
@@ -104,10 +107,12 @@ impl DurableStateCheck {
                 detail,
             ));
         }
+
         if is_elected {
             self.check_election(id, raft)?;
         }
         self.check_commit(id, raft)?;
+
         let led = raft.is_leader().then_some((raft.term().0, commit));
         self.members.entry(id).or_default().led = led;
         Ok(())
@@ -123,13 +128,12 @@ impl DurableStateCheck {
             let disk = self.members.get(&member.0)?;
             Some(disk.term > term || (disk.term == term && disk.vote == id))
         };
-        if !is_majority(&raft.membership().voters, |member| {
-            voted(member).unwrap_or(self.misses_some)
-        }) {
+        let may_have_voted = |member| voted(member).unwrap_or(self.misses_some);
+        if !is_majority(&raft.membership().voters, may_have_voted) {
             let votes: Vec<_> = self
                 .members
                 .iter()
-                .map(|(id, d)| format!("{id:x} for {:x} in term {}", d.vote, d.term))
+                .map(|(id, disk)| format!("{id:x} for {:x} in term {}", disk.vote, disk.term))
                 .collect();
             let detail = format!("{id:x} leads term {term}; durable votes: {votes:?}");
             return Err(Failure::new(
@@ -137,22 +141,26 @@ impl DurableStateCheck {
                 detail,
             ));
         }
+
         if !voted(NodeId(id)).unwrap_or(false) {
             let detail =
                 format!("{id:x} leads term {term}, on its disk: {}", self.members[&id].term);
             return Err(Failure::new("A leader's term and vote are durable.", detail));
         }
+
         // Only entries that were committed in earlier terms are required. A leader may be elected
         // late, when other members are in later terms, and need not have the entries committed
         // there.
-        let before = self.by_term.range(..term).map(|(_, index)| *index).max();
-        if let Some((last, wanted)) = before.and_then(|index| self.committed.get_key_value(&index))
+        let required_index = self.by_term.range(..term).map(|(_, index)| *index).max();
+        if let Some((last, wanted)) =
+            required_index.and_then(|index| self.committed.get_key_value(&index))
         {
-            let has = raft.term_at(Index(*last)).map(|term| term.0);
-            let is_there = raft.last_index().0 >= *last && has.is_none_or(|term| term == *wanted);
-            if !is_there {
+            let own_term = raft.term_at(Index(*last)).map(|term| term.0);
+            let has_entry =
+                raft.last_index().0 >= *last && own_term.is_none_or(|term| term == *wanted);
+            if !has_entry {
                 let detail = format!(
-                    "{id:x} leads term {term} and ends at {}; committed: entry {last} of term {wanted}, there: {has:?}",
+                    "{id:x} leads term {term} and ends at {}; committed: entry {last} of term {wanted}, there: {own_term:?}",
                     raft.last_index()
                 );
                 return Err(Failure::new("A leader has every committed entry.", detail));
@@ -165,23 +173,27 @@ impl DurableStateCheck {
         let commit = raft.committed().0;
         let Some(term) = raft.term_at(Index(commit)).map(|term| term.0) else { return Ok(()) };
         let newest = self.committed.last_key_value().map_or(0, |(index, _)| *index);
+
         if let Some(wanted) = self.committed.get(&commit)
             && *wanted != term
         {
             let detail = format!("{id:x}: entry {commit} of term {term}, committed with {wanted}");
             return Err(Failure::new("A committed entry never changes.", detail));
         }
-        if let Some((led, before)) = self.members[&id].led
+
+        if let Some((led_term, commit_before)) = self.members[&id].led
             && raft.is_leader()
-            && (led, true) == (raft.term().0, commit > before)
-            && term != led
+            && led_term == raft.term().0
+            && commit > commit_before
+            && term != led_term
         {
-            let detail = format!("{id:x} in term {led}: entry {commit} of term {term}");
+            let detail = format!("{id:x} in term {led_term}: entry {commit} of term {term}");
             return Err(Failure::new(
                 "A leader commits by counting replicas only in its own term.",
                 detail,
             ));
         }
+
         if commit <= newest {
             return Ok(());
         }
@@ -191,15 +203,19 @@ impl DurableStateCheck {
                 self.committed.insert(index, term.0);
             }
         }
+
         // The bootstrap entries have term 1 and are committed by definition.
-        let has = |member: NodeId| match self.members.get(&member.0) {
+        let has_entry = |member: NodeId| match self.members.get(&member.0) {
             Some(disk) => disk.has(commit, term) || self.unobserved.contains(&member.0),
             None => self.misses_some,
         };
         let mut configurations = self.members[&id].configurations.iter();
-        if term > 1 && !configurations.any(|voters| is_majority(voters, has)) {
-            let disks: Vec<_> =
-                self.members.iter().map(|(id, d)| (format!("{id:x}"), d.base, d.last)).collect();
+        if term > 1 && !configurations.any(|voters| is_majority(voters, has_entry)) {
+            let disks: Vec<_> = self
+                .members
+                .iter()
+                .map(|(id, disk)| (format!("{id:x}"), disk.base, disk.last))
+                .collect();
             let detail = format!(
                 "{id:x} commits entry {commit} of term {term}; durable (member, snapshot, last (term, index)): {disks:?}"
             );
@@ -214,7 +230,7 @@ impl DurableState {
         index <= self.base || self.terms.get(&index) == Some(&term)
     }
 
-    /// Reads the durable state, and compares it with the last one. True if the log changed.
+    /// Reads the durable state, and compares it with the last one. Returns whether the log changed.
     fn update(
         &mut self,
         id: u64,
@@ -228,26 +244,31 @@ impl DurableState {
         let last = storage.last_index().0;
         let last_term = storage.term(Index(last)).map_or(0, |term| term.0);
         let now = (term, vote, (last_term, last));
+
         // Index of the first entry on the disk that was about to be replaced by a queued one.
         let replaced_from = self.replaced_from().unwrap_or(u64::MAX);
         // A crash may write only the first of the entries that were to replace others. The log is
         // shorter then, and nothing was forgotten.
         let is_replaced = replaced_from <= last && self.in_flight.contains(&(last, last_term));
-        let is_back = term < self.term || (self.is_fresh && now.2 < self.last && !is_replaced);
-        if is_back || (term == self.term && vote != self.vote && self.vote != 0) {
+        let has_lost_entries = self.is_fresh && (last_term, last) < self.last && !is_replaced;
+        let has_changed_vote = term == self.term && vote != self.vote && self.vote != 0;
+        if term < self.term || has_lost_entries || has_changed_vote {
             let before = (self.term, self.vote, self.last);
-            let promise = match self.is_fresh {
-                true => "Term, vote and log survive a restart.",
-                false => "A member votes at most once per term.",
+            let invariant = if self.is_fresh {
+                "Term, vote and log survive a restart."
+            } else {
+                "A member votes at most once per term."
             };
             let detail =
                 format!("{id:x}: (term, vote, last (term, index)) {before:?}, then {now:?}");
-            return Err(Failure::new(promise, detail));
+            return Err(Failure::new(invariant, detail));
         }
+
         self.is_fresh = false;
         self.term = term;
         self.vote = vote;
         self.base = storage.first_index().0 - 1;
+
         let is_changed = (last_term, last) != self.last;
         if is_changed {
             self.last = (last_term, last);
@@ -261,6 +282,7 @@ impl DurableState {
                     None => None,
                 };
             }
+
             // Entries from `replaced_from` on may be lost: their replacements may have been queued
             // before other members committed the entry, and then this copy was not counted.
             let is_lost = |(index, term): &(&u64, &u64)| {
@@ -275,6 +297,7 @@ impl DurableState {
             }
         }
         self.track_in_flight(id, raft, committed)?;
+
         let voters = &raft.membership().voters;
         if self.configurations.back() != Some(voters) {
             self.configurations.push_back(voters.clone());
@@ -288,8 +311,8 @@ impl DurableState {
     /// Index of the first durable entry that a queued one will replace. Queued entries past the end
     /// of the durable log replace nothing.
     fn replaced_from(&self) -> Option<u64> {
-        let mut here = self.in_flight.range(..=(self.last.1, u64::MAX));
-        here.find(|(index, term)| self.conflicts(*index, *term)).map(|(index, _)| *index)
+        let mut overlapping = self.in_flight.range(..=(self.last.1, u64::MAX));
+        overlapping.find(|(index, term)| self.conflicts(*index, *term)).map(|(index, _)| *index)
     }
 
     fn conflicts(&self, index: u64, term: u64) -> bool {
@@ -315,7 +338,9 @@ impl DurableState {
             }
             return Ok(());
         }
-        let log = (first..=end).map(|index| (index, raft.term_at(Index(index)).map_or(0, |t| t.0)));
+
+        let log =
+            (first..=end).map(|index| (index, raft.term_at(Index(index)).map_or(0, |term| term.0)));
         // An entry that is known means that all entries before it are known, too.
         let mut new_from = end + 1;
         for entry in log.clone().rev() {
@@ -324,27 +349,33 @@ impl DurableState {
             }
             new_from = entry.0;
         }
-        let mut here = log.take_while(|(index, _)| *index <= self.last.1);
-        let parts = here.find(|(index, term)| self.conflicts(*index, *term));
-        if parts.is_none() && self.replaced_from().is_none() {
+
+        let mut overlapping = log.take_while(|(index, _)| *index <= self.last.1);
+        let conflict = overlapping.find(|(index, term)| self.conflicts(*index, *term));
+        if conflict.is_none() && self.replaced_from().is_none() {
             // Entries that have reached the disk need not be remembered.
             self.in_flight = self.in_flight.split_off(&(self.last.1 + 1, 0));
         }
-        let parted = parts.map(|(index, _)| index);
-        let before = self.diverged_at;
-        self.diverged_at = parted;
-        let Some(from) = parted else { return Ok(()) };
+
+        let diverged_at = conflict.map(|(index, _)| index);
+        let diverged_before = self.diverged_at;
+        self.diverged_at = diverged_at;
+        let Some(from) = diverged_at else { return Ok(()) };
+
         // A committed entry may still be replaced by a leader of an earlier term than the one that
         // committed it, on a member that has not heard of the later term.
-        let by = raft.term_at(Index(from)).map_or(0, |term| term.0);
+        let replacing_term = raft.term_at(Index(from)).map_or(0, |term| term.0);
         let is_late = |index| {
-            committed.commit_term(index).is_some_and(|since| by < since && self.term < since)
+            committed
+                .commit_term(index)
+                .is_some_and(|since| replacing_term < since && self.term < since)
         };
         let is_lost = |(index, term): &(&u64, &u64)| {
             committed.terms.get(*index) == Some(*term) && !is_late(**index)
         };
-        let upto = before.unwrap_or(u64::MAX);
-        // Otherwise the log is unchanged, and only the disk has advanced.
+
+        let upto = diverged_before.unwrap_or(u64::MAX);
+        // A conflict that is not new was checked in an earlier turn. Only the disk has advanced.
         let is_new = new_from <= from && from < upto;
         if is_new && let Some((index, term)) = self.terms.range(from..upto).find(is_lost) {
             let detail = format!(
@@ -362,8 +393,10 @@ fn check_single_pending_conf_change(id: u64, raft: &RawNode) -> CheckResult {
     let storage = raft.storage();
     let from = raft.committed().0.max(storage.first_index().0 - 1) + 1;
     let end = storage.last_index().next();
-    let Ok(open) = storage.entries(Index(from), end, u64::MAX) else { return Ok(()) };
-    let changes: Vec<_> = open.iter().filter(|entry| entry.kind != EntryKind::Normal).collect();
+    let Ok(uncommitted) = storage.entries(Index(from), end, u64::MAX) else { return Ok(()) };
+
+    let changes: Vec<_> =
+        uncommitted.iter().filter(|entry| entry.kind != EntryKind::Normal).collect();
     if raft.term().0 > 1 && changes.len() > 1 {
         let detail = format!("{id:x} leads term {}: {changes:?}", raft.term());
         return Err(Failure::new("At most one membership change is pending.", detail));

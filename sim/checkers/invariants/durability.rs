@@ -12,15 +12,14 @@ use crate::workload::{bank, key_requests, lock};
 
 pub fn check(ops: &[Op], model: &Model) -> CheckResult {
     let is_unique = |kv: &&KeyValue| kv.version > 0 && is_unique(kv);
-    let written: BTreeSet<&Bytes> =
-        model.events.values().flatten().filter(is_unique).map(|kv| &kv.value).collect();
-    let mut written_once = BTreeSet::new();
+    let mut written = BTreeSet::new();
     for kv in model.events.values().flatten().filter(is_unique) {
-        if !written_once.insert(&kv.value) {
+        if !written.insert(&kv.value) {
             let detail = format!("{kv:?}");
             return Err(Failure::new("A write is applied at most once.", detail));
         }
     }
+
     for op in ops {
         match &op.outcome {
             Outcome::Ok { revision, answer: response } => {
@@ -42,33 +41,36 @@ pub fn check(ops: &[Op], model: &Model) -> CheckResult {
 /// Whether the value of this key is written only once. Balances and the empty values of locks are
 /// repeated; all other values name their writer and the time.
 fn is_unique(kv: &KeyValue) -> bool {
-    let returning = [
+    let repeating = [
         bank::PREFIX,
         lock::PREFIX,
         lock::CLIENT_LOCK_PREFIX.as_bytes(),
         key_requests::IGNORE_VALUE_PREFIX,
     ];
-    !kv.value.is_empty() && !returning.iter().any(|prefix| kv.key.starts_with(prefix))
+    !kv.value.is_empty() && !repeating.iter().any(|prefix| kv.key.starts_with(prefix))
 }
 
 fn check_acknowledged(op: &Op, revision: i64, response: &OpResponse, model: &Model) -> CheckResult {
     let has = |key: &Bytes, value: Option<&Bytes>| {
         model.events.get(&revision).is_some_and(|events| {
             events.iter().any(|kv| {
-                kv.key == *key && value.map_or(kv.version == 0, |v| kv.version > 0 && kv.value == v)
+                kv.key == *key
+                    && value.map_or(kv.version == 0, |value| kv.version > 0 && kv.value == value)
             })
         })
     };
-    let is_there = match (&op.ask, response) {
+
+    let is_recorded = match (&op.ask, response) {
         (OpRequest::Put { key, value, .. }, _) => has(key, Some(value)),
         (OpRequest::Swap { key, value, .. }, OpResponse::Swapped(true)) => has(key, Some(value)),
         (OpRequest::Delete { key }, OpResponse::Deleted(1)) => has(key, None),
         _ => true,
     };
-    if is_there {
+    if is_recorded {
         return Ok(());
     }
-    let there = model.events.get(&revision);
-    let detail = format!("{op:?}\nin the final history at revision {revision}: {there:?}");
+
+    let events = model.events.get(&revision);
+    let detail = format!("{op:?}\nin the final history at revision {revision}: {events:?}");
     Err(Failure::new("An acknowledged write is in the final history.", detail).with_ops(&[op]))
 }

@@ -25,12 +25,13 @@ pub struct HashCheck {
 
 impl HashCheck {
     pub fn check_hash(&mut self, node: usize, hashed: HashPoint, hash: u32) -> CheckResult {
-        let (first, by) = *self.hashes.entry(hashed).or_insert((hash, node));
-        self.compared += u64::from(by != node);
+        let (first, first_node) = *self.hashes.entry(hashed).or_insert((hash, node));
+        self.compared += u64::from(first_node != node);
+
         if first != hash {
             let detail = format!(
                 "(revision, compacted, from compaction) {hashed:?}: {first:08x} on n{}, {hash:08x} on n{}",
-                by + 1,
+                first_node + 1,
                 node + 1
             );
             return Err(Failure::new("Members with equal revisions have equal hashes.", detail));
@@ -44,12 +45,14 @@ impl HashCheck {
         node: usize,
         (index, tables): (u64, TableChecksums),
     ) -> CheckResult {
-        let (first, by) = self.tables.entry(index).or_insert_with(|| (tables.clone(), node));
-        let Some((one, _)) = first.iter().zip(&tables).find(|(a, b)| a != b) else {
+        let (first, first_node) =
+            self.tables.entry(index).or_insert_with(|| (tables.clone(), node));
+        let Some(((table, _), _)) = first.iter().zip(&tables).find(|(a, b)| a != b) else {
             return Ok(());
         };
+
         let detail =
-            format!("applied {index}: {} differs on n{} and n{}", one.0, *by + 1, node + 1);
+            format!("applied {index}: {table} differs on n{} and n{}", *first_node + 1, node + 1);
         Err(Failure::new("Members with equal applied indexes have equal state.", detail))
     }
 
@@ -59,16 +62,17 @@ impl HashCheck {
         kvs: &[KeyValue],
         model: &Model,
     ) -> CheckResult {
-        let wanted = model.at(revision);
-        if wanted == kvs {
+        let expected = model.at(revision);
+        if expected == kvs {
             return Ok(());
         }
-        let differs = wanted.iter().zip(kvs).find(|(a, b)| a != b);
+
+        let difference = expected.iter().zip(kvs).find(|(a, b)| a != b);
         let detail = format!(
-            "n{} at revision {revision}: {} keys, expected {}; first difference {differs:?}",
+            "n{} at revision {revision}: {} keys, expected {}; first difference {difference:?}",
             node + 1,
             kvs.len(),
-            wanted.len()
+            expected.len()
         );
         Err(Failure::new("A member's keys at a revision match the committed log.", detail))
     }

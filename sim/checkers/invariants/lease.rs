@@ -52,6 +52,7 @@ pub fn check(ops: &[Op], model: &Model, times: &ApplyTimes, drift_ppm: Option<u6
             expiring.remove(&id);
         }
     }
+
     for op in ops {
         let (OpRequest::Grant { id, .. } | OpRequest::KeepAlive { id }) = op.ask else { continue };
         let Outcome::Ok { answer: OpResponse::Ttl(ttl), .. } = op.outcome else { continue };
@@ -60,22 +61,26 @@ pub fn check(ops: &[Op], model: &Model, times: &ApplyTimes, drift_ppm: Option<u6
         if life.is_some_and(|life| life.is_again) {
             continue;
         }
+
+        // The response must agree with whether the lease existed during the call.
         let granted = life.and_then(|life| times.time_of(life.granted));
         let ended = life.and_then(|life| life.ended).and_then(|index| times.time_of(index));
-        let describe = |what: String| format!("{op:?}\n{what}");
+        let describe = |lifetime: String| format!("{op:?}\n{lifetime}");
         if ttl > 0 {
-            let was_there = granted.is_some_and(|at| at <= returned.0)
+            let was_alive = granted.is_some_and(|at| at <= returned.0)
                 && ended.is_none_or(|at| at >= op.called.0);
-            if !was_there {
-                let what = format!("granted at {granted:?} us, ended at {ended:?} us");
-                return Err(Failure::new("Only a live lease can be renewed.", describe(what)));
+            if !was_alive {
+                let lifetime = format!("granted at {granted:?} us, ended at {ended:?} us");
+                return Err(Failure::new("Only a live lease can be renewed.", describe(lifetime)));
             }
         } else if granted.is_some_and(|at| at < op.called.0)
             && ended.is_none_or(|at| at > returned.0)
         {
-            let what = format!("granted at {granted:?} us, ended at {ended:?} us");
-            return Err(Failure::new("Renewing a live lease succeeds.", describe(what)));
+            let lifetime = format!("granted at {granted:?} us, ended at {ended:?} us");
+            return Err(Failure::new("Renewing a live lease succeeds.", describe(lifetime)));
         }
+
+        // A lease that no client revokes must last for the TTL in the response.
         let Some(drift_ppm) = drift_ppm.filter(|_| ttl > 0 && expiring.contains(&id)) else {
             continue;
         };
@@ -83,8 +88,8 @@ pub fn check(ops: &[Op], model: &Model, times: &ApplyTimes, drift_ppm: Option<u6
         if let Some(ended) = ended
             && ended + RESOLUTION_US < op.called.0 + min_lifetime_us
         {
-            let what = format!("it ended at {ended} us");
-            return Err(Failure::new("A lease never expires early.", describe(what)));
+            let lifetime = format!("it ended at {ended} us");
+            return Err(Failure::new("A lease never expires early.", describe(lifetime)));
         }
     }
     Ok(())
@@ -96,6 +101,7 @@ pub fn check_all_expired(lives: &BTreeMap<i64, LeaseLifetime>, waited_us: u64) -
     if left.is_empty() {
         return Ok(());
     }
+
     let detail = format!("after {} s: {left:?}", waited_us / 1_000_000);
     Err(Failure::new("A lease that is not renewed expires.", detail))
 }

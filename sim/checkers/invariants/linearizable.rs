@@ -22,7 +22,7 @@ enum RegisterOp<'a> {
 }
 
 struct Call<'a> {
-    act: RegisterOp<'a>,
+    action: RegisterOp<'a>,
     op: &'a Op,
     called: Timestamp,
     /// Time of the response. `None`: the outcome is unknown.
@@ -36,13 +36,14 @@ impl<'a> Call<'a> {
             Outcome::Unknown => None,
             Outcome::Refused(_) => return None,
         };
-        let (key, act) = match (&op.ask, response) {
+
+        let (key, action) = match (&op.ask, response) {
             (OpRequest::Put { key, value, .. }, _) => (key, RegisterOp::Write(value)),
             (OpRequest::Get { key, serializable: false }, Some(OpResponse::Found(kvs))) => {
                 (key, RegisterOp::Read(kvs.first().map(|kv| &kv.value)))
             }
-            (OpRequest::Delete { key }, Some(OpResponse::Deleted(n))) => {
-                (key, RegisterOp::Delete(Some(*n > 0)))
+            (OpRequest::Delete { key }, Some(OpResponse::Deleted(count))) => {
+                (key, RegisterOp::Delete(Some(*count > 0)))
             }
             (OpRequest::Delete { key }, None) => (key, RegisterOp::Delete(None)),
             (OpRequest::Swap { key, expect, value }, Some(OpResponse::Swapped(done))) => {
@@ -53,22 +54,27 @@ impl<'a> Call<'a> {
             }
             _ => return None,
         };
+
+        // Only keys with this prefix are used as registers.
         if key[0] != b'k' {
             return None;
         }
+
         let returned = response.and(op.returned);
-        Some((key, Call { act, op, called: op.called, returned }))
+        Some((key, Call { action, op, called: op.called, returned }))
     }
 
     /// The key's state after this call. `None`: the response is inconsistent with the state before.
     fn apply(&self, state: Option<&'a Bytes>) -> Option<Option<&'a Bytes>> {
-        match &self.act {
+        match &self.action {
             RegisterOp::Write(value) => Some(Some(value)),
             RegisterOp::Read(value) => (*value == state).then_some(state),
-            RegisterOp::Delete(found) => found.is_none_or(|f| f == state.is_some()).then_some(None),
+            RegisterOp::Delete(found) => {
+                found.is_none_or(|found| found == state.is_some()).then_some(None)
+            }
             RegisterOp::Swap(expect, value, done) => {
                 let holds = *expect == state;
-                let fits = done.is_none_or(|d| d == holds);
+                let fits = done.is_none_or(|done| done == holds);
                 fits.then_some(if holds { Some(*value) } else { state })
             }
         }
@@ -87,20 +93,21 @@ pub fn check(ops: &[Op]) -> Result<SearchStats, Failure> {
     for (key, call) in ops.iter().filter_map(Call::new) {
         keys.entry(key).or_default().push(call);
     }
-    let mut effort = SearchStats::default();
+
+    let mut stats = SearchStats::default();
     for (key, mut calls) in keys {
         calls.sort_by_key(|call| call.called);
-        effort.keys += 1;
+        stats.keys += 1;
         match Search::new(&calls).run() {
             Some(Ok(())) => {}
             Some(Err(failure)) => {
                 let detail = format!("key {key:?}: {}", failure.detail);
                 return Err(Failure { detail, ..failure });
             }
-            None => effort.given_up += 1,
+            None => stats.given_up += 1,
         }
     }
-    Ok(effort)
+    Ok(stats)
 }
 
 struct Search<'a, 'b> {
@@ -108,11 +115,15 @@ struct Search<'a, 'b> {
     is_done: Vec<bool>,
     /// Index of the first call that is not done. All before it are.
     first: usize,
+    /// Number of calls that have a response and are not linearized yet.
     open: usize,
     state: Option<&'a Bytes>,
+    /// Hash of the set of calls that are done.
     digest: u128,
     visited: HashSet<(u128, u64)>,
+    /// The lowest value that `open` has had.
     best: usize,
+    /// The call that had to come next at that point, for the failure's message.
     stuck_at: Option<usize>,
 }
 
@@ -148,6 +159,8 @@ impl<'a, 'b> Search<'a, 'b> {
             if steps > STEPS_MAX {
                 return None;
             }
+
+            // Undo the last attempt, and backtrack if the frame has no other candidate.
             let Some(frame) = frames.last_mut() else { return Some(Err(self.failure())) };
             if let Some((made, before)) = frame.made.take() {
                 self.undo(made, before);
@@ -157,10 +170,12 @@ impl<'a, 'b> Search<'a, 'b> {
                 continue;
             };
             frame.next += 1;
+
             let Some(after) = self.calls[candidate].apply(self.state) else { continue };
             if self.calls[candidate].returned.is_none() && after == self.state {
                 continue;
             }
+
             frame.made = Some((candidate, self.state));
             self.linearize(candidate, after);
             if self.visited.insert((self.digest, state_digest(self.state))) {
@@ -200,6 +215,7 @@ impl<'a, 'b> Search<'a, 'b> {
             if self.is_done[at] {
                 continue;
             }
+
             candidates.push(at);
             if let Some(returned) = call.returned
                 && first_return.is_none_or(|(moment, _)| returned < moment)
@@ -207,12 +223,18 @@ impl<'a, 'b> Search<'a, 'b> {
                 first_return = Some((returned, at));
             }
         }
+
         if self.open < self.best {
             self.best = self.open;
             self.stuck_at = first_return.map(|(_, at)| at);
         }
-        candidates.retain(|at| first_return.is_none_or(|(m, _)| self.calls[*at].called <= m));
-        candidates.sort_by_key(|at| self.calls[*at].returned.map_or((1, (0, 0)), |r| (0, r)));
+
+        // Try the calls in the order of their responses, and those without a response last.
+        candidates
+            .retain(|at| first_return.is_none_or(|(moment, _)| self.calls[*at].called <= moment));
+        candidates.sort_by_key(|at| {
+            self.calls[*at].returned.map_or((1, (0, 0)), |returned| (0, returned))
+        });
         SearchFrame { candidates, next: 0, made: None }
     }
 
@@ -220,6 +242,7 @@ impl<'a, 'b> Search<'a, 'b> {
         let Some(at) = self.stuck_at else {
             return Failure::new("Each key is a linearizable register.", "nowhere to begin");
         };
+
         let mut lines = vec![format!("no order explains {:?}; around it:", self.calls[at].op)];
         let from = at.saturating_sub(6);
         lines.extend(self.calls[from..(at + 4).min(self.calls.len())].iter().map(|call| {
@@ -239,6 +262,6 @@ fn call_digest(call: usize) -> u128 {
 }
 
 fn state_digest(state: Option<&Bytes>) -> u64 {
-    // The tag depends on the value alone, because equal values are equal states.
-    state.map_or(0, |value| value.iter().fold(7, |h, byte| mix(h ^ u64::from(*byte))))
+    // The digest depends on the value alone, because equal values are equal states.
+    state.map_or(0, |value| value.iter().fold(7, |hash, byte| mix(hash ^ u64::from(*byte))))
 }

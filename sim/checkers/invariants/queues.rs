@@ -24,9 +24,10 @@ pub(crate) fn check_first(model: &Model, name: &[u8], revision: i64, key: &Bytes
 }
 
 pub(crate) fn check_absent(model: &Model, revision: i64, key: &Bytes) -> CheckResult {
-    model
-        .get_at(key, revision)
-        .map_or(Ok(()), |kv| violation(format!("{kv:?} remains at revision {revision}")))
+    match model.get_at(key, revision) {
+        Some(kv) => violation(format!("{kv:?} remains at revision {revision}")),
+        None => Ok(()),
+    }
 }
 
 /// Checks a campaign that has just been won. Its key may have expired since.
@@ -58,12 +59,11 @@ pub(crate) fn check_leader(
     reported: Option<&KeyValue>,
 ) -> CheckResult {
     let first = first(model, name, revision);
-    let essence = |kv: &KeyValue| (kv.key.clone(), kv.value.clone(), kv.mod_revision);
-    match first.as_ref().map(essence) == reported.map(essence) {
-        true => Ok(()),
-        false => {
-            violation(format!("{reported:?} at revision {revision}, but the first is {first:?}"))
-        }
+    let compared_fields = |kv: &KeyValue| (kv.key.clone(), kv.value.clone(), kv.mod_revision);
+    if first.as_ref().map(compared_fields) == reported.map(compared_fields) {
+        Ok(())
+    } else {
+        violation(format!("{reported:?} at revision {revision}, but the first is {first:?}"))
     }
 }
 
@@ -77,8 +77,9 @@ pub(crate) fn check_observed(
     let order = |kv: &KeyValue| (kv.create_revision, kv.mod_revision);
     let has_led = (kv.mod_revision..=model.revision)
         .any(|revision| first(model, name, revision).as_ref() == Some(kv));
-    match has_led && last.is_none_or(|last| order(last) < order(kv)) {
-        true => Ok(()),
-        false => violation(format!("observed {kv:?} after {last:?}")),
+    if has_led && last.is_none_or(|last| order(last) < order(kv)) {
+        Ok(())
+    } else {
+        violation(format!("observed {kv:?} after {last:?}"))
     }
 }

@@ -18,18 +18,27 @@ use crate::workload::rpc::Request;
 
 /// Entries after which a member's whole state is compared again.
 const COMPARE_INTERVAL: u64 = 256;
-/// The same while users, members or alarms change, since the next change may hide a mistake.
+/// The shorter interval while users, members or alarms change. The next change may hide a mistake.
 const TABLE_COMPARE_INTERVAL: u64 = 8;
+
+/// The counters of a member that never decrease while it runs.
+#[derive(Clone, Copy, Default)]
+struct Progress {
+    term: u64,
+    commit: u64,
+    applied: u64,
+}
 
 #[derive(Default)]
 pub struct RaftCheck {
     response_slack: usize,
     has_real_members: bool,
+    /// The leader of each term.
     leaders: BTreeMap<u64, u64>,
     /// Entries that at least one member has applied.
     log: BTreeMap<u64, Entry>,
-    /// Per member: term, commit index and applied index since its last start.
-    last: BTreeMap<u64, (u64, u64, u64)>,
+    /// Per member: its progress after its last turn. A restart removes it.
+    last: BTreeMap<u64, Progress>,
     /// Per member: entries of its log that it has not applied. They are kept here because a member
     /// may drop an entry in the turn that applies it.
     unapplied: BTreeMap<u64, BTreeMap<u64, Entry>>,
@@ -39,6 +48,7 @@ pub struct RaftCheck {
     pub model: Model,
     /// Index of the first applied entry that was not found on any member. The model ends before it.
     pub lost_at: Option<u64>,
+    /// By applied index: the revision, with the first member that reported it.
     revisions: BTreeMap<u64, (i64, u64)>,
     /// Host by member.
     hosts: BTreeMap<u64, usize>,
@@ -95,6 +105,7 @@ impl RaftCheck {
         if node.is_leader() {
             self.leaders.entry(node.raft().term().0).or_insert(node.id());
         }
+
         self.advance_model();
         let expected = self.model.at_index.get(&node.applied());
         let revision = node.store().current();
@@ -112,7 +123,7 @@ impl RaftCheck {
     /// Notes a restart of all members of a host.
     pub fn on_host_restart(&mut self, host: usize) {
         self.last.retain(|id, _| self.hosts.get(id) != Some(&host));
-        for (id, _) in self.hosts.iter().filter(|(_, lives)| **lives == host) {
+        for (id, _) in self.hosts.iter().filter(|(_, member_host)| **member_host == host) {
             self.disks.on_restart(*id);
         }
     }
@@ -145,6 +156,7 @@ impl RaftCheck {
         let id = node.id();
         let raft = node.raft();
         let term = raft.term().0;
+
         let is_elected = raft.is_leader() && !self.leaders.contains_key(&term);
         if raft.is_leader() {
             let first = *self.leaders.entry(term).or_insert(id);
@@ -153,49 +165,60 @@ impl RaftCheck {
                 return Err(Failure::new("A term has at most one leader.", detail));
             }
         }
-        let now = (term, raft.committed().0, node.applied());
+
+        let now = Progress { term, commit: raft.committed().0, applied: node.applied() };
         let before = self.last.insert(id, now);
         let is_start = before.is_none();
         let before = before.unwrap_or_default();
-        if now.0 < before.0 || now.1 < before.1 || now.2 < before.2 {
+        if now.term < before.term || now.commit < before.commit || now.applied < before.applied {
+            let before = (before.term, before.commit, before.applied);
+            let now = (now.term, now.commit, now.applied);
             let detail = format!("{id:x}: (term, commit, applied) {before:?} then {now:?}");
             return Err(Failure::new(
                 "Term, commit index and applied index never decrease.",
                 detail,
             ));
         }
+
         let durable = self.durable.entry(id).or_default();
-        if now.1 < *durable {
-            let detail = format!("{id:x}: had made commit {durable} durable, and is at {}", now.1);
+        if now.commit < *durable {
+            let detail =
+                format!("{id:x}: had made commit {durable} durable, and is at {}", now.commit);
             return Err(Failure::new("The commit index survives a restart.", detail));
         }
         *durable = node.durable_commit().max(*durable);
+
         self.disks.observe(node, is_elected)?;
         bounds::check_limits(node, self.response_slack)?;
-        for index in before.2 + 1..=now.2 {
+
+        for index in before.applied + 1..=now.applied {
             self.compare_entry(node, index)?;
         }
         self.record_unapplied_entries(node);
-        if now.2 > before.2 {
+        let has_applied = now.applied > before.applied;
+        if has_applied {
             self.advance_model();
             // A failed member may have applied half an entry, but no client sees that.
             if !node.has_failed() {
                 self.compare_revision(node)?;
             }
         }
-        // It may also have applied these entries, and dropped them in the same turn.
-        let has_installed = now.2 > before.2 && raft.storage().first_index().0 > before.2 + 1;
+
+        // This is also true if the member has applied entries and dropped them in the same turn.
+        let has_installed = has_applied && raft.storage().first_index().0 > before.applied + 1;
         self.responses.deployment.observe(node, self.model.applied);
         if is_start || has_installed {
             self.responses.deployment.observe_new_state(node);
         }
-        let has_table_changed =
-            self.model.state_change_at(now.2) > before.2 - before.2 % TABLE_COMPARE_INTERVAL;
+
+        // Comparing the whole state is slow, so most turns skip it.
+        let interval_start = before.applied - before.applied % TABLE_COMPARE_INTERVAL;
+        let has_table_changed = self.model.state_change_at(now.applied) > interval_start;
         let interval = if has_table_changed { TABLE_COMPARE_INTERVAL } else { COMPARE_INTERVAL };
         let is_due = self.due.remove(&id)
             || is_start
             || has_installed
-            || now.2 / interval > before.2 / interval;
+            || now.applied / interval > before.applied / interval;
         if is_due && !self.has_real_members && self.lost_at.is_none() && !node.has_failed() {
             let matched_at = self.matched_at.insert(id, node.applied()).unwrap_or(0);
             let step = match (is_start, has_installed) {
@@ -242,15 +265,16 @@ impl RaftCheck {
         let storage = node.raft().storage();
         let stored = storage.entries(Index(index), Index(index + 1), u64::MAX).ok();
         let stored = stored.and_then(|found| found.into_iter().next());
-        let came = || {
+        let remembered = || {
             // Remembered entries count only if the snapshot that replaced them ends with the entry
             // that was remembered there. Otherwise it is a snapshot of another history.
             let base = Index(storage.first_index().0 - 1);
-            let coming = self.unapplied.get(&node.id())?;
-            let is_kept = storage.term(base).ok()? == coming.get(&base.0)?.term;
-            coming.get(&index).filter(|_| is_kept).cloned()
+            let unapplied = self.unapplied.get(&node.id())?;
+            let is_kept = storage.term(base).ok()? == unapplied.get(&base.0)?.term;
+            unapplied.get(&index).filter(|_| is_kept).cloned()
         };
-        let Some(entry) = stored.or_else(came) else { return Ok(()) };
+        let Some(entry) = stored.or_else(remembered) else { return Ok(()) };
+
         match self.log.get(&index) {
             None => {
                 self.log.insert(index, entry);
@@ -279,27 +303,29 @@ impl RaftCheck {
 
     fn record_unapplied_entries<R: Reader>(&mut self, node: &Node<R>) {
         let raft = node.raft();
-        let coming = self.unapplied.entry(node.id()).or_default();
+        let unapplied = self.unapplied.entry(node.id()).or_default();
         // Entries past the log's end were replaced, and stay so if the log grows again.
-        coming.split_off(&(raft.last_index().0 + 1));
+        unapplied.split_off(&(raft.last_index().0 + 1));
+
         for index in (node.applied() + 1..=raft.last_index().0).rev() {
             let Some(entry) = raft.entry(Index(index)) else {
                 // A snapshot will replace the state, and remembered entries may be of another
                 // history.
                 let term = raft.term_at(Index(index));
-                if term.is_none() || coming.get(&index).map(|entry| entry.term) != term {
-                    *coming = coming.split_off(&(index + 1));
+                if term.is_none() || unapplied.get(&index).map(|entry| entry.term) != term {
+                    *unapplied = unapplied.split_off(&(index + 1));
                 }
                 break;
             };
             // An entry that is known means that all entries before it are known, too.
-            if coming.get(&index).is_some_and(|known| known.term == entry.term) {
+            if unapplied.get(&index).is_some_and(|known| known.term == entry.term) {
                 break;
             }
-            coming.insert(index, entry.clone());
+            unapplied.insert(index, entry.clone());
         }
-        while coming.first_key_value().is_some_and(|(index, _)| *index <= node.applied()) {
-            coming.pop_first();
+
+        while unapplied.first_key_value().is_some_and(|(index, _)| *index <= node.applied()) {
+            unapplied.pop_first();
         }
     }
 
@@ -307,6 +333,7 @@ impl RaftCheck {
         while let Some(entry) = self.log.get(&(self.model.applied + 1)) {
             self.model.apply_entry(self.model.applied + 1, entry);
         }
+
         let newest = self.log.keys().next_back().copied().unwrap_or(0);
         if newest > self.model.applied && self.lost_at.is_none() {
             self.lost_at = Some(self.model.applied + 1);
@@ -317,11 +344,13 @@ impl RaftCheck {
         let index = node.applied();
         let revision = node.store().current();
         let id = node.id();
-        let (first, by) = *self.revisions.entry(index).or_insert((revision, id));
+
+        let (first, first_id) = *self.revisions.entry(index).or_insert((revision, id));
         if first != revision {
-            let detail = format!("index {index}: {first} on {by:x}, {revision} on {id:x}");
+            let detail = format!("index {index}: {first} on {first_id:x}, {revision} on {id:x}");
             return Err(Failure::new("The same log gives the same revision.", detail));
         }
+
         if self.lost_at.is_none()
             && let Some((wanted, _)) = self.model.at_index.get(&index)
             && *wanted != revision
@@ -333,14 +362,14 @@ impl RaftCheck {
             );
             return Err(Failure::new("A member's revision matches the committed log.", detail));
         }
+
         let version = self.model.version_at.range(..=index).next_back();
         if self.lost_at.is_none()
             && self.model.applied >= index
             && version.map(|(_, version)| version.as_str()) != node.cluster_version()
         {
-            let is = node.cluster_version();
-            let detail = version;
-            let detail = format!("index {index}: {is:?} on {id:x}, {detail:?} in the model");
+            let actual = node.cluster_version();
+            let detail = format!("index {index}: {actual:?} on {id:x}, {version:?} in the model");
             return Err(Failure::new("The same log gives the same cluster version.", detail));
         }
         Ok(())

@@ -28,6 +28,7 @@ fn check_real_time_order(ops: &[Op]) -> CheckResult {
         .filter_map(|op| Some((op, op.returned?, op.revision()?)))
         .collect();
     returned.sort_by_key(|(_, at, _)| *at);
+
     let mut called: Vec<(&Op, i64)> = ops
         .iter()
         .filter(counts)
@@ -35,6 +36,7 @@ fn check_real_time_order(ops: &[Op]) -> CheckResult {
         .filter_map(|op| Some((op, op.revision()?)))
         .collect();
     called.sort_by_key(|(op, _)| op.called);
+
     let mut highest: Option<(&Op, i64)> = None;
     let mut next = returned.into_iter().peekable();
     for (op, revision) in called {
@@ -43,6 +45,7 @@ fn check_real_time_order(ops: &[Op]) -> CheckResult {
                 highest = Some((before, seen));
             }
         }
+
         let Some((before, most)) = highest else { continue };
         let changes =
             matches!(&op.outcome, Outcome::Ok { answer: response, .. } if response.wrote(&op.ask));
@@ -61,14 +64,16 @@ fn check_monotonic_reads(ops: &[Op]) -> CheckResult {
     for op in ops.iter().filter(|op| op.ask.is_serializable() && op.revision().is_some()) {
         lives.entry((op.node, op.incarnation)).or_default().push(op);
     }
+
     for mut reads in lives.into_values() {
         let mut returned = reads.clone();
         returned.sort_by_key(|op| op.returned);
         reads.sort_by_key(|op| op.called);
+
         let mut returned = returned.into_iter().peekable();
         let mut highest: Option<&Op> = None;
         for op in reads {
-            while let Some(before) = returned.next_if(|b| b.returned < Some(op.called)) {
+            while let Some(before) = returned.next_if(|read| read.returned < Some(op.called)) {
                 if highest.is_none_or(|most| before.revision() > most.revision()) {
                     highest = Some(before);
                 }
@@ -93,12 +98,16 @@ fn check_compaction(ops: &[Op]) -> CheckResult {
             compacted.push((op, *revision));
         }
     }
+
     for op in ops.iter().filter(|op| !op.ask.is_serializable()) {
         let requested = match (&op.ask, &op.outcome) {
             (OpRequest::Range { revision, .. }, Outcome::Ok { .. }) if *revision > 0 => *revision,
-            (OpRequest::Query(r), Outcome::Ok { .. }) if r.revision > 0 => r.revision,
+            (OpRequest::Query(request), Outcome::Ok { .. }) if request.revision > 0 => {
+                request.revision
+            }
             _ => continue,
         };
+
         let is_before = |(first, at): &&(&Op, i64)| {
             *at > requested && first.returned.is_some_and(|returned| returned < op.called)
         };
@@ -115,6 +124,7 @@ fn check_response(op: &Op, model: &Model) -> CheckResult {
     let revision = *revision;
     let base = revision - i64::from(actual.wrote(&op.ask));
     let mut view = ModelView::at(model, base);
+
     let expected = match &op.ask {
         OpRequest::Get { key, .. } => {
             Ok(OpResponse::Found(model.get_at(key, base).into_iter().collect::<Vec<_>>()))
@@ -128,19 +138,20 @@ fn check_response(op: &Op, model: &Model) -> CheckResult {
         OpRequest::Swap { key, expect, .. } => {
             Ok(OpResponse::Swapped(model.get_at(key, base).map(|kv| kv.value) == *expect))
         }
-        OpRequest::Query(r) => Ok(OpResponse::Listed(view.range(r))),
-        OpRequest::DeleteRange(r) => Ok(OpResponse::Gone(view.delete(r))),
-        OpRequest::Write(r) => view.put(r).map(OpResponse::Written),
-        OpRequest::Txn(r) => view.txn(r).map(OpResponse::Txn),
+        OpRequest::Query(request) => Ok(OpResponse::Listed(view.range(request))),
+        OpRequest::DeleteRange(request) => Ok(OpResponse::Gone(view.delete(request))),
+        OpRequest::Write(request) => view.put(request).map(OpResponse::Written),
+        OpRequest::Txn(request) => view.txn(request).map(OpResponse::Txn),
         _ => return Ok(()),
     };
+
     let logged = model.events.get(&revision);
-    let problem = match expected.as_ref() == Ok(actual) {
-        true if view.changes.is_empty() || logged == Some(&view.changes) => return Ok(()),
-        true => {
-            format!("the changes in the log: {}", first_difference(&logged, &Some(view.changes)))
-        }
-        false => first_difference(&Ok::<_, ()>(actual), &expected),
+    let problem = if expected.as_ref() != Ok(actual) {
+        first_difference(&Ok::<_, ()>(actual), &expected)
+    } else if view.changes.is_empty() || logged == Some(&view.changes) {
+        return Ok(());
+    } else {
+        format!("the changes in the log: {}", first_difference(&logged, &Some(view.changes)))
     };
     let detail = format!("{:?}\non n{} at revision {revision}, {problem}", op.ask, op.node + 1);
     Err(Failure::new("A response matches the state at its revision.", detail).with_ops(&[op]))

@@ -1,6 +1,6 @@
-//! A member's whole state, with all that it derives from it, is that of the model at its index.
+//! A member's whole state, including derived data, equals the model's state at its applied index.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use norn_node::{Member, Node, Reader};
@@ -62,11 +62,13 @@ fn describe_suspects(failure: &Failure, model: &Model, matched_at: u64, applied:
 /// Checks a member, unless it has applied more than the model.
 pub fn check<R: Reader>(host: usize, node: &Node<R>, model: &Model) -> CheckResult {
     check_log_bytes(host, node)?;
+
     let (known, kept) = node.revision_counts();
     if known != kept && !node.store().is_compacting() {
         let detail = format!("n{}: {known} revisions in the index, {kept} on the disk", host + 1);
         return Err(Failure::new("The disk holds exactly the revisions in the index.", detail));
     }
+
     compare(host, node, model, node.applied(), |_| true)
 }
 
@@ -78,8 +80,10 @@ pub(crate) fn check_data<R: Reader>(
     model: &Model,
     index: u64,
 ) -> CheckResult {
-    let has_history =
-        model.at_index.get(&index).is_some_and(|(_, it)| *it == node.store().compacted());
+    let has_history = model
+        .at_index
+        .get(&index)
+        .is_some_and(|(_, compacted)| *compacted == node.store().compacted());
     let kinds = &DATA_ROWS[usize::from(!has_history)..];
     compare(host, node, model, index, |name| kinds.iter().any(|kind| name.starts_with(kind)))
 }
@@ -94,12 +98,14 @@ fn compare<R: Reader>(
     if !model.at_index.contains_key(&index) {
         return Ok(());
     }
+
     let actual = node.state_rows();
     let expected = expected_rows(&model.state(index), node.config().lease_ttl_min());
     let differs = |name: &&String| actual.get(*name) != expected.get(*name) && is_compared(name);
     let Some(name) = actual.keys().chain(expected.keys()).find(differs) else { return Ok(()) };
-    let [actual, expected] =
-        [&actual, &expected].map(|rows| rows.get(name).map_or("no such row", |it| it));
+
+    let actual = actual.get(name).map_or("no such row", String::as_str);
+    let expected = expected.get(name).map_or("no such row", String::as_str);
     let detail = format!(
         "n{} at entry {index}, {name}\n  actual:   {actual}\n  expected: {expected}",
         host + 1
@@ -112,47 +118,58 @@ fn expected_rows(state: &ModelState<'_>, ttl_min: i64) -> Rows {
     let ModelState { model, index, revision, compacted, tables } = state;
     let mut rows = Rows::new();
     let mut add = |name: String, value: String| drop(rows.insert(name, value));
+
     add("applied".into(), format!("{index} in term {}", tables.term));
     add("cluster version".into(), format!("{:?}", tables.version));
     add("storage version".into(), format!("{:?}", tables.storage_version));
     add("downgrade".into(), format!("{:?}", tables.downgrade));
     add("revision".into(), format!("{revision}, compacted {compacted}"));
-    let [live, earlier] = [*revision, (revision - 1).max(*compacted)].map(|at| model.at(at));
+
+    let live = model.at(*revision);
+    let earlier = model.at((revision - 1).max(*compacted));
     add("live keys".into(), format!("{0} = {0}, before {1}", live.len(), earlier.len()));
     for states in model.histories("") {
         let kept = states.range(..=compacted).next_back().filter(|(_, kv)| kv.version > 0);
         let later = states.range(compacted + 1..).take_while(|(at, _)| *at <= revision);
         let changes: Vec<_> = kept.into_iter().chain(later).map(|(_, kv)| kv).collect();
         if let Some(first) = changes.first() {
-            let changes =
-                changes.iter().map(|kv| (kv.mod_revision, kv.create_revision, kv.version));
-            add(
-                format!("key {}", first.key.escape_ascii()),
-                format!("{:?}", changes.into_iter().collect::<Vec<_>>()),
-            );
+            let changes: Vec<_> = changes
+                .iter()
+                .map(|kv| (kv.mod_revision, kv.create_revision, kv.version))
+                .collect();
+            add(format!("key {}", first.key.escape_ascii()), format!("{changes:?}"));
         }
     }
+
     for (id, lease) in state.leases() {
-        let keys = live.iter().filter(|kv| kv.lease == id).map(|kv| &kv.key);
-        let keys = std::collections::BTreeSet::from_iter(keys);
+        let keys: BTreeSet<_> = live.iter().filter(|kv| kv.lease == id).map(|kv| &kv.key).collect();
         let bytes: usize = keys.iter().map(|key| key.len()).sum();
         add(format!("stored lease {id}"), format!("{id}: {} of {} s", lease.remaining, lease.ttl));
         add(format!("lease {id}"), format!("{} of {} s", lease.remaining, lease.ttl.max(ttl_min)));
         add(format!("lease {id}, keys"), format!("{keys:?}, {bytes} bytes"));
-        keys.iter().for_each(|key| add(format!("lease of {key:?}"), id.to_string()));
+        for key in keys {
+            add(format!("lease of {key:?}"), id.to_string());
+        }
     }
-    tables
-        .alarms
-        .iter()
-        .for_each(|(kind, id)| add(format!("alarm {kind} of {id:x}"), String::new()));
-    tables.removed.iter().for_each(|id| add(format!("removed member {id:x}"), String::new()));
-    for it in tables.members.values().cloned() {
-        let peer_urls = it.peer_ur_ls;
-        let client_urls = it.client_ur_ls;
-        let member =
-            Member { id: it.id, peer_urls, is_learner: it.is_learner, name: it.name, client_urls };
-        add(format!("member {:x}", it.id), format!("{member:?}"));
+
+    for (kind, id) in &tables.alarms {
+        add(format!("alarm {kind} of {id:x}"), String::new());
     }
+
+    for id in &tables.removed {
+        add(format!("removed member {id:x}"), String::new());
+    }
+    for listed in tables.members.values().cloned() {
+        let member = Member {
+            id: listed.id,
+            peer_urls: listed.peer_ur_ls,
+            is_learner: listed.is_learner,
+            name: listed.name,
+            client_urls: listed.client_ur_ls,
+        };
+        add(format!("member {:x}", member.id), format!("{member:?}"));
+    }
+
     let auth = &tables.auth;
     let bytes = |name: &String| Bytes::from(name.clone());
     add("authentication".into(), format!("{} at revision {}", auth.is_enabled, auth.revision));
@@ -177,6 +194,7 @@ fn check_log_bytes<R: Reader>(host: usize, node: &Node<R>) -> CheckResult {
     if counted == bytes {
         return Ok(());
     }
+
     let detail = format!("n{} counts {counted} bytes in a log of {bytes}", host + 1);
     Err(Failure::new("A member's state matches the committed log.", detail))
 }

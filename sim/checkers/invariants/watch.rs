@@ -9,124 +9,144 @@ use crate::event_log::watch_history::{WatchHistory, header_revision};
 
 /// Checks all responses to a watcher. `until`: it must have received everything up to this
 /// revision.
-pub fn check(span: &WatchHistory, model: &Model, until: Option<i64>) -> CheckResult {
-    check_with_compactions(span, model, until, |_| model.compacted)
+pub fn check(watch: &WatchHistory, model: &Model, until: Option<i64>) -> CheckResult {
+    check_with_compactions(watch, model, until, |_| model.compacted)
 }
 
 /// Like [`check`], after the end of the watch. `compacted_at` gives the compacted revision at the
 /// time of the n-th response, because a later compaction excuses nothing.
 pub(crate) fn check_with_compactions(
-    span: &WatchHistory,
+    watch: &WatchHistory,
     model: &Model,
     until: Option<i64>,
     compacted_at: impl Fn(usize) -> i64,
 ) -> CheckResult {
-    let Some(created) = span.responses.iter().find(|r| r.created) else {
+    let Some(created) = watch.responses.iter().find(|response| response.created) else {
         return match until {
             Some(_) => Err(violation(
                 "Every watch creation gets a response.",
-                span,
+                watch,
                 0,
                 "no response to the create request",
             )),
             None => Ok(()),
         };
     };
-    let start = if span.start == 0 { header_revision(created) + 1 } else { span.start };
+    let start = if watch.start == 0 { header_revision(created) + 1 } else { watch.start };
+
     // A watcher may begin with the compacted revision itself. Of that revision, a compaction keeps
     // only the last change of each key, as in etcd. Earlier changes by the same transaction are
     // gone.
     let is_delivered = |kv: &KeyValue| {
-        span.responses.iter().flat_map(|r| &r.events).any(|event| event.kv.as_ref() == Some(kv))
+        watch
+            .responses
+            .iter()
+            .flat_map(|response| &response.events)
+            .any(|event| event.kv.as_ref() == Some(kv))
     };
-    let first_delivery = span.responses.iter().position(|response| !response.events.is_empty());
+    let first_delivery = watch.responses.iter().position(|response| !response.events.is_empty());
     let compacted_at_first = first_delivery.map_or(model.compacted, &compacted_at);
     let is_gone = |kv: &KeyValue| {
         let is_at_edge = kv.mod_revision == start && start <= compacted_at_first;
         is_at_edge && is_replaced(kv, &model.events[&start]) && !is_delivered(kv)
     };
-    let mut wanted = model
+    let mut expected = model
         .events
         .range(start..)
         .flat_map(|(_, events)| events)
-        .filter(|kv| span.matches(kv) && !is_gone(kv))
+        .filter(|kv| watch.matches(kv) && !is_gone(kv))
         .peekable();
-    let mut last = start - 1;
-    let mut shown = 0;
-    for (at, r) in span.responses.iter().enumerate() {
-        let violated = |invariant, what| Err(violation(invariant, span, at, what));
+
+    let mut delivered = start - 1;
+    let mut last_header = 0;
+    for (at, response) in watch.responses.iter().enumerate() {
+        let violated = |invariant, problem| Err(violation(invariant, watch, at, problem));
+
         // A response that cancels the watch has no revision.
-        let now = if r.canceled { shown } else { header_revision(r) };
-        if now < shown || now > model.revision {
-            let what = format!("revision {now} after {shown}; the log ends at {}", model.revision);
+        let now = if response.canceled { last_header } else { header_revision(response) };
+        if now < last_header || now > model.revision {
+            let problem =
+                format!("revision {now} after {last_header}; the log ends at {}", model.revision);
             return violated(
                 "A watch's revision never decreases, and never exceeds the store's.",
-                what,
+                problem,
             );
         }
-        shown = now;
-        if r.created {
+        last_header = now;
+
+        if response.created {
             continue;
         }
-        if r.events.is_empty() && !r.canceled && now < last.max(start - 1) {
-            let what = format!("progress at {now}, delivered up to {last}, start revision {start}");
+        if response.events.is_empty() && !response.canceled && now < delivered.max(start - 1) {
+            let problem =
+                format!("progress at {now}, delivered up to {delivered}, start revision {start}");
             return violated(
                 "A progress notification never lags the delivered events or the start revision.",
-                what,
+                problem,
             );
         }
-        if r.canceled {
-            let is_compacted = r.compact_revision <= compacted_at(at);
-            if (r.compact_revision <= last + 1 || !is_compacted) && r.compact_revision > 0 {
-                let what = format!("cancelled as compacted at {}", r.compact_revision);
+        if response.canceled {
+            let is_compacted = response.compact_revision <= compacted_at(at);
+            if (response.compact_revision <= delivered + 1 || !is_compacted)
+                && response.compact_revision > 0
+            {
+                let problem = format!("cancelled as compacted at {}", response.compact_revision);
                 return violated(
                     "A watch is cancelled as compacted only if its next revision was compacted.",
-                    what,
+                    problem,
                 );
             }
             return Ok(());
         }
-        for event in &r.events {
+
+        for event in &response.events {
             let got = event.kv.clone().unwrap_or_default();
-            let Some(next) = wanted.next() else {
+            let Some(next) = expected.next() else {
                 return violated("A watch delivers only committed events.", format!("{got:?}"));
             };
             let is_delete = event.r#type == i32::from(EventType::Delete);
             if *next != got || is_delete != (next.version == 0) {
-                let what = format!("got {got:?}\nexpected {next:?}");
-                return violated("A watch delivers every event once and in order.", what);
+                let problem = format!("got {got:?}\nexpected {next:?}");
+                return violated("A watch delivers every event once and in order.", problem);
             }
+
             let before = model.previous_of(&got);
             let may_miss = before.is_none() || got.mod_revision <= compacted_at(at);
             if event.prev_kv != before && !(event.prev_kv.is_none() && may_miss) {
-                let what = format!("{:?}, expected {before:?}", event.prev_kv);
-                return violated("An event's prev_kv is the key's previous value.", what);
+                let problem = format!("{:?}, expected {before:?}", event.prev_kv);
+                return violated("An event's prev_kv is the key's previous value.", problem);
             }
-            last = got.mod_revision;
+            delivered = got.mod_revision;
         }
-        let rest: Option<&&KeyValue> = wanted.peek();
-        if rest.is_some_and(|kv| kv.mod_revision == last) && !r.events.is_empty() {
-            let what = format!("revision {last} is split");
-            return violated("All events of a revision arrive in one response.", what);
+
+        let undelivered: Option<&&KeyValue> = expected.peek();
+        if undelivered.is_some_and(|kv| kv.mod_revision == delivered) && !response.events.is_empty()
+        {
+            let problem = format!("revision {delivered} is split");
+            return violated("All events of a revision arrive in one response.", problem);
         }
-        if r.events.is_empty() && rest.is_some_and(|kv| kv.mod_revision <= header_revision(r)) {
-            let what = format!("progress at {}, undelivered: {rest:?}", header_revision(r));
+        if response.events.is_empty()
+            && undelivered.is_some_and(|kv| kv.mod_revision <= header_revision(response))
+        {
+            let problem =
+                format!("progress at {}, undelivered: {undelivered:?}", header_revision(response));
             return violated(
                 "A progress notification follows all events up to its revision.",
-                what,
+                problem,
             );
         }
     }
+
     if let Some(until) = until
-        && let Some(kv) = wanted.peek()
+        && let Some(kv) = expected.peek()
         && kv.mod_revision <= until
     {
-        let what = format!("at revision {until}, undelivered: {kv:?}");
+        let problem = format!("at revision {until}, undelivered: {kv:?}");
         return Err(violation(
             "A watch eventually delivers every event.",
-            span,
-            span.responses.len(),
-            what,
+            watch,
+            watch.responses.len(),
+            problem,
         ));
     }
     Ok(())
@@ -140,23 +160,22 @@ fn is_replaced(kv: &KeyValue, revision: &[KeyValue]) -> bool {
 
 fn violation(
     invariant: &'static str,
-    span: &WatchHistory,
+    watch: &WatchHistory,
     at: usize,
-    what: impl Into<String>,
+    problem: impl Into<String>,
 ) -> Failure {
-    let key = span.key.as_ref().map_or("all keys".into(), |k| format!("{k:?}"));
-    let around: Vec<String> = span.responses
-        [at.saturating_sub(2)..(at + 1).min(span.responses.len())]
-        .iter()
-        .map(|r| format!("  {r:?}"))
-        .collect();
+    let key = watch.key.as_ref().map_or("all keys".into(), |key| format!("{key:?}"));
+    let shown = at.saturating_sub(2)..(at + 1).min(watch.responses.len());
+    let around: Vec<String> =
+        watch.responses[shown].iter().map(|response| format!("  {response:?}")).collect();
     let detail = format!(
         "watch of {key} from {} on n{}, response {at}: {}\n{}",
-        span.start,
-        span.node + 1,
-        what.into(),
+        watch.start,
+        watch.node + 1,
+        problem.into(),
         around.join("\n")
     );
-    let revision = span.responses.get(at).map_or(0, header_revision);
-    Failure { watch: Some((span.node, span.start, revision)), ..Failure::new(invariant, detail) }
+
+    let revision = watch.responses.get(at).map_or(0, header_revision);
+    Failure { watch: Some((watch.node, watch.start, revision)), ..Failure::new(invariant, detail) }
 }

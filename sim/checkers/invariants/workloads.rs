@@ -21,15 +21,16 @@ pub fn check(ops: &[Op], model: &Model) -> CheckResult {
 /// Checks the sum in every response that shows all accounts.
 fn check_bank_totals(ops: &[Op]) -> CheckResult {
     for op in ops {
-        let (OpRequest::Query(r), Outcome::Ok { answer: OpResponse::Listed(r2), .. }) =
+        let (OpRequest::Query(request), Outcome::Ok { answer: OpResponse::Listed(response), .. }) =
             (&op.ask, &op.outcome)
         else {
             continue;
         };
-        if r.key != bank::PREFIX {
+        if request.key != bank::PREFIX {
             continue;
         }
-        let sum: i64 = r2.kvs.iter().filter_map(|kv| bank::balance(&kv.value)).sum();
+
+        let sum: i64 = response.kvs.iter().filter_map(|kv| bank::balance(&kv.value)).sum();
         if sum != 0 {
             return Err(Failure::new("Transfers preserve the total balance.", format!("{op:?}")));
         }
@@ -42,20 +43,24 @@ fn check_list_prefixes(ops: &[Op]) -> CheckResult {
     let mut longest: BTreeMap<&Bytes, (&KeyValue, &Op)> = BTreeMap::new();
     let mut seen: Vec<(&KeyValue, &Op)> = Vec::new();
     for op in ops {
-        if let Outcome::Ok { answer: OpResponse::Listed(r), .. } = &op.outcome {
-            seen.extend(r.kvs.iter().filter(|kv| append::is_list(&kv.key)).map(|kv| (kv, op)));
+        if let Outcome::Ok { answer: OpResponse::Listed(response), .. } = &op.outcome {
+            seen.extend(
+                response.kvs.iter().filter(|kv| append::is_list(&kv.key)).map(|kv| (kv, op)),
+            );
         }
     }
+
     for (kv, op) in &seen {
         let first = longest.entry(&kv.key).or_insert((kv, op));
         if kv.value.len() > first.0.value.len() {
             *first = (kv, op);
         }
     }
+
     for (kv, op) in seen {
-        let (whole, by) = longest[&kv.key];
-        if !whole.value.starts_with(&kv.value) {
-            let detail = format!("{op:?}\nand {by:?}");
+        let (longest_kv, longest_op) = longest[&kv.key];
+        if !longest_kv.value.starts_with(&kv.value) {
+            let detail = format!("{op:?}\nand {longest_op:?}");
             return Err(Failure::new("An append-only list only grows.", detail));
         }
     }
@@ -105,14 +110,17 @@ fn check_leader_order(ops: &[Op]) -> CheckResult {
     let mut returned = seen.clone();
     returned.sort_by_key(|(op, _)| op.returned);
     seen.sort_by_key(|(op, _)| op.called);
+
     let mut returned = returned.into_iter().peekable();
     let mut newest: Option<(&Op, i64)> = None;
     for (op, created) in seen {
-        while let Some(before) = returned.next_if(|(b, _)| b.returned < Some(op.called)) {
+        while let Some(before) = returned.next_if(|(earlier, _)| earlier.returned < Some(op.called))
+        {
             if newest.is_none_or(|(_, most)| before.1 > most) {
                 newest = Some(before);
             }
         }
+
         if let Some((before, most)) = newest
             && created < most
         {

@@ -56,7 +56,7 @@ pub struct Model {
     tables_at: BTreeMap<u64, Tables>,
     /// By lease: its states by log index. `None`: it has ended.
     lease_states: BTreeMap<i64, BTreeMap<u64, Option<Lease>>>,
-    /// By log index.
+    /// The clients' requests, by log index.
     pub(crate) requests: BTreeMap<u64, LoggedRequest>,
 }
 
@@ -114,7 +114,7 @@ impl Model {
         self.tables_at.range(..=index).next_back().map_or(0, |(at, _)| *at)
     }
 
-    /// The state that the entry being applied meets.
+    /// The newest state, to which the current entry is applied.
     fn present(&self) -> ModelState<'_> {
         let Model { applied: index, revision, compacted, ref tables, .. } = *self;
         ModelState { model: self, index, revision, compacted, tables }
@@ -147,6 +147,7 @@ impl Model {
         if end.is_empty() {
             return self.get_at(key, revision).into_iter().collect();
         }
+
         let from = self.states.range(Bytes::copy_from_slice(key)..);
         from.take_while(|(name, _)| view::range_contains(key, end, name))
             .filter_map(|(_, states)| newest_value(states.range(..=revision).next_back()))
@@ -157,18 +158,22 @@ impl Model {
         assert_eq!(index, self.applied + 1, "entries are applied without gaps");
         self.applied = index;
         self.tables.term = entry.term.0;
+
         let logged = match entry.kind {
             EntryKind::Normal => {
-                Command::decode(entry.data.clone()).ok().and_then(|(by, command)| {
+                Command::decode(entry.data.clone()).ok().and_then(|(header, command)| {
                     let request = self.apply_internal(command)?;
-                    let user = User { name: by.username, revision: by.auth_revision };
+                    let user = User { name: header.username, revision: header.auth_revision };
                     let result = self.execute(&request, &user);
                     Some(LoggedRequest { request, user: user.name, result })
                 })
             }
             _ => self.tables.change_members(&entry.data),
         };
-        self.requests.extend(logged.map(|logged| (index, logged)));
+        if let Some(logged) = logged {
+            self.requests.insert(index, logged);
+        }
+
         self.at_index.insert(index, (self.revision, self.compacted));
         if self.tables_at.values().next_back() != Some(&self.tables) {
             self.tables_at.insert(index, self.tables.clone());
@@ -183,38 +188,38 @@ impl Model {
     /// Applies a command that only members propose. Any other is returned as a client's request.
     fn apply_internal(&mut self, command: Command) -> Option<Request> {
         match command {
-            Command::Range(r) => return Some(Request::Range(r)),
-            Command::Put(r) => return Some(Request::Put(r)),
-            Command::DeleteRange(r) => return Some(Request::DeleteRange(r)),
-            Command::Txn(r) => return Some(Request::Txn(r)),
-            Command::Compaction(r) => return Some(Request::Compact(r)),
-            Command::LeaseGrant(r) => return Some(Request::LeaseGrant(r)),
-            Command::LeaseRevoke(r) => return Some(Request::LeaseRevoke(r)),
-            Command::Alarm(r) => return Some(Request::Alarm(r)),
-            Command::Auth(r) => return Some(client_request(r)),
-            Command::DowngradeInfoSet(r) => {
+            Command::Range(request) => return Some(Request::Range(request)),
+            Command::Put(request) => return Some(Request::Put(request)),
+            Command::DeleteRange(request) => return Some(Request::DeleteRange(request)),
+            Command::Txn(request) => return Some(Request::Txn(request)),
+            Command::Compaction(request) => return Some(Request::Compact(request)),
+            Command::LeaseGrant(request) => return Some(Request::LeaseGrant(request)),
+            Command::LeaseRevoke(request) => return Some(Request::LeaseRevoke(request)),
+            Command::Alarm(request) => return Some(Request::Alarm(request)),
+            Command::Auth(request) => return Some(client_request(request)),
+            Command::DowngradeInfoSet(request) => {
                 let action =
-                    if r.enabled { DowngradeAction::Enable } else { DowngradeAction::Cancel };
-                let request = pb::DowngradeRequest { action: action.into(), version: r.ver };
+                    if request.enabled { DowngradeAction::Enable } else { DowngradeAction::Cancel };
+                let request = pb::DowngradeRequest { action: action.into(), version: request.ver };
                 return Some(Request::Downgrade(request));
             }
-            Command::LeaseCheckpoint(r) => {
-                for pb::LeaseCheckpoint { id, remaining_ttl: remaining } in r.checkpoints {
+            Command::LeaseCheckpoint(request) => {
+                for pb::LeaseCheckpoint { id, remaining_ttl: remaining } in request.checkpoints {
                     if let Some(lease) = self.present().lease(id) {
                         self.set_lease(id, Some(Lease { remaining, ..lease }));
                     }
                 }
             }
-            Command::ClusterVersionSet(r) => {
-                self.version_at.insert(self.applied, r.ver.clone());
-                if validation::minor_version(&r.ver) >= Some((3, 5)) {
-                    self.tables.storage_version = Some(r.ver.clone());
+            Command::ClusterVersionSet(request) => {
+                self.version_at.insert(self.applied, request.ver.clone());
+                if validation::minor_version(&request.ver) >= Some((3, 5)) {
+                    self.tables.storage_version = Some(request.ver.clone());
                 }
-                self.tables.version = Some(r.ver);
+                self.tables.version = Some(request.ver);
             }
-            Command::ClusterMemberAttrSet(r) => {
-                let member = self.tables.members.get_mut(&r.member_id)?;
-                let published = r.member_attributes?;
+            Command::ClusterMemberAttrSet(request) => {
+                let member = self.tables.members.get_mut(&request.member_id)?;
+                let published = request.member_attributes?;
                 member.name = published.name;
                 member.client_ur_ls = published.client_urls;
             }
@@ -226,49 +231,62 @@ impl Model {
     fn execute(&mut self, request: &Request, user: &User) -> Result<Response, Error> {
         self.tables.check_alarms(request)?;
         self.present().check_permissions(request, user)?;
+
         let present = self.present();
         let mut view = ModelView::of(self, present.revision, present.compacted);
         let response = match request {
-            Request::Put(r) => Response::Put(view.put(r)?),
-            Request::DeleteRange(r) => Response::DeleteRange(view.delete(r)),
-            Request::Txn(r) => Response::Txn(view.txn(r)?),
-            _ => return self.execute_other(request, user).map(|it| self.present().with_header(it)),
+            Request::Put(put) => Response::Put(view.put(put)?),
+            Request::DeleteRange(delete) => Response::DeleteRange(view.delete(delete)),
+            Request::Txn(txn) => Response::Txn(view.txn(txn)?),
+            _ => {
+                let response = self.execute_other(request, user)?;
+                return Ok(self.present().with_header(response));
+            }
         };
+
         self.commit(view.changes);
         Ok(self.present().with_header(response))
     }
 
     fn execute_other(&mut self, request: &Request, user: &User) -> Result<Response, Error> {
         match request {
-            Request::Compact(r) if r.revision <= self.compacted => return Err(Error::Compacted),
-            Request::Compact(r) if r.revision > self.revision => return Err(Error::FutureRevision),
-            Request::Compact(r) => self.compacted = r.revision,
-            Request::LeaseGrant(r) => return self.grant(*r).map(Response::LeaseGrant),
-            Request::LeaseRevoke(r) => self.revoke(r.id)?,
+            Request::Compact(compact) if compact.revision <= self.compacted => {
+                return Err(Error::Compacted);
+            }
+            Request::Compact(compact) if compact.revision > self.revision => {
+                return Err(Error::FutureRevision);
+            }
+            Request::Compact(compact) => self.compacted = compact.revision,
+            Request::LeaseGrant(grant) => return self.grant(*grant).map(Response::LeaseGrant),
+            Request::LeaseRevoke(revoke) => self.revoke(revoke.id)?,
             _ => {
                 let Some(response) = self.tables.change(request)? else {
                     return self.present().read(request, user);
                 };
-                let ended = match request {
-                    Request::UserDelete(r) => Some(Some(r.name.clone())),
-                    Request::UserChangePassword(r) => Some(Some(r.name.clone())),
-                    Request::AuthDisable(_) if self.users.is_enabled => Some(None),
-                    _ => None,
-                };
-                self.token_ends.extend(ended.map(|user| (self.applied, user)));
+                self.invalidate_tokens(request);
                 return Ok(response);
             }
         }
         Ok(request.empty_response())
     }
 
+    /// Records which tokens a successful request has invalidated.
+    fn invalidate_tokens(&mut self, request: &Request) {
+        let user = match request {
+            Request::UserDelete(delete) => Some(delete.name.clone()),
+            Request::UserChangePassword(change) => Some(change.name.clone()),
+            Request::AuthDisable(_) if self.users.is_enabled => None,
+            _ => return,
+        };
+        self.token_ends.push((self.applied, user));
+    }
+
     /// Every auth state between two log indexes: the one at `from`, and all later ones up to
     /// `until`.
     pub fn users_between(&self, from: u64, until: u64) -> impl Iterator<Item = &AuthModel> {
         let first = self.users_at.range(..=from).next_back().map(|(_, users)| users);
-        first
-            .into_iter()
-            .chain(self.users_at.range((Excluded(from), Included(until))).map(|(_, users)| users))
+        let later = self.users_at.range((Excluded(from), Included(until))).map(|(_, users)| users);
+        first.into_iter().chain(later)
     }
 
     fn set_lease(&mut self, id: i64, lease: Option<Lease>) {
@@ -277,12 +295,17 @@ impl Model {
 
     fn grant(&mut self, request: pb::LeaseGrantRequest) -> Result<pb::LeaseGrantResponse, Error> {
         let pb::LeaseGrantRequest { id, ttl } = request;
-        match id {
-            0 => return Err(Error::LeaseNotFound),
-            _ if ttl > TTL_MAX => return Err(Error::LeaseTtlTooLarge),
-            _ if self.leases.contains_key(&id) => return Err(Error::LeaseExists),
-            _ => self.leases.insert(id, BTreeSet::new()),
-        };
+        if id == 0 {
+            return Err(Error::LeaseNotFound);
+        }
+        if ttl > TTL_MAX {
+            return Err(Error::LeaseTtlTooLarge);
+        }
+        if self.leases.contains_key(&id) {
+            return Err(Error::LeaseExists);
+        }
+
+        self.leases.insert(id, BTreeSet::new());
         self.set_lease(id, Some(Lease { ttl, remaining: 0 }));
         let life = LeaseLifetime { granted: self.applied, ended: None, is_again: false };
         self.lives.entry(id).and_modify(|life| life.is_again = true).or_insert(life);
@@ -293,9 +316,10 @@ impl Model {
         let keys = self.leases.remove(&id).ok_or(Error::LeaseNotFound)?;
         self.set_lease(id, None);
         self.lives.entry(id).and_modify(|life| life.ended = Some(self.applied));
+
         let mod_revision = self.revision + 1;
-        let gone = |key| KeyValue { key, mod_revision, ..Default::default() };
-        self.commit(keys.into_iter().map(gone).collect());
+        let tombstone = |key| KeyValue { key, mod_revision, ..Default::default() };
+        self.commit(keys.into_iter().map(tombstone).collect());
         Ok(())
     }
 
@@ -303,6 +327,7 @@ impl Model {
         if changes.is_empty() {
             return;
         }
+
         self.revision += 1;
         for kv in &changes {
             for keys in self.leases.values_mut() {
@@ -322,25 +347,25 @@ impl Model {
 /// A client's form of a request in the log.
 fn client_request(request: AuthRequest) -> Request {
     match request {
-        AuthRequest::Enable(r) => Request::AuthEnable(r),
-        AuthRequest::Disable(r) => Request::AuthDisable(r),
-        AuthRequest::Status(r) => Request::AuthStatus(r),
+        AuthRequest::Enable(request) => Request::AuthEnable(request),
+        AuthRequest::Disable(request) => Request::AuthDisable(request),
+        AuthRequest::Status(request) => Request::AuthStatus(request),
         AuthRequest::Authenticate(pb::InternalAuthenticateRequest { name, password, .. }) => {
             Request::Authenticate(pb::AuthenticateRequest { name, password })
         }
-        AuthRequest::UserAdd(r) => Request::UserAdd(r),
-        AuthRequest::UserDelete(r) => Request::UserDelete(r),
-        AuthRequest::UserGet(r) => Request::UserGet(r),
-        AuthRequest::UserChangePassword(r) => Request::UserChangePassword(r),
-        AuthRequest::UserGrantRole(r) => Request::UserGrantRole(r),
-        AuthRequest::UserRevokeRole(r) => Request::UserRevokeRole(r),
-        AuthRequest::UserList(r) => Request::UserList(r),
-        AuthRequest::RoleList(r) => Request::RoleList(r),
-        AuthRequest::RoleAdd(r) => Request::RoleAdd(r),
-        AuthRequest::RoleDelete(r) => Request::RoleDelete(r),
-        AuthRequest::RoleGet(r) => Request::RoleGet(r),
-        AuthRequest::RoleGrantPermission(r) => Request::RoleGrantPermission(r),
-        AuthRequest::RoleRevokePermission(r) => Request::RoleRevokePermission(r),
+        AuthRequest::UserAdd(request) => Request::UserAdd(request),
+        AuthRequest::UserDelete(request) => Request::UserDelete(request),
+        AuthRequest::UserGet(request) => Request::UserGet(request),
+        AuthRequest::UserChangePassword(request) => Request::UserChangePassword(request),
+        AuthRequest::UserGrantRole(request) => Request::UserGrantRole(request),
+        AuthRequest::UserRevokeRole(request) => Request::UserRevokeRole(request),
+        AuthRequest::UserList(request) => Request::UserList(request),
+        AuthRequest::RoleList(request) => Request::RoleList(request),
+        AuthRequest::RoleAdd(request) => Request::RoleAdd(request),
+        AuthRequest::RoleDelete(request) => Request::RoleDelete(request),
+        AuthRequest::RoleGet(request) => Request::RoleGet(request),
+        AuthRequest::RoleGrantPermission(request) => Request::RoleGrantPermission(request),
+        AuthRequest::RoleRevokePermission(request) => Request::RoleRevokePermission(request),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The state as of one entry: who may do what there, and what reads return.
+//! The state as of one entry: the users' permissions, and the responses to reads.
 
 use std::collections::BTreeSet;
 
@@ -49,7 +49,7 @@ impl ModelState<'_> {
         }
     }
 
-    /// Sets the revision, which is all that the state decides of a header.
+    /// Sets the revision, which is the only field of a header that the state decides.
     pub(crate) fn with_header(&self, mut response: Response) -> Response {
         let header = pb::ResponseHeader { revision: self.revision, ..Default::default() };
         if !matches!(
@@ -61,14 +61,14 @@ impl ModelState<'_> {
         response
     }
 
-    /// Checks what the member that receives a request demands of its user.
+    /// Checks the permissions that a member requires when it receives a request.
     pub(crate) fn admit(&self, request: &Request, user: &User) -> Result<(), Error> {
         use Request::*;
         let auth = &self.tables.auth;
         match request {
             Compact(_) | Defragment(_) | Hash(_) | HashKv(_) | Snapshot(_) | MoveLeader(_)
             | Downgrade(_) => auth.check_root(&user.name),
-            Alarm(r) if r.action != 0 => auth.check_root(&user.name),
+            Alarm(request) if request.action != 0 => auth.check_root(&user.name),
             _ if request.is_membership_change() => auth.check_root(&user.name),
             LeaseGrant(_) | LeaseRevoke(_) | LeaseLeases(_) | MemberList(_) | Alarm(_)
             | Status(_) => require(!auth.is_enabled || !user.name.is_empty(), Error::UserEmpty),
@@ -80,33 +80,43 @@ impl ModelState<'_> {
         }
     }
 
-    /// Checks what a request demands of its user in the state that it is served from.
+    /// Checks the permissions that a request needs in the state that it is served from.
     pub(crate) fn check_permissions(&self, request: &Request, user: &User) -> Result<(), Error> {
         use Request::*;
         let auth = &self.tables.auth;
         if !auth.is_enabled {
             return Ok(());
         }
+
         let of_lease = |access: Access, id: i64| {
             let keys = if auth.is_root(&user.name) { BTreeSet::new() } else { self.keys_of(id) };
             keys.into_iter().map(move |key| (access, key, Bytes::new()))
         };
         let needs: Vec<RequiredPermission> = match request {
-            Range(r) | RangeStream(r) => vec![users::needed_for_range(r)],
-            Watch(r) if r.key.is_empty() => vec![(Access::Read, "\0".into(), r.range_end.clone())],
-            Watch(r) => vec![(Access::Read, r.key.clone(), r.range_end.clone())],
-            Put(r) => users::needed_for_put(r, &self.keys_of(r.lease)),
-            DeleteRange(r) => users::needed_for_delete(r),
+            Range(request) | RangeStream(request) => vec![users::needed_for_range(request)],
+            Watch(request) if request.key.is_empty() => {
+                vec![(Access::Read, "\0".into(), request.range_end.clone())]
+            }
+            Watch(request) => vec![(Access::Read, request.key.clone(), request.range_end.clone())],
+            Put(request) => users::needed_for_put(request, &self.keys_of(request.lease)),
+            DeleteRange(request) => users::needed_for_delete(request),
             // A transaction that puts is only ever served from the newest state.
-            Txn(r) => users::needed_for_txn(r, &self.model.leases),
-            LeaseRevoke(r) => of_lease(Access::Write, r.id).collect(),
-            LeaseKeepAlive(r) => of_lease(Access::Write, r.id).collect(),
-            LeaseTimeToLive(r) if r.keys => of_lease(Access::Read, r.id).collect(),
+            Txn(request) => users::needed_for_txn(request, &self.model.leases),
+            LeaseRevoke(request) => of_lease(Access::Write, request.id).collect(),
+            LeaseKeepAlive(request) => of_lease(Access::Write, request.id).collect(),
+            LeaseTimeToLive(request) if request.keys => {
+                of_lease(Access::Read, request.id).collect()
+            }
             LeaseLeases(_) => {
                 self.leases().flat_map(|(id, _)| of_lease(Access::Read, id)).collect()
             }
-            UserGet(r) if r.name == user.name => return Ok(()),
-            RoleGet(r) if auth.users.get(&user.name).is_some_and(|it| it.contains(&r.role)) => {
+            UserGet(request) if request.name == user.name => return Ok(()),
+            RoleGet(request)
+                if auth
+                    .users
+                    .get(&user.name)
+                    .is_some_and(|roles| roles.contains(&request.role)) =>
+            {
                 return Ok(());
             }
             AuthStatus(_) | Authenticate(_) => return Ok(()),
@@ -115,11 +125,13 @@ impl ModelState<'_> {
             }
             _ => return Ok(()),
         };
-        needs.iter().try_for_each(|need| {
+
+        for need in &needs {
             require(user.revision > 0, Error::UserEmpty)?;
             require(user.revision >= auth.revision, Error::AuthOldRevision)?;
-            require(auth.is_permitted(&user.name, need), Error::PermissionDenied)
-        })
+            require(auth.is_permitted(&user.name, need), Error::PermissionDenied)?;
+        }
+        Ok(())
     }
 
     /// The response to a request that changes nothing. Fields that the state does not decide are
@@ -128,27 +140,33 @@ impl ModelState<'_> {
         if !matches!(request, Request::LeaseKeepAlive(_) | Request::LeaseTimeToLive(_)) {
             self.check_permissions(request, user)?;
         }
+
         let mut view = ModelView::of(self.model, self.revision, self.compacted);
         let tables = self.tables;
-        Ok(self.with_header(match request {
-            Request::Range(r) => Response::Range(view.checked_range(r)?),
-            Request::RangeStream(r) => Response::RangeStream(view.checked_range(r)?),
-            Request::Txn(r) => Response::Txn(view.txn(r)?),
-            Request::Watch(r) => Response::Watch(pb::WatchResponse {
-                watch_id: r.watch_id,
+        let response = match request {
+            Request::Range(request) => Response::Range(view.checked_range(request)?),
+            Request::RangeStream(request) => Response::RangeStream(view.checked_range(request)?),
+            Request::Txn(request) => Response::Txn(view.txn(request)?),
+            Request::Watch(request) => Response::Watch(pb::WatchResponse {
+                watch_id: request.watch_id,
                 created: true,
                 ..Default::default()
             }),
-            Request::LeaseKeepAlive(r) => {
-                let ttl = self.lease(r.id).map_or(0, |lease| lease.ttl.max(1));
-                Response::LeaseKeepAlive(pb::LeaseKeepAliveResponse { header: None, id: r.id, ttl })
+            Request::LeaseKeepAlive(request) => {
+                let ttl = self.lease(request.id).map_or(0, |lease| lease.ttl.max(1));
+                Response::LeaseKeepAlive(pb::LeaseKeepAliveResponse {
+                    header: None,
+                    id: request.id,
+                    ttl,
+                })
             }
-            Request::LeaseTimeToLive(r) => {
-                let (ttl, granted_ttl) = self.lease(r.id).map_or((-1, 0), |it| (0, it.ttl.max(1)));
-                let keys = self.keys_of(r.id).into_iter().filter(|_| r.keys).collect();
+            Request::LeaseTimeToLive(request) => {
+                let (ttl, granted_ttl) =
+                    self.lease(request.id).map_or((-1, 0), |lease| (0, lease.ttl.max(1)));
+                let keys = self.keys_of(request.id).into_iter().filter(|_| request.keys).collect();
                 Response::LeaseTimeToLive(pb::LeaseTimeToLiveResponse {
                     header: None,
-                    id: r.id,
+                    id: request.id,
                     ttl,
                     granted_ttl,
                     keys,
@@ -160,12 +178,13 @@ impl ModelState<'_> {
             }
             Request::MemberList(_) => Response::MemberList(tables.member_list()),
             Request::Status(_) => Response::Status(self.status()),
-            Request::HashKv(r) => {
+            Request::HashKv(request) => {
                 view.checked_range(&pb::RangeRequest {
-                    revision: r.revision,
+                    revision: request.revision,
                     ..Default::default()
                 })?;
-                let hash_revision = if r.revision == 0 { self.revision } else { r.revision };
+                let hash_revision =
+                    if request.revision == 0 { self.revision } else { request.revision };
                 let compact_revision = self.compacted;
                 Response::HashKv(pb::HashKvResponse {
                     header: None,
@@ -174,23 +193,27 @@ impl ModelState<'_> {
                     hash_revision,
                 })
             }
-            Request::MoveLeader(r)
-                if tables.members.get(&r.target_id).is_none_or(|it| it.is_learner) =>
+            Request::MoveLeader(request)
+                if tables
+                    .members
+                    .get(&request.target_id)
+                    .is_none_or(|member| member.is_learner) =>
             {
                 return Err(Error::BadLeaderTransferee);
             }
-            Request::Downgrade(r) => {
+            Request::Downgrade(request) => {
                 let version = tables.version.as_deref().and_then(minor_version);
                 let (major, minor) = version.ok_or(Error::ClusterVersionUnavailable)?;
                 require(
-                    minor > 0 && minor_version(&r.version) == Some((major, minor - 1)),
+                    minor > 0 && minor_version(&request.version) == Some((major, minor - 1)),
                     Error::InvalidDowngradeTargetVersion,
                 )?;
                 require(tables.downgrade.is_none(), Error::DowngradeInProcess)?;
                 tables.downgrade_response()
             }
             _ => self.read_users(request)?,
-        }))
+        };
+        Ok(self.with_header(response))
     }
 
     fn read_users(&self, request: &Request) -> Result<Response, Error> {
@@ -202,13 +225,13 @@ impl ModelState<'_> {
                 let auth_revision = auth.revision;
                 Response::AuthStatus(pb::AuthStatusResponse { header, enabled, auth_revision })
             }
-            Request::Authenticate(r) => {
+            Request::Authenticate(login) => {
                 require(auth.is_enabled, Error::NotEnabledAuth)?;
-                require(self.tables.passwords.contains_key(&r.name), Error::AuthFailed)?;
+                require(self.tables.passwords.contains_key(&login.name), Error::AuthFailed)?;
                 request.empty_response()
             }
-            Request::UserGet(r) => {
-                let roles = auth.users.get(&r.name).ok_or(Error::UserNotFound)?;
+            Request::UserGet(get) => {
+                let roles = auth.users.get(&get.name).ok_or(Error::UserNotFound)?;
                 Response::UserGet(pb::AuthUserGetResponse {
                     header,
                     roles: roles.iter().cloned().collect(),
@@ -222,9 +245,9 @@ impl ModelState<'_> {
                 header,
                 roles: auth.roles.keys().cloned().collect(),
             }),
-            Request::RoleGet(r) => {
-                let mut perm = auth.roles.get(&r.role).ok_or(Error::RoleNotFound)?.clone();
-                if r.role == ROOT {
+            Request::RoleGet(get) => {
+                let mut perm = auth.roles.get(&get.role).ok_or(Error::RoleNotFound)?.clone();
+                if get.role == ROOT {
                     let perm_type = permission::Type::Readwrite.into();
                     perm =
                         vec![Permission { perm_type, key: Bytes::new(), range_end: "\0".into() }];
@@ -242,6 +265,7 @@ impl ModelState<'_> {
             format!("memberID:{member} alarm:{kind}").replace("memberID:0 ", "")
         };
         let target_version = downgrade.clone().unwrap_or_default();
+
         pb::StatusResponse {
             version: norn_node::SERVER_VERSION.to_owned(),
             raft_term: *term,

@@ -18,7 +18,7 @@ use crate::workload::rpc::{Request, Response};
 pub(crate) struct Tables {
     /// Term of the last entry.
     pub term: u64,
-    /// As (kind, member).
+    /// Active alarms, as (kind, member).
     pub alarms: BTreeSet<(i32, u64)>,
     pub auth: AuthModel,
     /// Hashes by user. Users without a password are missing.
@@ -27,10 +27,11 @@ pub(crate) struct Tables {
     pub logins: u64,
     pub members: BTreeMap<u64, pb::Member>,
     pub removed: BTreeSet<u64>,
-    /// The cluster version, and the target of a downgrade, as `X.Y.0`.
+    /// The cluster version, as `X.Y.0`.
     pub version: Option<String>,
-    /// The last version from 3.5 on. The format of the data has none before.
+    /// The last cluster version that was 3.5 or later. Older data has no storage version.
     pub storage_version: Option<String>,
+    /// The target version of a downgrade in progress, as `X.Y.0`.
     pub downgrade: Option<String>,
 }
 
@@ -38,7 +39,8 @@ impl Tables {
     /// Alarms reject a request before anything else does.
     pub(crate) fn check_alarms(&self, request: &Request) -> Result<(), Error> {
         use Request::{Compact, DeleteRange, LeaseGrant, LeaseRevoke, Put, Txn};
-        let is_raised = |kind: pb::AlarmType| self.alarms.iter().any(|it| it.0 == kind as i32);
+        let is_raised =
+            |kind: pb::AlarmType| self.alarms.iter().any(|(raised, _)| *raised == kind as i32);
         match request {
             Put(_) | DeleteRange(_) | Txn(_) | Compact(_) | LeaseGrant(_) | LeaseRevoke(_)
                 if is_raised(pb::AlarmType::Corrupt) =>
@@ -52,30 +54,35 @@ impl Tables {
         }
     }
 
-    /// Applies a request that its user may make. `None`: it is one that only reads.
+    /// Applies a permitted request. Returns `None` if the request only reads.
     pub(super) fn change(&mut self, request: &Request) -> Result<Option<Response>, Error> {
         let hash = |text: &str| BASE64_STANDARD.decode(text).map_err(|_| Error::NoPasswordUser);
         let users = &self.auth.users;
         let mut password = None;
         match request {
-            Request::Alarm(r) => return Ok(Some(self.change_alarms(*r))),
+            Request::Alarm(request) => return Ok(Some(self.change_alarms(*request))),
             Request::Authenticate(_) => self.logins += 1,
-            Request::Downgrade(r) => {
-                let is_enabled = r.action == DowngradeAction::Enable as i32;
-                self.downgrade = is_enabled.then(|| r.version.clone());
+            Request::Downgrade(request) => {
+                let is_enabled = request.action == DowngradeAction::Enable as i32;
+                self.downgrade = is_enabled.then(|| request.version.clone());
                 return Ok(Some(self.downgrade_response()));
             }
-            Request::UserAdd(r) if r.options.unwrap_or_default().no_password => {}
-            Request::UserAdd(r) if !r.name.is_empty() && !users.contains_key(&r.name) => {
-                password = Some((r.name.clone(), hash(&r.hashed_password)?.into()));
+            Request::UserAdd(request) if request.options.unwrap_or_default().no_password => {}
+            Request::UserAdd(request)
+                if !request.name.is_empty() && !users.contains_key(&request.name) =>
+            {
+                password = Some((request.name.clone(), hash(&request.hashed_password)?.into()));
             }
-            Request::UserChangePassword(r) if self.passwords.contains_key(&r.name) => {
-                password = Some((r.name.clone(), hash(&r.hashed_password)?.into()));
+            Request::UserChangePassword(request) if self.passwords.contains_key(&request.name) => {
+                password = Some((request.name.clone(), hash(&request.hashed_password)?.into()));
             }
             _ => {}
         }
+
         let is_change = self.auth.change(request)?;
-        self.passwords.extend(password);
+        if let Some((name, hash)) = password {
+            self.passwords.insert(name, hash);
+        }
         self.passwords.retain(|name, _| self.auth.users.contains_key(name));
         Ok(is_change.then(|| request.empty_response()))
     }
@@ -94,6 +101,7 @@ impl Tables {
             AlarmAction::Deactivate if self.alarms.remove(&alarm) => vec![alarm],
             _ => Vec::new(),
         };
+
         let alarms =
             shown.into_iter().map(|(alarm, member_id)| pb::AlarmMember { member_id, alarm });
         Response::Alarm(pb::AlarmResponse { header: None, alarms: alarms.collect() })
@@ -122,6 +130,7 @@ impl Tables {
             client_ur_ls: urls("clientURLs"),
             is_learner: change.kind == ConfChangeKind::AddLearnerNode,
         };
+
         let pb::Member { id, peer_ur_ls, is_learner, .. } = member.clone();
         let request = match change.kind {
             ConfChangeKind::RemoveNode => Request::MemberRemove(pb::MemberRemoveRequest { id }),
@@ -133,9 +142,10 @@ impl Tables {
             }
             _ => Request::MemberAdd(pb::MemberAddRequest { peer_ur_ls, is_learner }),
         };
+
         // etcd's entries lack the limit, and its default applies.
-        let result =
-            self.change_member(&request, member, json["maxLearners"].as_u64().unwrap_or(1));
+        let learners_max = json["maxLearners"].as_u64().unwrap_or(1);
+        let result = self.change_member(&request, member, learners_max);
         Some(LoggedRequest { request, user: String::new(), result })
     }
 
@@ -146,14 +156,17 @@ impl Tables {
         learners_max: u64,
     ) -> Result<Response, Error> {
         let others: Vec<_> = self.members.values().filter(|other| other.id != new.id).collect();
-        let is_taken =
-            others.iter().flat_map(|it| &it.peer_ur_ls).any(|url| new.peer_ur_ls.contains(url));
+        let is_url_taken = others
+            .iter()
+            .flat_map(|other| &other.peer_ur_ls)
+            .any(|url| new.peer_ur_ls.contains(url));
         let learners = others.iter().filter(|other| other.is_learner).count();
         let is_last_voter = learners == others.len();
+
         match (request, self.members.get_mut(&new.id)) {
             _ if self.removed.contains(&new.id) => return Err(Error::MemberNotFound),
             (Request::MemberAdd(_), Some(_)) => return Err(Error::MemberExists),
-            (Request::MemberAdd(_), None) if is_taken => return Err(Error::PeerUrlExists),
+            (Request::MemberAdd(_), None) if is_url_taken => return Err(Error::PeerUrlExists),
             (Request::MemberAdd(_), None) if new.is_learner && learners as u64 >= learners_max => {
                 return Err(Error::TooManyLearners);
             }
@@ -175,7 +188,7 @@ impl Tables {
                 self.removed.insert(new.id);
                 return Ok(Response::MemberRemove(self.member_list()));
             }
-            (Request::MemberUpdate(_), _) if is_taken => return Err(Error::PeerUrlExists),
+            (Request::MemberUpdate(_), _) if is_url_taken => return Err(Error::PeerUrlExists),
             (Request::MemberUpdate(_), Some(member)) => {
                 member.peer_ur_ls = new.peer_ur_ls;
                 return Ok(Response::MemberUpdate(self.member_list()));

@@ -36,9 +36,7 @@ pub struct AuthModel {
 
 impl Default for AuthModel {
     fn default() -> AuthModel {
-        let users = BTreeMap::new();
-        let roles = BTreeMap::new();
-        AuthModel { is_enabled: false, revision: 1, users, roles }
+        AuthModel { is_enabled: false, revision: 1, users: BTreeMap::new(), roles: BTreeMap::new() }
     }
 }
 
@@ -62,29 +60,39 @@ impl AuthModel {
             return true;
         }
         let Some(roles) = self.users.get(name) else { return false };
+
         let kind = match access {
             Access::Read => permission::Type::Read,
             Access::Write => permission::Type::Write,
         };
-        let given: Vec<&Permission> = roles
+        let granted: Vec<&Permission> = roles
             .iter()
             .filter_map(|role| self.roles.get(role))
             .flatten()
-            .filter(|p| [kind, permission::Type::Readwrite].contains(&p.perm_type()))
+            .filter(|permission| {
+                [kind, permission::Type::Readwrite].contains(&permission.perm_type())
+            })
             .collect();
+
         // Between two adjacent boundaries, the same permissions apply to all keys.
-        let borders = given.iter().flat_map(|p| {
-            let behind = [&p.key[..], &[0]].concat().into();
-            [p.key.clone(), p.range_end.clone(), behind]
+        let boundaries = granted.iter().flat_map(|permission| {
+            let next_key = [&permission.key[..], &[0]].concat().into();
+            [permission.key.clone(), permission.range_end.clone(), next_key]
         });
-        let mut places =
-            borders.chain([key.clone()]).filter(|place| range_contains(key, end, place));
-        let is_given =
-            |place: &Bytes| given.iter().any(|p| range_contains(&p.key, &p.range_end, place));
-        let all_given = places.all(|place| is_given(&place));
+        let mut probes =
+            boundaries.chain([key.clone()]).filter(|probe| range_contains(key, end, probe));
+        let is_granted = |probe: &Bytes| {
+            granted
+                .iter()
+                .any(|permission| range_contains(&permission.key, &permission.range_end, probe))
+        };
+        let are_all_granted = probes.all(|probe| is_granted(&probe));
+
         // An unbounded range also covers the keys after the last boundary.
-        let is_endless = |end: &Bytes| end[..] == [0];
-        all_given && (!is_endless(end) || given.iter().any(|p| is_endless(&p.range_end)))
+        let is_unbounded = |end: &Bytes| end[..] == [0];
+        are_all_granted
+            && (!is_unbounded(end)
+                || granted.iter().any(|permission| is_unbounded(&permission.range_end)))
     }
 
     /// Whether a user's log entry may be applied. A request authenticated before the last auth
@@ -101,84 +109,96 @@ impl AuthModel {
         self.is_root(name) || self.may_apply(name, revision, &needs)
     }
 
-    /// Applies a request. True if it has changed something.
+    /// Applies a request. Returns whether it has changed anything.
     pub fn apply(&mut self, name: &str, request: &AuthRequest) -> bool {
         let before = self.clone();
         let request = super::client_request(request.clone());
-        self.check_root(name).and_then(|()| self.change(&request)).is_ok() && *self != before
+        let result = self.check_root(name).and_then(|()| self.change(&request));
+        result.is_ok() && *self != before
     }
 
-    /// Applies a request of root. False if it is one that only reads.
+    /// Applies a request of root. Returns false if the request only reads.
     pub(super) fn change(&mut self, request: &Request) -> Result<bool, Error> {
-        let spares_root =
+        let protect_root =
             |name: &str| require(!self.is_enabled || name != ROOT, Error::InvalidAuthMgmt);
-        let mut counts = true;
+        let mut increments_revision = true;
+
         match request {
             Request::AuthEnable(_) => {
                 require(self.users.contains_key(ROOT), Error::RootUserNotExist)?;
                 require(self.is_root(ROOT), Error::RootRoleNotExist)?;
                 self.is_enabled = true;
-                counts = false;
+                increments_revision = false;
             }
-            Request::AuthDisable(_) => counts = std::mem::take(&mut self.is_enabled),
-            Request::UserAdd(r) => {
-                require(!r.name.is_empty(), Error::UserEmpty)?;
-                require(!self.users.contains_key(&r.name), Error::UserAlreadyExist)?;
-                self.users.insert(r.name.clone(), BTreeSet::new());
+            Request::AuthDisable(_) => increments_revision = std::mem::take(&mut self.is_enabled),
+            Request::UserAdd(request) => {
+                require(!request.name.is_empty(), Error::UserEmpty)?;
+                require(!self.users.contains_key(&request.name), Error::UserAlreadyExist)?;
+                self.users.insert(request.name.clone(), BTreeSet::new());
             }
-            Request::UserDelete(r) => {
-                spares_root(&r.name)?;
-                require(self.users.remove(&r.name).is_some(), Error::UserNotFound)?;
+            Request::UserDelete(request) => {
+                protect_root(&request.name)?;
+                require(self.users.remove(&request.name).is_some(), Error::UserNotFound)?;
             }
-            Request::UserChangePassword(r) => {
-                require(self.users.contains_key(&r.name), Error::UserNotFound)?;
+            Request::UserChangePassword(request) => {
+                require(self.users.contains_key(&request.name), Error::UserNotFound)?;
             }
-            Request::UserGrantRole(r) => {
-                let roles = self.users.get_mut(&r.user).ok_or(Error::UserNotFound)?;
-                require(r.role == ROOT || self.roles.contains_key(&r.role), Error::RoleNotFound)?;
-                counts = roles.insert(r.role.clone());
+            Request::UserGrantRole(request) => {
+                let roles = self.users.get_mut(&request.user).ok_or(Error::UserNotFound)?;
+                require(
+                    request.role == ROOT || self.roles.contains_key(&request.role),
+                    Error::RoleNotFound,
+                )?;
+                increments_revision = roles.insert(request.role.clone());
             }
-            Request::UserRevokeRole(r) => {
-                spares_root(if r.name == ROOT { &r.role } else { "" })?;
-                let roles = self.users.get_mut(&r.name).ok_or(Error::UserNotFound)?;
-                require(roles.remove(&r.role), Error::RoleNotGranted)?;
+            Request::UserRevokeRole(request) => {
+                protect_root(if request.name == ROOT { &request.role } else { "" })?;
+                let roles = self.users.get_mut(&request.name).ok_or(Error::UserNotFound)?;
+                require(roles.remove(&request.role), Error::RoleNotGranted)?;
             }
-            Request::RoleAdd(r) => {
-                require(!r.name.is_empty(), Error::RoleEmpty)?;
-                require(!self.roles.contains_key(&r.name), Error::RoleAlreadyExist)?;
-                self.roles.insert(r.name.clone(), Vec::new());
+            Request::RoleAdd(request) => {
+                require(!request.name.is_empty(), Error::RoleEmpty)?;
+                require(!self.roles.contains_key(&request.name), Error::RoleAlreadyExist)?;
+                self.roles.insert(request.name.clone(), Vec::new());
             }
-            Request::RoleDelete(r) => {
-                spares_root(&r.role)?;
-                require(self.roles.remove(&r.role).is_some(), Error::RoleNotFound)?;
-                self.users.values_mut().for_each(|roles| roles.retain(|role| *role != r.role));
+            Request::RoleDelete(request) => {
+                protect_root(&request.role)?;
+                require(self.roles.remove(&request.role).is_some(), Error::RoleNotFound)?;
+                for roles in self.users.values_mut() {
+                    roles.remove(&request.role);
+                }
             }
-            Request::RoleGrantPermission(r) => {
-                let new = r.perm.as_ref().ok_or(Error::PermissionNotGiven)?;
+            Request::RoleGrantPermission(request) => {
+                let new = request.perm.as_ref().ok_or(Error::PermissionNotGiven)?;
                 let is_range = matches!(new.range_end[..], [] | [0]) || new.key < new.range_end;
                 require(is_range && !new.key.is_empty(), Error::InvalidAuthMgmt)?;
-                grant(self.roles.get_mut(&r.name).ok_or(Error::RoleNotFound)?, new);
+                grant(self.roles.get_mut(&request.name).ok_or(Error::RoleNotFound)?, new);
             }
-            Request::RoleRevokePermission(r) => {
-                let all = self.roles.get_mut(&r.role).ok_or(Error::RoleNotFound)?;
-                let is_meant =
-                    |p: &mut Permission| (&p.key, &p.range_end) == (&r.key, &r.range_end);
-                require(all.extract_if(.., is_meant).count() > 0, Error::PermissionNotGranted)?;
+            Request::RoleRevokePermission(request) => {
+                let permissions = self.roles.get_mut(&request.role).ok_or(Error::RoleNotFound)?;
+                let is_revoked = |granted: &mut Permission| {
+                    (&granted.key, &granted.range_end) == (&request.key, &request.range_end)
+                };
+                require(
+                    permissions.extract_if(.., is_revoked).count() > 0,
+                    Error::PermissionNotGranted,
+                )?;
             }
             _ => return Ok(false),
         }
-        self.revision += u64::from(counts);
+
+        self.revision += u64::from(increments_revision);
         Ok(true)
     }
 }
 
 /// Adds a permission, or updates the first one with the same key: etcd checks only that one.
-fn grant(all: &mut Vec<Permission>, new: &Permission) {
-    match all.iter_mut().find(|old| old.key == new.key) {
+fn grant(permissions: &mut Vec<Permission>, new: &Permission) {
+    match permissions.iter_mut().find(|old| old.key == new.key) {
         Some(first) if first.range_end == new.range_end => first.perm_type = new.perm_type,
         _ => {
-            all.push(new.clone());
-            all.sort_by(|a, b| a.key.cmp(&b.key));
+            permissions.push(new.clone());
+            permissions.sort_by(|a, b| a.key.cmp(&b.key));
         }
     }
 }
@@ -187,39 +207,48 @@ fn needed_to_write(key: &Bytes) -> RequiredPermission {
     (Access::Write, key.clone(), Bytes::new())
 }
 
-pub fn needed_for_range(r: &pb::RangeRequest) -> RequiredPermission {
-    (Access::Read, r.key.clone(), r.range_end.clone())
+pub fn needed_for_range(request: &pb::RangeRequest) -> RequiredPermission {
+    (Access::Read, request.key.clone(), request.range_end.clone())
 }
 
 /// Permissions for a put. `attached`: the keys of its lease. The user must be able to write them
 /// all, because revoking the lease deletes them.
-pub fn needed_for_put(r: &pb::PutRequest, attached: &BTreeSet<Bytes>) -> Vec<RequiredPermission> {
-    let read = r.prev_kv.then(|| (Access::Read, r.key.clone(), Bytes::new()));
-    [needed_to_write(&r.key)]
-        .into_iter()
-        .chain(read)
-        .chain(attached.iter().map(needed_to_write))
-        .collect()
+pub fn needed_for_put(
+    request: &pb::PutRequest,
+    attached: &BTreeSet<Bytes>,
+) -> Vec<RequiredPermission> {
+    let mut needs = vec![needed_to_write(&request.key)];
+    if request.prev_kv {
+        needs.push((Access::Read, request.key.clone(), Bytes::new()));
+    }
+    needs.extend(attached.iter().map(needed_to_write));
+    needs
 }
 
-pub fn needed_for_delete(r: &pb::DeleteRangeRequest) -> Vec<RequiredPermission> {
-    let of = |access| (access, r.key.clone(), r.range_end.clone());
-    [of(Access::Write)].into_iter().chain(r.prev_kv.then(|| of(Access::Read))).collect()
+pub fn needed_for_delete(request: &pb::DeleteRangeRequest) -> Vec<RequiredPermission> {
+    let mut needs = vec![(Access::Write, request.key.clone(), request.range_end.clone())];
+    if request.prev_kv {
+        needs.push((Access::Read, request.key.clone(), request.range_end.clone()));
+    }
+    needs
 }
 
 /// Permissions for everything in a transaction, in both of its branches.
 pub fn needed_for_txn(
-    r: &pb::TxnRequest,
+    request: &pb::TxnRequest,
     leases: &BTreeMap<i64, BTreeSet<Bytes>>,
 ) -> Vec<RequiredPermission> {
-    let compared = r.compare.iter().map(|c| (Access::Read, c.key.clone(), c.range_end.clone()));
-    let ops = r.success.iter().chain(&r.failure).flat_map(|op| match &op.request {
-        Some(TxnOp::RequestRange(r)) => vec![needed_for_range(r)],
-        Some(TxnOp::RequestPut(r)) => {
-            needed_for_put(r, leases.get(&r.lease).unwrap_or(&BTreeSet::new()))
+    let compared = request
+        .compare
+        .iter()
+        .map(|compare| (Access::Read, compare.key.clone(), compare.range_end.clone()));
+    let ops = request.success.iter().chain(&request.failure).flat_map(|op| match &op.request {
+        Some(TxnOp::RequestRange(request)) => vec![needed_for_range(request)],
+        Some(TxnOp::RequestPut(request)) => {
+            needed_for_put(request, leases.get(&request.lease).unwrap_or(&BTreeSet::new()))
         }
-        Some(TxnOp::RequestDeleteRange(r)) => needed_for_delete(r),
-        Some(TxnOp::RequestTxn(r)) => needed_for_txn(r, leases),
+        Some(TxnOp::RequestDeleteRange(request)) => needed_for_delete(request),
+        Some(TxnOp::RequestTxn(request)) => needed_for_txn(request, leases),
         None => vec![],
     });
     compared.chain(ops).collect()

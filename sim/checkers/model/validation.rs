@@ -1,4 +1,4 @@
-//! What can be said about a request without any state: whether it is valid, and how it is served.
+//! The properties of a request that depend on no state: whether it is valid, and how it is served.
 
 use std::collections::BTreeSet;
 
@@ -16,20 +16,20 @@ const TXN_OPS_MAX: usize = 128;
 /// The state from which a request is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Consistency {
-    /// That of its member, which may lag.
+    /// The member's own state, which may lag.
     Local,
-    /// One that was the newest at some time during the call.
+    /// A state that was the newest at some time during the call.
     Linearizable,
-    /// That of its own entry.
+    /// The state at the request's own log entry.
     Logged,
 }
 
 pub(crate) fn consistency(request: &Request) -> Consistency {
     use Request::*;
     let is_local = match request {
-        Range(r) | RangeStream(r) => r.serializable,
-        Txn(r) => {
-            let ops = r.success.iter().chain(&r.failure).map(|op| match &op.request {
+        Range(request) | RangeStream(request) => request.serializable,
+        Txn(request) => {
+            let ops = request.success.iter().chain(&request.failure).map(|op| match &op.request {
                 Some(TxnOp::RequestRange(range)) => Some(range.serializable),
                 _ => None,
             });
@@ -38,11 +38,11 @@ pub(crate) fn consistency(request: &Request) -> Consistency {
             };
             !reads.contains(&false)
         }
-        MemberList(r) => !r.linearizable,
+        MemberList(request) => !request.linearizable,
         Watch(_) | LeaseLeases(_) | Status(_) | Defragment(_) | Hash(_) | HashKv(_)
         | Snapshot(_) | MoveLeader(_) => true,
         LeaseKeepAlive(_) | LeaseTimeToLive(_) => false,
-        Downgrade(r) if r.action == DowngradeAction::Validate as i32 => false,
+        Downgrade(request) if request.action == DowngradeAction::Validate as i32 => false,
         _ => return Consistency::Logged,
     };
     if is_local { Consistency::Local } else { Consistency::Linearizable }
@@ -50,15 +50,16 @@ pub(crate) fn consistency(request: &Request) -> Consistency {
 
 /// Whether a request needs space in any of its branches.
 pub(crate) fn needs_space(request: &Request) -> bool {
-    fn has_put(r: &pb::TxnRequest) -> bool {
-        r.success.iter().chain(&r.failure).any(|op| match &op.request {
+    fn has_put(request: &pb::TxnRequest) -> bool {
+        request.success.iter().chain(&request.failure).any(|op| match &op.request {
             Some(TxnOp::RequestPut(_)) => true,
             Some(TxnOp::RequestTxn(inner)) => has_put(inner),
             _ => false,
         })
     }
+
     matches!(request, Request::Put(_) | Request::LeaseGrant(_))
-        || matches!(request, Request::Txn(r) if has_put(r))
+        || matches!(request, Request::Txn(request) if has_put(request))
 }
 
 pub(super) fn require(holds: bool, otherwise: Error) -> Result<(), Error> {
@@ -67,44 +68,46 @@ pub(super) fn require(holds: bool, otherwise: Error) -> Result<(), Error> {
 
 pub(crate) fn validate(request: &Request) -> Result<(), Error> {
     match request {
-        Request::Range(r) => validate_range(r),
-        Request::RangeStream(r) => {
-            validate_range(r)?;
+        Request::Range(request) => validate_range(request),
+        Request::RangeStream(request) => {
+            validate_range(request)?;
             require(
-                matches!((r.sort_order, r.sort_target), (0, _) | (1, 0)),
+                matches!((request.sort_order, request.sort_target), (0, _) | (1, 0)),
                 Error::RangeStreamSort,
             )?;
-            require(!has_filters(r), Error::RangeStreamFilter)
+            require(!has_filters(request), Error::RangeStreamFilter)
         }
-        Request::Put(r) => validate_put(r),
-        Request::DeleteRange(r) => require(!r.key.is_empty(), Error::EmptyKey),
-        Request::Txn(r) => {
-            validate_txn(r, TXN_OPS_MAX)?;
-            written_keys(&r.success).and_then(|_| written_keys(&r.failure)).map(drop)
+        Request::Put(request) => validate_put(request),
+        Request::DeleteRange(request) => require(!request.key.is_empty(), Error::EmptyKey),
+        Request::Txn(request) => {
+            validate_txn(request, TXN_OPS_MAX)?;
+            written_keys(&request.success)?;
+            written_keys(&request.failure)?;
+            Ok(())
         }
-        Request::Watch(r) => {
-            require(r.start_revision >= 0, Error::Compacted)?;
+        Request::Watch(request) => {
+            require(request.start_revision >= 0, Error::Compacted)?;
             require(
-                matches!(r.range_end[..], [] | [0]) || r.key < r.range_end,
+                matches!(request.range_end[..], [] | [0]) || request.key < request.range_end,
                 Error::WatchCanceled,
             )
         }
-        Request::MemberAdd(r) => {
+        Request::MemberAdd(request) => {
             let is_url = |url: &String| {
                 let address = url.strip_prefix("http://").or(url.strip_prefix("https://"));
                 address.is_some_and(|address| address.contains(':') && !address.contains('/'))
             };
             require(
-                !r.peer_ur_ls.is_empty() && r.peer_ur_ls.iter().all(is_url),
+                !request.peer_ur_ls.is_empty() && request.peer_ur_ls.iter().all(is_url),
                 Error::MemberBadUrls,
             )
         }
-        Request::Alarm(r) => require((0..3).contains(&r.action), Error::UnknownMethod),
-        Request::Downgrade(r) => {
-            require((0..3).contains(&r.action), Error::UnknownMethod)?;
-            let is_cancel = r.action == DowngradeAction::Cancel as i32;
+        Request::Alarm(request) => require((0..3).contains(&request.action), Error::UnknownMethod),
+        Request::Downgrade(request) => {
+            require((0..3).contains(&request.action), Error::UnknownMethod)?;
+            let is_cancel = request.action == DowngradeAction::Cancel as i32;
             require(
-                is_cancel || minor_version(&r.version).is_some(),
+                is_cancel || minor_version(&request.version).is_some(),
                 Error::WrongDowngradeVersionFormat,
             )
         }
@@ -114,73 +117,103 @@ pub(crate) fn validate(request: &Request) -> Result<(), Error> {
 
 /// The first two numbers of `X.Y` or `X.Y.Z`.
 pub(crate) fn minor_version(text: &str) -> Option<(u64, u64)> {
-    match text.split('.').map(|part| part.parse().ok()).collect::<Option<Vec<u64>>>()?[..] {
+    let numbers: Vec<u64> = text.split('.').map(|part| part.parse().ok()).collect::<Option<_>>()?;
+    match numbers[..] {
         [major, minor] | [major, minor, _] => Some((major, minor)),
         _ => None,
     }
 }
 
-fn validate_range(r: &pb::RangeRequest) -> Result<(), Error> {
-    require(!r.key.is_empty(), Error::EmptyKey)?;
+fn validate_range(request: &pb::RangeRequest) -> Result<(), Error> {
+    require(!request.key.is_empty(), Error::EmptyKey)?;
     require(
-        (0..3).contains(&r.sort_order) && (0..5).contains(&r.sort_target),
+        (0..3).contains(&request.sort_order) && (0..5).contains(&request.sort_target),
         Error::InvalidSortOption,
     )
 }
 
-fn validate_put(r: &pb::PutRequest) -> Result<(), Error> {
-    require(!r.key.is_empty(), Error::EmptyKey)?;
-    require(!r.ignore_value || r.value.is_empty(), Error::ValueProvided)?;
-    require(!r.ignore_lease || r.lease == 0, Error::LeaseProvided)
+fn validate_put(request: &pb::PutRequest) -> Result<(), Error> {
+    require(!request.key.is_empty(), Error::EmptyKey)?;
+    require(!request.ignore_value || request.value.is_empty(), Error::ValueProvided)?;
+    require(!request.ignore_lease || request.lease == 0, Error::LeaseProvided)
 }
 
-fn validate_txn(r: &pb::TxnRequest, ops_max: usize) -> Result<(), Error> {
-    let widest = r.compare.len().max(r.success.len()).max(r.failure.len());
+fn validate_txn(request: &pb::TxnRequest, ops_max: usize) -> Result<(), Error> {
+    let widest = request.compare.len().max(request.success.len()).max(request.failure.len());
     require(widest <= ops_max, Error::TooManyOps)?;
-    require(r.compare.iter().all(|compare| !compare.key.is_empty()), Error::EmptyKey)?;
-    r.success.iter().chain(&r.failure).try_for_each(|op| match &op.request {
-        Some(TxnOp::RequestRange(r)) => validate_range(r),
-        Some(TxnOp::RequestPut(r)) => validate_put(r),
-        Some(TxnOp::RequestDeleteRange(r)) => require(!r.key.is_empty(), Error::EmptyKey),
-        Some(TxnOp::RequestTxn(r)) => validate_txn(r, ops_max - widest),
+    require(request.compare.iter().all(|compare| !compare.key.is_empty()), Error::EmptyKey)?;
+
+    request.success.iter().chain(&request.failure).try_for_each(|op| match &op.request {
+        Some(TxnOp::RequestRange(request)) => validate_range(request),
+        Some(TxnOp::RequestPut(request)) => validate_put(request),
+        Some(TxnOp::RequestDeleteRange(request)) => {
+            require(!request.key.is_empty(), Error::EmptyKey)
+        }
+        Some(TxnOp::RequestTxn(request)) => validate_txn(request, ops_max - widest),
         None => Err(Error::KeyNotFound),
     })
 }
 
-type Writes<'a> = (BTreeSet<&'a Bytes>, Vec<&'a pb::DeleteRangeRequest>);
+#[derive(Default)]
+struct Writes<'a> {
+    puts: BTreeSet<&'a Bytes>,
+    deletes: Vec<&'a pb::DeleteRangeRequest>,
+}
+
+impl<'a> Writes<'a> {
+    /// Adds a put. Fails if its key is already written.
+    fn add_put(&mut self, key: &'a Bytes) -> Result<(), Error> {
+        let is_deleted = self.deletes.iter().any(|delete| {
+            if delete.range_end.is_empty() {
+                delete.key == key
+            } else {
+                (&delete.key..&delete.range_end).contains(&key)
+            }
+        });
+        require(!is_deleted, Error::DuplicateKey)?;
+
+        let is_new = self.puts.insert(key);
+        require(is_new, Error::DuplicateKey)
+    }
+}
 
 /// The puts and deletes of a branch, unless it writes a key twice. etcd misses a put that only a
 /// later nested transaction deletes, and one that a range without an end covers.
 fn written_keys(branch: &[pb::RequestOp]) -> Result<Writes<'_>, Error> {
     let ops = || branch.iter().filter_map(|op| op.request.as_ref());
-    let mut all: Writes<'_> = Default::default();
-    all.1.extend(ops().filter_map(|op| match op {
-        TxnOp::RequestDeleteRange(r) => Some(r),
-        _ => None,
-    }));
-    fn put<'a>((puts, deletes): &mut Writes<'a>, key: &'a Bytes) -> Result<(), Error> {
-        let covers = |r: &&pb::DeleteRangeRequest| match r.range_end.is_empty() {
-            true => r.key == key,
-            false => (&r.key..&r.range_end).contains(&key),
-        };
-        require(!deletes.iter().any(covers) && puts.insert(key), Error::DuplicateKey)
-    }
+    let mut writes = Writes::default();
     for op in ops() {
-        if let TxnOp::RequestTxn(r) = op {
-            let success = written_keys(&r.success)?;
-            let failure = written_keys(&r.failure)?;
-            success.0.union(&failure.0).try_for_each(|key| put(&mut all, key))?;
-            all.1.extend(success.1.into_iter().chain(failure.1));
+        if let TxnOp::RequestDeleteRange(delete) = op {
+            writes.deletes.push(delete);
         }
     }
+
     for op in ops() {
-        if let TxnOp::RequestPut(r) = op {
-            put(&mut all, &r.key)?;
+        if let TxnOp::RequestTxn(request) = op {
+            let success = written_keys(&request.success)?;
+            let failure = written_keys(&request.failure)?;
+            // Only one of the branches runs, so both may put the same key.
+            for key in success.puts.union(&failure.puts) {
+                writes.add_put(key)?;
+            }
+            writes.deletes.extend(success.deletes);
+            writes.deletes.extend(failure.deletes);
         }
     }
-    Ok(all)
+
+    for op in ops() {
+        if let TxnOp::RequestPut(request) = op {
+            writes.add_put(&request.key)?;
+        }
+    }
+    Ok(writes)
 }
 
-pub(super) fn has_filters(r: &pb::RangeRequest) -> bool {
-    [r.min_mod_revision, r.max_mod_revision, r.min_create_revision, r.max_create_revision] != [0; 4]
+pub(super) fn has_filters(request: &pb::RangeRequest) -> bool {
+    [
+        request.min_mod_revision,
+        request.max_mod_revision,
+        request.min_create_revision,
+        request.max_create_revision,
+    ] != [0; 4]
 }

@@ -60,25 +60,30 @@ impl<'a> ModelView<'a> {
 
     /// The state at an earlier revision, for replaying a request that was accepted then.
     pub fn at(model: &'a Model, base: i64) -> ModelView<'a> {
-        let written = BTreeMap::new();
-        let changes = Vec::new();
-        let compacted = model.compacted;
-        let has_headers = false;
-        ModelView { model, base, compacted, has_headers, written, changes, may_reject: false }
+        ModelView {
+            model,
+            base,
+            compacted: model.compacted,
+            has_headers: false,
+            written: BTreeMap::new(),
+            changes: Vec::new(),
+            may_reject: false,
+        }
     }
 
-    /// Only the newest state may be written.
+    /// A view that gives complete responses. Write to it only if `revision` is the newest.
     pub(super) fn of(model: &'a Model, revision: i64, compacted: i64) -> ModelView<'a> {
         let at = ModelView::at(model, revision);
         ModelView { compacted, has_headers: true, may_reject: true, ..at }
     }
 
-    /// A range on its own, for which a negative revision is the current one.
+    /// Evaluates a range outside a transaction. There, a negative revision means the current one.
     pub(super) fn checked_range(
         &self,
-        r: &pb::RangeRequest,
+        request: &pb::RangeRequest,
     ) -> Result<pb::RangeResponse, Rejection> {
-        self.check_revision(r.revision.max(0)).map(|()| self.range(r))
+        self.check_revision(request.revision.max(0))?;
+        Ok(self.range(request))
     }
 
     fn get(&self, key: &Bytes) -> Option<KeyValue> {
@@ -102,30 +107,35 @@ impl<'a> ModelView<'a> {
     }
 
     /// Evaluates a range request.
-    pub fn range(&self, r: &pb::RangeRequest) -> pb::RangeResponse {
-        let mut kvs = match r.revision {
-            ..=0 => self.keys_in(&r.key, &r.range_end),
-            at => self.model.in_range(&r.key, &r.range_end, at),
+    pub fn range(&self, request: &pb::RangeRequest) -> pb::RangeResponse {
+        let mut kvs = match request.revision {
+            ..=0 => self.keys_in(&request.key, &request.range_end),
+            at => self.model.in_range(&request.key, &request.range_end, at),
         };
+
+        // The count is the number of keys in the range, before filters and limit.
         let count = kvs.len() as i64;
-        if r.count_only {
+        if request.count_only {
             return pb::RangeResponse { count, ..Default::default() };
         }
-        // `count` is the number of keys in the range, before filters and limit.
+
         let is_within = |at: i64, min: i64, max: i64| at >= min && (max == 0 || at <= max);
         kvs.retain(|kv| {
-            is_within(kv.create_revision, r.min_create_revision, r.max_create_revision)
-                && is_within(kv.mod_revision, r.min_mod_revision, r.max_mod_revision)
+            is_within(kv.create_revision, request.min_create_revision, request.max_create_revision)
+                && is_within(kv.mod_revision, request.min_mod_revision, request.max_mod_revision)
         });
-        let limit = usize::try_from(r.limit).unwrap_or(0);
+
+        let limit = usize::try_from(request.limit).unwrap_or(0);
         // With a sort target but no order, etcd sorts only the keys within the limit, plus the one
         // that shows that there are more. With revision filters it reads all keys first.
-        let is_late = r.sort_order == i32::from(SortOrder::None) && !has_filters(r);
+        let limits_first =
+            request.sort_order == i32::from(SortOrder::None) && !has_filters(request);
         let found = kvs.len();
-        if is_late && limit > 0 {
+        if limits_first && limit > 0 {
             kvs.truncate(limit + 1);
         }
-        let order = |a: &KeyValue, b: &KeyValue| match r.sort_target() {
+
+        let order = |a: &KeyValue, b: &KeyValue| match request.sort_target() {
             SortTarget::Key => a.key.cmp(&b.key),
             SortTarget::Version => a.version.cmp(&b.version),
             SortTarget::Create => a.create_revision.cmp(&b.create_revision),
@@ -133,19 +143,20 @@ impl<'a> ModelView<'a> {
             SortTarget::Value => a.value.cmp(&b.value),
         };
         // Ties stay in the order of their keys.
-        kvs.sort_by(
-            |a, b| if r.sort_order() == SortOrder::Descend { order(b, a) } else { order(a, b) },
-        );
+        let is_descending = request.sort_order() == SortOrder::Descend;
+        kvs.sort_by(|a, b| if is_descending { order(b, a) } else { order(a, b) });
+
         let more = limit > 0 && found > limit;
         if more {
             kvs.truncate(limit);
         }
-        if r.keys_only {
+
+        if request.keys_only {
             for kv in &mut kvs {
                 kv.value = Bytes::new();
                 // Without values, etcd knows the lease of a key only if it had to read the value to
                 // sort by it.
-                if r.sort_target != i32::from(SortTarget::Value) {
+                if request.sort_target != i32::from(SortTarget::Value) {
                     kv.lease = 0;
                 }
             }
@@ -153,35 +164,37 @@ impl<'a> ModelView<'a> {
         pb::RangeResponse { header: None, kvs, more, count }
     }
 
-    pub fn put(&mut self, r: &pb::PutRequest) -> Result<pb::PutResponse, Rejection> {
-        self.check_put(r).map(|()| self.write(r))
+    pub fn put(&mut self, request: &pb::PutRequest) -> Result<pb::PutResponse, Rejection> {
+        self.check_put(request)?;
+        Ok(self.write(request))
     }
 
-    fn write(&mut self, r: &pb::PutRequest) -> pb::PutResponse {
+    fn write(&mut self, request: &pb::PutRequest) -> pb::PutResponse {
         let revision = self.base + 1;
-        let old = self.get(&r.key);
+        let old = self.get(&request.key);
         let kv = KeyValue {
-            key: r.key.clone(),
+            key: request.key.clone(),
             create_revision: old.as_ref().map_or(revision, |kv| kv.create_revision),
             mod_revision: revision,
             version: old.as_ref().map_or(1, |kv| kv.version + 1),
             value: match &old {
-                Some(old) if r.ignore_value => old.value.clone(),
-                _ => r.value.clone(),
+                Some(old) if request.ignore_value => old.value.clone(),
+                _ => request.value.clone(),
             },
             lease: match &old {
-                Some(old) if r.ignore_lease => old.lease,
-                _ => r.lease,
+                Some(old) if request.ignore_lease => old.lease,
+                _ => request.lease,
             },
         };
-        self.written.insert(r.key.clone(), Some(kv.clone()));
+
+        self.written.insert(request.key.clone(), Some(kv.clone()));
         self.changes.push(kv);
-        pb::PutResponse { header: None, prev_kv: old.filter(|_| r.prev_kv) }
+        pb::PutResponse { header: None, prev_kv: old.filter(|_| request.prev_kv) }
     }
 
-    pub fn delete(&mut self, r: &pb::DeleteRangeRequest) -> pb::DeleteRangeResponse {
-        let gone = self.keys_in(&r.key, &r.range_end);
-        for kv in &gone {
+    pub fn delete(&mut self, request: &pb::DeleteRangeRequest) -> pb::DeleteRangeResponse {
+        let removed = self.keys_in(&request.key, &request.range_end);
+        for kv in &removed {
             self.written.insert(kv.key.clone(), None);
             self.changes.push(KeyValue {
                 key: kv.key.clone(),
@@ -189,43 +202,44 @@ impl<'a> ModelView<'a> {
                 ..Default::default()
             });
         }
-        let deleted = gone.len() as i64;
-        let prev_kvs = if r.prev_kv { gone } else { Vec::new() };
+
+        let deleted = removed.len() as i64;
+        let prev_kvs = if request.prev_kv { removed } else { Vec::new() };
         pb::DeleteRangeResponse { header: None, deleted, prev_kvs }
     }
 
     /// Runs a transaction, or rejects it as a whole. Every compare, including nested ones, sees the
     /// state before the transaction.
-    pub fn txn(&mut self, r: &pb::TxnRequest) -> Result<pb::TxnResponse, Rejection> {
-        let mut held = Vec::new();
-        self.evaluate_compares(r, &mut held);
-        self.check_txn(r, &mut held.iter())?;
-        Ok(self.run(r, &mut held.into_iter()))
+    pub fn txn(&mut self, request: &pb::TxnRequest) -> Result<pb::TxnResponse, Rejection> {
+        let mut outcomes = Vec::new();
+        self.evaluate_compares(request, &mut outcomes);
+        self.check_txn(request, &mut outcomes.iter())?;
+        Ok(self.run(request, &mut outcomes.into_iter()))
     }
 
     /// Results of the compares in this transaction and in the nested ones on the chosen path, in
     /// order of execution.
-    fn evaluate_compares(&self, r: &pb::TxnRequest, held: &mut Vec<bool>) {
-        let holds = r.compare.iter().all(|c| self.compare_holds(c));
-        held.push(holds);
-        for op in if holds { &r.success } else { &r.failure } {
+    fn evaluate_compares(&self, request: &pb::TxnRequest, outcomes: &mut Vec<bool>) {
+        let holds = request.compare.iter().all(|compare| self.compare_holds(compare));
+        outcomes.push(holds);
+        for op in if holds { &request.success } else { &request.failure } {
             if let Some(Request::RequestTxn(inner)) = &op.request {
-                self.evaluate_compares(inner, held);
+                self.evaluate_compares(inner, outcomes);
             }
         }
     }
 
-    fn check_put(&self, r: &pb::PutRequest) -> Result<(), Rejection> {
+    fn check_put(&self, request: &pb::PutRequest) -> Result<(), Rejection> {
         if !self.may_reject {
             return Ok(());
         }
-        if r.lease != 0 && !self.model.leases.contains_key(&r.lease) {
+        if request.lease != 0 && !self.model.leases.contains_key(&request.lease) {
             return Err(Rejection::LeaseNotFound);
         }
-        match (r.ignore_value || r.ignore_lease) && self.get(&r.key).is_none() {
-            true => Err(Rejection::KeyNotFound),
-            false => Ok(()),
+        if (request.ignore_value || request.ignore_lease) && self.get(&request.key).is_none() {
+            return Err(Rejection::KeyNotFound);
         }
+        Ok(())
     }
 
     fn check_revision(&self, revision: i64) -> Result<(), Rejection> {
@@ -239,15 +253,15 @@ impl<'a> ModelView<'a> {
 
     fn check_txn<'h>(
         &self,
-        r: &pb::TxnRequest,
-        held: &mut impl Iterator<Item = &'h bool>,
+        request: &pb::TxnRequest,
+        outcomes: &mut impl Iterator<Item = &'h bool>,
     ) -> Result<(), Rejection> {
-        let holds = *held.next().expect("one for each transaction");
-        for op in if holds { &r.success } else { &r.failure } {
+        let holds = *outcomes.next().expect("one for each transaction");
+        for op in if holds { &request.success } else { &request.failure } {
             match &op.request {
-                Some(Request::RequestRange(r)) => self.check_revision(r.revision)?,
+                Some(Request::RequestRange(request)) => self.check_revision(request.revision)?,
                 Some(Request::RequestPut(put)) => self.check_put(put)?,
-                Some(Request::RequestTxn(inner)) => self.check_txn(inner, held)?,
+                Some(Request::RequestTxn(inner)) => self.check_txn(inner, outcomes)?,
                 _ => {}
             }
         }
@@ -256,24 +270,27 @@ impl<'a> ModelView<'a> {
 
     fn run(
         &mut self,
-        r: &pb::TxnRequest,
-        held: &mut impl Iterator<Item = bool>,
+        request: &pb::TxnRequest,
+        outcomes: &mut impl Iterator<Item = bool>,
     ) -> pb::TxnResponse {
-        let succeeded = held.next().expect("one for each transaction");
+        let succeeded = outcomes.next().expect("one for each transaction");
         let mut responses = Vec::new();
-        for op in if succeeded { &r.success } else { &r.failure } {
+        for op in if succeeded { &request.success } else { &request.failure } {
             let mut response = match op.request.as_ref().expect("the request is valid") {
                 Request::RequestRange(range) => Response::ResponseRange(self.range(range)),
                 Request::RequestPut(put) => Response::ResponsePut(self.write(put)),
-                Request::RequestDeleteRange(d) => Response::ResponseDeleteRange(self.delete(d)),
-                Request::RequestTxn(inner) => Response::ResponseTxn(self.run(inner, held)),
+                Request::RequestDeleteRange(delete) => {
+                    Response::ResponseDeleteRange(self.delete(delete))
+                }
+                Request::RequestTxn(inner) => Response::ResponseTxn(self.run(inner, outcomes)),
             };
+
             let revision = self.base + i64::from(!self.changes.is_empty());
             let (header, revision) = match &mut response {
-                Response::ResponseRange(r) => (&mut r.header, revision),
-                Response::ResponsePut(r) => (&mut r.header, revision),
-                Response::ResponseDeleteRange(r) => (&mut r.header, revision),
-                Response::ResponseTxn(r) => (&mut r.header, 0),
+                Response::ResponseRange(inner) => (&mut inner.header, revision),
+                Response::ResponsePut(inner) => (&mut inner.header, revision),
+                Response::ResponseDeleteRange(inner) => (&mut inner.header, revision),
+                Response::ResponseTxn(inner) => (&mut inner.header, 0),
             };
             *header =
                 self.has_headers.then(|| pb::ResponseHeader { revision, ..Default::default() });
@@ -282,51 +299,57 @@ impl<'a> ModelView<'a> {
         pb::TxnResponse { header: None, succeeded, responses }
     }
 
-    fn compare_holds(&self, c: &pb::Compare) -> bool {
-        if c.range_end.is_empty() {
-            return compare_holds_for_key(c, self.model.get_at(&c.key, self.base).as_ref());
+    fn compare_holds(&self, compare: &pb::Compare) -> bool {
+        if compare.range_end.is_empty() {
+            return compare_holds_for_key(
+                compare,
+                self.model.get_at(&compare.key, self.base).as_ref(),
+            );
         }
-        let all = self.model.in_range(&c.key, &c.range_end, self.base);
+
+        let all = self.model.in_range(&compare.key, &compare.range_end, self.base);
         if all.is_empty() {
-            compare_holds_for_key(c, None)
+            compare_holds_for_key(compare, None)
         } else {
-            all.iter().all(|kv| compare_holds_for_key(c, Some(kv)))
+            all.iter().all(|kv| compare_holds_for_key(compare, Some(kv)))
         }
     }
 }
 
-fn compare_holds_for_key(c: &pb::Compare, kv: Option<&KeyValue>) -> bool {
-    let none = KeyValue::default();
-    let stored = kv.unwrap_or(&none);
+fn compare_holds_for_key(compare: &pb::Compare, kv: Option<&KeyValue>) -> bool {
+    let absent = KeyValue::default();
+    let stored = kv.unwrap_or(&absent);
     // A compare without an operand uses 0 or the empty string.
-    let given = |pick: fn(&TargetUnion) -> Option<i64>| {
-        c.target_union.as_ref().and_then(pick).unwrap_or_default()
+    let operand = |pick: fn(&TargetUnion) -> Option<i64>| {
+        compare.target_union.as_ref().and_then(pick).unwrap_or_default()
     };
-    let order = match CompareTarget::try_from(c.target) {
-        Ok(CompareTarget::Version) => stored.version.cmp(&given(|union| match union {
+
+    let order = match CompareTarget::try_from(compare.target) {
+        Ok(CompareTarget::Version) => stored.version.cmp(&operand(|union| match union {
             TargetUnion::Version(n) => Some(*n),
             _ => None,
         })),
-        Ok(CompareTarget::Create) => stored.create_revision.cmp(&given(|union| match union {
+        Ok(CompareTarget::Create) => stored.create_revision.cmp(&operand(|union| match union {
             TargetUnion::CreateRevision(n) => Some(*n),
             _ => None,
         })),
-        Ok(CompareTarget::Mod) => stored.mod_revision.cmp(&given(|union| match union {
+        Ok(CompareTarget::Mod) => stored.mod_revision.cmp(&operand(|union| match union {
             TargetUnion::ModRevision(n) => Some(*n),
             _ => None,
         })),
-        Ok(CompareTarget::Lease) => stored.lease.cmp(&given(|union| match union {
+        Ok(CompareTarget::Lease) => stored.lease.cmp(&operand(|union| match union {
             TargetUnion::Lease(n) => Some(*n),
             _ => None,
         })),
         Ok(CompareTarget::Value) if kv.is_none() => return false,
-        Ok(CompareTarget::Value) => match &c.target_union {
+        Ok(CompareTarget::Value) => match &compare.target_union {
             Some(TargetUnion::Value(value)) => stored.value.cmp(value),
             _ => stored.value.cmp(&Bytes::new()),
         },
         Err(_) => Ordering::Equal,
     };
-    match CompareResult::try_from(c.result) {
+
+    match CompareResult::try_from(compare.result) {
         Ok(CompareResult::Equal) => order.is_eq(),
         Ok(CompareResult::NotEqual) => order.is_ne(),
         Ok(CompareResult::Greater) => order.is_gt(),

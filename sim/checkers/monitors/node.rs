@@ -40,9 +40,9 @@ struct Turn<'a, R> {
     /// See [`RaftMonitors::confirmed`].
     confirmed: Moment,
     has_applied: bool,
-    /// Whether it has submitted a disk batch.
+    /// Whether the node has submitted a disk batch in this turn.
     has_written: bool,
-    /// The index of the newest snapshot that it has received, or else of the state at its start.
+    /// The index of the newest snapshot that the node has received, or else of its initial state.
     base: u64,
     pending: &'a BTreeMap<CallId, Call>,
     /// A response that is read between turns is empty here.
@@ -74,12 +74,12 @@ pub(crate) struct Monitors {
     pub overlaps: Overlaps,
 }
 
-/// What has made files of one incarnation obsolete.
+/// The events that have made files of one incarnation obsolete.
 #[derive(Clone, Default)]
 pub(crate) struct FileHistory {
     /// The databases that leaders have sent.
     pub received: Vec<FileName>,
-    /// The index of its last checkpoint, after which it purges older files.
+    /// The index of the last checkpoint. After a checkpoint, the member purges older files.
     pub checkpoint: u64,
 }
 
@@ -119,7 +119,7 @@ impl Monitors {
         self.members.get(&machine).map(|member| member.files.clone()).unwrap_or_default()
     }
 
-    /// The last turn of a member, and the last of which it knows that no newer leader existed.
+    /// Returns the number of a member's last turn, and that of [`RaftMonitors::confirmed`].
     #[cfg(madsim)]
     pub(crate) fn turns(&mut self, machine: usize) -> (u64, u64) {
         let raft = &self.of(machine).raft;
@@ -136,18 +136,21 @@ impl Monitors {
         if node.has_failed() {
             return Ok(());
         }
+
         self.has_lease_checkpoints |= node.config().lease_checkpoint;
         let member = self.members.entry(machine).or_default();
         let has_applied = member.applied != Some(node.applied());
         let time = (node.now().ms, node.config().tick_ms);
         let checked = (member.raft.check(node.raft(), time, &mut self.committed))
             .and_then(|()| member.check(node, self.has_lease_checkpoints));
+
         self.overlaps.observe(
             machine,
             node,
             member.pending.values(),
             std::mem::take(&mut member.noticed),
         );
+
         checked
             .and_then(|()| if has_applied { self.membership.check(node) } else { Ok(()) })
             .map_err(|failure| Failure {
@@ -177,7 +180,10 @@ impl MemberMonitors {
                 }
                 // The first connection shortens the first election timeout.
                 NodeInput::PeerActive { is_active: true, .. } => {
-                    traffic.may_campaign_early |= !std::mem::replace(&mut self.has_connected, true);
+                    if !self.has_connected {
+                        self.has_connected = true;
+                        traffic.may_campaign_early = true;
+                    }
                 }
                 NodeInput::Call { id, method, body, credentials } => {
                     self.arrived.push(Call::new(*id, *method, body, credentials));
@@ -216,6 +222,7 @@ impl MemberMonitors {
         self.lease_proposals.on_messages(&output.messages);
         self.file_order.on_batches(&output.disk);
         self.full_disk.on_batches(&output.disk);
+
         for (stream, output) in &output.watch {
             let response = match output {
                 WatchOutput::Response(response) => WatchResponse::decode(response.clone()).ok(),
@@ -226,13 +233,15 @@ impl MemberMonitors {
                 self.watch_order.on_response(*stream, response);
             }
         }
+
         for event in &output.events {
             match event {
                 NodeEvent::Log { text, fields, .. } => {
                     if *text == "applied snapshot" {
                         self.noticed.events.push(Interruption::Installation);
                     }
-                    self.log_lines.push((text, fields.first().and_then(|(_, n)| n.parse().ok())));
+                    let number = fields.first().and_then(|(_, value)| value.parse().ok());
+                    self.log_lines.push((text, number));
                 }
                 NodeEvent::SendSnapshot { message, .. } => self.snapshots.on_sending(message.to.0),
                 _ => {}
@@ -244,43 +253,47 @@ impl MemberMonitors {
         let at = self.raft.last_turn();
         let before = self.applied.replace(node.applied());
         let has_applied = before != Some(node.applied());
-        self.base = self.base.max(if before.is_none() { node.applied() } else { 0 });
+        if before.is_none() {
+            self.base = self.base.max(node.applied());
+        }
+
         let was_compacting =
             std::mem::replace(&mut self.is_compacting, node.store().is_compacting());
         for call in self.arrived.drain(..) {
-            // After an entry, the state is not the one that the call has met.
+            // If this turn has applied an entry, the call may have seen another state.
             let due_refusal = refusals::due(node, &call, was_compacting).filter(|_| !has_applied);
             self.pending.insert(call.id, Call { arrived: at, due_refusal, ..call });
         }
-        let responses = self.replies.drain(..);
-        let responses =
-            responses.filter_map(|(id, result)| Some((self.pending.remove(&id)?, result)));
-        let responses: Vec<_> = responses.into_iter().collect();
+
+        let mut responses = Vec::new();
+        for (id, result) in self.replies.drain(..) {
+            if let Some(call) = self.pending.remove(&id) {
+                responses.push((call, result));
+            }
+        }
+
         let log_lines = std::mem::take(&mut self.log_lines);
-        let confirmed = self.raft.confirmed();
-        let base = self.base;
-        let pending = &self.pending;
-        let responses = &responses[..];
-        let log_lines = &log_lines[..];
-        let has_written = std::mem::take(&mut self.has_written);
         let turn = Turn {
             node,
             at,
-            confirmed,
+            confirmed: self.raft.confirmed(),
             has_applied,
-            has_written,
-            base,
-            pending,
-            responses,
-            log_lines,
+            has_written: std::mem::take(&mut self.has_written),
+            base: self.base,
+            pending: &self.pending,
+            responses: &responses,
+            log_lines: &log_lines,
         };
+
         for (call, _) in responses.iter().filter(|(_, result)| result.is_ok()) {
             if call.is_linearizable_read() {
                 self.raft.check_read(call.arrived, Index(node.applied()))?;
             }
         }
-        self.files.checkpoint =
-            turn.logged("saved snapshot to disk").unwrap_or(self.files.checkpoint);
+        if let Some(index) = turn.logged("saved snapshot to disk") {
+            self.files.checkpoint = index;
+        }
+
         refusals::check(&turn)?;
         deadlines::check(&turn)?;
         self.renewals.check(&turn, has_lease_checkpoints)?;

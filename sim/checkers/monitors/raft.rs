@@ -22,13 +22,13 @@ pub(crate) struct Moment {
     pub turn: u64,
     /// The member's own clock.
     pub now_ms: u64,
-    /// The time for which it has run. A pause counts as one tick, as it does for the member.
+    /// The time for which the member has run. A pause counts as one tick, as it does in the node.
     pub awake_ms: u64,
     /// The highest index that any member had committed before the turn.
     pub committed: Index,
 }
 
-/// What a node has received and sent in one turn.
+/// The messages that a node has received and sent in one turn.
 #[derive(Default)]
 pub(crate) struct Traffic {
     pub received: Vec<Message>,
@@ -49,7 +49,7 @@ impl RaftState {
         RaftState { status: raft.status(), voters: raft.membership().voters.clone(), last }
     }
 
-    /// The term that it leads.
+    /// The node's term, if it is the leader.
     pub(super) fn led_term(&self) -> Option<Term> {
         (self.status.role == Role::Leader).then_some(self.status.hard_state.term)
     }
@@ -85,14 +85,15 @@ impl Turn<'_> {
     /// The highest value that a quorum has reached, in the membership before or after the turn.
     fn quorum_value<T: Ord + Copy + Default>(&self, value: impl Fn(NodeId) -> T) -> T {
         let after = quorum_value(&self.after.voters, &value);
-        match self.before.voters == self.after.voters {
-            true => after,
-            false => after.max(quorum_value(&self.before.voters, &value)),
+        if self.before.voters == self.after.voters {
+            after
+        } else {
+            after.max(quorum_value(&self.before.voters, &value))
         }
     }
 }
 
-/// Deliberately not the function that Raft uses.
+/// The highest value that a quorum has reached. This deliberately shares no code with Raft.
 fn quorum_value<T: Ord + Copy + Default>(voters: &Voters, value: impl Fn(NodeId) -> T) -> T {
     let of_half = |half: &Vec<NodeId>| {
         let count = |least: T| half.iter().filter(|id| value(**id) >= least).count();
@@ -126,11 +127,13 @@ impl RaftMonitors {
         let awake_ms = self.at.awake_ms + now_ms.saturating_sub(self.at.now_ms).min(tick_ms);
         self.at = Moment { turn: self.at.turn + 1, now_ms, awake_ms, committed: *committed };
         *committed = raft.committed().max(*committed);
+
         let before = self.state.take();
         let after = RaftState::of(raft);
         let before = before.as_ref().unwrap_or(&after);
         let turn =
             Turn { raft, before, after: &after, traffic: &self.traffic, at: self.at, tick_ms };
+
         let has_live_leader = self.campaigns.has_live_leader(&turn);
         (self.votes.check(&turn, has_live_leader))
             .and_then(|()| self.campaigns.check(&turn))
@@ -144,6 +147,7 @@ impl RaftMonitors {
                 let detail = format!("{}\nbefore: {before:?}\nafter: {after:?}", failure.detail);
                 Failure { detail, ..failure }
             })?;
+
         self.state = Some(after);
         self.traffic.received.clear();
         self.traffic.sent.clear();
@@ -155,7 +159,7 @@ impl RaftMonitors {
         self.at
     }
 
-    /// The last moment of which this member knows that no newer leader had been elected.
+    /// The last moment at which, as a quorum has confirmed, no newer leader had been elected.
     pub(super) fn confirmed(&self) -> Moment {
         self.read_index.confirmed
     }

@@ -16,7 +16,7 @@ pub(super) struct Call {
     /// A call with a token that the member does not know yet is examined in a later turn.
     pub has_token: bool,
     pub arrived: Moment,
-    /// Why it must not succeed.
+    /// The reason why the call must not succeed, if there is one.
     pub due_refusal: Option<&'static str>,
 }
 
@@ -27,22 +27,25 @@ impl Call {
         Call { id, method, body, has_token, arrived: Moment::default(), due_refusal: None }
     }
 
-    /// `None` if the request is malformed.
+    /// Decodes the request. Returns `None` if it is malformed.
     pub(super) fn request<M: Message + Default>(&self) -> Option<M> {
         M::decode(self.body.clone()).ok()
     }
 
     pub(super) fn is_linearizable_read(&self) -> bool {
         match self.method {
-            Method::Range => self.request().is_some_and(|r: pb::RangeRequest| !r.serializable),
-            Method::MemberList => {
-                self.request().is_some_and(|r: pb::MemberListRequest| r.linearizable)
+            Method::Range => {
+                self.request().is_some_and(|request: pb::RangeRequest| !request.serializable)
             }
-            Method::Txn => self.request().is_some_and(|r: pb::TxnRequest| {
-                let ranges = r.success.iter().chain(&r.failure).map(|op| match &op.request {
-                    Some(Request::RequestRange(range)) => Some(range.serializable),
-                    _ => None,
-                });
+            Method::MemberList => {
+                self.request().is_some_and(|request: pb::MemberListRequest| request.linearizable)
+            }
+            Method::Txn => self.request().is_some_and(|request: pb::TxnRequest| {
+                let ranges =
+                    request.success.iter().chain(&request.failure).map(|op| match &op.request {
+                        Some(Request::RequestRange(range)) => Some(range.serializable),
+                        _ => None,
+                    });
                 ranges.collect::<Option<Vec<bool>>>().is_some_and(|ranges| ranges.contains(&false))
             }),
             Method::Barrier | Method::Password | Method::LeaseTimeToLive => true,

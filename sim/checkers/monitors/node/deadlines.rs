@@ -15,6 +15,7 @@ pub(super) fn check<R: Reader>(turn: &Turn<'_, R>) -> CheckResult {
     use Method::{Alarm, DeleteRange, LeaseGrant, LeaseRevoke, Put};
     let timeout_ms = turn.node.config().request_timeout_ms();
     let is_write = |method| matches!(method, Put | DeleteRange | LeaseGrant | LeaseRevoke | Alarm);
+
     for (call, result) in turn.responses.iter().filter(|(call, _)| is_write(call.method)) {
         let has_timed_out = matches!(
             result,
@@ -27,6 +28,7 @@ pub(super) fn check<R: Reader>(turn: &Turn<'_, R>) -> CheckResult {
             turn.at
         );
     }
+
     if !turn.at.turn.is_multiple_of(TURNS_PER_CHECK) {
         return Ok(());
     }

@@ -27,7 +27,8 @@ impl Monitor {
                     }
                     DiskOp::Rename { from, to } => {
                         let sync = DiskOp::SyncDir { dir: to.parent() };
-                        let is_durable = !self.unsynced.remove(from) && ops[at..].contains(&sync);
+                        let was_unsynced = self.unsynced.remove(from);
+                        let is_durable = !was_unsynced && ops[at..].contains(&sync);
                         if !is_durable && !to.base().contains("tmp") {
                             self.violation = Some(format!("{op:?}"));
                         }

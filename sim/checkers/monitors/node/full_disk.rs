@@ -9,7 +9,7 @@ use crate::event_log::history::CheckResult;
 pub(super) struct Monitor {
     /// The batch that writes a copy. Any of its operations may be the one that lacks space.
     in_flight: Option<(BatchId, FileName)>,
-    /// The copy that last lacked space, and how often it has since it was created.
+    /// The copy that last lacked space, and the number of its failed writes.
     failures: Option<(FileName, u32)>,
 }
 
@@ -24,8 +24,8 @@ impl Monitor {
     }
 
     pub(super) fn on_batches(&mut self, batches: &[DiskBatch]) {
-        for (id, op) in batches.iter().flat_map(|it| it.ops.iter().map(|op| (it.id, op))) {
-            let Some(file) = op.file().filter(|it| it.base().ends_with(".seg.tmp")) else {
+        for (id, op) in batches.iter().flat_map(|batch| batch.ops.iter().map(|op| (batch.id, op))) {
+            let Some(file) = op.file().filter(|file| file.base().ends_with(".seg.tmp")) else {
                 continue;
             };
             if let DiskOp::Remove { .. } = op {

@@ -12,7 +12,7 @@ const IDLE_MS_MAX: u64 = 1_500;
 
 #[derive(Default)]
 pub(super) struct Monitor {
-    /// The last turn in which it was busy, or in which nothing was due.
+    /// The last turn in which the member was busy, or in which nothing was due.
     excused: Moment,
 }
 
@@ -34,6 +34,7 @@ impl Monitor {
             self.excused = turn.at;
             return Ok(());
         };
+
         demand!(
             turn.at.awake_ms - self.excused.awake_ms <= IDLE_MS_MAX,
             "An idle leader has nothing overdue.",

@@ -26,18 +26,23 @@ impl Monitor {
         let lessor = turn.node.lessor();
         // A renewal may have followed the checkpoint.
         let is_comparable = lessor.is_primary() && !turn.has_renewals();
+
         for entry in self.appended.drain(..).filter(|_| is_comparable) {
             let Ok((_, Command::LeaseCheckpoint(request))) = Command::decode(entry.data) else {
                 continue;
             };
+
             // 0 resets the lease to its whole TTL.
-            for it in request.checkpoints.iter().filter(|it| it.remaining_ttl > 0) {
-                let end = Time::from_ms(turn.at.now_ms + it.remaining_ttl.unsigned_abs() * 1_000);
+            for checkpoint in
+                request.checkpoints.iter().filter(|checkpoint| checkpoint.remaining_ttl > 0)
+            {
+                let end =
+                    Time::from_ms(turn.at.now_ms + checkpoint.remaining_ttl.unsigned_abs() * 1_000);
                 demand!(
-                    !lessor.contains(it.id) || lessor.is_expired(it.id, end),
+                    !lessor.contains(checkpoint.id) || lessor.is_expired(checkpoint.id, end),
                     "A checkpoint does not shorten a lease.",
-                    "{it:?}: {:?}",
-                    lessor.time_left(it.id, turn.node.now())
+                    "{checkpoint:?}: {:?}",
+                    lessor.time_left(checkpoint.id, turn.node.now())
                 );
             }
         }

@@ -30,7 +30,7 @@ struct Member {
     disk_progress_ms: u64,
 }
 
-/// What a member's inputs and log lines of one turn show.
+/// The events that a member's inputs and log lines show in one turn.
 #[derive(Default)]
 pub(super) struct Noticed {
     pub events: Vec<Interruption>,
@@ -39,7 +39,7 @@ pub(super) struct Noticed {
 }
 
 impl Activity {
-    /// The name of the failpoint that holds it. A large range is held by its client.
+    /// The name of the failpoint that holds this activity. A large read is held by its client.
     fn task(self) -> &'static str {
         match self {
             Activity::SendingSnapshot | Activity::Export => "export",
@@ -65,7 +65,8 @@ impl Activity {
             Activity::SendingSnapshot => {
                 let mut followers = node.raft().progress();
                 node.is_leader()
-                    && followers.any(|(_, it)| it.state == norn_raft::ProgressState::Snapshot)
+                    && followers
+                        .any(|(_, progress)| progress.state == norn_raft::ProgressState::Snapshot)
             }
             Activity::InstallingSnapshot => node.is_installing_snapshot(),
             Activity::Hash => has_call(&[Hash, HashKv]),
@@ -114,8 +115,9 @@ impl Overlaps {
         }
     }
 
+    /// Records that an event has interrupted the open activities of a machine, or of all machines.
     fn record(&mut self, machine: Option<usize>, event: Interruption) {
-        let members = self.members.iter().filter(|(at, _)| machine.is_none_or(|it| it == **at));
+        let members = self.members.iter().filter(|(at, _)| machine.is_none_or(|only| only == **at));
         for activity in members.flat_map(|(_, member)| &member.open) {
             if self.reached.insert((*activity, event)) {
                 api_coverage::record_overlap((*activity, event));
@@ -130,6 +132,7 @@ impl Overlaps {
         calls: impl Iterator<Item = &'a Call> + Clone,
         mut noticed: Noticed,
     ) {
+        // Events of the whole cluster show as a new maximum of a counter.
         let compacted = node.store().compacted().max(0);
         let members = node.members().iter().count();
         let now = [node.raft().term().0, node.auth_revision(), compacted as u64, members as u64];
@@ -139,6 +142,7 @@ impl Overlaps {
                 self.record(None, *event);
             }
         }
+
         let member = self.members.entry(machine).or_default();
         if noticed.has_completed_write
             || member.first_index == 0
@@ -148,6 +152,7 @@ impl Overlaps {
         } else if node.now().ms >= member.disk_progress_ms + HUNG_MS {
             noticed.events.push(Interruption::HungDisk);
         }
+
         if noticed.events.contains(&Interruption::Installation) {
             member.open.retain(|activity| *activity != Activity::InstallingSnapshot);
         } else if noticed.has_received_snapshot
@@ -157,13 +162,19 @@ impl Overlaps {
             self.reached.insert(overlap);
             api_coverage::record_overlap(overlap);
         }
-        noticed.events.into_iter().for_each(|event| self.record(Some(machine), event));
+        for event in noticed.events {
+            self.record(Some(machine), event);
+        }
+
         let member = self.members.entry(machine).or_default();
         member.first_index = node.raft().storage().first_index().0;
         member.open.clear();
-        member.open.extend(Activity::ALL.iter().filter(|it| it.is_open(node, calls.clone())));
-        if let Some((_, activity)) =
-            self.armed.filter(|(at, it)| *at == machine && member.open.contains(it))
+        member
+            .open
+            .extend(Activity::ALL.iter().filter(|activity| activity.is_open(node, calls.clone())));
+        if let Some((armed_machine, activity)) = self.armed
+            && armed_machine == machine
+            && member.open.contains(&activity)
         {
             norn_knobs::hold(Some((activity.task(), node.id())));
         }

@@ -38,7 +38,8 @@ impl Monitor {
     }
 
     pub(super) fn on_request(&mut self, stream: StreamId, body: &Bytes) {
-        let request = pb::WatchRequest::decode(body.clone()).ok().and_then(|r| r.request_union);
+        let request =
+            pb::WatchRequest::decode(body.clone()).ok().and_then(|request| request.request_union);
         let stream = self.streams.entry(stream).or_default();
         if let Some(RequestUnion::CreateRequest(create)) = request {
             stream.creating.push_back(create.progress_notify);
@@ -51,11 +52,12 @@ impl Monitor {
         }
     }
 
-    /// `response` is `None` for a part of one.
+    /// Records an output on a stream. `response` is `None` if the output is part of a response.
     pub(super) fn on_output(&mut self, stream: StreamId, response: Option<&pb::WatchResponse>) {
         let Some(stream) = self.streams.get_mut(&stream) else { return };
         stream.unconsumed += 1;
         stream.silent_since = None;
+
         let Some(response @ &pb::WatchResponse { watch_id, .. }) = response else { return };
         if response.created && stream.creating.pop_front() == Some(true) && !response.canceled {
             stream.notified.insert(watch_id, false);
@@ -63,8 +65,8 @@ impl Monitor {
             stream.notified.remove(&watch_id);
         } else if let Some(has_started) = stream.notified.get_mut(&watch_id) {
             *has_started = true;
-        // The response to a progress request is for the whole stream, and has a negative ID.
         } else if !response.created && response.events.is_empty() && watch_id >= 0 {
+            // A negative ID marks the response to a progress request for the whole stream.
             self.unsolicited = Some(response.clone());
         }
     }
@@ -76,6 +78,7 @@ impl Monitor {
             "{:?}",
             self.unsolicited
         );
+
         let config = turn.node.config();
         let now_ms = turn.at.awake_ms;
         let limit_ms = SILENT_INTERVALS_MAX * (config.watch_progress_interval_ms + config.tick_ms);
@@ -83,8 +86,11 @@ impl Monitor {
         // revision to be read gets it afterwards.
         let watchers = turn.node.watchers();
         let may_lag = watchers.catching_up_count() > 0 || watchers.has_parts();
+
         for (id, stream) in self.streams.iter_mut().filter(|(_, stream)| stream.unconsumed == 0) {
-            stream.silent_since.take_if(|_| may_lag);
+            if may_lag {
+                stream.silent_since = None;
+            }
             let silent_ms = now_ms - *stream.silent_since.get_or_insert(now_ms);
             demand!(
                 silent_ms <= limit_ms || !stream.notified.values().any(|has_started| *has_started),

@@ -1,4 +1,4 @@
-//! A refusal that is due is demanded, and a safe membership change is not refused.
+//! A member refuses the calls that it must refuse, and does not refuse a safe membership change.
 //! docs/reference/flags.md, and etcd's rules for learners.
 
 use norn_node::{Error, Method, Node, Reader};
@@ -25,7 +25,8 @@ fn is_unsafe_change<R: Reader>(node: &Node<R>, call: &Call) -> Option<bool> {
         }
         _ => return None,
     }
-    let is_minority = 2 * started.iter().filter(|is| **is).count() <= started.len();
+
+    let is_minority = 2 * started.iter().filter(|is_started| **is_started).count() <= started.len();
     Some(node.config().strict_reconfig_check && is_minority)
 }
 
@@ -56,7 +57,7 @@ pub(super) fn due<R: Reader>(
         }
         Method::MemberPromote => {
             let id = call.request::<pb::MemberPromoteRequest>()?.id;
-            let (_, progress) = node.raft().progress().find(|(of, _)| of.0 == id)?;
+            let (_, progress) = node.raft().progress().find(|(member, _)| member.0 == id)?;
             let is_behind = progress.matched.0 * 10 < node.applied() * 9;
             (node.is_leader() && is_behind).then_some("the learner has not caught up")
         }
@@ -73,6 +74,7 @@ pub(super) fn check<R: Reader>(turn: &Turn<'_, R>) -> CheckResult {
                 "{call:?}"
             );
         }
+
         let Ok(body) = result else { continue };
         let exceeds_learners = || {
             let added: pb::MemberAddResponse = prost::Message::decode(body.clone()).ok()?;

@@ -24,39 +24,50 @@ impl Monitor {
         let lessor = turn.node.lessor();
         let election_ms = turn.node.config().election_ms();
         let lasts = |id, until_ms: u64| !lessor.is_expired(id, Time::from_ms(until_ms - 1));
+
         let responses = turn.responses.iter();
         for (call, result) in responses.filter(|(call, _)| call.method == Method::LeaseKeepAlive) {
-            let Ok(Ok(r)) = result.clone().map(pb::LeaseKeepAliveResponse::decode) else {
+            let Ok(Ok(response)) = result.clone().map(pb::LeaseKeepAliveResponse::decode) else {
                 continue;
             };
+
             // Only a confirmed leader knows that no successor has granted the lease.
             let is_recent =
-                r.ttl > 0 && call.arrived.now_ms < turn.confirmed.now_ms + election_ms / 2;
+                response.ttl > 0 && call.arrived.now_ms < turn.confirmed.now_ms + election_ms / 2;
             demand!(
-                is_recent || turn.confirmed >= call.arrived || (r.ttl == 0 && turn.has_applied),
+                is_recent
+                    || turn.confirmed >= call.arrived
+                    || (response.ttl == 0 && turn.has_applied),
                 "A lease is renewed only by a leader that a quorum has recently confirmed.",
-                "{call:?}: {r:?}; confirmed: {:?}",
+                "{call:?}: {response:?}; confirmed: {:?}",
                 turn.confirmed
             );
             demand!(
-                r.ttl == 0 || lasts(r.id, call.arrived.now_ms + r.ttl.unsigned_abs() * 1_000),
+                response.ttl == 0
+                    || lasts(
+                        response.id,
+                        call.arrived.now_ms + response.ttl.unsigned_abs() * 1_000
+                    ),
                 "A renewal restarts the timer of its lease.",
-                "{call:?}: {r:?}"
+                "{call:?}: {response:?}"
             );
         }
+
         if !lessor.is_primary() {
             let due = lessor.next_due();
             demand!(due.is_none(), "Only a leader has lease timers.", "{due:?}");
             self.inherited = if turn.node.is_leader() { lessor.ids() } else { Vec::new() };
             return Ok(());
         }
-        // An entry after the leader's first may have granted a revoked lease's ID anew. The log may
-        // have dropped the entry that would tell.
+
+        // An entry after the leader's first may have granted a revoked lease's ID again. If the log
+        // has dropped the previous entry, assume that such an entry was applied.
         let raft = turn.node.raft();
         let before = norn_raft::Index(turn.node.applied()).prev();
         if raft.term_at(before).is_none_or(|term| term == raft.term()) {
             self.inherited.clear();
         }
+
         for id in std::mem::take(&mut self.inherited) {
             let Some(time) = lessor.time_left(id, turn.node.now()) else { continue };
             // A checkpoint leaves at least a second.

@@ -19,7 +19,7 @@ pub(super) struct Monitor {
     checkpoint: u64,
     /// The last turn in which no checkpoint was due, or the disk was busy.
     excused: Moment,
-    /// Its revisions, with the times at which it reached them.
+    /// The member's revisions, each after the time in milliseconds at which it was reached.
     revisions: VecDeque<(u64, i64)>,
 }
 
@@ -36,14 +36,15 @@ impl Monitor {
         let compacted = node.raft().storage().first_index().0 - 1;
         let is_trimmed = self.compacted.replace(compacted).is_some_and(|before| before < compacted);
         let kept = node.applied().saturating_sub(compacted);
+
         // A small limit on the bytes replaces both bounds on the count.
         let is_limited = config.limits.log_bytes < Limits::default().log_bytes;
         let may_retain = node.is_installing_snapshot() || node.is_rewriting();
-        let most = config.catch_up_entries + config.memory_entries;
-        // The first entry goes early if an older server may join.
+        let kept_max = config.catch_up_entries + config.memory_entries;
+        // The first entry is dropped early if an older server may join.
         let has_enough =
             !is_trimmed || compacted <= turn.base.max(1) || kept >= config.catch_up_entries;
-        let has_few_more = may_retain || kept <= most || node.applied() <= turn.base + most;
+        let has_few_more = may_retain || kept <= kept_max || node.applied() <= turn.base + kept_max;
         demand!(
             is_limited || (has_enough && has_few_more),
             "A member keeps --snapshot-catchup-entries in memory, and few more.",
@@ -57,11 +58,13 @@ impl Monitor {
         let node = turn.node;
         let saved = turn.logged("saved snapshot to disk").unwrap_or(turn.base);
         self.checkpoint = self.checkpoint.max(saved);
-        let most = self.checkpoint + CHECKPOINT_COUNTS_MAX * node.config().snapshot_count;
+
+        let applied_max = self.checkpoint + CHECKPOINT_COUNTS_MAX * node.config().snapshot_count;
         let is_busy = || node.writes_in_flight().next().is_some() || !node.is_healthy();
-        if node.applied() <= most || is_busy() || node.store().is_compacting() {
+        if node.applied() <= applied_max || is_busy() || node.store().is_compacting() {
             self.excused = turn.at;
         }
+
         demand!(
             turn.at.awake_ms - self.excused.awake_ms <= CHECKPOINT_MS_MAX,
             "A checkpoint follows within eleven times --snapshot-count entries.",
@@ -76,11 +79,13 @@ impl Monitor {
         let AutoCompaction::Periodic { retention_ms } = turn.node.config().auto_compaction else {
             return Ok(());
         };
+
         let now_ms = turn.at.now_ms;
         let current = turn.node.store().current();
         if self.revisions.back().is_none_or(|(_, last)| *last != current) {
             self.revisions.push_back((now_ms, current));
         }
+
         let Some(target) = turn.logged("starting auto compaction") else { return Ok(()) };
         // As in etcd, the revision is sampled ten times per period.
         let is_old = |(at_ms, _): &&(u64, i64)| at_ms + retention_ms * 9 / 10 <= now_ms;

@@ -29,6 +29,7 @@ impl Monitor {
         if !raft.is_leader() || turn.node.export_count() > 0 {
             return Ok(());
         }
+
         for (id, progress) in raft.progress() {
             demand!(
                 progress.state != ProgressState::Snapshot

@@ -13,10 +13,11 @@ const SLACK_TICKS: u64 = 4;
 
 #[derive(Default)]
 pub(super) struct Monitor {
-    /// The last turns in which it was not stuck, and in which it was.
+    /// The last turn in which the member made progress, or had a reason not to.
     progressed: Moment,
+    /// The last turn in which the member had committed entries to apply, and applied none.
     stuck: Moment,
-    /// The last turn in which it did not know that its disk is full.
+    /// The last turn in which the member did not know that its disk is full.
     had_space: Moment,
 }
 
@@ -28,12 +29,14 @@ impl Monitor {
         if is_stuck {
             self.stuck = turn.at;
         }
+
         // A queue has one batch in flight, so a new one is progress, unless it is a retry.
         let is_writing = turn.has_written && !node.lacks_disk_space();
         let is_held = norn_knobs::is_held("apply", node.raft().id().0);
         if !is_stuck || is_writing || is_held || node.is_installing_snapshot() {
             self.progressed = turn.at;
         }
+
         let slack_ms = SLACK_TICKS * config.tick_ms;
         let since = |then: Moment| turn.at.awake_ms - then.awake_ms;
         if !node.lacks_disk_space() {
@@ -41,11 +44,14 @@ impl Monitor {
         }
         let is_full = since(self.had_space) > slack_ms;
         let wait_ms = if is_full { 0 } else { STALL_TIMEOUTS * config.election_ms() };
+
+        let is_correct = if node.serves_clients() {
+            since(self.progressed) <= wait_ms + slack_ms
+        } else {
+            since(self.stuck) <= slack_ms
+        };
         demand!(
-            match node.serves_clients() {
-                true => since(self.progressed) <= wait_ms + slack_ms,
-                false => since(self.stuck) <= slack_ms,
-            },
+            is_correct,
             "A member rejects clients exactly while it cannot apply.",
             "serves: {}, progress at {:?}, stuck at {:?}, now {:?}",
             node.serves_clients(),

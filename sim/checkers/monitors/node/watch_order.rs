@@ -21,9 +21,14 @@ pub(super) struct Monitor {
 #[derive(Default)]
 struct Stream {
     continues_fragment: bool,
-    /// By watch ID: the last revision of its events, and that of the furthest watcher that has been
-    /// fed from history since, before it was fed.
-    watchers: BTreeMap<i64, (i64, i64)>,
+    watchers: BTreeMap<i64, Watcher>,
+}
+
+struct Watcher {
+    /// The revision of the last event that this watcher has received.
+    delivered: i64,
+    /// The highest `delivered` at which a watcher has been fed from history since then, or 0.
+    passed_at: i64,
 }
 
 impl Monitor {
@@ -36,21 +41,29 @@ impl Monitor {
         if response.created || response.canceled {
             stream.watchers.remove(&response.watch_id);
         }
+
         let is_continued = std::mem::replace(&mut stream.continues_fragment, response.fragment);
         let mut revisions =
-            response.events.iter().filter_map(|e| Some(e.kv.as_ref()?.mod_revision));
+            response.events.iter().filter_map(|event| Some(event.kv.as_ref()?.mod_revision));
         let Some(first) = revisions.next() else { return };
-        let now = (revisions.next_back().unwrap_or(first), 0);
-        let last = stream.watchers.insert(response.watch_id, now);
-        let Some((before, ahead)) = last.filter(|_| !is_continued) else { return };
+        let delivered = revisions.next_back().unwrap_or(first);
+        let before = stream.watchers.insert(response.watch_id, Watcher { delivered, passed_at: 0 });
+        let Some(before) = before.filter(|_| !is_continued) else { return };
+
+        let ahead = before.passed_at;
         if first <= ahead {
             let watch = response.watch_id;
             self.violation =
                 Some(format!("watch {watch} lacked {first} when one at {ahead} was fed"));
         }
+
+        // Events that are older than the header come from history.
         if first < header_revision(response) {
-            let near = stream.watchers.values_mut().filter(|(last, _)| first - *last <= FAR_BEHIND);
-            near.for_each(|(_, ahead)| *ahead = before.max(*ahead));
+            for watcher in stream.watchers.values_mut() {
+                if first - watcher.delivered <= FAR_BEHIND {
+                    watcher.passed_at = watcher.passed_at.max(before.delivered);
+                }
+            }
         }
     }
 

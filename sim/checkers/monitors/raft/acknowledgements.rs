@@ -25,8 +25,11 @@ impl Monitor {
             let (index, term) = last.unwrap_or((append.index, append.log_term));
             self.leader_logs.insert((index, append.term), term);
         }
+
         let durable_term = log.hard_state().term;
-        for response in turn.sent(AppResp).filter(|m| !m.reject && m.index > Index::ZERO) {
+        for response in
+            turn.sent(AppResp).filter(|message| !message.reject && message.index > Index::ZERO)
+        {
             let index = response.index;
             let term = response.term;
             let agrees = match self.leader_logs.get(&(index, term)) {
@@ -34,7 +37,7 @@ impl Monitor {
                 // Every leader has the committed entries.
                 _ => index <= raft.committed().min(log.last_index()),
             };
-            // A later leader's entries may have replaced them in the same write.
+            // A later leader may have replaced the acknowledged entries in the same write.
             demand!(
                 durable_term > term || (durable_term == term && agrees),
                 "A follower acknowledges an index only if its disk has the leader's entry there.",
@@ -43,9 +46,11 @@ impl Monitor {
                 log.last_index()
             );
         }
+
         let is_follower = !raft.is_leader() && turn.before.led_term().is_none();
         if is_follower && raft.committed() > turn.before.status.hard_state.commit {
-            let snapshots = turn.received(Snap).filter_map(|m| Some(m.snapshot.as_ref()?.index));
+            let snapshots =
+                turn.received(Snap).filter_map(|message| Some(message.snapshot.as_ref()?.index));
             let announced = received.iter().map(|message| message.commit).chain(snapshots).max();
             demand!(
                 announced >= Some(raft.committed()),

@@ -13,12 +13,12 @@ use crate::event_log::history::CheckResult;
 
 #[derive(Default)]
 pub(super) struct Monitor {
-    /// When it last responded to a heartbeat of its present leader.
+    /// When the node last responded to a heartbeat of its present leader.
     heard: Option<Moment>,
-    /// When it last had a reason not to campaign.
+    /// When the node last had a reason not to campaign.
     excused: Moment,
     grants: BTreeSet<(MessageKind, Term, NodeId)>,
-    /// The terms for which a leader has told it to campaign.
+    /// The terms for which a leader has told the node to campaign.
     transfers: BTreeSet<Term>,
 }
 
@@ -30,6 +30,7 @@ impl Monitor {
             Vote | PreVote => !message.context.is_empty(),
             kind => kind == TimeoutNow || message.term > turn.before.status.hard_state.term,
         };
+
         turn.raft.config().check_quorum
             && self.heard.is_some_and(|heard| ticks(heard) < turn.election_ticks())
             && !turn.traffic.may_campaign_early
@@ -47,14 +48,16 @@ impl Monitor {
             self.heard,
             turn.at
         );
+
         if turn.traffic.may_campaign_early || !is_same_term || raft.leader() != before.leader {
             self.heard = None;
         } else if turn.sent(HeartbeatResp).any(|response| response.to == raft.leader())
-            // A member that runs out of space sends one unasked.
+            // A member that runs out of space sends a response without a heartbeat.
             && turn.received(Heartbeat).any(|heartbeat| heartbeat.term == raft.term())
         {
             self.heard = Some(turn.at);
         }
+
         self.check_progress(turn)?;
         self.check_timeout(turn)
     }
@@ -64,7 +67,10 @@ impl Monitor {
         let term = turn.raft.term();
         self.transfers.extend(turn.received(TimeoutNow).map(|order| Term(order.term.0 + 1)));
         let responses = turn.received(VoteResp).chain(turn.received(PreVoteResp));
-        self.grants.extend(responses.filter(|m| !m.reject).map(|m| (m.kind, m.term, m.from)));
+        for grant in responses.filter(|response| !response.reject) {
+            self.grants.insert((grant.kind, grant.term, grant.from));
+        }
+
         for request in turn.sent(Vote) {
             demand!(
                 request.context.is_empty() || self.transfers.contains(&request.term),
@@ -72,6 +78,7 @@ impl Monitor {
                 "{request:?}"
             );
         }
+
         let has_granted =
             |kind, term, id| id == raft.id() || self.grants.contains(&(kind, term, id));
         if term > turn.before.status.hard_state.term && raft.role() == Role::Candidate {
@@ -81,10 +88,13 @@ impl Monitor {
                 "{:?}",
                 raft.membership()
             );
+
             // As in etcd, a late grant counts unless its term is past.
-            let grants = || self.grants.iter().filter(|(_, of, _)| of.0 + 1 >= term.0);
+            let grants =
+                || self.grants.iter().filter(|(_, grant_term, _)| grant_term.0 + 1 >= term.0);
             let has_pre_voted = |id| {
-                grants().any(|(_, of, _)| has_granted(PreVoteResp, *of, id)) || id == raft.id()
+                grants().any(|(_, grant_term, _)| has_granted(PreVoteResp, *grant_term, id))
+                    || id == raft.id()
             };
             demand!(
                 !raft.config().pre_vote
@@ -95,6 +105,7 @@ impl Monitor {
                 self.grants
             );
         }
+
         demand!(
             !raft.is_leader()
                 || turn.before.led_term() == Some(term)
@@ -119,6 +130,7 @@ impl Monitor {
         {
             self.excused = turn.at;
         }
+
         demand!(
             turn.ticks_since(self.excused) <= 2 * turn.election_ticks(),
             "A voter that hears nothing campaigns within two election timeouts.",

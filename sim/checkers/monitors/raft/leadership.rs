@@ -15,12 +15,14 @@ const RATE_HEARTBEATS_MIN: u64 = 10;
 
 #[derive(Default)]
 pub(super) struct Monitor {
-    /// When its count of silent members began.
+    /// When the leader began to wait for the responses of a quorum.
     since: Moment,
     responded: BTreeMap<NodeId, Moment>,
     heartbeats: BTreeMap<NodeId, Moment>,
-    /// When the count began, and the turns with heartbeats since.
-    rate: (Moment, u64),
+    /// The start of the period over which the rate of heartbeats is measured.
+    period_start: Moment,
+    /// The number of turns in that period that have sent heartbeats.
+    period_heartbeats: u64,
 }
 
 impl Monitor {
@@ -30,13 +32,15 @@ impl Monitor {
         if !raft.is_leader() {
             return Ok(());
         }
+
         if turn.before.led_term() != Some(raft.term()) || turn.before.voters != turn.after.voters {
-            *self = Monitor { since: at, rate: (at, 0), ..Monitor::default() };
+            *self = Monitor { since: at, period_start: at, ..Monitor::default() };
         }
         // A transfer has a timeout of its own.
         if !raft.leader_transferee().is_none() {
             self.since = at;
         }
+
         let responses = turn.received(AppResp).chain(turn.received(HeartbeatResp));
         self.responded.extend(responses.map(|response| (response.from, at)));
         let responded = |id| if id == raft.id() { Some(&at) } else { self.responded.get(&id) };
@@ -47,6 +51,7 @@ impl Monitor {
             "responses: {:?}, now {at:?}",
             self.responded
         );
+
         self.heartbeats.extend(turn.sent(Heartbeat).map(|heartbeat| (heartbeat.to, at)));
         for id in turn.after.voters.incoming.iter().filter(|id| **id != raft.id()) {
             let last = *self.heartbeats.entry(*id).or_insert(at);
@@ -56,16 +61,21 @@ impl Monitor {
                 "to {id}: {last:?}, now {at:?}"
             );
         }
+
         self.check_rate(turn)
     }
 
     fn check_rate(&mut self, turn: &Turn<'_>) -> CheckResult {
-        self.rate.1 += u64::from(turn.sent(Heartbeat).next().is_some());
+        if turn.sent(Heartbeat).next().is_some() {
+            self.period_heartbeats += 1;
+        }
         let interval = u64::from(turn.raft.config().heartbeat_ticks);
-        if turn.ticks_since(self.rate.0) < RATE_INTERVALS * interval {
+        if turn.ticks_since(self.period_start) < RATE_INTERVALS * interval {
             return Ok(());
         }
-        let (since, count) = std::mem::replace(&mut self.rate, (turn.at, 0));
+
+        let since = std::mem::replace(&mut self.period_start, turn.at);
+        let count = std::mem::take(&mut self.period_heartbeats);
         demand!(
             count >= RATE_HEARTBEATS_MIN || turn.after.voters.incoming.len() < 2,
             "A leader sends a heartbeat in every interval.",

@@ -15,7 +15,7 @@ pub(super) struct Monitor {
     pub confirmed: Moment,
     /// When a heartbeat with each context was first sent.
     heartbeats: BTreeMap<(Term, Bytes), Moment>,
-    /// When the newest heartbeat was sent that each member has echoed.
+    /// By term and member: the send time of the newest heartbeat that the member has echoed.
     echoed: BTreeMap<(Term, NodeId), Moment>,
     /// When each request for a read index was first sent or received.
     requests: BTreeMap<Bytes, Moment>,
@@ -33,16 +33,21 @@ impl Monitor {
                 *newest = (*sent).max(*newest);
             }
         }
+
         for heartbeat in turn.sent(Heartbeat).filter(|heartbeat| !heartbeat.context.is_empty()) {
             self.heartbeats.entry((heartbeat.term, heartbeat.context.clone())).or_insert(turn.at);
         }
         for request in turn.received(ReadIndex).chain(turn.sent(ReadIndex)) {
             self.requests.entry(context(request)).or_insert(turn.at);
         }
+
         if let Some(term) = turn.before.led_term().or(turn.after.led_term()) {
-            let echoed = |id| match id == turn.raft.id() {
-                true => turn.at,
-                false => self.echoed.get(&(term, id)).copied().unwrap_or_default(),
+            let echoed = |id| {
+                if id == turn.raft.id() {
+                    turn.at
+                } else {
+                    self.echoed.get(&(term, id)).copied().unwrap_or_default()
+                }
             };
             self.confirmed = turn.quorum_value(echoed).max(self.confirmed);
         }
@@ -51,10 +56,12 @@ impl Monitor {
             let sent = self.requests.get(&context(response)).copied().unwrap_or_default();
             self.confirmed = sent.max(self.confirmed);
         }
-        turn.sent(ReadIndexResp).try_for_each(|response| {
+
+        for response in turn.sent(ReadIndexResp) {
             let arrived = self.requests.get(&context(response)).copied().unwrap_or(turn.at);
-            self.check_read(arrived, response.index)
-        })
+            self.check_read(arrived, response.index)?;
+        }
+        Ok(())
     }
 
     pub(super) fn check_read(&self, arrived: Moment, index: Index) -> CheckResult {

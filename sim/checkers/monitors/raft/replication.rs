@@ -26,11 +26,15 @@ impl Monitor {
         if !raft.is_leader() {
             return Ok(());
         }
-        for response in turn.received(AppResp).filter(|m| m.term == term && !m.reject) {
+
+        for response in
+            turn.received(AppResp).filter(|message| message.term == term && !message.reject)
+        {
             let highest = self.acknowledged.entry(response.from).or_default();
             *highest = response.index.max(*highest);
         }
         self.acknowledged.insert(raft.id(), log.last_index());
+
         let acknowledged = |id| self.acknowledged.get(&id).copied().unwrap_or_default();
         for (id, progress) in raft.progress() {
             demand!(
@@ -40,7 +44,10 @@ impl Monitor {
                 acknowledged(id)
             );
         }
-        let matched = |id| raft.progress().find(|(of, _)| *of == id).map(|(_, p)| p.matched);
+
+        let matched = |id| {
+            raft.progress().find(|(member, _)| *member == id).map(|(_, progress)| progress.matched)
+        };
         let due = quorum_value(&turn.after.voters, matched).unwrap_or_default();
         // A leader that has removed itself leaves the rest to its successor.
         let is_due = raft.term_at(due) == Some(term) && turn.after.voters.contains(raft.id());
@@ -53,6 +60,7 @@ impl Monitor {
             "{:?}",
             self.acknowledged
         );
+
         for heartbeat in turn.sent(Heartbeat).filter(|heartbeat| heartbeat.term == term) {
             demand!(
                 heartbeat.commit <= acknowledged(heartbeat.to).min(raft.committed()),
@@ -60,6 +68,7 @@ impl Monitor {
                 "{heartbeat:?}"
             );
         }
+
         let mut appends = turn.sent(App).filter(|append| append.term == term);
         appends.try_for_each(|append| check_append(raft, append))
     }
@@ -70,13 +79,15 @@ fn check_append(raft: &RawNode, append: &Message) -> CheckResult {
     // The entries may have been compacted since.
     let is_own = raft.term_at(append.index).is_none_or(|term| term == append.log_term)
         && entries.all(|(entry, index)| {
-            entry.index.0 == index && raft.term_at(entry.index).is_none_or(|t| t == entry.term)
+            entry.index.0 == index
+                && raft.term_at(entry.index).is_none_or(|term| term == entry.term)
         });
     demand!(
         is_own && append.commit <= raft.committed(),
         "An append has consecutive entries of its leader's log.",
         "{append:?}"
     );
+
     let bytes: usize = append.entries.iter().map(|entry| entry.data.len()).sum();
     demand!(
         append.entries.len() <= 1 || bytes as u64 <= raft.config().message_bytes_max,

@@ -11,7 +11,7 @@ use crate::event_log::history::CheckResult;
 
 #[derive(Default)]
 pub(super) struct Monitor {
-    /// The responses that requests have earned.
+    /// The grants that the node may send, as (kind of response, candidate, term).
     allowed: BTreeSet<(MessageKind, NodeId, Term)>,
 }
 
@@ -27,6 +27,7 @@ impl Monitor {
                     self.allowed.insert((response, request.from, request.term));
                 }
             }
+
             for grant in turn.sent(response).filter(|response| !response.reject) {
                 demand!(
                     self.allowed.contains(&(response, grant.to, grant.term)),
@@ -35,6 +36,7 @@ impl Monitor {
                 );
             }
         }
+
         let durable = turn.raft.storage().hard_state();
         let grants = turn.sent(VoteResp).filter(|vote| !vote.reject).map(|vote| (vote, vote.to));
         for (message, vote) in grants.chain(turn.sent(Vote).map(|vote| (vote, vote.from))) {
