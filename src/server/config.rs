@@ -154,9 +154,13 @@ pub struct AuditLogConfig {
 
 impl AuditLogConfig {
     pub(crate) fn read(values: &FlagValues) -> Option<AuditLogConfig> {
-        let path = Some(values.text("audit-log")).filter(|path| !path.is_empty())?.into();
+        let path = values.text("audit-log");
+        if path.is_empty() {
+            return None;
+        }
+
         let rotation_json = values.text("audit-log-rotation-config-json").to_owned();
-        Some(AuditLogConfig { path, rotation_json })
+        Some(AuditLogConfig { path: path.into(), rotation_json })
     }
 }
 
@@ -191,6 +195,7 @@ impl MemberConfig {
         if values.duration("compact-hash-check-time").is_zero() {
             return Err(ConfigError::ZeroCompactHashCheckTime);
         }
+
         let discovery = Discovery::from_flags(values)?;
         let initial_cluster_text = match discovery {
             Discovery::Flags => urls.initial_cluster(values),
@@ -200,8 +205,9 @@ impl MemberConfig {
         let wal_dir = Some(values.text("wal-dir")).filter(|dir| !dir.is_empty());
         let (keepalive_ms, keepalive_timeout_ms) = keepalive_ms(values);
         let gates = Gates::parse(values.text("feature-gates"))?;
+
         let mut config = MemberConfig {
-            // Only a new member needs it, and reports the error.
+            // Only a new member needs this list, so the bootstrap reports a malformed one.
             initial_cluster: url::parse_cluster(&initial_cluster_text).unwrap_or_default(),
             initial_cluster_text,
             discovery,
@@ -223,7 +229,7 @@ impl MemberConfig {
             strict_reconfig_check: values.bool("strict-reconfig-check"),
             learners_max: usize::try_from(values.int("max-learners")).unwrap_or(0),
             quota_bytes: values.int("quota-backend-bytes"),
-            // Limits that are derived from it add to it, and must not overflow.
+            // Other limits add to this value, and must not overflow.
             request_bytes_max: values.uint("max-request-bytes").min(isize::MAX as u64) as usize,
             txn_ops_max: values.uint("max-txn-ops") as usize,
             connections_max: usize::MAX,
@@ -272,6 +278,7 @@ impl MemberConfig {
             flags: values.clone(),
             warnings: Vec::new(),
         };
+
         config.add_warnings(values);
         Ok(config)
     }
@@ -325,6 +332,7 @@ impl MemberConfig {
         for warning in values.deprecation_warnings() {
             warn(warning);
         }
+
         if tls_flags::ignores_peer_verification(values) {
             warn(
                 "peers are not authenticated: --peer-client-cert-auth and --peer-trusted-ca-file \
@@ -334,6 +342,7 @@ impl MemberConfig {
         for name in jwt::unknown_options(values.text("auth-token")) {
             warn(&format!("unknown JWT options: --auth-token has no option {name:?}"));
         }
+
         // As in etcd, these values are accepted, although they do not do what they say.
         if !matches!(values.text("metrics"), "" | "basic" | "extensive") {
             warn("--metrics is neither basic nor extensive: using basic");
@@ -349,6 +358,7 @@ impl MemberConfig {
         if u64::from(self.bcrypt_cost) != values.uint("bcrypt-cost") {
             warn("--bcrypt-cost is not between 4 and 31: using 10");
         }
+
         deprecated_flag_warnings(values, &mut warn);
         if self.listen_client_http_urls.is_empty() {
             warn(
@@ -362,6 +372,7 @@ impl MemberConfig {
         if self.request_bytes_max as u64 > REQUEST_SUGGESTED_MAX {
             warn("exceeded recommended request limit");
         }
+
         for (name, why) in NO_EFFECT {
             if values.is_set(name) {
                 warn(&format!("--{name} has no effect: {why}"));
@@ -410,10 +421,9 @@ fn data_dir(values: &FlagValues) -> PathBuf {
 
 /// The interval and the timeout of pings. If one of the two is 0, the defaults of Go's gRPC count.
 fn keepalive_ms(values: &FlagValues) -> (u64, u64) {
-    match (
-        values.duration_ms("grpc-keepalive-interval"),
-        values.duration_ms("grpc-keepalive-timeout"),
-    ) {
+    let interval = values.duration_ms("grpc-keepalive-interval");
+    let timeout = values.duration_ms("grpc-keepalive-timeout");
+    match (interval, timeout) {
         (0, _) | (_, 0) => (2 * HOUR_MS, 20_000),
         // Go's gRPC pings at most once a second.
         (interval, timeout) => (interval.max(1_000), timeout),
@@ -496,8 +506,12 @@ fn check_logging(values: &FlagValues) -> Result<(), ConfigError> {
         "capnslog" => return Err(ConfigError::RemovedLogger),
         other => return Err(ConfigError::UnknownLogger(other.to_owned())),
     }
+
     let level = values.text("log-level");
-    Level::parse(level).map(drop).ok_or_else(|| ConfigError::UnknownLogLevel(level.to_owned()))
+    if Level::parse(level).is_none() {
+        return Err(ConfigError::UnknownLogLevel(level.to_owned()));
+    }
+    Ok(())
 }
 
 /// Checks the heartbeat interval and the election timeout. Returns the first in milliseconds, and
@@ -520,6 +534,7 @@ fn check_times(values: &FlagValues) -> Result<(u64, u32), ConfigError> {
     if election > ELECTION_MS_MAX {
         return Err(ConfigError::ElectionTimeoutTooLong { election_ms: election });
     }
+
     Ok((heartbeat, (election / heartbeat) as u32))
 }
 
@@ -528,7 +543,7 @@ fn auto_compaction(values: &FlagValues) -> Result<AutoCompaction, ConfigError> {
     let is_periodic = matches!(values.text("auto-compaction-mode"), "periodic" | "");
     let number = text.parse().ok().and_then(|number: i64| u64::try_from(number).ok());
     let ns = match number {
-        Some(n) => n.cast_signed(),
+        Some(number) => number.cast_signed(),
         None if text.is_empty() => 0,
         None => parse_duration_ns(text)
             .ok_or_else(|| ConfigError::CompactionRetention(text.to_owned()))?,
@@ -536,6 +551,7 @@ fn auto_compaction(values: &FlagValues) -> Result<AutoCompaction, ConfigError> {
     if ns <= 0 {
         return Ok(AutoCompaction::Off);
     }
+
     Ok(match (is_periodic, number) {
         (true, Some(hours)) => {
             AutoCompaction::Periodic { retention_ms: hours.saturating_mul(HOUR_MS) }

@@ -162,22 +162,25 @@ impl Log {
                 )));
             }
         };
+
         let names = if outputs.is_empty() { "default" } else { outputs }.split(',');
         let names = names.map(|name| name.strip_prefix("file://").unwrap_or(name));
-        let names: BTreeSet<_> = names.into_iter().collect();
+        let names: BTreeSet<_> = names.collect();
         if names.len() > 1 && names.contains("default") {
             let text = "multi logoutput for \"default\" is not supported yet";
             return Err(LogError::Output(text.into()));
         }
+
         let is_file =
             |name: &&str| !matches!(*name, "default" | "stderr" | "stdout" | "systemd/journal");
         let files = names.iter().copied().filter(is_file).count();
         // As in etcd, several outputs without any file are accepted.
-        if rotation.is_some() && (files > 1 || (files, names.len()) == (0, 1)) {
+        if rotation.is_some() && (files > 1 || (files == 0 && names.len() == 1)) {
             let text = "--log-outputs requires a single file path when --log-rotate-config-json \
                         is defined";
             return Err(LogError::Output(text.into()));
         }
+
         let mut opened = Vec::new();
         for name in names {
             opened.push(match name {
@@ -192,6 +195,7 @@ impl Log {
                 }
             });
         }
+
         let writer = Arc::new(LineWriter::new(is_console, opened));
         let layer = LogLayer { threshold: threshold.tracing_level(), writer: Arc::clone(&writer) };
         let lines = Dispatch::new(Registry::default().with(layer));
@@ -208,6 +212,7 @@ impl Log {
                 &[("error", (&error.to_string()).into())],
             );
         }
+
         let output = program();
         self.flush();
         output
@@ -285,6 +290,7 @@ impl AdmittedLine<'_> {
         let name = level.name();
         let fields = JsonFields(fields);
         let caller = caller(Location::caller());
+
         // The macro makes one `event!` for each level, because `tracing` fixes the level of an
         // `event!` at compile time.
         macro_rules! emit {
@@ -298,6 +304,7 @@ impl AdmittedLine<'_> {
             Level::Warn => emit!(WARN),
             Level::Error | Level::Fatal => emit!(ERROR),
         });
+
         // The process may exit right after this line.
         if level == Level::Fatal {
             log.flush();

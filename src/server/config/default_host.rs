@@ -10,17 +10,25 @@ const ROUTES: &str = "/proc/net/route";
 pub fn detect() -> Option<IpAddr> {
     let routes = std::fs::read_to_string(ROUTES).ok()?;
     let interface = default_interface(&routes)?;
+
     let addresses = if_addrs::get_if_addrs().ok()?;
     let mut own = addresses.into_iter().filter(|address| address.name == interface);
     own.find(|address| address.ip().is_ipv4()).map(|address| address.ip())
 }
 
-/// The interface of the default route: its destination and mask are zero. Columns: interface,
-/// destination, gateway, flags, ..., metric, mask.
+/// The interface of the default route, whose destination and mask are zero.
 fn default_interface(routes: &str) -> Option<&str> {
-    let fields = routes.lines().skip(1).map(|line| line.split_whitespace().collect::<Vec<_>>());
-    let defaults = fields.filter(|f| f.len() > 7 && f[1] == "00000000" && f[7] == "00000000");
-    defaults.min_by_key(|f| f[6].parse::<u32>().unwrap_or(u32::MAX)).map(|f| f[0])
+    const INTERFACE: usize = 0;
+    const DESTINATION: usize = 1;
+    const METRIC: usize = 6;
+    const MASK: usize = 7;
+
+    let rows = routes.lines().skip(1).map(|line| line.split_whitespace().collect::<Vec<_>>());
+    let defaults = rows.filter(|row| {
+        row.len() > MASK && row[DESTINATION] == "00000000" && row[MASK] == "00000000"
+    });
+    let best = defaults.min_by_key(|row| row[METRIC].parse::<u32>().unwrap_or(u32::MAX))?;
+    Some(best[INTERFACE])
 }
 
 #[cfg(test)]

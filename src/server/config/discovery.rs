@@ -42,19 +42,21 @@ impl Discovery {
         let endpoints = text("discovery-endpoints");
         let domain = text("discovery-srv");
         let is_listed = values.is_set("initial-cluster") && !text("initial-cluster").is_empty();
-        let ways = [is_listed, !domain.is_empty(), !endpoints.is_empty()];
-        if ways.into_iter().filter(|way| *way).count() > 1 {
+        let sources = [is_listed, !domain.is_empty(), !endpoints.is_empty()];
+        if sources.into_iter().filter(|is_set| *is_set).count() > 1 {
             return Err(ConfigError::ConflictingDiscovery);
         }
         if token.is_empty() != endpoints.is_empty() {
             return Err(ConfigError::IncompleteDiscovery);
         }
+
         if !domain.is_empty() {
             return Ok(Discovery::Domain { domain, service_name: text("discovery-srv-name") });
         }
         if endpoints.is_empty() {
             return Ok(Discovery::Flags);
         }
+
         // As in etcd, any TLS option turns TLS on.
         let files = ["discovery-cert", "discovery-key", "discovery-cacert"];
         let is_plain = values.bool("discovery-insecure-transport")
@@ -66,6 +68,7 @@ impl Discovery {
             address if is_plain => Ok(format!("http://{address}")),
             address => Ok(format!("https://{address}")),
         };
+
         let tls = tls::Options {
             own: KeyPairPaths { cert: text("discovery-cert"), key: text("discovery-key") },
             trusted_ca_file: text("discovery-cacert"),

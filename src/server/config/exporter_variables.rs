@@ -58,37 +58,42 @@ impl ExporterVariables {
                 [format!("OTEL_EXPORTER_OTLP_TRACES_{name}"), format!("OTEL_EXPORTER_OTLP_{name}")];
             names.into_iter().find_map(|name| Some((text(&name)?, name)))
         };
-        let mut milliseconds = |setting: Option<(&str, String)>, default| match setting {
-            None => default,
-            Some((value, name)) => value.parse().map_or_else(
-                |_| {
-                    warnings.push(format!("{name}={value} is not a number of milliseconds"));
-                    default
-                },
-                Duration::from_millis,
-            ),
+
+        let mut milliseconds = |setting: Option<(&str, String)>, default| {
+            let Some((value, name)) = setting else { return default };
+            let Ok(ms) = value.parse() else {
+                warnings.push(format!("{name}={value} is not a number of milliseconds"));
+                return default;
+            };
+            Duration::from_millis(ms)
         };
         let timeout = milliseconds(exporter("TIMEOUT"), TIMEOUT);
         let name = "OTEL_BSP_SCHEDULE_DELAY";
         let delay = milliseconds(text(name).map(|value| (value, name.to_owned())), DELAY);
+
         let mut pairs = |setting: Option<(&str, String)>| {
             let Some((value, name)) = setting else { return Vec::new() };
-            let (pairs, bad) = parse_pairs(value);
+            let (pairs, first_malformed) = parse_pairs(value);
             // The value itself is left out, because it may be a secret.
-            warnings
-                .extend(bad.map(|at| format!("{name}: entry {at} is not of the form key=value")));
+            if let Some(at) = first_malformed {
+                warnings.push(format!("{name}: entry {at} is not of the form key=value"));
+            }
             pairs
         };
-        let setting = pairs(exporter("HEADERS"));
+        let header_pairs = pairs(exporter("HEADERS"));
         let name = "OTEL_RESOURCE_ATTRIBUTES";
         let attributes = pairs(text(name).map(|value| (value, name.to_owned())));
+
         let mut headers = HeaderMap::new();
-        for (name, value) in setting {
+        for (name, value) in header_pairs {
             match (HeaderName::from_bytes(name.as_bytes()), HeaderValue::from_str(&value)) {
-                (Ok(name), Ok(value)) => drop(headers.insert(name, value)),
+                (Ok(name), Ok(value)) => {
+                    headers.insert(name, value);
+                }
                 _ => warnings.push(format!("a header {name:?} with this value cannot be sent")),
             }
         }
+
         let is_compressed = match exporter("COMPRESSION") {
             None | Some(("none", _)) => false,
             Some(("gzip", _)) => true,
@@ -97,6 +102,7 @@ impl ExporterVariables {
                 false
             }
         };
+
         let file = |name| exporter(name).map_or_else(String::new, |(path, _)| path.to_owned());
         let read = ExporterVariables {
             headers,
@@ -120,7 +126,7 @@ impl ExporterVariables {
 /// the first malformed entry.
 fn parse_pairs(text: &str) -> (Vec<(String, String)>, Option<usize>) {
     let mut pairs = Vec::new();
-    let mut bad = None;
+    let mut first_malformed = None;
     for (entry, at) in text.split(',').zip(1..).filter(|(entry, _)| !entry.trim().is_empty()) {
         let pair = entry.split_once('=').and_then(|(key, value)| {
             let key = key.trim();
@@ -128,10 +134,10 @@ fn parse_pairs(text: &str) -> (Vec<(String, String)>, Option<usize>) {
         });
         match pair {
             Some(pair) => pairs.push(pair),
-            None => bad = bad.or(Some(at)),
+            None => first_malformed = first_malformed.or(Some(at)),
         }
     }
-    (pairs, bad)
+    (pairs, first_malformed)
 }
 
 #[cfg(test)]

@@ -82,12 +82,14 @@ pub fn load(path: &str, flags: &FlagValues) -> Result<FlagValues, ConfigFileErro
         values.notes.push(("warn", text, "reason", format!("{path}: {key}")));
     }
     values.notes.extend(flags.notes.iter().cloned());
+
     for flag in FLAGS.iter().filter(|flag| flag.is_norn_only()) {
         let name = flag.name;
         let beside = flags.text(flag.name);
         if !flags.is_set(name) || beside.is_empty() {
             continue;
         }
+
         let in_file = values.text(name);
         if values.is_set(name) && !in_file.is_empty() && !value::is_same(flag, in_file, beside) {
             return Err(ConfigFileError::Verify(format!(
@@ -121,6 +123,7 @@ fn parse(yaml: &str) -> Result<(FlagValues, Vec<IgnoredKey>), ConfigFileError> {
     let document = first_document(yaml).map_err(|error| {
         ConfigFileError::Verify(format!("error converting YAML to JSON: yaml: {error}"))
     })?;
+
     let mut values = FlagValues::for_file();
     let ignored = match document {
         Value::Null => Vec::new(),
@@ -132,6 +135,7 @@ fn parse(yaml: &str) -> Result<(FlagValues, Vec<IgnoredKey>), ConfigFileError> {
         }
         other => return Err(type_mismatch(kind_of(&other), "value", "embed.configYAML")),
     };
+
     values.apply_deprecated();
     Ok((values, ignored))
 }
@@ -149,6 +153,7 @@ fn first_document(yaml: &str) -> Result<Value, serde_saphyr::Error> {
         };
         let mut bytes = yaml.as_bytes();
         let first = serde_saphyr::read_with_options(&mut bytes, options).next();
+
         match first.unwrap_or(Ok(Value::Null)) {
             // Go treats a token such as `12e4567` as a string, because it is out of range. It is
             // quoted, and the file is parsed again.
@@ -181,9 +186,11 @@ fn read_fields(
             ignored.extend(read_section(values, section, value)?);
             continue;
         }
-        let owner = match READ_AS_TEXT.contains(&key.as_str()) || key.ends_with("-urls") {
-            true => "configYAML.configJSON",
-            false => "configYAML.Config",
+
+        let owner = if READ_AS_TEXT.contains(&key.as_str()) || key.ends_with("-urls") {
+            "configYAML.configJSON"
+        } else {
+            "configYAML.Config"
         };
         let known = KnownFlag::find(&key, DeprecatedFlag::find_with_successor);
         match known.filter(|_| !matches!(&*key, "config-file" | "version")) {
@@ -200,7 +207,7 @@ fn read_section(
     value: Value,
 ) -> Result<Vec<IgnoredKey>, ConfigFileError> {
     let is_tls_info = section.ends_with("tlsinfo");
-    let (owner, package, of) = match section {
+    let (owner, package, type_name) = match section {
         _ if is_tls_info => ("Config", "transport", "TLSInfo"),
         "socket-options" => ("Config", "transport", "SocketOpts"),
         _ if section.starts_with("discovery-config") => {
@@ -209,14 +216,16 @@ fn read_section(
         _ => ("configJSON", "embed", "securityConfig"),
     };
     let path = format!("{owner}.{section}");
+
     let fields = match value {
         Value::Null => Map::new(),
         Value::Object(fields) => fields,
         other => {
             let place = format!("struct field configYAML.{path}");
-            return Err(type_mismatch(kind_of(&other), &place, &format!("{package}.{of}")));
+            return Err(type_mismatch(kind_of(&other), &place, &format!("{package}.{type_name}")));
         }
     };
+
     let mut ignored = Vec::new();
     for (key, value) in fields.into_iter().collect::<BTreeMap<_, _>>() {
         let key = key.to_ascii_lowercase();
@@ -227,7 +236,12 @@ fn read_section(
                 Value::String(_) if is_tls_info && LISTS.contains(&flag.name) => vec![value].into(),
                 value => value,
             };
-            set_flag(values, KnownFlag::Current(flag), &format!("{of}.{path}.{key}"), &value)?;
+            set_flag(
+                values,
+                KnownFlag::Current(flag),
+                &format!("{type_name}.{path}.{key}"),
+                &value,
+            )?;
         } else if let Some(nested) = find_section(&format!("{section}.{key}")) {
             ignored.extend(read_section(values, nested, value)?);
         } else {
@@ -246,6 +260,7 @@ fn set_flag(
     let flag = known.flag();
     let wrong =
         |what: String| Err(type_mismatch(&what, &format!("struct field {path}"), go_type(flag)));
+
     let text = match (value, flag.kind) {
         (Value::Null, _) => return Ok(()),
         // Templates write this for a setting that is not set.
@@ -260,13 +275,15 @@ fn set_flag(
                 return wrong("number".to_owned());
             };
             // An empty list must not lift a restriction that another key has set.
-            if let (KnownFlag::Current(flag), false) = (known, items.is_empty()) {
+            if let KnownFlag::Current(flag) = known
+                && !items.is_empty()
+            {
                 values.set_list(flag, items);
             }
             return Ok(());
         }
         (other, _) if LISTS.contains(&flag.name) => return wrong(kind_of(other).to_owned()),
-        (Value::Bool(is), FlagKind::Bool) => is.to_string(),
+        (Value::Bool(is_on), FlagKind::Bool) => is_on.to_string(),
         (Value::Number(number), FlagKind::Uint) if number.is_u64() => number.to_string(),
         (Value::Number(number), FlagKind::Int) if number.is_i64() => number.to_string(),
         (Value::Number(number), FlagKind::Duration) if number.is_i64() => {
@@ -302,6 +319,7 @@ fn set_flag(
         }
         (other, _) => return wrong(kind_of(other).to_owned()),
     };
+
     value::check(flag, &text).map_err(|error| invalid_value(flag, &text, &error))?;
     known.set(values, text);
     Ok(())
@@ -315,7 +333,7 @@ fn as_integer(number: &serde_json::Number) -> Option<i64> {
     (float.abs() <= (1_u64 << 53) as f64).then_some(float as i64)
 }
 
-/// Words an error as etcd does where it has the check.
+/// The error for an invalid value. If etcd has the same check, the message is etcd's.
 fn invalid_value(flag: &Flag, text: &str, error: &ValueError) -> ConfigFileError {
     let name = flag.name;
     match error {

@@ -8,7 +8,7 @@ mod deprecated;
 pub(super) mod value;
 mod variables;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use norn_go::{parse_boolean, parse_duration_ns, parse_int, parse_uint, quote};
@@ -34,7 +34,8 @@ pub struct FlagValues {
     lists: BTreeMap<&'static str, Vec<String>>,
     /// Level, message, field and value of each note.
     pub notes: Vec<(&'static str, &'static str, &'static str, String)>,
-    explicit: BTreeMap<&'static str, ()>,
+    /// The names of the flags that were set, including deprecated ones.
+    explicit: BTreeSet<&'static str>,
     /// Whether the values come from a configuration file.
     pub is_file: bool,
     /// Deprecated flags and their values, by name, until their successors are known.
@@ -61,6 +62,7 @@ impl FlagValues {
         if let Some(items) = self.lists.get(name) {
             return items.clone();
         }
+
         let parts = self.text(name).split(',').map(str::trim);
         parts.filter(|part| !part.is_empty()).map(str::to_owned).collect()
     }
@@ -71,13 +73,14 @@ impl FlagValues {
     }
 
     pub fn set(&mut self, flag: &'static Flag, mut value: String) {
-        self.explicit.insert(flag.name, ());
+        self.explicit.insert(flag.name);
         // Several `--feature-gates` add up.
         if flag.name == "feature-gates"
             && let Some(before) = self.set.get(flag.name).filter(|before| !before.is_empty())
         {
             value = format!("{before},{value}");
         }
+
         self.lists.remove(flag.name);
         self.set.insert(flag.name, value);
     }
@@ -88,7 +91,7 @@ impl FlagValues {
     }
 
     pub(super) fn set_deprecated(&mut self, old: DeprecatedFlag, value: String) {
-        self.explicit.insert(old.flag.name, ());
+        self.explicit.insert(old.flag.name);
         self.deprecated.insert(old.flag.name, (old, value));
     }
 
@@ -111,7 +114,7 @@ impl FlagValues {
     }
 
     pub fn is_set(&self, name: &str) -> bool {
-        self.explicit.contains_key(name)
+        self.explicit.contains(name)
     }
 
     pub fn bool(&self, name: &str) -> bool {
@@ -174,10 +177,12 @@ pub fn nearest(name: &str) -> Option<&'static str> {
     let Some((_, rest)) = name.split_once('-').filter(|(first, _)| is_experimental(first)) else {
         return nearest_of(name, current());
     };
+
     // The common prefix is not compared: it would make unrelated names look close.
     let old = DeprecatedFlag::experimental_names();
     let short = |old: &'static str| old.trim_start_matches("experimental-");
     let found = nearest_of(rest, current().chain(old.clone().map(short)))?;
+
     // The current name is the better advice. A flag that became a feature gate has none.
     find(found).map(|flag| flag.name).or_else(|| old.into_iter().find(|old| short(old) == found))
 }
@@ -188,9 +193,9 @@ fn is_experimental(word: &str) -> bool {
 
 /// Like [`nearest`], among the given names.
 pub fn nearest_of<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let most = (name.len() / 3).max(1);
+    let distance_max = (name.len() / 3).max(1);
     let near = known.map(|known| (strsim::damerau_levenshtein(name, known), known));
-    near.min().filter(|(distance, _)| *distance <= most).map(|(_, name)| name)
+    near.min().filter(|(distance, _)| *distance <= distance_max).map(|(_, name)| name)
 }
 
 /// A setting for which etcd has no flag.
@@ -264,12 +269,14 @@ pub fn parse_args(
     if values.bool("version") {
         return Ok(values);
     }
-    let given: Vec<&str> = values.explicit.keys().copied().collect();
+
+    let given = values.explicit.clone();
     variables::read(&mut values, env.into_iter().collect()).map_err(ParseArgsError::Invalid)?;
     if values.text("config-file").is_empty() {
         values.apply_deprecated();
         return Ok(values);
     }
+
     for name in given {
         if name != "config-file" && !find(name).is_some_and(Flag::is_norn_only) {
             values.note_ignored_beside_file(format!("--{name}"));
@@ -334,6 +341,7 @@ pub fn parse_feature_gates(text: &str) -> Result<BTreeMap<String, bool>, GateErr
         if !GATES.contains(&name) {
             return Err(GateError::Unknown { name: name.to_owned() });
         }
+
         let value = parse_boolean(value).or_else(|_| value.parse()).map_err(|source| {
             GateError::InvalidValue { name: name.to_owned(), value: value.to_owned(), source }
         })?;

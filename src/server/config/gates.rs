@@ -71,6 +71,7 @@ impl Gates {
         };
         let gates: BTreeMap<&'static str, bool> =
             GATES.iter().map(|gate| (gate.name, is_on(gate).unwrap_or(gate.is_on))).collect();
+
         for gate in GATES {
             if let Some(required) = gate.requires.filter(|_| gates[gate.name])
                 && !gates[required]

@@ -30,7 +30,7 @@ pub(super) fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// Returns the flags with those defaults.
+/// Returns the flags, with the member's name and URLs derived where they are not given.
 pub(super) fn with_defaults(
     given: &FlagValues,
     host_name: impl Fn() -> String,
@@ -47,20 +47,24 @@ pub(super) fn with_defaults(
     if !is_given("initial-cluster") {
         return Ok(values);
     }
+
     let list = urls::parse_cluster(given.text("initial-cluster"))?;
-    let name = match is_given("name") {
-        true => given.text("name").to_owned(),
-        false => find_name(list.iter().collect::<Vec<_>>(), host_name())?,
+    let name = if is_given("name") {
+        given.text("name").to_owned()
+    } else {
+        find_name(list.iter().collect::<Vec<_>>(), host_name())?
     };
     // A member with data starts even if a shorter list omits it. Its entry was probably like the
     // others.
     let guess = || Some(vec![with_host(list.values().flatten().next()?, &host_name())]);
     let Some(peer_urls) = list.get(&name).cloned().or_else(guess) else { return Ok(values) };
+
     let mut set_default = |flag: &str, value: Vec<String>| {
         if let Some(flag) = flags::find(flag).filter(|flag| !is_given(flag.name)) {
             values.set(flag, value.join(","));
         }
     };
+
     let wanted: Vec<_> = peer_urls.iter().map(|url| bindable(url)).collect();
     // A port that is bound on all addresses cannot be bound on one of them too.
     let widest = |url: &String| Some(with_host(url, "0.0.0.0")).filter(|all| wanted.contains(all));
@@ -68,6 +72,7 @@ pub(super) fn with_defaults(
         wanted.iter().map(|url| widest(url).unwrap_or(url.clone())).collect();
     listen_urls.sort();
     listen_urls.dedup();
+
     set_default("listen-peer-urls", listen_urls);
     set_default("initial-advertise-peer-urls", peer_urls.clone());
     set_default("advertise-client-urls", client_urls(given, &peer_urls[0]));
@@ -78,12 +83,14 @@ pub(super) fn with_defaults(
 /// The entry whose name or host is the host name. If there is none, domains are ignored. If there
 /// still is none, it is the name of an unlisted member.
 fn find_name(list: Vec<(&String, &Vec<String>)>, host_name: String) -> Result<String, ConfigError> {
+    let full_name: fn(&str) -> &str = |name| name.trim_end_matches('.');
     let first_label: fn(&str) -> &str = |name| name.split('.').next().unwrap_or(name);
-    for part in [|name: &str| name.trim_end_matches('.'), first_label] as [fn(&str) -> &str; 2] {
+
+    for part in [full_name, first_label] {
         let is_own = |name: &str| part(name).eq_ignore_ascii_case(part(&host_name));
         let is_own_host = |url: &String| host(url).parse::<IpAddr>().is_err() && is_own(host(url));
         let own = list.iter().filter(|(name, urls)| is_own(name) || urls.iter().any(is_own_host));
-        match own.into_iter().collect::<Vec<_>>()[..] {
+        match own.collect::<Vec<_>>()[..] {
             [] => {}
             [(name, _)] => return Ok((*name).clone()),
             _ => return Err(ConfigError::AmbiguousHostName { host_name }),
@@ -114,7 +121,7 @@ fn client_urls(values: &FlagValues, peer_url: &str) -> Vec<String> {
         ip if ip.is_unspecified() => Some(with_host(url, own_host)),
         ip => (!ip.is_loopback()).then(|| url.clone()),
     });
-    let mut external: Vec<_> = external.into_iter().collect();
+    let mut external: Vec<_> = external.collect();
     external.dedup();
     if external.is_empty() { listen_urls } else { external }
 }

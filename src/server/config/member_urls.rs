@@ -36,6 +36,7 @@ impl MemberUrls {
                 check_bindable(url)?;
             }
         }
+
         let client_tls = tls::Options::for_clients(values)?;
         if !client_tls.has_certificate() {
             let mut urls = listen_client_urls.iter().chain(&listen_client_http_urls);
@@ -46,10 +47,13 @@ impl MemberUrls {
                 return Err(ConfigError::MetricsUrlWithoutCertificate);
             }
         }
+
         let detect = |flag: &str, listen_urls: &[String]| {
-            let machine =
-                machine.filter(|_| !values.is_set(flag) || values.text(flag).is_empty())?;
-            Some(vec![format!("http://{}", SocketAddr::new(machine, wildcard_port(listen_urls)?))])
+            if values.is_set(flag) && !values.text(flag).is_empty() {
+                return None;
+            }
+            let address = SocketAddr::new(machine?, wildcard_port(listen_urls)?);
+            Some(vec![format!("http://{address}")])
         };
         let detected = detect("initial-advertise-peer-urls", &listen_peer_urls);
         let is_detected = detected.is_some();
@@ -60,6 +64,7 @@ impl MemberUrls {
                 return Err(ConfigError::PeerUrlWithoutHost { url: url.clone() });
             }
         }
+
         let advertise_client_urls = detect("advertise-client-urls", &listen_client_urls)
             .unwrap_or_else(|| values.urls("advertise-client-urls"));
         for url in &advertise_client_urls {
@@ -67,11 +72,13 @@ impl MemberUrls {
                 return Err(ConfigError::ClientUrlWithoutHost { url: url.clone() });
             }
         }
+
         for url in &listen_client_http_urls {
             if listen_client_urls.contains(url) {
                 return Err(ConfigError::SharedHttpUrl { url: url.clone() });
             }
         }
+
         let urls = MemberUrls {
             listen_peer_urls,
             listen_client_urls,
@@ -90,6 +97,7 @@ impl MemberUrls {
         if !is_named || values.is_set("initial-cluster") {
             return values.text("initial-cluster").to_owned();
         }
+
         let own =
             self.advertise_peer_urls.iter().map(|url| format!("{}={url}", values.text("name")));
         own.collect::<Vec<_>>().join(",")

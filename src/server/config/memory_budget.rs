@@ -8,8 +8,9 @@ const BYTES_MIN: u64 = 16_000_000;
 /// The default is this fraction of the memory limit. The index, the Raft log and the page cache
 /// need the rest.
 const DEFAULT_DIVISOR: u64 = 4;
-/// Upper limit of the default, and the default if the memory limit is unknown.
+/// Upper limit of the default.
 const DEFAULT_BYTES_MAX: u64 = 4 << 30;
+/// The default if the memory limit is unknown.
 const UNKNOWN_DEFAULT_BYTES: u64 = 1 << 30;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,6 +27,7 @@ pub(super) fn parse(text: &str) -> Result<Option<u64>, BudgetError> {
     if text.is_empty() {
         return Ok(None);
     }
+
     let size = size::parse(text).ok_or(BudgetError::NotASize)?;
     match size as u64 {
         _ if size == 0.0 => Ok(None),

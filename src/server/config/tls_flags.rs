@@ -50,11 +50,13 @@ impl Options {
                 hostnames: self.allowed_hostnames,
             });
         }
+
         // In a file, 0 stands for the default.
         self.auto_years = values.uint("self-signed-cert-validity").max(values.is_file.into());
         if self.is_auto && self.own.is_empty() && self.auto_years == 0 {
             return Err(OptionsError::ZeroValidity);
         }
+
         let min = values.text("tls-min-version");
         let max = values.text("tls-max-version");
         self.versions = TlsVersions::read(min, max)?;

@@ -36,11 +36,10 @@ impl TracingConfig {
             rate if rate > MILLION => return Err(ConfigError::SamplingRateTooHigh),
             rate => rate as u32,
         };
+
         let address = values.text("distributed-tracing-address");
-        let collector = match address.contains("://") {
-            true => address.to_owned(),
-            false => format!("http://{address}"),
-        };
+        let collector =
+            if address.contains("://") { address.to_owned() } else { format!("http://{address}") };
         Ok(Some(TracingConfig {
             collector,
             service_name: values.text("distributed-tracing-service-name").to_owned(),
@@ -52,11 +51,11 @@ impl TracingConfig {
 
     /// Applies the exporter's environment variables, and returns a warning for each invalid value.
     pub fn apply_env(&mut self, variables: Vec<(String, String)>) -> Vec<String> {
-        let (exporter, wrong) = ExporterVariables::read(variables);
+        let (exporter, warnings) = ExporterVariables::read(variables);
         if exporter.requires_tls() {
             self.collector = self.collector.replacen("http://", "https://", 1);
         }
         self.exporter = exporter;
-        wrong
+        warnings
     }
 }

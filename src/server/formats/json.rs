@@ -40,7 +40,7 @@ pub struct MethodTypes {
 impl MethodTypes {
     pub fn lookup(service: &str, method: &str) -> Option<MethodTypes> {
         let service = POOL.get_service_by_name(service)?;
-        let method = service.methods().find(|m| m.name() == method)?;
+        let method = service.methods().find(|known| known.name() == method)?;
         Some(MethodTypes {
             question: method.input(),
             answer: method.output(),
@@ -80,6 +80,7 @@ pub fn escaped_for_html(json: String) -> String {
     if !json.contains(['<', '>', '&', '\u{2028}', '\u{2029}']) {
         return json;
     }
+
     let mut out = String::with_capacity(json.len());
     for c in json.chars() {
         match c {

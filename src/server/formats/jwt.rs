@@ -184,17 +184,23 @@ impl JwtProvider {
                 _ => {}
             }
         }
+
         let ttl = if ttl.is_zero() { DEFAULT_TTL } else { ttl };
         let family = signing_family(method)
             .ok_or_else(|| JwtError::UnknownMethod { method: method.to_owned() })?;
+
         // An empty file counts as missing, as in etcd. With an empty secret, every client could
         // sign tokens.
-        let file = |path: &str| {
-            let read = (!path.is_empty()).then(|| norn_trust::read_file(path)).transpose();
-            read.map(|bytes| bytes.filter(|bytes| !bytes.is_empty()))
+        let file = |path: &str| -> Result<_, JwtError> {
+            if path.is_empty() {
+                return Ok(None);
+            }
+            let bytes = norn_trust::read_file(path)?;
+            Ok((!bytes.is_empty()).then_some(bytes))
         };
         let public_file = file(public)?;
         let private_file = file(private)?;
+
         let unfit = |path: &str| JwtError::UnsuitableKey {
             path: path.to_owned(),
             method: method.to_owned(),
@@ -217,9 +223,10 @@ impl JwtProvider {
                 (signer, family.verifier(key))
             }
         };
-        let tokens = JwtProvider { method: method.to_owned(), signer, verifier, ttl };
-        tokens.check_pair()?;
-        Ok(Some(tokens))
+
+        let provider = JwtProvider { method: method.to_owned(), signer, verifier, ttl };
+        provider.check_pair()?;
+        Ok(Some(provider))
     }
 
     fn check_pair(&self) -> Result<(), JwtError> {
@@ -239,6 +246,7 @@ impl JwtProvider {
             "revision": claims.revision,
             "exp": (now + self.ttl).as_secs(),
         });
+
         let signed =
             format!("{}.{}", BASE64.encode(header.to_string()), BASE64.encode(body.to_string()));
         let signature = self.sign(signed.as_bytes())?;

@@ -20,5 +20,6 @@ pub(crate) fn nested_fields(mut message: &[u8]) -> impl Iterator<Item = (u32, &[
 
 /// The first length-delimited field with this number.
 pub(crate) fn nested_field(message: &[u8], number: u32) -> Option<&[u8]> {
-    nested_fields(message).find(|field| field.0 == number).map(|field| field.1)
+    let (_, field) = nested_fields(message).find(|(found, _)| *found == number)?;
+    Some(field)
 }

@@ -64,6 +64,7 @@ impl LogFile {
         if rotation.is_none() {
             return LogFile::open_with_mode(path, None, 0o666);
         }
+
         std::fs::create_dir_all(directory_of(path))?;
         let mode = path.metadata().map_or(0o600, |metadata| metadata.mode() & 0o777);
         LogFile::open_with_mode(path, rotation, mode)
@@ -126,7 +127,9 @@ impl LogFile {
         norn_files::entries::rename(&self.path, &old)?;
         let rotation = self.rotation.clone();
         *self = LogFile::open_with_mode(&self.path, rotation.clone(), self.mode)?;
-        let (Some(rotation), path) = (rotation, self.path.clone()) else { return Ok(()) };
+
+        let Some(rotation) = rotation else { return Ok(()) };
+        let path = self.path.clone();
         // Compression takes long, and must not hold up the thread that logs.
         std::thread::spawn(move || {
             if rotation.compress {
@@ -141,8 +144,8 @@ impl LogFile {
     /// The name for a rotated file, such as `name-2006-01-02T15-04-05.000.log`.
     fn rotated_name(&self) -> PathBuf {
         let time = norn_go::timestamp(time::unix()).replace(':', "-");
-        let (stem, ending) = stem_and_extension(&self.path);
-        self.path.with_file_name(format!("{stem}-{}{ending}", &time[..time.len().min(23)]))
+        let (stem, extension) = stem_and_extension(&self.path);
+        self.path.with_file_name(format!("{stem}-{}{extension}", &time[..time.len().min(23)]))
     }
 }
 
@@ -152,8 +155,8 @@ fn stem_and_extension(path: &Path) -> (String, String) {
     let text = |part: Option<&std::ffi::OsStr>| {
         part.map(|part| part.to_string_lossy().into_owned()).unwrap_or_default()
     };
-    let ending = path.extension().map(|ending| format!(".{}", ending.to_string_lossy()));
-    (text(path.file_stem()), ending.unwrap_or_default())
+    let extension = path.extension().map(|extension| format!(".{}", extension.to_string_lossy()));
+    (text(path.file_stem()), extension.unwrap_or_default())
 }
 
 fn compress(path: &Path) -> io::Result<()> {
@@ -161,11 +164,13 @@ fn compress(path: &Path) -> io::Result<()> {
     name.push(".gz");
     let mode = path.metadata()?.mode();
     let new = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&name)?;
+
     let mut encoder = flate2::write::GzEncoder::new(new, flate2::Compression::default());
     let written = File::open(path)
         .and_then(|mut old| io::copy(&mut old, &mut encoder))
         .and_then(|_| encoder.finish()?.sync_all())
         .and_then(|()| norn_files::entries::sync_dir(directory_of(path)));
+
     // Exactly one complete copy stays.
     std::fs::remove_file(if written.is_ok() { path } else { Path::new(&name) })?;
     written
@@ -176,7 +181,7 @@ fn directory_of(path: &Path) -> &Path {
 }
 
 fn remove_old(path: &Path, rotation: &Rotation) {
-    let (stem, ending) = stem_and_extension(path);
+    let (stem, extension) = stem_and_extension(path);
     let Ok(entries) = std::fs::read_dir(directory_of(path)) else { return };
     let mut old: Vec<PathBuf> = entries
         .filter_map(|entry| Some(entry.ok()?.path()))
@@ -184,12 +189,14 @@ fn remove_old(path: &Path, rotation: &Rotation) {
             let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
             let rest = name.strip_prefix(&format!("{stem}-")).unwrap_or_default();
             let rest = rest.strip_suffix(".gz").unwrap_or(rest);
-            rest.strip_suffix(&ending).is_some_and(is_timestamp)
+            rest.strip_suffix(&extension).is_some_and(is_timestamp)
         })
         .collect();
+
     // The names contain the time, so this is the order of age.
     old.sort();
     old.reverse();
+
     let age = Duration::from_secs(rotation.maxage * 24 * 60 * 60);
     let is_too_old = |file: &Path| {
         let changed = std::fs::metadata(file).and_then(|metadata| metadata.modified());

@@ -62,11 +62,13 @@ impl LineWriter {
         std::thread::Builder::new().name("norn-output".to_owned()).spawn(move || {
             loop {
                 lines.write_next(|line, dropped| {
-                    writer.report_dropped(dropped - std::mem::replace(&mut reported, dropped));
+                    writer.report_dropped(dropped - reported);
+                    reported = dropped;
                     writer.write(&line.level, line.text.as_bytes());
                 });
             }
         })?;
+
         self.queue.get_or_init(|| queue);
         Ok(())
     }
@@ -88,7 +90,8 @@ impl LineWriter {
         let FieldVisitor { level, logger, caller, text, fields } = event;
         let ts = norn_go::timestamp(runtime::time::unix());
         let line = if self.is_console {
-            let fields = fields.strip_prefix(',').map_or(String::new(), |f| format!("\t{{{f}}}"));
+            let fields =
+                fields.strip_prefix(',').map_or(String::new(), |fields| format!("\t{{{fields}}}"));
             format!("{ts}\t{level}\t{caller}\t{text}{fields}\n")
         } else {
             let logger =
@@ -101,7 +104,7 @@ impl LineWriter {
         Line { level, text: line }
     }
 
-    /// One write for the whole line: several processes may write to the same file.
+    /// Writes a line with one system call, because several processes may share the file.
     fn write(&self, level: &str, line: &[u8]) {
         for output in &self.outputs {
             // A log that cannot be written must not stop the server.

@@ -41,6 +41,7 @@ impl LineQueue {
             state.bytes -= oldest.text.len();
             state.dropped += 1;
         }
+
         state.lines.push_back(line);
         self.changed.notify_all();
     }
@@ -52,7 +53,9 @@ impl LineQueue {
         let Some(line) = state.lines.pop_front() else { return };
         let dropped = state.dropped;
         drop(state);
+
         write(&line, dropped);
+
         self.lock().bytes -= line.text.len();
         self.changed.notify_all();
     }

@@ -29,14 +29,18 @@ impl Sampler {
         if counts.second != second {
             *counts = Counts { second, dropped: counts.dropped, ..Counts::default() };
         }
+
         let Counts { by_message, others, dropped, .. } = &mut *counts;
         if !by_message.contains_key(message) && by_message.len() < MESSAGES_MAX {
             by_message.insert(message.to_owned(), 0);
         }
         let count = by_message.get_mut(message).unwrap_or(others);
         *count += 1;
+
         let is_admitted = *count <= BURST || count.is_multiple_of(ONE_IN);
-        *dropped += u64::from(!is_admitted);
+        if !is_admitted {
+            *dropped += 1;
+        }
         is_admitted
     }
 

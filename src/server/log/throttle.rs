@@ -42,10 +42,13 @@ impl LogThrottle {
             kind.logged_at = now;
             return Some(std::mem::take(&mut kind.suppressed));
         }
+
         if kinds.len() == KINDS_MAX {
             let oldest =
                 kinds.iter().min_by_key(|(_, kind)| kind.logged_at).map(|(key, _)| key.clone());
-            oldest.and_then(|key| kinds.remove(&key));
+            if let Some(oldest) = oldest {
+                kinds.remove(&oldest);
+            }
         }
         kinds.insert(key, ErrorCount { logged_at: now, suppressed: 0 });
         Some(0)
@@ -57,9 +60,11 @@ impl LogThrottle {
         let mut kinds = self.0.borrow_mut();
         let before = kinds.len();
         let mut suppressed = 0;
-        kinds.retain(|(at, _), kind| {
-            suppressed += if at == source { kind.suppressed } else { 0 };
-            at != source
+        kinds.retain(|(known, _), kind| {
+            if known == source {
+                suppressed += kind.suppressed;
+            }
+            known != source
         });
         (kinds.len() < before).then_some(suppressed)
     }

@@ -124,15 +124,18 @@ fn split_subcommand<'a>(table: &[Flag], args: &'a [String]) -> (Option<&'a str>,
         let flag = name.and_then(|name| table.iter().find(|flag| flag.name == name));
         flag.is_some_and(|flag| flag.kind != FlagKind::Bool)
     };
+
     let mut is_value = false;
     let index = args.iter().position(|arg| {
         let is_command = !is_value && !arg.starts_with('-');
         is_value = !is_value && takes_next(arg);
         is_command
     });
+
     let mut rest = args.to_vec();
-    index.map(|index| rest.remove(index));
-    (index.map(|index| args[index].as_str()), rest)
+    let Some(index) = index else { return (None, rest) };
+    rest.remove(index);
+    (Some(&args[index]), rest)
 }
 
 /// Runs `nornd COMMAND start`. `args` are the arguments after `COMMAND`. Returns the exit code.
@@ -143,11 +146,13 @@ pub fn run(
     serve: impl FnOnce(CommandFlags) -> Result<(), ProxyError>,
 ) -> i32 {
     let asks_for_help = |arg: &String| arg == "--help" || arg == "-h";
-    let (arg, flag_text) = split_subcommand(table, args);
-    match arg {
+    let (subcommand, flag_args) = split_subcommand(table, args);
+    match subcommand {
         Some("start") if !args.iter().any(asks_for_help) => {}
-        Some(arg) if arg != "start" && arg != "help" => {
-            eprintln!("Error: unknown command {arg:?} for \"etcd {command}\": it has only start");
+        Some(subcommand) if subcommand != "start" && subcommand != "help" => {
+            eprintln!(
+                "Error: unknown command {subcommand:?} for \"etcd {command}\": it has only start"
+            );
             return 1;
         }
         _ => {
@@ -155,8 +160,9 @@ pub fn run(
             return 0;
         }
     }
+
     norn_go::exit_on_signals_as_init(norn_go::Handled::None);
-    let flags = CommandFlags::parse(table, &flag_text);
+    let flags = CommandFlags::parse(table, &flag_args);
     match flags.map_err(ProxyError::from).and_then(serve) {
         Ok(()) => 0,
         Err(error) => {

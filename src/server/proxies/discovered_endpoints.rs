@@ -30,6 +30,7 @@ pub async fn discover(domain: &SrvDiscovery, log: &Log) -> Result<Vec<String>, E
         ..tls::Options::default()
     };
     let dialer = Dialer::from_options(&tls)?;
+
     let mut found = Vec::new();
     for (scheme, target) in targets {
         let url = format!("{scheme}://{}:{}", target.host, target.port);
@@ -47,8 +48,9 @@ pub async fn discover(domain: &SrvDiscovery, log: &Log) -> Result<Vec<String>, E
             }
         }
     }
-    match found.is_empty() {
-        true => Err(ErrorKind::NoUsableEndpoint),
-        false => Ok(found),
+
+    if found.is_empty() {
+        return Err(ErrorKind::NoUsableEndpoint);
     }
+    Ok(found)
 }

@@ -89,10 +89,12 @@ async fn serve(mut options: Options, log: Rc<Log>) -> Result<(), ProxyError> {
             "--experimental-leasing-prefix has no effect: the members serve linearizable reads";
         log.warn(text, &[]);
     }
+
     if !options.domain.name.is_empty() {
         options.endpoints = discovered_endpoints::discover(&options.domain, &log).await?;
     }
     let proxy = Rc::new(build_proxy(&mut options, &log)?);
+
     let limiter = ConnectionLimiter::new(open_files::raise_limit());
     let is_secure = options.listener_tls.has_certificate();
     let url = format!("{}://{}", if is_secure { "https" } else { "http" }, options.listen);
@@ -100,16 +102,19 @@ async fn serve(mut options: Options, log: Rc<Log>) -> Result<(), ProxyError> {
     let urls = [url.clone()];
     let to_clients = tls::ensure_certificate(&options.listener_tls, &dir, &urls, &log)?;
     let listener = ListenerContext::bind(&url, ListenerKind::GrpcAndHttp, &to_clients).await?;
+
     if !options.metrics.is_empty() {
         let listener =
             ListenerContext::bind(&options.metrics, ListenerKind::Metrics, &to_clients).await?;
         log.info("gRPC proxy listening for metrics", &[("address", (&options.metrics).into())]);
         task::spawn_local(connections::accept(Rc::clone(&proxy), listener, Rc::clone(&limiter)));
     }
+
     if !options.sync_interval.is_zero() {
         task::spawn_local(sync_endpoints(Rc::clone(&proxy.calls.upstream), options.sync_interval));
     }
     task::spawn_local(member_health::monitor(Rc::clone(&proxy.calls.upstream)));
+
     log.info("started gRPC proxy", &[("address", (&options.listen).into())]);
     crate::serve::systemd::notify_systemd();
     connections::accept(proxy, listener, limiter).await;
@@ -118,12 +123,15 @@ async fn serve(mut options: Options, log: Rc<Log>) -> Result<(), ProxyError> {
 
 fn build_proxy(options: &mut Options, log: &Rc<Log>) -> Result<Proxy, ErrorKind> {
     let http_tls = tls::Options { speaks_http2: false, ..options.upstream_tls.clone() };
-    let keepalive = options.keepalive;
-    let bytes_max = options.response_bytes_max;
-    let tls = &options.upstream_tls;
-    let endpoints = &options.endpoints;
-    let upstream = GrpcClient::new(tls, endpoints, keepalive, bytes_max, Rc::clone(log))?;
+    let upstream = GrpcClient::new(
+        &options.upstream_tls,
+        &options.endpoints,
+        options.keepalive,
+        options.response_bytes_max,
+        Rc::clone(log),
+    )?;
     let upstream = Rc::new(upstream);
+
     let namespace = Namespace::new(&options.namespace);
     let resolver = options.resolver.take();
     let resolver_prefix = resolver.as_ref().map(|resolver| resolver.prefix.clone());
@@ -136,6 +144,7 @@ fn build_proxy(options: &mut Options, log: &Rc<Log>) -> Result<Proxy, ErrorKind>
             Rc::clone(log),
         ));
     }
+
     let watches = Rc::new(SharedWatches::new(Rc::clone(&upstream), namespace.clone()));
     let calls = UnaryProxy {
         upstream,
@@ -166,6 +175,7 @@ async fn sync_endpoints(upstream: Rc<GrpcClient>, interval: std::time::Duration)
         let request = MemberListRequest { linearizable: true }.encode_to_vec().into();
         let Ok(response) = upstream.call_unary(&call, &request, true).await else { continue };
         let Ok(response) = MemberListResponse::decode(response) else { continue };
+
         // Skip learners, which serve only a few kinds of calls.
         let voters = response.members.into_iter().filter(|member| !member.is_learner);
         let urls: Vec<String> = voters.flat_map(|member| member.client_ur_ls).collect();

@@ -70,6 +70,7 @@ impl Options {
             },
             retry: flags.duration("retry-delay"),
         };
+
         if options.endpoints.contains(&options.listen) {
             return Err(FlagError::OwnEndpoint { address: options.listen, traffic: "connections" });
         }
@@ -79,10 +80,7 @@ impl Options {
 
 /// The address of an endpoint, which may be a URL.
 fn address(endpoint: &str) -> String {
-    match endpoint.contains("://") {
-        true => urls::socket_address(endpoint),
-        false => endpoint.to_owned(),
-    }
+    if endpoint.contains("://") { urls::socket_address(endpoint) } else { endpoint.to_owned() }
 }
 
 struct Endpoint {
@@ -102,11 +100,13 @@ pub(crate) async fn forward_connections(options: Options, log: Log) -> Result<()
             found.iter().map(|url| address(url)).collect()
         }
     };
+
     let listener = Listener::bind(&options.listen)
         .await
         .map_err(|source| ListenError::Tcp { address: options.listen.clone(), source })?;
     log.info("ready to proxy client requests", &[("endpoints", endpoints.as_slice().into())]);
     crate::serve::systemd::notify_systemd();
+
     let endpoint = |address| Endpoint { address, is_active: Cell::new(true) };
     let endpoints: Rc<[Endpoint]> = endpoints.into_iter().map(endpoint).collect();
     let log = Rc::new(log);
@@ -115,12 +115,14 @@ pub(crate) async fn forward_connections(options: Options, log: Log) -> Result<()
         Rc::clone(&log),
         options.retry,
     ));
+
     let mut first_endpoint = 0;
     loop {
         let Ok(client) = listener.accept().await else {
             time::sleep(ACCEPT_RETRY).await;
             continue;
         };
+
         first_endpoint += 1;
         let endpoints = Rc::clone(&endpoints);
         let log = Rc::clone(&log);
@@ -140,6 +142,7 @@ async fn forward(
         if !endpoint.is_active.get() {
             continue;
         }
+
         match connect(&endpoint.address).await {
             Ok(mut member) => {
                 // Errors at the end of a connection concern only its two ends.

@@ -55,6 +55,7 @@ impl Activity {
         if measurements.len() >= MEASUREMENTS_MAX {
             return None;
         }
+
         let id = self.last_id.get() + 1;
         self.last_id.set(id);
         let tables = Tables {
@@ -115,7 +116,9 @@ impl Drop for OpenConnection {
         let mut open = self.activity.open.borrow_mut();
         match open.get_mut(&self.host) {
             Some(count @ 2..) => *count -= 1,
-            _ => drop(open.remove(&self.host)),
+            _ => {
+                open.remove(&self.host);
+            }
         }
     }
 }
@@ -133,6 +136,7 @@ impl Measurement<'_> {
         let measurements = self.activity.measurements.borrow();
         let open = self.activity.open.borrow();
         let Tables { total, clients, hosts, users, prefixes, .. } = &measurements[&self.id];
+
         let by_bytes = |table: &HeavyHitters<Vec<u8>>| {
             let rows = table.heaviest(limit).into_iter();
             rows.map(|(name, row)| message(name.clone().into(), &row.usage)).collect()
@@ -145,6 +149,7 @@ impl Measurement<'_> {
             connections_open: open.get(&host).copied().unwrap_or(0),
             ..message(address_name(host), &hosts.usage(&host))
         };
+
         let busiest = hosts.heaviest(limit).into_iter().map(|(host, _)| *host).collect();
         nornpb::TopResponse {
             duration_us: u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX),

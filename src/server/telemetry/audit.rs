@@ -28,7 +28,7 @@ use crate::log::Log;
 use crate::log::file::{LogFile, Rotation, RotationError};
 
 /// Maximum number of proposals whose origin is remembered: as many as can be pending. Beyond that
-/// the oldest is forgotten, which was lost with a leader.
+/// the oldest origin is forgotten, because its proposal must have been lost in a leader change.
 const ORIGINS_MAX: usize = 200_000;
 
 #[derive(Debug, thiserror::Error)]
@@ -85,7 +85,8 @@ impl AuditLog {
         let path = config.path.as_path();
         let rotation = Rotation::read(&config.rotation_json);
         let rotation = rotation.map_err(AuditError::Rotation)?;
-        // It stays open until the file is, or the reader would see the end of its input.
+
+        // Keep the pipe open until the file is open, or its reader would see the end of its input.
         let _pipe = open_if_pipe(path)?;
         let repaired = torn_line::repair(path);
         let mut file = LogFile::open_private(path, rotation)
@@ -97,9 +98,11 @@ impl AuditLog {
                 "cannot check or repair the last line of the audit log; it may not be valid JSON",
                 &[("path", (&path).into()), ("error", (&error).into())],
             );
-            // The next line must not continue it. The writer reports a file that is not writable.
+            // End the torn line, so that the next is valid. The writer reports a file that is not
+            // writable.
             let _ = file.write_whole(b"\n");
         }
+
         let queue = RecordQueue::start(file, log.clone()).map_err(AuditError::Thread)?;
         let closer = CloseOnDrop(Arc::clone(&queue));
         Ok((AuditLog { queue, origins: BTreeMap::new(), replayed_until: committed }, closer))
@@ -124,6 +127,7 @@ impl AuditLog {
         if matches!(command, Command::Txn(_)) && changes.is_empty() && result.is_ok() {
             return None;
         }
+
         let mut record = Record {
             user: header.username,
             origin: origin.unwrap_or_default(),
@@ -131,9 +135,10 @@ impl AuditLog {
             ..operations::describe_command(&command, !changes.is_empty())?
         };
         record.changes = changes;
+
         match command {
-            // A leader revokes an expired lease as root, or as nobody while authentication is off.
-            // Only that leader can tell this from a client's request.
+            // A leader revokes an expired lease as root, or without a user if authentication is
+            // off. Only that leader can tell this from a client's request.
             Command::LeaseRevoke(_) if !has_origin && applied.is_awaited => {
                 record.operation = "LeaseExpire";
                 record.user.clear();
@@ -146,11 +151,12 @@ impl AuditLog {
             Command::LeaseRevoke(_) => {}
             _ => record.detach_keys(),
         }
+
         record.fields.push(("revision", Field::Number(revision)));
         record.fields.push(("index", Field::Number(index.cast_signed())));
         // A request ID starts with the low 16 bits of its member's ID.
-        if let Some(member) = members.iter().find(|member| member.id << 48 == header.id >> 48 << 48)
-        {
+        let proposer = (header.id >> 48) as u16;
+        if let Some(member) = members.iter().find(|member| member.id as u16 == proposer) {
             record.fields.push(("member", Field::Id(member.id)));
         }
         if index <= self.replayed_until {
@@ -183,7 +189,9 @@ impl AuditLog {
     /// Queues records. It never blocks.
     pub(crate) fn write(&self, mut records: Vec<Record>) {
         let now = crate::platform::runtime::time::unix();
-        records.iter_mut().for_each(|record| record.time = now);
+        for record in &mut records {
+            record.time = now;
+        }
         self.queue.push(records);
     }
 

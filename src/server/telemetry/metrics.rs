@@ -76,12 +76,14 @@ fn write(sources: &MetricSources<'_>) -> MetricsPage {
     sources.members.write(&mut page, &format!("{:x}", sources.node.id()));
     sources.health.write(&mut page);
     process::write(&mut page);
+
     let mut changes = page
         .counters("norn_leader_changes_total", "New leaders, by the reason that was seen here.");
     for (reason, count) in sources.node.leader_changes_by_reason() {
         changes.sample(&[("reason", reason)], count as f64);
     }
     drop(changes);
+
     page.gauge(
         "norn_disk_full",
         "Whether a write waits for free space, or the member is out of space.",
@@ -103,6 +105,7 @@ fn write(sources: &MetricSources<'_>) -> MetricsPage {
         // Defragmentation has nothing to do in Norn and finishes immediately.
         0.0,
     );
+
     let mut family = page.counters(
         "promhttp_metric_handler_requests_total",
         "Total number of scrapes by HTTP status code.",
@@ -111,6 +114,7 @@ fn write(sources: &MetricSources<'_>) -> MetricsPage {
         family.sample(&[("code", code)], count as f64);
     }
     drop(family);
+
     page.gauge(
         "promhttp_metric_handler_requests_in_flight",
         "Current number of scrapes being served.",
@@ -159,6 +163,7 @@ fn write_constant_zeros(page: &mut MetricsPage) {
     ] {
         page.histogram(name, help, &empty);
     }
+
     for (name, help) in [
         ("etcd_grpc_proxy_cache_hits_total", "Total number of cache hits"),
         ("etcd_grpc_proxy_cache_keys_total", "Total number of keys/ranges cached"),
@@ -171,6 +176,7 @@ fn write_constant_zeros(page: &mut MetricsPage) {
     ] {
         page.gauge(name, help, 0.0);
     }
+
     for (name, help) in [
         ("etcd_grpc_proxy_events_coalescing_total", "Total number of events coalescing"),
         ("etcd_debugging_store_expires_total", "Total number of expired keys."),

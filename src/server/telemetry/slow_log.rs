@@ -100,6 +100,7 @@ impl SlowLog {
             ];
             self.log.warn("apply request took too long", &fields);
         }
+
         if let Some(took) = disk.take_slow_sync(SLOW_SYNC_THRESHOLD) {
             let took = norn_go::format_duration(took);
             let expected = norn_go::format_duration(SLOW_SYNC_THRESHOLD);
@@ -127,11 +128,16 @@ impl SlowLog {
         // Other methods are steps of an RPC that has its own line.
         let Some(route) = route else { return };
         let Some(line) = self.log.admit(level, REQUEST_STATS) else { return };
+
         let stats = RequestStats {
             took,
             remote: info.remote(),
             name: METHODS[route].path(),
-            request_count: count_operations(method, body, response.is_some_and(|r| r.succeeded)),
+            request_count: count_operations(
+                method,
+                body,
+                response.is_some_and(|response| response.succeeded),
+            ),
             request_bytes: info.bytes(),
             content: describe_request(method, body),
             response,
@@ -164,8 +170,8 @@ impl SlowLog {
 
     fn request_log_level(&self, took: Duration) -> Option<Level> {
         let is_slow = took > self.request_threshold;
-        Some(if is_slow { Level::Warn } else { Level::Debug })
-            .filter(|level| self.log.is_enabled(*level))
+        let level = if is_slow { Level::Warn } else { Level::Debug };
+        self.log.is_enabled(level).then_some(level)
     }
 }
 

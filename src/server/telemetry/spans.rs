@@ -62,6 +62,7 @@ impl TraceParent {
         if trace.len() != 32 || span.len() != 16 {
             return None;
         }
+
         let trace = u128::from_str_radix(trace, 16).ok()?;
         let span = u64::from_str_radix(span, 16).ok()?;
         let is_sampled = u8::from_str_radix(flags, 16).ok()? & 1 == 1;
@@ -142,8 +143,9 @@ impl RequestTracer {
         if !is_wanted || self.traced.borrow().len() == TRACED_MAX {
             return None;
         }
-        let trace =
-            parent.map_or_else(|| u128::from_be_bytes(runtime::secure_random()), |p| p.trace);
+
+        let trace = parent
+            .map_or_else(|| u128::from_be_bytes(runtime::secure_random()), |parent| parent.trace);
         let unix = time::unix();
         let began = Instant::now();
         let id = runtime::seed();
@@ -176,6 +178,7 @@ impl RequestTracer {
                 let is_in_log = has_grown || raft.last_index() > raft.committed();
                 traced.index = (raft.is_leader() && is_in_log).then(|| raft.last_index());
             }
+
             let Some(index) = traced.index else { continue };
             if raft.first_unstable() > index {
                 traced.synced_at.get_or_insert(disk_done);
@@ -202,6 +205,7 @@ impl RequestTracer {
         let committed = traced.committed_at.unwrap_or(began);
         // If a quorum was faster than the local disk, the request did not wait for the disk.
         let on_disk = traced.synced_at.filter(|at| *at <= committed).unwrap_or(taken);
+
         self.emit_call(&request, ended, code);
         let mut from = request.began;
         for (stage, end) in [

@@ -34,19 +34,19 @@ pub(super) fn command(method: Method, message: &Bytes) -> Option<Command> {
 /// An operation of a transaction, with etcd's name for its type. `None` if it is empty.
 pub(super) fn txn_operation(operation: RequestOp) -> Option<(&'static str, Command)> {
     Some(match operation.request? {
-        Request::RequestRange(r) => ("range", Command::Range(r)),
-        Request::RequestPut(r) => ("put", Command::Put(r)),
-        Request::RequestDeleteRange(r) => ("delete_range", Command::DeleteRange(r)),
-        Request::RequestTxn(r) => ("txn", Command::Txn(r)),
+        Request::RequestRange(request) => ("range", Command::Range(request)),
+        Request::RequestPut(request) => ("put", Command::Put(request)),
+        Request::RequestDeleteRange(request) => ("delete_range", Command::DeleteRange(request)),
+        Request::RequestTxn(request) => ("txn", Command::Txn(request)),
     })
 }
 
 /// The `key` and `range_end` of a range, put or delete.
 pub(super) fn key_range(command: &Command) -> Option<(&[u8], &[u8])> {
     match command {
-        Command::Range(r) => Some((&r.key, &r.range_end)),
-        Command::Put(r) => Some((&r.key, &[])),
-        Command::DeleteRange(r) => Some((&r.key, &r.range_end)),
+        Command::Range(request) => Some((&request.key, &request.range_end)),
+        Command::Put(request) => Some((&request.key, &[])),
+        Command::DeleteRange(request) => Some((&request.key, &request.range_end)),
         _ => None,
     }
 }
@@ -67,6 +67,9 @@ pub(crate) fn request_key(route: Route, message: &[u8]) -> Option<&[u8]> {
     }
 }
 
+/// The first key of an encoded transaction. Its fields 1 to 3 are `compare`, `success` and
+/// `failure`. In an operation, fields 1 to 3 are a range, a put and a delete, and 4 is a
+/// transaction.
 fn txn_key(txn: &[u8], depth: usize) -> Option<&[u8]> {
     match nested_fields(txn).next()? {
         (1, compare) => nested_field(compare, 3),

@@ -22,6 +22,7 @@ impl IgnoredKey {
         if self.key.len() > SUGGESTED_BYTES_MAX {
             return None;
         }
+
         // Keys are often copied from a command line or from environment variables.
         let name = self.key.replace('_', "-");
         let name = name.trim_start_matches('-').trim_start_matches("etcd-");
@@ -36,7 +37,10 @@ impl fmt::Display for IgnoredKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let section = self.section.map_or_else(String::new, |section| format!("{section}."));
         write!(f, "unknown key {section}{}", self.key)?;
-        self.advice().map_or(Ok(()), |advice| write!(f, ": {advice}"))
+        if let Some(advice) = self.advice() {
+            write!(f, ": {advice}")?;
+        }
+        Ok(())
     }
 }
 
@@ -50,6 +54,7 @@ fn advice_at_top_level(name: &str) -> Option<String> {
     if let Some((section, _, _)) = SECTIONS.iter().find(|(_, key, _)| *key == name) {
         return Some(format!("it belongs in a section, such as {section}"));
     }
+
     let sections = || SECTIONS.iter().map(|(section, _, _)| *section);
     removed_flag_advice(name)
         .or_else(|| nearest_of(name, sections()).or_else(|| nearest(name)).map(did_you_mean))

@@ -76,6 +76,7 @@ impl DeprecatedFlag {
         let new = |name, kind, successor| {
             Some(DeprecatedFlag { flag: Flag { name, kind, default: "", help: "" }, successor })
         };
+
         if let Some(old) = GRADUATED.iter().find(|old| **old == name) {
             let flag = find(old.strip_prefix("experimental-")?)?;
             return new(old, flag.kind, Successor::Flag(flag));
@@ -122,6 +123,7 @@ impl DeprecatedFlag {
         let Some(replacement) = self.replacement(&is_on) else {
             return format!("--{name} is deprecated and has no effect: the v2 API is gone");
         };
+
         let setting = match self.successor {
             Successor::Flag(flag) if !values.is_set(flag.name) => Some((flag, value.to_owned())),
             Successor::Gate(gate) => {
@@ -134,6 +136,7 @@ impl DeprecatedFlag {
         let Some((flag, value)) = setting else {
             return format!("--{name} is deprecated, and ignored because its successor is set");
         };
+
         values.set(flag, value);
         format!("--{name} is deprecated: use {replacement}")
     }

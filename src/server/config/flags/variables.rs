@@ -37,6 +37,7 @@ pub(super) fn read(
     {
         values.set(flag, path.clone());
     }
+
     let has_file = !values.text("config-file").is_empty();
     for (name, value) in variables {
         match flag_of(&name) {
@@ -90,6 +91,7 @@ fn read_one(
         let quoted = quote(value.as_bytes());
         return Err(FlagsError::Verify(format!("invalid value {quoted} for {name}: {reason}")));
     }
+
     if name.contains(|c: char| c == '-' || c.is_ascii_lowercase()) {
         let text = "etcd would ignore this environment variable: write it in upper case, with _";
         values.notes.push(("warn", text, FIELD, name.clone()));

@@ -44,10 +44,12 @@ impl MessageParser<'_> {
             return Err(DecodeError::TooDeep);
         }
         self.depth += 1;
+
         let token = self.tokens.read_token()?;
         if token.kind != Kind::ObjectOpen {
             return Err(self.unexpected(&token));
         }
+
         let mut message = DynamicMessage::new(descriptor.clone());
         let mut seen = SeenFields::default();
         loop {
@@ -64,6 +66,7 @@ impl MessageParser<'_> {
                 _ => return Err(self.unexpected(&token)),
             }
         }
+
         self.depth -= 1;
         Ok(message)
     }
@@ -79,15 +82,19 @@ impl MessageParser<'_> {
             let at = self.tokens.position(name.at);
             return Err(DecodeError::DuplicateField { at, token: name.raw.to_owned() });
         }
+
+        // A field whose value is `null` stays unset.
         if self.tokens.peek() == Some(b'n') {
             self.tokens.read_token()?;
             return Ok(());
         }
+
         if field.cardinality() == Cardinality::Repeated {
             let list = self.list(field)?;
             message.set_field(field, Value::List(list));
             return Ok(());
         }
+
         if let Some(oneof) = field.containing_oneof()
             && !seen.oneofs.insert(oneof.full_name().to_owned())
         {
@@ -108,6 +115,7 @@ impl MessageParser<'_> {
         if token.kind != Kind::ArrayOpen {
             return Err(self.unexpected(&token));
         }
+
         let mut list = Vec::new();
         while self.tokens.peek() != Some(b']') {
             list.extend(self.value(field)?);
@@ -121,6 +129,7 @@ impl MessageParser<'_> {
         if let Type::Message(descriptor) = field.kind() {
             return self.message(&descriptor).map(|message| Some(Value::Message(message)));
         }
+
         let token = self.tokens.read_token()?;
         if let (Type::Enum(names), Kind::String(name)) = (field.kind(), &token.kind) {
             return Ok(names
@@ -195,15 +204,18 @@ fn number_len(text: &str) -> Option<usize> {
     let digits =
         |at: usize| text.as_bytes()[at..].iter().take_while(|b| b.is_ascii_digit()).count();
     let byte = |at: usize| text.as_bytes().get(at).copied();
+
     let mut at = usize::from(byte(0) == Some(b'-'));
     at += match byte(at)? {
         b'0' => 1,
         b'1'..=b'9' => digits(at),
         _ => return None,
     };
+
     if byte(at) == Some(b'.') && digits(at + 1) > 0 {
         at += 1 + digits(at + 1);
     }
+
     if matches!(byte(at), Some(b'e' | b'E')) && byte(at + 1).is_some() {
         at += 1;
         if matches!(byte(at), Some(b'+' | b'-')) {
@@ -212,6 +224,7 @@ fn number_len(text: &str) -> Option<usize> {
         }
         at += digits(at);
     }
+
     byte(at).is_none_or(|next| !is_literal_byte(next)).then_some(at)
 }
 
@@ -225,12 +238,14 @@ fn normalize_integer(number: &str) -> Option<String> {
     if matches!(exponent, "+" | "-") {
         return None;
     }
+
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
     let whole = whole.strip_prefix('0').unwrap_or(whole);
     let fraction = fraction.trim_end_matches('0');
     if whole.is_empty() && fraction.is_empty() {
         return Some("0".to_owned());
     }
+
     let exponent: i32 = if exponent.is_empty() { 0 } else { exponent.parse().ok()? };
     let shift = usize::try_from(exponent.unsigned_abs()).ok()?;
     if exponent >= 0 {
@@ -241,6 +256,7 @@ fn normalize_integer(number: &str) -> Option<String> {
         let zeros = "0".repeat(shift - fraction.len());
         return Some(format!("{sign}{whole}{fraction}{zeros}"));
     }
+
     let kept = whole.len().checked_sub(shift).filter(|_| fraction.is_empty())?;
     let (kept, lost) = whole.split_at(kept);
     lost.bytes().all(|digit| digit == b'0').then(|| format!("{sign}{kept}"))
@@ -258,6 +274,7 @@ fn decode_base64(text: &str) -> Option<Vec<u8>> {
         _ => DecodePaddingMode::RequireNone,
     };
     let engine = GeneralPurpose::new(alphabet, LENIENT.with_decode_padding_mode(padding));
+
     if text.contains(['\r', '\n']) {
         return engine.decode(text.replace(['\r', '\n'], "")).ok();
     }

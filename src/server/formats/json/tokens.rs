@@ -44,8 +44,8 @@ impl<'a> Tokenizer<'a> {
 
     /// First byte of the next token.
     pub fn peek(&mut self) -> Option<u8> {
-        let between = |byte: &u8| matches!(byte, b' ' | b'\t' | b'\r' | b'\n' | b',');
-        self.at += self.text[self.at..].iter().take_while(|byte| between(byte)).count();
+        let is_separator = |byte: &u8| matches!(byte, b' ' | b'\t' | b'\r' | b'\n' | b',');
+        self.at += self.text[self.at..].iter().take_while(|byte| is_separator(byte)).count();
         self.text.get(self.at).copied()
     }
 
@@ -64,13 +64,11 @@ impl<'a> Tokenizer<'a> {
             b'f' => (Kind::Bool(false), 5),
             b'"' => return self.string(),
             _ => {
-                let within = |byte: &u8| is_literal_byte(*byte);
-                (
-                    Kind::Number,
-                    self.text[at..].iter().take_while(|byte| within(byte)).count().max(1),
-                )
+                let len = self.text[at..].iter().take_while(|byte| is_literal_byte(**byte)).count();
+                (Kind::Number, len.max(1))
             }
         };
+
         self.at = (at + len).min(self.text.len());
         let raw =
             str::from_utf8(&self.text[at..self.at]).map_err(|_| DecodeError::UnexpectedEof)?;
@@ -84,41 +82,46 @@ impl<'a> Tokenizer<'a> {
 
     fn string(&mut self) -> Result<Token<'a>, DecodeError> {
         let text = self.text;
-        let begins = self.at;
-        let mut at = begins + 1;
-        let mut whole = Cow::Borrowed("");
+        let start = self.at;
+        let mut at = start + 1;
+        let mut unescaped = Cow::Borrowed("");
+
         loop {
             let rest = text.get(at..).unwrap_or_default();
             let len = rest.iter().position(|byte| matches!(byte, b'"' | b'\\'));
             let len = len.ok_or(DecodeError::UnexpectedEof)?;
             let plain = str::from_utf8(&rest[..len])
-                .map_err(|_| DecodeError::InvalidUtf8 { at: self.position(begins) })?;
+                .map_err(|_| DecodeError::InvalidUtf8 { at: self.position(start) })?;
             // A string without escapes is not copied.
-            if whole.is_empty() {
-                whole = Cow::Borrowed(plain);
+            if unescaped.is_empty() {
+                unescaped = Cow::Borrowed(plain);
             } else {
-                whole += plain;
+                unescaped += plain;
             }
             at += len;
             if text[at] == b'"' {
                 break;
             }
-            let (c, len) = self.escaped(begins, at)?;
-            whole.to_mut().push(c);
+
+            let (c, len) = self.escaped(start, at)?;
+            unescaped.to_mut().push(c);
             at += len;
         }
+
         self.at = at + 1;
-        let raw = str::from_utf8(&text[begins..self.at]).map_err(|_| DecodeError::UnexpectedEof)?;
-        let kind = if self.is_colon_next() { Kind::Name(whole) } else { Kind::String(whole) };
-        Ok(Token { kind, raw, at: begins })
+        let raw = str::from_utf8(&text[start..self.at]).map_err(|_| DecodeError::UnexpectedEof)?;
+        let kind =
+            if self.is_colon_next() { Kind::Name(unescaped) } else { Kind::String(unescaped) };
+        Ok(Token { kind, raw, at: start })
     }
 
     /// Reads an escape. Returns its character and its length.
-    fn escaped(&self, string: usize, at: usize) -> Result<(char, usize), DecodeError> {
-        let wrong = |escape: &[u8]| DecodeError::InvalidEscape {
-            at: self.position(string),
+    fn escaped(&self, string_start: usize, at: usize) -> Result<(char, usize), DecodeError> {
+        let invalid = |escape: &[u8]| DecodeError::InvalidEscape {
+            at: self.position(string_start),
             escape: escape.to_vec(),
         };
+
         let rest = &self.text[at..];
         let plain = match rest.get(1).ok_or(DecodeError::UnexpectedEof)? {
             b'b' => '\x08',
@@ -128,10 +131,11 @@ impl<'a> Tokenizer<'a> {
             b't' => '\t',
             b'u' => {
                 let escape = rest.get(..6).ok_or(DecodeError::UnexpectedEof)?;
-                let first = parse_unicode_escape(escape).ok_or_else(|| wrong(escape))?;
+                let first = parse_unicode_escape(escape).ok_or_else(|| invalid(escape))?;
                 if let Some(c) = char::from_u32(first) {
                     return Ok((c, 6));
                 }
+
                 // This is the first half of a surrogate pair, so the second must follow.
                 let escape = rest.get(6..12).ok_or(DecodeError::UnexpectedEof)?;
                 let second =
@@ -139,7 +143,7 @@ impl<'a> Tokenizer<'a> {
                 let pair = second
                     .filter(|_| first < 0xdc00)
                     .map(|second| 0x10000 + ((first - 0xd800) << 10) + (second - 0xdc00));
-                let c = pair.and_then(char::from_u32).ok_or_else(|| wrong(escape))?;
+                let c = pair.and_then(char::from_u32).ok_or_else(|| invalid(escape))?;
                 return Ok((c, 12));
             }
             other => char::from(*other),
@@ -172,10 +176,10 @@ pub fn is_literal_byte(byte: u8) -> bool {
 /// Line and column of a byte, both counted from 1. A column is a character.
 pub fn position(text: &[u8], at: usize) -> (usize, usize) {
     let before = &text[..at.min(text.len())];
-    let begins = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+    let line_start = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
     let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
-    let is_first = |byte: &&u8| **byte & 0xc0 != 0x80;
-    (line, 1 + before[begins..].iter().filter(is_first).count())
+    let starts_character = |byte: &&u8| **byte & 0xc0 != 0x80;
+    (line, 1 + before[line_start..].iter().filter(starts_character).count())
 }
 
 #[cfg(test)]

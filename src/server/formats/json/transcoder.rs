@@ -39,8 +39,10 @@ pub(crate) struct Transcoder {
     state: State,
     /// Number of input bytes consumed.
     position: u64,
-    /// The value of an incomplete varint, and its number of bits.
-    varint: (u64, u32),
+    /// The value of an incomplete varint.
+    varint: u64,
+    /// The number of bits of that varint that have been read.
+    varint_bits: u32,
     /// The start of a string, or of a base64 group.
     pending: Vec<u8>,
     escapes_html: bool,
@@ -75,7 +77,8 @@ impl Transcoder {
             open: vec![OpenMessage { descriptor, end: length as u64, last: None }],
             state: State::Key,
             position: 0,
-            varint: (0, 0),
+            varint: 0,
+            varint_bits: 0,
             pending: Vec::new(),
             escapes_html,
         }
@@ -91,7 +94,7 @@ impl Transcoder {
     ) -> Result<bool, MalformedMessage> {
         loop {
             let Some(message) = self.open.last() else { return Ok(true) };
-            if matches!(self.state, State::Key) && self.varint.1 == 0 {
+            if matches!(self.state, State::Key) && self.varint_bits == 0 {
                 if self.position > message.end {
                     return Err(MalformedMessage);
                 }
@@ -102,6 +105,7 @@ impl Transcoder {
                     continue;
                 }
             }
+
             if input.is_empty() || out.len() >= out_max {
                 return Ok(false);
             }
@@ -120,11 +124,12 @@ impl Transcoder {
     fn read_varint(&mut self, input: &mut Bytes) -> Result<Option<u64>, MalformedMessage> {
         while let Ok(byte) = input.try_get_u8() {
             self.position += 1;
-            let (value, bits) = &mut self.varint;
-            *value |= u64::from(byte & 0x7f).checked_shl(*bits).ok_or(MalformedMessage)?;
-            *bits += 7;
+            self.varint |=
+                u64::from(byte & 0x7f).checked_shl(self.varint_bits).ok_or(MalformedMessage)?;
+            self.varint_bits += 7;
             if byte < 0x80 {
-                return Ok(Some(std::mem::take(&mut self.varint).0));
+                self.varint_bits = 0;
+                return Ok(Some(std::mem::take(&mut self.varint)));
             }
         }
         Ok(None)
@@ -136,6 +141,7 @@ impl Transcoder {
         let field = match &state {
             State::Scalar(field) | State::Length(field) => field,
             _ => {
+                // The varint is a key: a field's number and its wire type.
                 let number = u32::try_from(value >> 3).ok();
                 let field = number.and_then(|number| message.descriptor.get_field(number));
                 return match (field, value & 7) {
@@ -145,13 +151,19 @@ impl Transcoder {
                 };
             }
         };
+
+        // A field with its default value is left out.
         if value == 0 && !field.is_list() && !field.supports_presence() {
             return Ok(State::Key);
         }
+
         message.begin_value(field, out);
         if matches!(state, State::Scalar(_)) {
-            return write_scalar(&field.kind(), value, out).map(|()| State::Key);
+            write_scalar(&field.kind(), value, out)?;
+            return Ok(State::Key);
         }
+
+        // The varint is the length of the value that follows.
         let end = self.position.checked_add(value).filter(|end| *end <= message.end);
         let end = end.ok_or(MalformedMessage)?;
         Ok(match field.kind() {
@@ -202,13 +214,16 @@ impl Transcoder {
     fn bytes(&mut self, input: &mut Bytes, end: u64, out: &mut Vec<u8>, out_max: usize) {
         self.take(input, end, (out_max - out.len()).div_ceil(4) * BASE64_GROUP);
         let is_last = self.position == end;
-        let count =
-            self.pending.len() - if is_last { 0 } else { self.pending.len() % BASE64_GROUP };
+        // An incomplete group waits for more input, because padding may only be at the end.
+        let incomplete = if is_last { 0 } else { self.pending.len() % BASE64_GROUP };
+        let count = self.pending.len() - incomplete;
+
         let start = out.len();
         out.resize(start + count.div_ceil(BASE64_GROUP) * 4, 0);
         let encoded = BASE64_STANDARD.encode_slice(&self.pending[..count], &mut out[start..]);
         encoded.expect("the space is exact");
         self.pending = self.pending.split_off(count);
+
         if is_last {
             out.push(b'"');
             self.state = State::Key;
@@ -223,14 +238,15 @@ impl OpenMessage {
         let last = self.last.replace(current);
         debug_assert!(last <= Some(current), "{} is out of order", field.full_name());
         match last {
-            Some((number, true)) if number == current.0 => return out.push(b','),
+            Some((number, true)) if number == field.number() => return out.push(b','),
             Some((_, true)) => out.extend_from_slice(b"],"),
             Some(_) => out.push(b','),
             None => {}
         }
+
         out.push(b'"');
         out.extend_from_slice(field.name().as_bytes());
-        out.extend_from_slice(if current.1 { b"\":[" } else { b"\":" });
+        out.extend_from_slice(if field.is_list() { b"\":[" } else { b"\":" });
     }
 }
 

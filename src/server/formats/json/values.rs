@@ -50,6 +50,7 @@ impl JsonSplitter {
             let blank = self.buffer.iter().take_while(|byte| is_space(**byte)).count();
             self.buffer.advance(blank);
         }
+
         while let Some(byte) = self.buffer.get(self.scanned) {
             match self.scan.step(*byte)? {
                 ScanStep::More => self.scanned += 1,

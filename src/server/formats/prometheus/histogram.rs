@@ -58,6 +58,7 @@ impl Histogram {
         let ns = u64::try_from(each.as_nanos()).unwrap_or(u64::MAX);
         self.sum_ns.fetch_add(ns.saturating_mul(count), Ordering::Relaxed);
         self.count.fetch_add(count, Ordering::Relaxed);
+
         let seconds = each.as_secs_f64();
         if let Some(at) = self.bounds.iter().position(|bound| seconds <= *bound) {
             self.counts[at].fetch_add(count, Ordering::Relaxed);

@@ -68,15 +68,16 @@ impl Family<'_> {
     }
 
     pub fn histogram(&mut self, labels: Labels<'_>, histogram: &Histogram) -> &mut Self {
-        let read = histogram.read();
+        let snapshot = histogram.read();
         let mut below = 0;
-        for (bound, count) in histogram.bounds().iter().zip(&read.counts) {
+        for (bound, count) in histogram.bounds().iter().zip(&snapshot.counts) {
             below += count;
             self.line("_bucket", labels, Some(&format_number(*bound)), &below.to_string());
         }
-        self.line("_bucket", labels, Some("+Inf"), &read.count.to_string());
-        self.line("_sum", labels, None, &format_number(read.sum));
-        self.line("_count", labels, None, &read.count.to_string());
+
+        self.line("_bucket", labels, Some("+Inf"), &snapshot.count.to_string());
+        self.line("_sum", labels, None, &format_number(snapshot.sum));
+        self.line("_count", labels, None, &snapshot.count.to_string());
         self
     }
 
@@ -84,15 +85,17 @@ impl Family<'_> {
         let text = &mut *self.text;
         text.push_str(self.name);
         text.push_str(suffix);
+
         let labels = labels.iter().copied().chain(bound.map(|bound| ("le", bound)));
-        let mut before = '{';
+        let mut separator = '{';
         for (name, value) in labels {
-            let _ = write!(text, "{before}{name}=\"{}\"", escaped(value));
-            before = ',';
+            let _ = write!(text, "{separator}{name}=\"{}\"", escaped(value));
+            separator = ',';
         }
-        if before == ',' {
+        if separator == ',' {
             text.push('}');
         }
+
         let _ = writeln!(text, " {value}");
     }
 }
@@ -119,6 +122,7 @@ pub fn format_number(value: f64) -> String {
         let sign = if value < 0.0 { "-Inf" } else { "+Inf" };
         return if value.is_nan() { "NaN" } else { sign }.to_owned();
     }
+
     let scientific = format!("{value:e}");
     let (digits, exponent) = scientific.split_once('e').expect("the format has an exponent");
     let exponent: i32 = exponent.parse().expect("an exponent is a number");

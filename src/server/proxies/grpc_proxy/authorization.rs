@@ -30,6 +30,7 @@ pub async fn may_read(
     // failure branch. So the cost does not grow with the number of keys, as that of a count would.
     let failure = vec![RequestOp { request: Some(request_op::Request::RequestRange(range)) }];
     let request = TxnRequest { failure, ..TxnRequest::default() }.encode_to_vec().into();
+
     let call = UpstreamCall::for_client("/etcdserverpb.KV/Txn", headers);
     upstream.call_unary(&call, &request, true).await.is_ok()
 }

@@ -170,18 +170,18 @@ impl UnaryProxy {
         path: &str,
         message: Bytes,
     ) -> Result<Bytes, Status> {
-        let names = &self.namespace;
+        let namespace = &self.namespace;
         match path {
             "/v3lockpb.Lock/Lock" => {
                 let add =
-                    |request: &mut v3lockpb::LockRequest| names.prefix_name(&mut request.name);
+                    |request: &mut v3lockpb::LockRequest| namespace.prefix_name(&mut request.name);
                 let strip =
-                    |response: &mut v3lockpb::LockResponse| names.strip_key(&mut response.key);
+                    |response: &mut v3lockpb::LockResponse| namespace.strip_key(&mut response.key);
                 self.forward_with_namespace(call, message, add, strip).await
             }
             "/v3lockpb.Lock/Unlock" => {
                 let add =
-                    |request: &mut v3lockpb::UnlockRequest| names.prefix_key(&mut request.key);
+                    |request: &mut v3lockpb::UnlockRequest| namespace.prefix_key(&mut request.key);
                 self.forward_with_namespace(
                     call,
                     message,
@@ -191,14 +191,18 @@ impl UnaryProxy {
                 .await
             }
             "/v3electionpb.Election/Campaign" => {
-                let add = |r: &mut v3electionpb::CampaignRequest| names.prefix_name(&mut r.name);
-                let strip =
-                    |a: &mut v3electionpb::CampaignResponse| names.strip_leader_key(&mut a.leader);
+                let add = |request: &mut v3electionpb::CampaignRequest| {
+                    namespace.prefix_name(&mut request.name)
+                };
+                let strip = |response: &mut v3electionpb::CampaignResponse| {
+                    namespace.strip_leader_key(&mut response.leader)
+                };
                 self.forward_with_namespace(call, message, add, strip).await
             }
             "/v3electionpb.Election/Proclaim" => {
-                let add =
-                    |r: &mut v3electionpb::ProclaimRequest| names.prefix_leader_key(&mut r.leader);
+                let add = |request: &mut v3electionpb::ProclaimRequest| {
+                    namespace.prefix_leader_key(&mut request.leader)
+                };
                 self.forward_with_namespace(
                     call,
                     message,
@@ -208,13 +212,18 @@ impl UnaryProxy {
                 .await
             }
             LEADER => {
-                let add = |r: &mut v3electionpb::LeaderRequest| names.prefix_name(&mut r.name);
-                let strip = |a: &mut v3electionpb::LeaderResponse| names.strip_kvs(&mut a.kv);
+                let add = |request: &mut v3electionpb::LeaderRequest| {
+                    namespace.prefix_name(&mut request.name)
+                };
+                let strip = |response: &mut v3electionpb::LeaderResponse| {
+                    namespace.strip_kvs(&mut response.kv)
+                };
                 self.forward_with_namespace(call, message, add, strip).await
             }
             _ => {
-                let add =
-                    |r: &mut v3electionpb::ResignRequest| names.prefix_leader_key(&mut r.leader);
+                let add = |request: &mut v3electionpb::ResignRequest| {
+                    namespace.prefix_leader_key(&mut request.leader)
+                };
                 self.forward_with_namespace(
                     call,
                     message,
@@ -226,33 +235,35 @@ impl UnaryProxy {
         }
     }
 
-    async fn forward_with_namespace<Q: Message + Default, A: Message + Default>(
+    async fn forward_with_namespace<Req: Message + Default, Resp: Message + Default>(
         &self,
         call: &UpstreamCall,
         message: Bytes,
-        add: impl FnOnce(&mut Q),
-        remove: impl FnOnce(&mut A),
+        add: impl FnOnce(&mut Req),
+        strip: impl FnOnce(&mut Resp),
     ) -> Result<Bytes, Status> {
         let is_read = call.path() == LEADER;
         if self.namespace.is_empty() {
             return self.upstream.call_unary(call, &message, is_read).await;
         }
-        let mut request: Q = decode(message)?;
+
+        let mut request: Req = decode(message)?;
         add(&mut request);
         let response =
             self.upstream.call_unary(call, &request.encode_to_vec().into(), is_read).await?;
-        let mut response: A = decode(response)?;
-        remove(&mut response);
+
+        let mut response: Resp = decode(response)?;
+        strip(&mut response);
         Ok(response.encode_to_vec().into())
     }
 
     /// Forwards a call after which the cached responses for `keys` may be stale.
-    async fn write<A: Message + Default>(
+    async fn write<Resp: Message + Default>(
         &self,
         call: &UpstreamCall,
         request: &impl Message,
         keys: Vec<(Bytes, Bytes)>,
-    ) -> Result<A, Status> {
+    ) -> Result<Resp, Status> {
         let request = request.encode_to_vec().into();
         decode(self.invalidate_after(keys, self.upstream.call_unary(call, &request, false)).await?)
     }
@@ -272,6 +283,7 @@ impl UnaryProxy {
     ) -> Result<Bytes, Status> {
         let mut invalidation = Invalidation { cache: &self.cache, keys, revision: 0 };
         let response = call.await?;
+
         let AnyResponse { header } = decode(response.clone())?;
         invalidation.revision = header.unwrap_or_default().revision;
         self.observe_revision(invalidation.revision);
@@ -291,6 +303,9 @@ impl UnaryProxy {
         self.namespace.prefix_range(&mut request.key, &mut request.range_end);
         let keys = (request.key.clone(), request.range_end.clone());
         let encoded: Bytes = request.encode_to_vec().into();
+
+        // Linearizable reads fill the cache too, so the cache key is always that of a serializable
+        // one.
         let is_serializable = std::mem::replace(&mut request.serializable, true);
         let cache_key =
             CacheKey { token: auth_token(headers), request: request.encode_to_vec().into() };
@@ -299,6 +314,8 @@ impl UnaryProxy {
         {
             return Ok(response);
         }
+
+        // With serializable ordering, try each member until one is recent enough.
         let mut tries = 0;
         let (mut response, revision) = loop {
             let response = self.upstream.call_unary(call, &encoded, true).await?;
@@ -307,6 +324,7 @@ impl UnaryProxy {
             if !self.serializable_ordering || revision >= self.max_revision.get() {
                 break (decoded, revision);
             }
+
             tries += 1;
             self.upstream.switch_endpoint();
             if tries == self.upstream.endpoint_count() {
@@ -314,6 +332,7 @@ impl UnaryProxy {
                 return Err(Status::new(Code::Unknown, text));
             }
         };
+
         self.observe_revision(revision);
         self.namespace.strip_kvs(&mut response.kvs);
         let response = Bytes::from(response.encode_to_vec());
@@ -332,6 +351,7 @@ impl UnaryProxy {
     ) -> Option<Bytes> {
         let is_cached = self.cache.borrow().contains(cache_key);
         let is_authorized = is_cached && may_read(&self.upstream, headers, key, end).await;
+
         let mut cache = self.cache.borrow_mut();
         if !is_authorized || cache.is_compacted(revision) {
             cache.remove(cache_key);
@@ -350,6 +370,7 @@ impl UnaryProxy {
         if members.is_empty() {
             members.push(registration::member(&self.advertised, &registration::host_name()));
         }
+
         let header = Some(pb::ResponseHeader::default());
         Ok(pb::MemberListResponse { header, members }.encode_to_vec().into())
     }

@@ -34,6 +34,7 @@ pub fn forward_stream(
 ) -> Result<Body, Status> {
     let mut stream = upstream.open(call)?;
     stream.send(message, true);
+
     let parts = stream::unfold(Some((stream, transform)), |state| async {
         let (mut stream, transform) = state?;
         Some(match stream.next().await.and_then(|next| next.map(&transform).transpose()) {

@@ -53,6 +53,7 @@ pub async fn accept(proxy: Rc<Proxy>, context: ListenerContext, limiter: Rc<Conn
             continue;
         };
         let _ = stream.set_nodelay(true);
+
         let served = serve_connection(Rc::clone(&proxy), Rc::clone(&context), stream, stop.clone());
         task::spawn_local(async move {
             served.await;
@@ -74,9 +75,11 @@ async fn serve_connection(
             None => return,
         },
     };
+
     let (mut stream, flush) = WriteBuffer::new(stream);
     let begins = stream.begins_with(HTTP2_PREFACE);
     let Ok(Ok(is_http2)) = time::timeout(HEADER_TIMEOUT, begins).await else { return };
+
     if is_http2 && context.serves == ListenerKind::GrpcAndHttp {
         drop(stream);
         let limits = proxy.http2_limits;
@@ -96,6 +99,7 @@ async fn serve_connection(
             .await;
         return;
     }
+
     let served = async {
         let service = service_fn(|request: Request<Incoming>| {
             let proxy = Rc::clone(&proxy);
@@ -117,6 +121,7 @@ async fn serve_request(proxy: Rc<Proxy>, request: Request<RequestBody>, mut resp
         let page = http_endpoints::serve(&proxy, &request).await;
         return send_page(respond, request.method(), page).await;
     }
+
     let (head, body) = request.into_parts();
     let deadline = match grpc_timeout::read(&head.headers) {
         Ok(Some(Duration::ZERO)) => return send_status(respond, &Error::DeadlineExceeded.into()),
@@ -131,6 +136,7 @@ async fn serve_request(proxy: Rc<Proxy>, request: Request<RequestBody>, mut resp
         Ok(compression) => MessageReader::with_limit(proxy.request_bytes_max, compression),
         Err(status) => return send_status(respond, &status),
     };
+
     let requests = RequestMessages { frames, body };
     let result = deadline.run(handle_grpc(&proxy, route, &head.headers, requests));
     // When a client cancels its call, the call to the cluster is cancelled, too.
@@ -138,6 +144,7 @@ async fn serve_request(proxy: Rc<Proxy>, request: Request<RequestBody>, mut resp
         result = result => result,
         () = cancelled(&mut respond) => return,
     };
+
     if proxy.logs_calls {
         let status = result.as_ref().err().map_or("", |status| &status.message);
         let fields = [("method", head.uri.path().into()), ("error", status.into())];
@@ -151,15 +158,16 @@ async fn serve_request(proxy: Rc<Proxy>, request: Request<RequestBody>, mut resp
 
 async fn handle_grpc(
     proxy: &Rc<Proxy>,
-    at: usize,
+    route_index: usize,
     headers: &HeaderMap,
     mut requests: RequestMessages,
 ) -> Result<Body, Status> {
     let calls = &proxy.calls;
-    let path = METHODS[at].path();
-    let method = METHODS[at].name;
-    let kind = METHODS[at].route;
+    let path = METHODS[route_index].path();
+    let method = METHODS[route_index].name;
+    let kind = METHODS[route_index].route;
     let call = UpstreamCall::for_client(&path, headers);
+
     match kind {
         Route::Watch => {
             return Ok(watch_stream::serve(Rc::clone(&proxy.watches), headers, requests));
@@ -168,6 +176,7 @@ async fn handle_grpc(
         Route::RangeStream => return Err(client_streams::unimplemented_status(method)),
         _ => {}
     }
+
     let message = requests.next().await;
     let message = message.unwrap_or_else(|| Err(Status::new(Code::Unknown, "unexpected EOF")))?;
     let upstream = &calls.upstream;

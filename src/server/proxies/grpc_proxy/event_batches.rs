@@ -26,6 +26,8 @@ pub fn event_revision(event: &Event) -> i64 {
 pub fn split(events: Vec<Event>, may_fragment: bool) -> Vec<EventBatch> {
     let together = |one: &Event, next: &Event| event_revision(one) == event_revision(next);
     let size = |events: &[Event]| events.iter().map(Event::encoded_len).sum::<usize>();
+
+    // First decide how many events each batch has, then move the events.
     let mut lengths = Vec::new();
     let mut bytes = 0;
     for revision in events.chunk_by(together) {
@@ -42,6 +44,7 @@ pub fn split(events: Vec<Event>, may_fragment: bool) -> Vec<EventBatch> {
             bytes += part_bytes;
         }
     }
+
     let mut rest = events.into_iter();
     let take = |length| {
         let events: Vec<Event> = rest.by_ref().take(length).collect();

@@ -26,8 +26,12 @@ pub async fn monitor(upstream: Rc<GrpcClient>) {
     let mut members = BTreeMap::new();
     loop {
         time::sleep(PROBE_INTERVAL).await;
+
         // With one endpoint there is no choice.
-        let urls = Some(upstream.endpoints()).filter(|urls| urls.len() > 1).unwrap_or_default();
+        let mut urls = upstream.endpoints();
+        if urls.len() == 1 {
+            urls.clear();
+        }
         members.retain(|url, _| urls.contains(url));
         for url in urls {
             if !members.contains_key(&url)
@@ -36,6 +40,7 @@ pub async fn monitor(upstream: Rc<GrpcClient>) {
                 members.insert(url, member);
             }
         }
+
         let probes = members
             .iter()
             .map(|(url, member)| async move { (!has_leader(member).await).then(|| url.clone()) });

@@ -131,10 +131,12 @@ impl MemberWatch {
             progress_notify: true,
             ..WatchCreateRequest::default()
         }));
+
         let response = watch.next().await.map_err(OpenError::Failed)?;
         if response.canceled {
             return Err(OpenError::Refused(Box::new(response)));
         }
+
         watch.header = response.header.unwrap_or_default();
         if start == 0 {
             watch.start = watch.header.revision + 1;

@@ -47,7 +47,9 @@ impl Namespace {
     /// Removes the keys that are outside the namespace, and the prefix from the others.
     pub fn filter_keys(&self, keys: &mut Vec<Bytes>) {
         keys.retain(|key| key.len() > self.0.len() && key.starts_with(&self.0));
-        keys.iter_mut().for_each(|key| self.strip_key(key));
+        for key in keys {
+            self.strip_key(key);
+        }
     }
 
     /// Adds the prefix to a key, and to the end of its range if there is one.
@@ -96,7 +98,9 @@ impl Namespace {
 
     pub fn strip_kvs<'a>(&self, pairs: impl IntoIterator<Item = &'a mut mvccpb::KeyValue>) {
         if !self.is_empty() {
-            pairs.into_iter().for_each(|pair| self.strip_key(&mut pair.key));
+            for pair in pairs {
+                self.strip_key(&mut pair.key);
+            }
         }
     }
 

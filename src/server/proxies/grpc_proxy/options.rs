@@ -98,12 +98,16 @@ impl Options {
     pub fn from_flags(flags: &CommandFlags) -> Result<Options, FlagError> {
         let resolver = resolver_options(flags)?;
         let upstream_tls = upstream_tls_options(flags)?;
+
         let is_secure = upstream_tls.has_certificate()
             || upstream_tls.trusts_everybody
             || !upstream_tls.trusted_ca_file.is_empty();
-        let with_scheme = |endpoint: String| match endpoint.contains("://") {
-            true => endpoint,
-            false => format!("{}://{endpoint}", if is_secure { "https" } else { "http" }),
+        let with_scheme = |endpoint: String| {
+            if endpoint.contains("://") {
+                endpoint
+            } else {
+                format!("{}://{endpoint}", if is_secure { "https" } else { "http" })
+            }
         };
         let listen = flags.string("listen-addr");
         let endpoints: Vec<String> = flags.list("endpoints").into_iter().map(with_scheme).collect();
@@ -113,6 +117,7 @@ impl Options {
         if endpoints.iter().any(|url| urls::address(url) == listen) {
             return Err(FlagError::OwnEndpoint { address: listen, traffic: "calls" });
         }
+
         // A limit that is not positive selects the default of etcd's client library.
         let size_limit = |name, default| match flags.uint(name) {
             0 => default,
@@ -188,6 +193,7 @@ fn upstream_tls_options(flags: &CommandFlags) -> Result<tls::Options, FlagError>
             return Err(FlagError::CommonName { path: file.clone() });
         }
     }
+
     Ok(tls::Options {
         own,
         trusted_ca_file: flags.string("cacert"),
@@ -216,6 +222,7 @@ fn listener_tls_options(flags: &CommandFlags) -> Result<tls::Options, FlagError>
         suites: flags.list("listen-cipher-suites"),
         ..tls::Options::default()
     };
+
     options.validate_suites()?;
     if !options.has_certificate() && !options.trusted_ca_file.is_empty() {
         return Err(FlagError::CaWithoutCertificate);

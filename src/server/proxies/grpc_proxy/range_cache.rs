@@ -57,15 +57,14 @@ impl RangeCache {
 
     pub fn get(&mut self, cache_key: &CacheKey) -> Option<Bytes> {
         self.clock += 1;
-        let found = self.entries.get_mut(cache_key).map(|entry| {
-            entry.last_used = self.clock;
-            entry.response.clone()
-        });
-        match found {
-            Some(_) => self.hits += 1,
-            None => self.misses += 1,
-        }
-        found
+        let Some(entry) = self.entries.get_mut(cache_key) else {
+            self.misses += 1;
+            return None;
+        };
+
+        self.hits += 1;
+        entry.last_used = self.clock;
+        Some(entry.response.clone())
     }
 
     pub fn put(
@@ -78,12 +77,14 @@ impl RangeCache {
         if revision < self.written || response.len() > BYTES_MAX / 8 {
             return;
         }
+
         self.clock += 1;
         self.bytes += response.len();
         let entry = Entry { response, keys, last_used: self.clock };
         if let Some(old) = self.entries.insert(cache_key, entry) {
             self.bytes -= old.response.len();
         }
+
         while self.entries.len() > ENTRIES_MAX.get() || self.bytes > BYTES_MAX {
             let oldest = self.entries.iter().min_by_key(|(_, entry)| entry.last_used);
             let Some(oldest) = oldest.map(|(cache_key, _)| cache_key.clone()) else { return };

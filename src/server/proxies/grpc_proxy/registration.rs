@@ -58,6 +58,7 @@ pub async fn list_proxies(
     let request = pb::RangeRequest { key, range_end: end, ..pb::RangeRequest::default() };
     let call = UpstreamCall::internal("/etcdserverpb.KV/Range");
     let response = upstream.call_unary(&call, &request.encode_to_vec().into(), true).await?;
+
     let pairs =
         pb::RangeResponse::decode(response).map(|response| response.kvs).unwrap_or_default();
     // The prefix may also contain keys that are not registrations.
@@ -89,6 +90,7 @@ pub async fn keep_registered(
             }
         };
         log.info("registered this proxy", &[("address", (&address).into())]);
+
         let interval = Duration::from_secs(resolver.ttl_s.unsigned_abs()) / 3;
         loop {
             time::sleep(interval).await;
@@ -106,7 +108,8 @@ async fn renew(upstream: &Rc<GrpcClient>, id: i64) -> Option<i64> {
     let call = UpstreamCall::internal("/etcdserverpb.Lease/LeaseKeepAlive");
     let mut stream = upstream.open(&call).ok()?;
     stream.send(&pb::LeaseKeepAliveRequest { id }.encode_to_vec(), false);
-    Some(pb::LeaseKeepAliveResponse::decode(stream.next().await.ok()??).ok()?.ttl)
+    let response = stream.next().await.ok()??;
+    Some(pb::LeaseKeepAliveResponse::decode(response).ok()?.ttl)
 }
 
 async fn register(
@@ -120,12 +123,14 @@ async fn register(
     let response = upstream.call_unary(&call, &grant.encode_to_vec().into(), true).await?;
     let lease =
         pb::LeaseGrantResponse::decode(response).map(|response| response.id).unwrap_or_default();
+
     let mut key = Bytes::from(format!("{}/{address}", resolver.prefix));
     namespace.prefix_key(&mut key);
     let metadata = serde_json::to_string(&Metadata { name: host_name() }).unwrap_or_default();
     let entry = EndpointEntry { address: address.to_owned(), metadata };
     let value = serde_json::to_vec(&entry).unwrap_or_default().into();
     let put = pb::PutRequest { key, value, lease, ..pb::PutRequest::default() };
+
     let call = UpstreamCall::internal("/etcdserverpb.KV/Put");
     // The put is idempotent.
     upstream.call_unary(&call, &put.encode_to_vec().into(), true).await?;

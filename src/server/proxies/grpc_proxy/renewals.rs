@@ -28,9 +28,8 @@ const ATTEMPTS_MAX: usize = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 pub fn serve(upstream: Rc<GrpcClient>, call: UpstreamCall, requests: RequestMessages) -> Body {
-    let in_flight = VecDeque::new();
-    let in_flight_bytes = 0;
-    let renewals = Renewals { upstream, call, stream: None, in_flight, in_flight_bytes };
+    let renewals =
+        Renewals { upstream, call, stream: None, in_flight: VecDeque::new(), in_flight_bytes: 0 };
     ResponseQueue::serve(|out| renewals.run(requests, out))
 }
 
@@ -87,17 +86,20 @@ impl Renewals {
         self.in_flight.push_back(Bytes::copy_from_slice(request));
     }
 
-    /// Cancel safe.
+    /// Waits for the next response, and opens a stream if renewals need one. This is cancel safe.
     async fn next_response(&mut self) -> Result<Bytes, Status> {
         let stream = match &mut self.stream {
             Some(stream) => stream,
             None if self.in_flight.is_empty() => return pending().await,
             None => {
                 let stream = self.stream.insert(self.upstream.open(&self.call)?);
-                self.in_flight.iter().for_each(|request| stream.send(request, false));
+                for request in &self.in_flight {
+                    stream.send(request, false);
+                }
                 stream
             }
         };
+
         let ended = || Status::new(Code::Unavailable, "the member ended the stream");
         let response = stream.next().await?.ok_or_else(ended)?;
         if let Some(request) = self.in_flight.pop_front() {

@@ -52,6 +52,7 @@ impl ResponseQueue {
         let state = Rc::new(QueueState::default());
         let queue = ResponseQueue { parts: sender, state: Rc::clone(&state) };
         let producer = producer(queue.clone());
+
         task::spawn_local(async move {
             select! {
                 () = queue.parts.closed() => {}
@@ -59,6 +60,7 @@ impl ResponseQueue {
                 result = producer => queue.end(result.err().unwrap_or(Status::OK)),
             }
         });
+
         Body::from_stream(poll_fn(move |cx| {
             let part = ready!(parts.poll_recv(cx));
             if let Some(BodyPart::Message(frame)) = &part {

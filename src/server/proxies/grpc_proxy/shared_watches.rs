@@ -23,8 +23,8 @@ use crate::platform::runtime::{select, task, time};
 /// How long a watch that started in the history may be silent before the member is asked whether
 /// it has caught up. Members read the history every 100 ms.
 const SYNC_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// The same for a watch that has caught up. The response moves the revision at which it is reopened
-/// past compactions. A member's own progress notifications are minutes apart.
+/// How long a watch that has caught up may be silent before the proxy requests progress. The
+/// response lets it be reopened past compactions. A member's own notifications are minutes apart.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the previous member of a watch gets to cover the revisions that the new member has
 /// compacted. Its clients get no events meanwhile, but the alternative is a cancellation.
@@ -100,11 +100,13 @@ impl SharedWatches {
             abandoned: Notify::new(),
             progress_requested: Notify::new(),
         });
+
         self.watch_count.set(self.watch_count.get() + 1);
         self.add(&shared, receiver);
         if self.try_merge(&shared) {
             return;
         }
+
         let watches = Rc::clone(self);
         task::spawn_local(async move {
             select! {
@@ -131,6 +133,7 @@ impl SharedWatches {
         let Some(shared) = self.watch_of.borrow_mut().remove(&receiver.serial) else { return };
         let mut receivers = shared.receivers.borrow_mut();
         receivers.remove(&receiver.serial);
+
         if receivers.is_empty() {
             shared.abandoned.notify_one();
             self.watch_count.set(self.watch_count.get() - 1);
@@ -154,9 +157,16 @@ impl SharedWatches {
         shared: &SharedWatch,
         mut matches: impl FnMut(&Rc<WatchReceiver>) -> bool,
     ) -> Vec<Rc<WatchReceiver>> {
-        let matching: Vec<_> =
-            shared.receivers.borrow().values().filter(|one| matches(one)).cloned().collect();
-        matching.iter().for_each(|receiver| self.detach(receiver));
+        let matching: Vec<_> = shared
+            .receivers
+            .borrow()
+            .values()
+            .filter(|receiver| matches(receiver))
+            .cloned()
+            .collect();
+        for receiver in &matching {
+            self.detach(receiver);
+        }
         matching
     }
 
@@ -180,6 +190,7 @@ impl SharedWatches {
                 }
                 Err(status) => return status,
             }
+
             time::sleep(RETRY_DELAY).await;
             let opened = MemberWatch::reopen(&self.upstream, &shared.watch_key, shared.next.get());
             watch = match opened.await {
@@ -201,6 +212,7 @@ impl SharedWatches {
         let Some(mut watch) = previous.filter(|_| compacted > shared.next.get()) else {
             return false;
         };
+
         let catch_up = async {
             watch.request_progress();
             while shared.next.get() < compacted {
@@ -233,6 +245,7 @@ impl SharedWatches {
                 response = watch.next() => Some(response?),
                 () = silence => None,
             };
+
             match received {
                 None => watch.request_progress(),
                 Some(response) if response.canceled => return Ok(response),
@@ -242,6 +255,7 @@ impl SharedWatches {
                     if response.events.last().is_none_or(|last| event_revision(last) >= revision) {
                         shared.is_synced.set(true);
                     }
+
                     self.broadcast(shared, response);
                     self.try_merge(shared);
                     // Buffered responses must not keep the clients' connections from being served.
@@ -255,10 +269,12 @@ impl SharedWatches {
         let revision = response.header.unwrap_or_default().revision;
         let last = response.events.last().map_or(revision, event_revision);
         shared.next.set(shared.next.get().max(last + 1));
+
         for event in &mut response.events {
             self.namespace.strip_kvs(event.kv.iter_mut().chain(&mut event.prev_kv));
         }
         self.detach_if(shared, |receiver| !receiver.deliver(&response));
+
         let saved = response.events.len() * shared.receivers.borrow().len().saturating_sub(1);
         self.events_saved.set(self.events_saved.get() + saved as u64);
     }
@@ -269,6 +285,7 @@ impl SharedWatches {
         let compacted = canceled.compact_revision;
         let may_skip = compacted > shared.next.get();
         shared.next.set(shared.next.get().max(compacted));
+
         let is_lost =
             |receiver: &Rc<WatchReceiver>| !may_skip || receiver.next_revision() < compacted;
         for receiver in self.detach_if(shared, is_lost) {
@@ -282,6 +299,7 @@ impl SharedWatches {
         if !shared.is_synced.get() || shared.receivers.borrow().is_empty() {
             return false;
         }
+
         let target = self.merge_targets.borrow().get(&shared.watch_key).cloned();
         match target {
             Some(target) if Rc::ptr_eq(&target, shared) => false,

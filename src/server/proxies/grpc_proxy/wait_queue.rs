@@ -25,6 +25,7 @@ pub async fn leave(upstream: &GrpcClient, call: &UpstreamCall, name: &Bytes, lea
     let send = async |path, request: Vec<u8>| {
         upstream.call_unary(&call.with_path(path), &request.into(), true).await.ok()
     };
+
     let delete = async {
         let get = pb::RangeRequest { key: key.clone(), keys_only: true, ..Default::default() };
         let found = send("/etcdserverpb.KV/Range", get.encode_to_vec()).await?;
@@ -44,6 +45,7 @@ fn delete_unless_oldest(prefix: &Bytes, key: &Bytes, revision: i64) -> pb::TxnRe
         target_union: Some(TargetUnion::CreateRevision(revision)),
     };
     let only = |request| vec![pb::RequestOp { request: Some(request) }];
+
     let delete = pb::DeleteRangeRequest { key: key.clone(), ..Default::default() };
     let delete_if_unchanged = pb::TxnRequest {
         compare: vec![created(key, Bytes::new(), CompareResult::Equal, revision)],

@@ -92,6 +92,7 @@ impl WatchReceiver {
             self.deliver_progress(response);
             return true;
         };
+
         let mut wanted = response.events.iter().filter(|event| self.wants(event)).peekable();
         if let Some(first) = wanted.peek() {
             if self.out.responses.is_full() {
@@ -101,6 +102,7 @@ impl WatchReceiver {
                 let _ = self.out.paused.send(self.id);
                 return false;
             }
+
             let own_copy = |event: &Event| Event {
                 r#type: event.r#type,
                 kv: event.kv.clone(),
@@ -112,11 +114,12 @@ impl WatchReceiver {
                 self.send(WatchResponse { header, events, fragment, ..WatchResponse::default() });
             }
         }
+
         self.next.set(self.next.get().max(event_revision(last) + 1));
         true
     }
 
-    /// Whether the receiver was paused. It no longer is.
+    /// Clears the paused state, and returns whether it was set.
     pub fn take_paused(&self) -> bool {
         self.is_paused.take()
     }
@@ -138,6 +141,7 @@ impl WatchReceiver {
         if revision + 1 < self.next.get() {
             return;
         }
+
         if let Some(round) = self.round.take() {
             self.reported.set(Some(revision));
             round.count_down();
@@ -157,6 +161,7 @@ impl WatchReceiver {
         let header = response.header.get_or_insert(last);
         header.revision = header.revision.max(last.revision);
         self.last_header.set(*header);
+
         response.watch_id = self.id;
         self.out.responses.push(&response.encode_to_vec());
     }

@@ -85,7 +85,9 @@ struct WatchStream {
 
 impl Drop for WatchStream {
     fn drop(&mut self) {
-        self.receivers.values().for_each(|receiver| self.watches.detach(receiver));
+        for receiver in self.receivers.values() {
+            self.watches.detach(receiver);
+        }
     }
 }
 
@@ -107,6 +109,7 @@ impl WatchStream {
             {
                 self.start_resume(id);
             }
+
             let may_start = is_drained && self.steps.len() < STEPS_MAX.get();
             let round_end = async {
                 let Some(round) = &self.round else { return pending().await };
@@ -117,6 +120,7 @@ impl WatchStream {
                 let Some(delay) = &mut self.next_request else { return pending().await };
                 delay.await;
             };
+
             select! {
                 number = round_end => self.end_round(number),
                 () = next_request_due => self.start_round(1),
@@ -158,6 +162,7 @@ impl WatchStream {
             needs_leader: self.needs_leader,
         };
         self.watches.namespace.prefix_range(&mut watch_key.key, &mut watch_key.end);
+
         let upstream = Rc::clone(&self.watches.upstream);
         self.steps.push_back(Box::pin(async move {
             let opened = MemberWatch::open(&upstream, &watch_key, request.start_revision).await;
@@ -169,6 +174,7 @@ impl WatchStream {
         // The client may have cancelled the watch since, and reused its ID.
         let paused = self.receivers.get(&id).filter(|receiver| receiver.take_paused());
         let Some(receiver) = paused.cloned() else { return };
+
         let upstream = Rc::clone(&self.watches.upstream);
         self.steps.push_back(Box::pin(async move {
             let start = receiver.next_revision();
@@ -218,6 +224,7 @@ impl WatchStream {
                 ..WatchResponse::default()
             });
         }
+
         let id = if request.watch_id == 0 { self.assign_id() } else { request.watch_id };
         let serial = self.watches.next_serial();
         let out = self.out.clone();
@@ -231,8 +238,9 @@ impl WatchStream {
         while self.receivers.contains_key(&self.next_id) {
             self.next_id += 1;
         }
+        let id = self.next_id;
         self.next_id += 1;
-        self.next_id - 1
+        id
     }
 
     fn send(&self, response: &WatchResponse) {
@@ -271,6 +279,7 @@ impl WatchStream {
             None if number < ROUNDS_MAX => self.start_round(number + 1),
             None => {}
         }
+
         if self.next_request.is_some() {
             self.start_round(1);
         }

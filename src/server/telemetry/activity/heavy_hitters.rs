@@ -47,6 +47,7 @@ impl<K: Ord + Clone> HeavyHitters<K> {
             let row = Row { possibly_lost: self.evicted_weight, ..Row::default() };
             self.rows.insert(name.to_owned(), row);
         }
+
         let row = self.rows.get_mut(name).expect("the row exists or was just inserted");
         row.usage.add(usage);
         row
@@ -57,6 +58,7 @@ impl<K: Ord + Clone> HeavyHitters<K> {
         let bound = |row: &Row| row.usage.weight(order) + row.possibly_lost;
         let mut rows: Vec<(K, Row)> = std::mem::take(&mut self.rows).into_iter().collect();
         rows.sort_by_key(|(_, row)| Reverse(bound(row)));
+
         self.evicted_weight = self.evicted_weight.max(bound(&rows[NAMES_KEPT].1));
         self.has_evicted = true;
         rows.truncate(NAMES_KEPT);

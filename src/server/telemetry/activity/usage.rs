@@ -1,4 +1,4 @@
-//! What a request, response or connection counts as.
+//! The usage that a request, a response or a connection adds to a measurement.
 //!
 //! A turn serves many requests together, so the CPU time of one cannot be measured. Costs are
 //! estimates, rounded from `nornbench compare`. They only need to rank clients correctly.
@@ -47,6 +47,7 @@ impl Usage {
             }
             _ => WRITE_NS,
         };
+
         Usage {
             requests: 1,
             received_bytes: message.len() as u64,
@@ -69,10 +70,12 @@ impl Usage {
         usage
     }
 
-    /// Also returns the key of the first event.
+    /// The usage of an encoded watch response, and the key of its first event.
     pub(crate) fn of_watch_response(response: &[u8]) -> (Usage, Option<&[u8]>) {
-        let mut events = nested_fields(response).filter(|field| field.0 == 11);
+        // Field 11 is `events`. In an event, field 2 is `kv`, whose field 1 is `key`.
+        let mut events = nested_fields(response).filter(|(number, _)| *number == 11);
         let first = events.next();
+
         let mut usage = Usage::of_sent_bytes(response.len());
         usage.events = first.map_or(0, |_| 1 + events.count() as u64);
         usage.cost_ns += usage.events * EVENT_NS;
@@ -104,11 +107,15 @@ impl Usage {
 
 /// Whether a range request reads every key in its range, however few it returns.
 fn reads_whole_range(request: &Bytes) -> bool {
-    decode(request).is_some_and(|r: pb::RangeRequest| {
-        let filters =
-            [r.min_mod_revision, r.max_mod_revision, r.min_create_revision, r.max_create_revision];
-        r.sort_target != 0
-            || r.sort_order() == pb::range_request::SortOrder::Descend
+    decode(request).is_some_and(|range: pb::RangeRequest| {
+        let filters = [
+            range.min_mod_revision,
+            range.max_mod_revision,
+            range.min_create_revision,
+            range.max_create_revision,
+        ];
+        range.sort_target != 0
+            || range.sort_order() == pb::range_request::SortOrder::Descend
             || filters != [0; 4]
     })
 }

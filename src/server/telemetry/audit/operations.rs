@@ -15,8 +15,11 @@ fn record(operation: &'static str, fields: Vec<(&'static str, Field)>) -> Record
 }
 
 fn key_range(key: &[u8], end: &[u8]) -> Vec<(&'static str, Field)> {
-    let end = (!end.is_empty()).then(|| ("range_end", Field::text(end)));
-    [("key", Field::text(key))].into_iter().chain(end).collect()
+    let mut fields = vec![("key", Field::text(key))];
+    if !end.is_empty() {
+        fields.push(("range_end", Field::text(end)));
+    }
+    fields
 }
 
 /// Describes a command. `None` if it is not audited. If it has no changes, which name its keys,
@@ -25,37 +28,39 @@ pub(crate) fn describe_command(command: &Command, has_changes: bool) -> Option<R
     let lease = |id: i64| ("lease", Field::Id(id.cast_unsigned()));
     let keys = |key, end| if has_changes { Vec::new() } else { key_range(key, end) };
     Some(match command {
-        Command::Put(r) => record("Put", keys(&r.key, &[])),
-        Command::DeleteRange(r) => record("DeleteRange", keys(&r.key, &r.range_end)),
-        Command::Txn(r) => {
-            let (key, end) = first_write(r)?;
+        Command::Put(request) => record("Put", keys(&request.key, &[])),
+        Command::DeleteRange(request) => {
+            record("DeleteRange", keys(&request.key, &request.range_end))
+        }
+        Command::Txn(request) => {
+            let (key, end) = first_write(request)?;
             record("Txn", keys(key, end))
         }
-        Command::Compaction(r) => {
-            record("Compact", vec![("compact_revision", Field::Number(r.revision))])
+        Command::Compaction(request) => {
+            record("Compact", vec![("compact_revision", Field::Number(request.revision))])
         }
-        Command::LeaseGrant(r) => {
-            record("LeaseGrant", vec![lease(r.id), ("ttl", Field::Number(r.ttl))])
+        Command::LeaseGrant(request) => {
+            record("LeaseGrant", vec![lease(request.id), ("ttl", Field::Number(request.ttl))])
         }
-        Command::LeaseRevoke(r) => record("LeaseRevoke", vec![lease(r.id)]),
-        Command::Alarm(r) if r.action() != AlarmAction::Get => {
+        Command::LeaseRevoke(request) => record("LeaseRevoke", vec![lease(request.id)]),
+        Command::Alarm(request) if request.action() != AlarmAction::Get => {
             let fields = vec![
-                ("action", Field::text(r.action().as_str_name())),
-                ("alarm", Field::text(r.alarm().as_str_name())),
-                ("target_member", Field::Id(r.member_id)),
+                ("action", Field::text(request.action().as_str_name())),
+                ("alarm", Field::text(request.alarm().as_str_name())),
+                ("target_member", Field::Id(request.member_id)),
             ];
             record("Alarm", fields)
         }
-        Command::Auth(r) => describe_auth(r)?,
+        Command::Auth(request) => describe_auth(request)?,
         _ => return None,
     })
 }
 
 fn first_write(txn: &pb::TxnRequest) -> Option<(&[u8], &[u8])> {
     txn.success.iter().chain(&txn.failure).find_map(|op| match op.request.as_ref()? {
-        Request::RequestPut(r) => Some((&r.key[..], &[][..])),
-        Request::RequestDeleteRange(r) => Some((&r.key[..], &r.range_end[..])),
-        Request::RequestTxn(r) => first_write(r),
+        Request::RequestPut(request) => Some((&request.key[..], &[][..])),
+        Request::RequestDeleteRange(request) => Some((&request.key[..], &request.range_end[..])),
+        Request::RequestTxn(request) => first_write(request),
         Request::RequestRange(_) => None,
     })
 }
@@ -66,28 +71,32 @@ fn describe_auth(request: &AuthRequest) -> Option<Record> {
     Some(match request {
         AuthRequest::Enable(_) => record("AuthEnable", Vec::new()),
         AuthRequest::Disable(_) => record("AuthDisable", Vec::new()),
-        AuthRequest::Authenticate(r) => describe_authentication(&r.name),
-        AuthRequest::UserAdd(r) => record("UserAdd", vec![user(&r.name)]),
-        AuthRequest::UserDelete(r) => record("UserDelete", vec![user(&r.name)]),
-        AuthRequest::UserChangePassword(r) => record("UserChangePassword", vec![user(&r.name)]),
-        AuthRequest::UserGrantRole(r) => {
-            record("UserGrantRole", vec![user(&r.user), role(&r.role)])
+        AuthRequest::Authenticate(request) => describe_authentication(&request.name),
+        AuthRequest::UserAdd(request) => record("UserAdd", vec![user(&request.name)]),
+        AuthRequest::UserDelete(request) => record("UserDelete", vec![user(&request.name)]),
+        AuthRequest::UserChangePassword(request) => {
+            record("UserChangePassword", vec![user(&request.name)])
         }
-        AuthRequest::UserRevokeRole(r) => {
-            record("UserRevokeRole", vec![user(&r.name), role(&r.role)])
+        AuthRequest::UserGrantRole(request) => {
+            record("UserGrantRole", vec![user(&request.user), role(&request.role)])
         }
-        AuthRequest::RoleAdd(r) => record("RoleAdd", vec![role(&r.name)]),
-        AuthRequest::RoleDelete(r) => record("RoleDelete", vec![role(&r.role)]),
-        AuthRequest::RoleGrantPermission(r) => {
-            let mut fields = vec![role(&r.name)];
-            if let Some(permission) = &r.perm {
+        AuthRequest::UserRevokeRole(request) => {
+            record("UserRevokeRole", vec![user(&request.name), role(&request.role)])
+        }
+        AuthRequest::RoleAdd(request) => record("RoleAdd", vec![role(&request.name)]),
+        AuthRequest::RoleDelete(request) => record("RoleDelete", vec![role(&request.role)]),
+        AuthRequest::RoleGrantPermission(request) => {
+            let mut fields = vec![role(&request.name)];
+            if let Some(permission) = &request.perm {
                 fields.push(("permission", Field::text(permission.perm_type().as_str_name())));
                 fields.extend(key_range(&permission.key, &permission.range_end));
             }
             record("RoleGrantPermission", fields)
         }
-        AuthRequest::RoleRevokePermission(r) => {
-            let fields = [role(&r.role)].into_iter().chain(key_range(&r.key, &r.range_end));
+        AuthRequest::RoleRevokePermission(request) => {
+            let fields = [role(&request.role)]
+                .into_iter()
+                .chain(key_range(&request.key, &request.range_end));
             record("RoleRevokePermission", fields.collect())
         }
         AuthRequest::Status(_)
@@ -113,29 +122,29 @@ pub(crate) fn describe_call(method: Method, body: &Bytes) -> Option<Record> {
         Method::Auth(AuthCall::Authenticate) => None,
         Method::Auth(call) => describe_auth(&AuthRequest::decode(call, body.clone()).ok()?),
         Method::MemberAdd => {
-            let r: pb::MemberAddRequest = decode(body)?;
-            let kind = Field::text(if r.is_learner { "learner" } else { "voter" });
-            Some(record("MemberAdd", vec![urls(&r.peer_ur_ls), ("as", kind)]))
+            let request: pb::MemberAddRequest = decode(body)?;
+            let kind = Field::text(if request.is_learner { "learner" } else { "voter" });
+            Some(record("MemberAdd", vec![urls(&request.peer_ur_ls), ("as", kind)]))
         }
         Method::MemberRemove => {
             Some(record("MemberRemove", vec![member(decode::<pb::MemberRemoveRequest>(body)?.id)]))
         }
         Method::MemberUpdate => {
-            let r: pb::MemberUpdateRequest = decode(body)?;
-            Some(record("MemberUpdate", vec![member(r.id), urls(&r.peer_ur_ls)]))
+            let request: pb::MemberUpdateRequest = decode(body)?;
+            Some(record("MemberUpdate", vec![member(request.id), urls(&request.peer_ur_ls)]))
         }
         Method::MemberPromote => {
-            let r: pb::MemberPromoteRequest = decode(body)?;
-            Some(record("MemberPromote", vec![member(r.id)]))
+            let request: pb::MemberPromoteRequest = decode(body)?;
+            Some(record("MemberPromote", vec![member(request.id)]))
         }
         Method::MoveLeader => {
-            let r: pb::MoveLeaderRequest = decode(body)?;
-            Some(record("MoveLeader", vec![member(r.target_id)]))
+            let request: pb::MoveLeaderRequest = decode(body)?;
+            Some(record("MoveLeader", vec![member(request.target_id)]))
         }
         Method::Downgrade => {
-            let r: pb::DowngradeRequest = decode(body)?;
-            let action = ("action", Field::text(r.action().as_str_name()));
-            Some(record("Downgrade", vec![action, ("version", Field::text(&r.version))]))
+            let request: pb::DowngradeRequest = decode(body)?;
+            let action = ("action", Field::text(request.action().as_str_name()));
+            Some(record("Downgrade", vec![action, ("version", Field::text(&request.version))]))
         }
         Method::Defragment => Some(record("Defragment", Vec::new())),
         Method::Export => Some(record("Snapshot", Vec::new())),

@@ -13,7 +13,7 @@ use norn_node::KeyChange;
 /// Keys and names are cut to this length, so that a line cannot be as large as a request.
 const TEXT_BYTES_MAX: usize = 4 << 10;
 
-/// Who has made a request.
+/// The client that has made a request.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Origin {
     pub(crate) address: Option<SocketAddr>,
@@ -50,7 +50,7 @@ pub(crate) struct Record {
     pub(crate) origin: Origin,
     pub(crate) operation: &'static str,
     pub(crate) fields: Vec<(&'static str, Field)>,
-    /// Each gets a line of its own.
+    /// The changed keys. Each change gets a line of its own.
     pub(crate) changes: Vec<KeyChange>,
     pub(crate) result: String,
     /// Whether the request was rejected before it reached the Raft log.
@@ -84,7 +84,8 @@ impl Record {
             Field::Text(text) | Field::WholeText(text) => text.len(),
             _ => 0,
         };
-        let change = |change| describe_change(change).map_or(0, |c| c.key.len() + c.end.len());
+        let change =
+            |change| describe_change(change).map_or(0, |text| text.key.len() + text.end.len());
         size_of::<Record>()
             + size_of_val(&self.fields[..])
             + size_of_val(&self.changes[..])
@@ -114,11 +115,16 @@ impl Record {
             write_text(&mut head, "rpc", rpc.as_bytes());
         }
         write_text(&mut head, "operation", self.operation.as_bytes());
+
         let mut tail = String::new();
-        self.fields.iter().for_each(|(name, field)| write_field(&mut tail, name, field));
+        for (name, field) in &self.fields {
+            write_field(&mut tail, name, field);
+        }
         if !self.result.is_empty() {
             write_text(&mut tail, "result", self.result.as_bytes());
         }
+
+        // A record without changes still has one line.
         let changes = self.changes.iter().filter_map(describe_change).map(Some);
         changes.chain(self.changes.is_empty().then_some(None)).map(move |change| {
             let mut line = head.clone();
@@ -188,6 +194,7 @@ fn write_whole_text(line: &mut String, name: &str, text: &[u8]) {
     let Ok(text) = std::str::from_utf8(text) else {
         return line.extend(["_base64\":\"", &BASE64_STANDARD.encode(text), "\""]);
     };
+
     line.push_str("\":\"");
     for c in text.chars() {
         match c {

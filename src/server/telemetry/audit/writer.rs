@@ -29,7 +29,7 @@ pub(super) struct RecordQueue {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Each with the number of lines that were dropped just before it.
+    /// The queued records, each with the number of lines that were dropped just before it.
     records: Vec<(u64, Record)>,
     /// Includes the records that are being written.
     bytes: usize,
@@ -53,6 +53,7 @@ impl RecordQueue {
         if records.is_empty() {
             return;
         }
+
         let mut state = self.lock();
         for record in records {
             // The limit may be exceeded by one record, or a lease with many keys would never fit.
@@ -131,12 +132,15 @@ impl Writer {
             let dropped_last = std::mem::take(&mut state.dropped_last);
             let records = std::mem::take(&mut state.records);
             drop(state);
+
             self.write_all(records, dropped_last);
+
             let mut state = queue.lock();
             state.bytes -= bytes;
             if is_closing {
                 state.is_closed = true;
-                return queue.changed.notify_all();
+                queue.changed.notify_all();
+                return;
             }
         }
     }
@@ -154,6 +158,7 @@ impl Writer {
                 }
             }
         }
+
         chunk.mark_dropped(dropped_last);
         if !chunk.text.is_empty() {
             self.write(&chunk);

@@ -14,6 +14,7 @@ pub(crate) fn write(page: &mut MetricsPage, files: &[FileStatus]) {
         }
     }
     drop(family);
+
     let mut family =
         page.gauges("norn_tls_reload_failed", "1 if a TLS file is unreadable or invalid.");
     for file in files {

@@ -83,13 +83,17 @@ impl GrpcMetrics {
     /// Counts a call by the version of its client.
     pub fn record_client_version(&mut self, is_stream: bool, version: &str) {
         let kind = if is_stream { "stream" } else { "unary" };
-        let found = self.clients.iter_mut().find(|((k, v), _)| *k == kind && v == version);
+        let found = self.clients.iter_mut().find(|((known_kind, known_version), _)| {
+            *known_kind == kind && known_version == version
+        });
         if let Some((_, count)) = found {
             *count += 1;
             return;
         }
-        let is_new = self.clients.len() < VERSIONS_MAX && version.len() <= VERSION_BYTES_MAX;
-        let version = if is_new { version } else { "unknown" };
+
+        let is_within_limits =
+            self.clients.len() < VERSIONS_MAX && version.len() <= VERSION_BYTES_MAX;
+        let version = if is_within_limits { version } else { "unknown" };
         *self.clients.entry((kind, version.to_owned())).or_default() += 1;
     }
 
@@ -105,9 +109,11 @@ impl GrpcMetrics {
     pub fn record_served_read(&mut self, route: usize, call: &ServedRead) {
         let started = StartedCall { route, at: self.handling.is_some().then_some(call.asked_at) };
         self.routes[route].started += 1;
+
         let version = call.head.get(CLIENT_API_VERSION.as_bytes());
         let version = version.and_then(|version| std::str::from_utf8(version).ok());
         self.record_client_version(false, version.unwrap_or("unknown"));
+
         self.record_received(route, call.question.len());
         self.record_handled(
             started,
@@ -164,6 +170,7 @@ impl GrpcMetrics {
             "The total number of bytes received from grpc clients.",
             self.received_bytes,
         );
+
         let mut clients = page.counters(
             "etcd_server_client_requests_total",
             "The total number of client requests per client version.",
@@ -172,6 +179,7 @@ impl GrpcMetrics {
             clients.sample(&[("client_api_version", version), ("type", kind)], *count as f64);
         }
         drop(clients);
+
         let mut failures = page.counters(
             "etcd_network_server_stream_failures_total",
             "The total number of stream failures from the local server.",
@@ -185,6 +193,7 @@ impl GrpcMetrics {
             failures.sample(&[("API", api), ("Type", kind)], *count as f64);
         }
         drop(failures);
+
         self.write_calls(page);
     }
 
@@ -208,6 +217,7 @@ impl GrpcMetrics {
             "Total number of gRPC stream messages sent by the server.",
             |route| route.sent,
         );
+
         let mut handled = page.counters(
             "grpc_server_handled_total",
             "Total number of RPCs completed on the server, regardless of success or failure.",
@@ -219,6 +229,7 @@ impl GrpcMetrics {
             }
         }
         drop(handled);
+
         if let Some(handling) = &self.handling {
             let mut family = page.histograms(
                 "grpc_server_handling_seconds",

@@ -42,6 +42,7 @@ impl HealthMetrics {
             "The total number of failed health checks",
             self.failures.get(),
         );
+
         let checks = self.checks.borrow();
         let mut last =
             page.gauges("etcd_server_healthcheck", "The result of each kind of healthcheck.");
@@ -49,6 +50,7 @@ impl HealthMetrics {
             last.sample(&[("name", name), ("type", kind)], (*passed).into());
         }
         drop(last);
+
         let mut total = page.counters(
             "etcd_server_healthchecks_total",
             "The total number of each kind of healthcheck.",

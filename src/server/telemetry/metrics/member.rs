@@ -52,7 +52,7 @@ fn write_key_limits<R: Reader>(page: &mut MetricsPage, node: &Node<R>) {
 }
 
 fn write_raft<R: Reader>(page: &mut MetricsPage, node: &Node<R>) {
-    let c = node.counters();
+    let counters = node.counters();
     page.gauge(
         "etcd_server_has_leader",
         "Whether or not a leader exists. 1 is existence, 0 is not.",
@@ -71,7 +71,7 @@ fn write_raft<R: Reader>(page: &mut MetricsPage, node: &Node<R>) {
     page.counter(
         "etcd_server_leader_changes_seen_total",
         "The number of leader changes seen.",
-        c.leader_changes,
+        counters.leader_changes,
     );
     page.gauge(
         "etcd_server_proposals_committed_total",
@@ -91,23 +91,23 @@ fn write_raft<R: Reader>(page: &mut MetricsPage, node: &Node<R>) {
     page.counter(
         "etcd_server_proposals_failed_total",
         "The total number of failed proposals seen.",
-        c.proposals_failed,
+        counters.proposals_failed,
     );
     page.counter(
         "etcd_server_heartbeat_send_failures_total",
         "The total number of leader heartbeat send failures (likely overloaded from slow disk).",
-        c.heartbeats_late,
+        counters.heartbeats_late,
     );
     page.counter(
         "etcd_server_slow_read_indexes_total",
         "The total number of pending read indexes not in sync with leader's or timed out read \
          index requests.",
-        c.read_indexes_slow,
+        counters.read_indexes_slow,
     );
     page.counter(
         "etcd_server_read_indexes_failed_total",
         "The total number of failed read indexes seen.",
-        c.read_indexes_failed,
+        counters.read_indexes_failed,
     );
     page.gauge(
         "etcd_server_snapshot_apply_in_progress_total",
@@ -153,6 +153,7 @@ fn write_identity<R: Reader>(page: &mut MetricsPage, node: &Node<R>, id: &str) {
         "Current backend storage quota size in bytes.",
         node.config().quota().map_or(-1.0, |bytes| bytes as f64),
     );
+
     let mut gates: Vec<&str> = crate::config::flags::GATES.to_vec();
     gates.sort_unstable();
     let mut family = page.gauges(
@@ -167,11 +168,13 @@ fn write_identity<R: Reader>(page: &mut MetricsPage, node: &Node<R>, id: &str) {
         family.sample(&[("name", gate), ("stage", stage)], is_on.into());
     }
     drop(family);
+
     let mut family = page.gauges("etcd_network_known_peers", "The current number of known peers.");
     for member in node.members().iter() {
         family.sample(&[("Local", id), ("Remote", &format!("{:x}", member.id))], 1.0);
     }
     drop(family);
+
     let mut family = page.gauges(
         "etcd_debugging_server_alarms",
         "Alarms for every member in cluster. 1 for 'server_id' label with current ID. 2 for \
@@ -182,6 +185,7 @@ fn write_identity<R: Reader>(page: &mut MetricsPage, node: &Node<R>, id: &str) {
         family.sample(&[("alarm_type", kind), ("server_id", &format!("{member:x}"))], count as f64);
     }
     drop(family);
+
     page.gauge(
         "etcd_debugging_auth_revision",
         "The current revision of auth store.",
@@ -190,17 +194,21 @@ fn write_identity<R: Reader>(page: &mut MetricsPage, node: &Node<R>, id: &str) {
 }
 
 fn write_store_counters<R: Reader>(page: &mut MetricsPage, node: &Node<R>, io_thread_ranges: u64) {
-    let c = node.counters();
+    let counters = node.counters();
     let watchers = node.watchers();
-    let counters = [
+    let metrics = [
         (
             "etcd_mvcc_range_total",
             "Total number of ranges seen by this member.",
-            c.ranges + io_thread_ranges,
+            counters.ranges + io_thread_ranges,
         ),
-        ("etcd_mvcc_put_total", "Total number of puts seen by this member.", c.puts),
-        ("etcd_mvcc_delete_total", "Total number of deletes seen by this member.", c.deletes),
-        ("etcd_mvcc_txn_total", "Total number of txns seen by this member.", c.txns),
+        ("etcd_mvcc_put_total", "Total number of puts seen by this member.", counters.puts),
+        (
+            "etcd_mvcc_delete_total",
+            "Total number of deletes seen by this member.",
+            counters.deletes,
+        ),
+        ("etcd_mvcc_txn_total", "Total number of txns seen by this member.", counters.txns),
         (
             "etcd_debugging_mvcc_events_total",
             "Total number of events sent by this member.",
@@ -209,16 +217,16 @@ fn write_store_counters<R: Reader>(page: &mut MetricsPage, node: &Node<R>, io_th
         (
             "etcd_debugging_mvcc_db_compaction_keys_total",
             "Total number of db keys compacted.",
-            c.keys_compacted,
+            counters.keys_compacted,
         ),
     ];
-    for (name, help, value) in counters {
+    for (name, help, value) in metrics {
         page.counter(name, help, value);
     }
 }
 
 fn write_store_gauges<R: Reader>(page: &mut MetricsPage, node: &Node<R>) {
-    let c = node.counters();
+    let counters = node.counters();
     let (db_bytes, used_bytes) = node.db_bytes();
     let store = node.store();
     let watchers = node.watchers();
@@ -241,7 +249,7 @@ fn write_store_gauges<R: Reader>(page: &mut MetricsPage, node: &Node<R>) {
         (
             "etcd_debugging_mvcc_total_put_size_in_bytes",
             "The total size of put kv pairs seen by this member.",
-            c.put_bytes as f64,
+            counters.put_bytes as f64,
         ),
         (
             "etcd_debugging_mvcc_keys_total",
@@ -279,33 +287,34 @@ fn write_store_gauges<R: Reader>(page: &mut MetricsPage, node: &Node<R>) {
     }
 }
 
-fn write_leases(page: &mut MetricsPage, c: &Counters) {
-    let counters = [
+fn write_leases(page: &mut MetricsPage, counters: &Counters) {
+    let metrics = [
         (
             "etcd_debugging_lease_granted_total",
             "The total number of granted leases.",
-            c.leases_granted,
+            counters.leases_granted,
         ),
         (
             "etcd_debugging_lease_revoked_total",
             "The total number of revoked leases.",
-            c.leases_revoked,
+            counters.leases_revoked,
         ),
         (
             "etcd_debugging_lease_renewed_total",
             "The number of renewed leases seen by the leader.",
-            c.leases_renewed,
+            counters.leases_renewed,
         ),
         (
             "etcd_debugging_server_lease_expired_total",
             "The total number of expired leases.",
-            c.leases_expired,
+            counters.leases_expired,
         ),
     ];
-    for (name, help, value) in counters {
+    for (name, help, value) in metrics {
         page.counter(name, help, value);
     }
+
     let ttls = Histogram::exponential(1.0, 2.0, LEASE_TTL_BOUNDS);
-    ttls.fill(&c.lease_ttls, c.lease_ttl_seconds);
+    ttls.fill(&counters.lease_ttls, counters.lease_ttl_seconds);
     page.histogram("etcd_debugging_lease_ttl_total", "Bucketed histogram of lease TTLs.", &ttls);
 }

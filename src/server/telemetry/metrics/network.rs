@@ -102,7 +102,9 @@ impl NetworkMetrics {
 
     pub fn set_active(&self, peer: u64, is_active: bool) {
         self.with_peer(peer, |peer| {
-            peer.disconnects += u64::from(peer.is_active == Some(true) && !is_active);
+            if peer.is_active == Some(true) && !is_active {
+                peer.disconnects += 1;
+            }
             peer.is_active = Some(is_active);
         });
     }
@@ -157,6 +159,7 @@ impl NetworkMetrics {
             "From",
             |peer| peer.receive_failures,
         );
+
         let mut active = page
             .gauges("etcd_network_active_peers", "The current number of active peer connections.");
         for (id, peer) in &peers {
@@ -165,6 +168,7 @@ impl NetworkMetrics {
             }
         }
         drop(active);
+
         let mut disconnected = page.counters(
             "etcd_network_disconnected_peers_total",
             "The total number of disconnected peers.",
@@ -174,6 +178,7 @@ impl NetworkMetrics {
             disconnected.sample(&labels, peer.disconnects as f64);
         }
         drop(disconnected);
+
         let mut round_trips = page.histograms(
             "etcd_network_peer_round_trip_time_seconds",
             "Round-Trip-Time histogram between peers",
@@ -182,6 +187,7 @@ impl NetworkMetrics {
             round_trips.histogram(&[("To", id)], &peer.round_trip);
         }
         drop(round_trips);
+
         let sent: Vec<_> = peers.iter().map(|(id, peer)| (&**id, &peer.snapshots_sent)).collect();
         write_snapshots(page, &SENT, "To", &sent);
         let received: Vec<_> =
@@ -220,25 +226,31 @@ fn write_snapshots(
     peers: &[(&str, &SnapshotMetrics)],
 ) {
     let [successes, failures, in_flight, took] = names;
-    let known = |s: &SnapshotMetrics| s.successes + s.failures > 0 || s.in_flight != 0;
+    let known = |snapshots: &SnapshotMetrics| {
+        snapshots.successes + snapshots.failures > 0 || snapshots.in_flight != 0
+    };
     let peers: Vec<_> = peers.iter().filter(|(_, snapshots)| known(snapshots)).collect();
+
     let mut family = page.counters(successes.0, successes.1);
-    for (id, snapshots) in peers.iter().filter(|(_, s)| s.successes > 0) {
+    for (id, snapshots) in peers.iter().filter(|(_, snapshots)| snapshots.successes > 0) {
         family.sample(&[(label, id)], snapshots.successes as f64);
     }
     drop(family);
+
     let mut family = page.counters(failures.0, failures.1);
-    for (id, snapshots) in peers.iter().filter(|(_, s)| s.failures > 0) {
+    for (id, snapshots) in peers.iter().filter(|(_, snapshots)| snapshots.failures > 0) {
         family.sample(&[(label, id)], snapshots.failures as f64);
     }
     drop(family);
+
     let mut family = page.gauges(in_flight.0, in_flight.1);
     for (id, snapshots) in &peers {
         family.sample(&[(label, id)], snapshots.in_flight as f64);
     }
     drop(family);
+
     let mut family = page.histograms(took.0, took.1);
-    for (id, snapshots) in peers.iter().filter(|(_, s)| s.successes > 0) {
+    for (id, snapshots) in peers.iter().filter(|(_, snapshots)| snapshots.successes > 0) {
         family.histogram(&[(label, id)], &snapshots.took);
     }
 }

@@ -7,6 +7,7 @@ pub(super) fn write(page: &mut MetricsPage) {
     if !HAS_PROCFS {
         return;
     }
+
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let bytes = |key: &str| {
         let line = status.lines().find_map(|line| line.strip_prefix(key))?;
@@ -18,6 +19,7 @@ pub(super) fn write(page: &mut MetricsPage) {
     if let Some(bytes) = bytes("VmSize:") {
         page.gauge("process_virtual_memory_bytes", "Virtual memory size in bytes.", bytes);
     }
+
     let limit = |resource| {
         let limit = rustix::process::getrlimit(resource).current;
         limit.map_or(u64::MAX as f64, |limit| limit as f64)
@@ -27,12 +29,14 @@ pub(super) fn write(page: &mut MetricsPage) {
         "Maximum amount of virtual memory available in bytes.",
         limit(rustix::process::Resource::As),
     );
+
     let fds = std::fs::read_dir("/proc/self/fd").map_or(0, |entries| entries.count()) as f64;
     page.gauge("process_open_fds", "Number of open file descriptors.", fds);
     page.gauge("os_fd_used", "The number of used file descriptors.", fds);
     let fds_max = limit(rustix::process::Resource::Nofile);
     page.gauge("process_max_fds", "Maximum number of open file descriptors.", fds_max);
     page.gauge("os_fd_limit", "The file descriptor limit.", fds_max);
+
     // Fields are counted from after the process name, which may contain spaces. The 12th and 13th
     // are user and system time, and the 20th is the process's start time since boot, all in
     // hundredths of a second.
@@ -50,6 +54,7 @@ pub(super) fn write(page: &mut MetricsPage) {
             booted + ticks(19) / 100.0,
         );
     }
+
     let (received, sent) = network_bytes().unwrap_or_default();
     page.counters(
         "process_network_receive_bytes_total",

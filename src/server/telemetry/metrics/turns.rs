@@ -28,7 +28,7 @@ pub struct RequestInfo {
     bytes: usize,
     /// The encoded request, for log lines.
     body: Bytes,
-    /// It has no address for the server's own calls, and on a Unix socket.
+    /// The origin has no address for the server's own calls, and on a Unix socket.
     origin: Origin,
     credentials: Credentials,
 }
@@ -117,14 +117,18 @@ const DEPTH_MAX: usize = 32;
 /// Whether both branches of an encoded transaction are read-only. Only the operation types are
 /// inspected.
 fn is_read_only(mut txn: &[u8], depth: usize) -> bool {
-    while let Some((branch, op)) = next_field(&mut txn) {
-        if branch == 1 {
+    // The numbers of fields in `TxnRequest` and `RequestOp`.
+    const COMPARE: u32 = 1;
+    const REQUEST_RANGE: u32 = 1;
+    const REQUEST_TXN: u32 = 4;
+
+    while let Some((field, mut op)) = next_field(&mut txn) {
+        if field == COMPARE {
             continue;
         }
-        let mut op = op;
         match next_field(&mut op) {
-            Some((1, _)) => {}
-            Some((4, inner)) if depth < DEPTH_MAX && is_read_only(inner, depth + 1) => {}
+            Some((REQUEST_RANGE, _)) => {}
+            Some((REQUEST_TXN, inner)) if depth < DEPTH_MAX && is_read_only(inner, depth + 1) => {}
             _ => return false,
         }
     }
@@ -169,11 +173,11 @@ pub struct TurnMetrics {
 impl TurnMetrics {
     /// An apply that takes longer than `slow` per request counts as slow.
     pub fn new(slow: Duration) -> TurnMetrics {
-        let e20 = || Histogram::exponential(0.0001, 2.0, 20);
+        let range_histogram = || Histogram::exponential(0.0001, 2.0, 20);
         TurnMetrics {
             requests: RefCell::default(),
             applies: RefCell::default(),
-            ranges: [e20(), e20()],
+            ranges: [range_histogram(), range_histogram()],
             io_thread_ranges: Cell::new(0),
             slow_applies: Cell::new(0),
             slow_threshold: slow,
@@ -198,6 +202,7 @@ impl TurnMetrics {
         if let Some(kind) = info.kind.filter(|_| is_request) {
             self.record_request(kind, error.is_none(), took);
         }
+
         match info.method {
             Method::Hash => self.hashes.observe(took),
             // Such a call only checks a permission.
@@ -248,12 +253,14 @@ impl TurnMetrics {
         if is_idle && !is_compacting && self.compacting_since.get().is_none() {
             return None;
         }
+
         let took = began.elapsed();
         self.previous_counters.set(*counters);
         let ranges = [0, 1].map(|ok| counters.range_calls[ok] - before.range_calls[ok]);
         let applied = counters.proposals_applied - before.proposals_applied;
         let parts = applied + ranges[0] + ranges[1];
         let share = took / u32::try_from(parts.max(1)).unwrap_or(u32::MAX);
+
         for (histogram, count) in self.ranges.iter().zip(ranges) {
             if count > 0 {
                 histogram.observe_many(share, count);
@@ -303,14 +310,15 @@ impl TurnMetrics {
         } else if since.is_some() {
             self.compaction_pause.observe_ms(took);
         }
+
         if finished > 0 {
             self.compaction.observe_ms(since.unwrap_or(began).elapsed());
             self.compacted_at.set(time::unix().as_secs());
         }
-        self.compacting_since.set(is_compacting.then_some(match finished {
-            0 => since.unwrap_or(began),
-            _ => began,
-        }));
+
+        // If one compaction has finished in this turn, a running one has started in it.
+        let running_since = if finished == 0 { since.unwrap_or(began) } else { began };
+        self.compacting_since.set(is_compacting.then_some(running_since));
     }
 
     pub(super) fn write(&self, page: &mut MetricsPage) {
@@ -328,6 +336,7 @@ impl TurnMetrics {
             requests.histogram(&[("success", success_label(*is_ok)), ("type", kind)], histogram);
         }
         drop(requests);
+
         let mut applies = page.histograms(
             "etcd_server_apply_duration_seconds",
             "The latency distributions of v2 apply called by backend.",
@@ -337,6 +346,7 @@ impl TurnMetrics {
             applies.histogram(&labels, histogram);
         }
         drop(applies);
+
         let mut ranges = page.histograms(
             "etcd_server_range_duration_seconds",
             "The latency distributions of txn.Range",
@@ -347,6 +357,7 @@ impl TurnMetrics {
             }
         }
         drop(ranges);
+
         page.counter(
             "etcd_server_slow_apply_total",
             "The total number of slow apply requests (likely overloaded from slow disk).",

@@ -26,8 +26,11 @@ pub fn describe_request(method: Method, body: &Bytes) -> String {
 pub fn count_operations(method: Method, body: &Bytes, succeeded: bool) -> i64 {
     match method {
         Method::Put => 1,
-        Method::Txn => decode::<TxnRequest>(body)
-            .map_or(0, |txn| if succeeded { txn.success } else { txn.failure }.len() as i64),
+        Method::Txn => {
+            let Some(txn) = decode::<TxnRequest>(body) else { return 0 };
+            let branch = if succeeded { txn.success } else { txn.failure };
+            branch.len() as i64
+        }
         _ => 0,
     }
 }
@@ -38,12 +41,14 @@ fn describe_operation(command: Command) -> String {
         let space = if text.is_empty() { "" } else { " " };
         write!(text, "{space}{name}:{value}").expect("writing to a string");
     };
+
     if let Some((key, range_end)) = key_range(&command) {
         field("key", quote(key));
         if !range_end.is_empty() {
             field("range_end", quote(range_end));
         }
     }
+
     match command {
         Command::Range(range) => {
             for (name, value) in [("limit", range.limit), ("revision", range.revision)] {

@@ -57,6 +57,7 @@ impl CollectorClient {
             speaks_http2: true,
             ..tls::Options::default()
         })?;
+
         let mut headers = exporter.headers.clone();
         if exporter.is_compressed {
             headers.insert("grpc-encoding", HeaderValue::from_static("gzip"));
@@ -81,18 +82,20 @@ impl CollectorClient {
             .header(TE, "trailers")
             .body(())?;
         request.headers_mut().extend(self.headers.clone());
+
         let (response, mut body) = connection.send_request(request, false)?;
         body.send_data(self.frame(message), true)?;
-        let (head, response_body) = response.await?.into_parts();
+        let (head, mut response_body) = response.await?.into_parts();
+        // A response without a body has its status in the headers.
         let mut status = Status::from_trailers(&head.headers);
         if status.is_none() {
-            let mut response_body = response_body;
             while let Some(chunk) = response_body.data().await {
                 let bytes = chunk?.len();
                 response_body.flow_control().release_capacity(bytes)?;
             }
             status = response_body.trailers().await?.as_ref().and_then(Status::from_trailers);
         }
+
         match status {
             Some(status) if status.code == 0 => Ok(()),
             Some(status) => Err(ExportError::Refused { message: status.message }),
@@ -104,6 +107,7 @@ impl CollectorClient {
         if !self.is_compressed {
             return framed(message);
         }
+
         let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
         let compressed = encoder.write_all(message).and_then(|()| encoder.finish());
         let mut frame = framed(&compressed.expect("writing to a Vec cannot fail")).to_vec();
@@ -119,6 +123,7 @@ impl CollectorClient {
         {
             return Ok(ready);
         }
+
         let wire = self.dialer.dial(&self.url).await.map_err(ExportError::Dial)?;
         let (stream, flush) = WriteBuffer::new(wire);
         let handshake = flush.run_with_flush(h2::client::handshake(stream)).await;

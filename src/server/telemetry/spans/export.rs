@@ -99,6 +99,7 @@ impl SpanExportLayer {
     ) -> Result<(SpanExportLayer, Exporter), tls::SetupError> {
         let waiting = Arc::new(Mutex::new(SpanQueue::default()));
         let collector = CollectorClient::new(options)?;
+
         let exporter = &options.exporter;
         let mut fields: BTreeMap<&str, &str> =
             exporter.attributes.iter().map(|(key, value)| (&**key, &**value)).collect();
@@ -110,6 +111,7 @@ impl SpanExportLayer {
         let attributes =
             fields.into_iter().map(|(key, value)| otlp::string_attribute(key, value)).collect();
         let resource = otlp::Resource { attributes };
+
         let export = Exporter {
             waiting: Arc::clone(&waiting),
             collector,
@@ -135,6 +137,7 @@ impl<S: Subscriber> Layer<S> for SpanExportLayer {
         let name = attributes.metadata().name().to_owned();
         let mut span = SpanBuilder(Span { name, kind: otlp::INTERNAL, ..Span::default() });
         attributes.record(&mut span);
+
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if waiting.spans.len() >= QUEUED_SPANS_MAX {
             waiting.dropped += 1;
@@ -174,6 +177,7 @@ impl Exporter {
                 break;
             }
         }
+
         if let Some(error) = error {
             let fields = [("collector", (&self.collector.url).into()), ("error", (&error).into())];
             self.log.warn("spans did not reach the collector", &fields);
@@ -187,6 +191,7 @@ impl Exporter {
         let resource_spans =
             vec![otlp::ResourceSpans { resource: Some(self.resource.clone()), scope_spans }];
         let message = ExportRequest { resource_spans }.encode_to_vec();
+
         let sent = time::timeout(self.timeout, self.collector.send(&message)).await;
         sent.unwrap_or(Err(ExportError::Timeout))
     }

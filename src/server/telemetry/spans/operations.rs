@@ -41,16 +41,18 @@ pub(super) fn emit_operation(at: SpanPosition, method: &str, message: &Bytes) ->
         }
         Route::Watch => {
             let request = decode::<pb::WatchRequest>(message)?.request_union?;
-            let pb::watch_request::RequestUnion::CreateRequest(r) = request else { return None };
+            let pb::watch_request::RequestUnion::CreateRequest(request) = request else {
+                return None;
+            };
             emit!(
                 at,
                 "watch",
-                key = text(&r.key),
-                range_end = text(&r.range_end),
-                start_rev = r.start_revision,
-                progress_notify = r.progress_notify,
-                prev_kv = r.prev_kv,
-                fragment = r.fragment
+                key = text(&request.key),
+                range_end = text(&request.range_end),
+                start_rev = request.start_revision,
+                progress_notify = request.progress_notify,
+                prev_kv = request.prev_kv,
+                fragment = request.fragment
             );
         }
         _ => {}
@@ -60,25 +62,34 @@ pub(super) fn emit_operation(at: SpanPosition, method: &str, message: &Bytes) ->
 
 fn emit_command(at: SpanPosition, command: Command, is_stream: bool) {
     match command {
-        Command::Range(r) => emit!(
+        Command::Range(request) => emit!(
             at,
             "range",
             span.name = is_stream.then_some("range_streaming"),
-            range_begin = text(&r.key),
-            range_end = text(&r.range_end),
-            rev = r.revision,
-            limit = r.limit,
-            count_only = r.count_only,
-            keys_only = (!is_stream).then_some(r.keys_only)
+            range_begin = text(&request.key),
+            range_end = text(&request.range_end),
+            rev = request.revision,
+            limit = request.limit,
+            count_only = request.count_only,
+            keys_only = (!is_stream).then_some(request.keys_only)
         ),
-        Command::Put(r) => emit!(at, "put", key = text(&r.key)),
-        Command::DeleteRange(r) => {
-            emit!(at, "delete_range", range_begin = text(&r.key), range_end = text(&r.range_end));
+        Command::Put(request) => emit!(at, "put", key = text(&request.key)),
+        Command::DeleteRange(request) => {
+            emit!(
+                at,
+                "delete_range",
+                range_begin = text(&request.key),
+                range_end = text(&request.range_end)
+            );
         }
         Command::Txn(txn) => emit_txn(at, &txn),
-        Command::Compaction(r) => emit!(at, "compact", is_physical = r.physical, rev = r.revision),
-        Command::LeaseGrant(r) => emit!(at, "lease_grant", id = r.id, ttl = r.ttl),
-        Command::LeaseRevoke(r) => emit!(at, "lease_revoke", id = r.id),
+        Command::Compaction(request) => {
+            emit!(at, "compact", is_physical = request.physical, rev = request.revision)
+        }
+        Command::LeaseGrant(request) => {
+            emit!(at, "lease_grant", id = request.id, ttl = request.ttl)
+        }
+        Command::LeaseRevoke(request) => emit!(at, "lease_revoke", id = request.id),
         _ => {}
     }
 }
