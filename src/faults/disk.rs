@@ -27,7 +27,8 @@ impl DiskFault {
         let began = Instant::now();
         // It attaches to one thread after the other. One that has ended has no status.
         let is_traced = |thread: DirEntry| {
-            read_to_string(thread.path().join("status")).map_or(true, |it| it.contains(&line))
+            read_to_string(thread.path().join("status"))
+                .map_or(true, |status| status.contains(&line))
         };
         while !read_dir(format!("/proc/{pid}/task"))?.flatten().all(is_traced) {
             if fault.0.try_wait()?.is_some() || began.elapsed() > ATTACH_TIMEOUT {

@@ -151,7 +151,9 @@ impl Relay {
     pub fn close_connections_with(&self, text: &str) {
         let connections = lock(&self.shared.connections);
         let open = connections.iter().filter_map(Weak::upgrade);
-        open.filter(|it| it.head().contains(text)).for_each(|it| it.close());
+        for connection in open.filter(|connection| connection.head().contains(text)) {
+            connection.close();
+        }
     }
 }
 
@@ -180,7 +182,7 @@ impl Shared {
         let connection =
             Arc::new(Connection { sockets, head: OnceLock::new(), is_closed: false.into() });
         let mut connections = lock(&self.connections);
-        connections.retain(|it| it.strong_count() > 0);
+        connections.retain(|connection| connection.strong_count() > 0);
         connections.push(Arc::downgrade(&connection));
         for from in [0, 1] {
             let shared = Arc::clone(self);

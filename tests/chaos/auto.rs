@@ -53,7 +53,9 @@ impl AutoFaults {
             println!("  grow to {}", count + 2);
             cluster.servers.extend(self.spare.drain(..2));
             let list = initial_cluster(&cluster.servers);
-            cluster.servers.iter_mut().for_each(|it| it.setup.initial_cluster = Some(list.clone()));
+            for server in &mut cluster.servers {
+                server.setup.initial_cluster = Some(list.clone());
+            }
             cluster.servers[count..].iter_mut().for_each(Server::launch);
             count
         } else {

@@ -82,7 +82,7 @@ impl Candidate {
             let uncommitted_max = if other.term < self.term { other.index } else { 0 };
             return self.revision.saturating_add_unsigned(uncommitted_max) >= other.revision;
         }
-        let is_shared = |member: &Member| other.members.iter().any(|it| it.id == member.id);
+        let is_shared = |member: &Member| other.members.iter().any(|listed| listed.id == member.id);
         // Salvage may have found no members.
         let is_unknown = self.members.is_empty() || other.members.is_empty();
         self.revision >= other.revision && (is_unknown || self.members.iter().any(is_shared))
@@ -163,7 +163,7 @@ pub fn choose(all: &[Candidate]) -> Result<(&Candidate, DataLoss), RecoveryError
         .ok_or(RecoveryError::NoCandidates)?;
     if let Some(other) = all.iter().find(|other| !best.can_follow(other)) {
         return Err(RecoveryError::NotComparable {
-            paths: [best, other].map(|it| it.path.clone()),
+            paths: [best, other].map(|candidate| candidate.path.clone()),
         });
     }
     if best.member.is_none() {

@@ -52,7 +52,7 @@ pub fn run(line: &CommandLine) -> CommandResult {
         );
     }
     let (best, loss, source) = chosen.map_err(command_error)?;
-    let is_ahead = |it: &&RecoveryInput| it.candidate.revision > all[best].candidate.revision;
+    let is_ahead = |input: &&RecoveryInput| input.candidate.revision > all[best].candidate.revision;
     for input in all.iter().filter(is_ahead).filter(|_| loss != DataLoss::Nothing) {
         let Some(salvaged) = &input.salvaged else { continue };
         println!(

@@ -147,7 +147,7 @@ fn rank(all: &[RecoveryInput]) -> Result<(usize, DataLoss), RecoveryError> {
     let members = candidates_of(&|one| one.salvaged.is_none() && one.candidate.member.is_some());
     if let (None, Ok((member, DataLoss::Nothing))) = (best.member, candidate::choose(&members)) {
         return Err(RecoveryError::NotComparable {
-            paths: [best, member].map(|it| it.path.clone()),
+            paths: [best, member].map(|candidate| candidate.path.clone()),
         });
     }
     // A damaged directory may have lost acknowledged entries, so it never proves that none is lost.

@@ -29,7 +29,7 @@ pub struct Partition {
 impl Partition {
     /// A connection that names no sender counts as the majority's.
     fn connects(&self, sender: Option<u16>, receiver: u16) -> bool {
-        let has_sender = |ports: &[u16]| sender.is_some_and(|it| ports.contains(&it));
+        let has_sender = |ports: &[u16]| sender.is_some_and(|port| ports.contains(&port));
         self.side.contains(&receiver) == has_sender(&self.side)
             || self.bridges.contains(&receiver)
             || has_sender(&self.bridges)

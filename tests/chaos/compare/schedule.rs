@@ -158,7 +158,7 @@ impl Schedule {
             episode.disk = episode.disk.filter(|fault| is_possible(fault.state));
             episode
                 .action
-                .take_if(|it| matches!(it, Action::Overlap(f, _) if !is_possible(f.state)));
+                .take_if(|action| matches!(action, Action::Overlap(f, _) if !is_possible(f.state)));
         }
     }
 }

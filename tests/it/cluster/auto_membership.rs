@@ -306,7 +306,8 @@ async fn existing_cluster_adopts_auto_and_keeps_its_etcd_member_and_its_learner(
     cluster.servers[2].wait_ready();
     cluster.assert_same_hash().await;
     let members = client.member_list().await.unwrap().members;
-    let learners: Vec<_> = members.iter().filter(|it| it.is_learner).map(|it| &it.name).collect();
+    let learners: Vec<_> =
+        members.iter().filter(|member| member.is_learner).map(|member| &member.name).collect();
     assert_eq!((members.len(), learners), (4, vec![&learner.setup.name]));
 }
 

@@ -208,8 +208,9 @@ fn check(
                     let name = format!("{} {}", case.command, case.argument());
                     if KNOWN_DIFFERENCES.iter().any(|(end, _)| name.ends_with(end)) {
                         let mut process = start(norn, &case);
-                        let decided =
-                            || Some(process.outcome()).filter(|it| *it != Outcome::Undecided);
+                        let decided = || {
+                            Some(process.outcome()).filter(|outcome| *outcome != Outcome::Undecided)
+                        };
                         assert_ne!(
                             poll::within(SETTLE_TIME, decided),
                             Some(Outcome::Crashed),

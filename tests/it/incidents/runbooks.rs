@@ -353,7 +353,8 @@ fn backup_stops(site: &mut Site, runbook: &Runbook) {
     follower.stop();
 
     let strict = format!("{status} --max-age 2s");
-    let stalled = until("a stall", || Some(site.run(&strict)).filter(|it| !it.status.success()));
+    let stalled =
+        until("a stall", || Some(site.run(&strict)).filter(|output| !output.status.success()));
     assert!(stalled.stdout.starts_with(runbook.command("Stalled")), "{stalled:#?}");
 
     let _follower = site.shell.spawn(&follow);

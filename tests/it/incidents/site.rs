@@ -160,7 +160,7 @@ impl Site {
     /// output.
     #[track_caller]
     pub fn run_until_accepted(&self, commands: &str) -> String {
-        let accepted = within(|| Some(self.run(commands)).filter(|it| it.status.success()));
+        let accepted = within(|| Some(self.run(commands)).filter(|output| output.status.success()));
         accepted.unwrap_or_else(|| self.run(commands)).ok()
     }
 

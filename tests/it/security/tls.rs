@@ -374,7 +374,7 @@ fn the_peer_port_checks_the_names_and_the_serial_of_a_certificate() {
         let address = cluster.servers[0].peer_address();
         let is_served = |own| {
             https_get(&address, &ca.file, Some(own), "/version")
-                .is_ok_and(|it| it.contains("200 OK"))
+                .is_ok_and(|response| response.contains("200 OK"))
         };
         assert_eq!([&member, &named, &elsewhere].map(is_served), accepted, "{flag}");
     }
@@ -608,7 +608,7 @@ fn restrictions_that_only_the_config_file_has_are_enforced() {
         server.wait_ready();
         let is_served = |own| {
             let response = https_get(&server.client_address(), &ca.file, Some(own), "/version");
-            response.is_ok_and(|it| it.contains("200 OK"))
+            response.is_ok_and(|response| response.contains("200 OK"))
         };
         assert_eq!([&good, &bad].map(is_served), [true, false], "{restriction}");
     }

@@ -28,7 +28,10 @@ impl Driver {
         let output = process.stdout.take().unwrap();
         let (sender, lines) = mpsc::channel();
         thread::spawn(move || {
-            BufReader::new(output).lines().map_while(Result::ok).try_for_each(|it| sender.send(it))
+            BufReader::new(output)
+                .lines()
+                .map_while(Result::ok)
+                .try_for_each(|line| sender.send(line))
         });
         // The harness shows this only if the test fails.
         let errors = BufReader::new(process.stderr.take().unwrap());

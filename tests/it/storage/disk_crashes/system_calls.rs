@@ -54,7 +54,10 @@ pub(super) fn parse_batches(trace: &str, root: &Path) -> VecDeque<Vec<SystemCall
     let call = Regex::new(r"^\d+ +(\w+)\((.*)\) += (\d+)").unwrap();
     let hexadecimal = Regex::new(r"(?:\\x[0-9a-f]{2})+").unwrap();
     let decode = |text: &str| {
-        text.split("\\x").skip(1).map(|it| u8::from_str_radix(it, 16).unwrap()).collect::<Vec<_>>()
+        text.split("\\x")
+            .skip(1)
+            .map(|digits| u8::from_str_radix(digits, 16).unwrap())
+            .collect::<Vec<_>>()
     };
     let name = |path: &Vec<u8>| {
         let path = Path::new(std::str::from_utf8(path).ok()?).strip_prefix(root).ok()?;
@@ -62,13 +65,13 @@ pub(super) fn parse_batches(trace: &str, root: &Path) -> VecDeque<Vec<SystemCall
     };
     let mut batches = VecDeque::<Vec<SystemCall>>::new();
     for (_, [call, arguments, result]) in
-        trace.lines().filter_map(|it| Some(call.captures(it)?.extract()))
+        trace.lines().filter_map(|line| Some(call.captures(line)?.extract()))
     {
         if call == "chdir" {
             batches.push_back(Vec::new());
         }
         let strings: Vec<_> =
-            hexadecimal.find_iter(arguments).map(|it| decode(it.as_str())).collect();
+            hexadecimal.find_iter(arguments).map(|found| decode(found.as_str())).collect();
         let mut names = strings.iter().filter_map(name);
         let (Some(batch), Some(file)) = (batches.back_mut(), names.next()) else { continue };
         let last_number = || arguments.rsplit(' ').next().unwrap().parse::<u64>().unwrap();
