@@ -76,9 +76,15 @@ impl Snapshot {
 impl Archive {
     /// Creates a handle without accessing the store. With a key, all objects are encrypted.
     pub fn new(store: Rc<dyn ObjectStore>, host: Rc<dyn Host>, key: Option<Key>) -> Archive {
-        let (accepts_conditions, controls, unreadable) = Default::default();
-        let retry_time = RETRY_TIME;
-        Archive { store, host, key, retry_time, accepts_conditions, controls, unreadable }
+        Archive {
+            store,
+            host,
+            key,
+            retry_time: RETRY_TIME,
+            accepts_conditions: Cell::new(None),
+            controls: RefCell::default(),
+            unreadable: RefCell::default(),
+        }
     }
 
     pub(crate) fn seal(&self, name: Name, payload: &[u8]) -> Bytes {
@@ -106,6 +112,7 @@ impl Archive {
                 }
             }
         }
+
         self.store.overwrite(&text, object).await.map_err(failed)?;
         // Only this success shows that the condition was the cause.
         self.accepts_conditions.set(Some(false));
@@ -127,6 +134,7 @@ impl Archive {
                 Ok(result) => return Ok(result),
                 Err(source) => source,
             };
+
             let is_transient =
                 matches!(source.kind(), ErrorKind::TimedOut | ErrorKind::Interrupted);
             let error = Error::Store { operation: format!("{verb} {object}"), source };
@@ -135,6 +143,7 @@ impl Archive {
             if !is_transient || (is_late && attempts >= ATTEMPTS_MIN) {
                 return Err(error);
             }
+
             if first_failure.is_none() {
                 first_failure = Some(now);
                 let message = "a request to the store failed, and is retried";
@@ -154,6 +163,7 @@ impl Archive {
             self.unreadable.borrow_mut().remove(&name);
             return Ok(());
         };
+
         if !matches!(self.read_sealed(name).await, Err(Error::Object(_))) {
             return Err(error);
         }
@@ -162,7 +172,7 @@ impl Archive {
         Ok(())
     }
 
-    /// A name may be visited more than once.
+    /// Lists all objects. A name may be visited more than once.
     pub(crate) async fn list(&self, visit: &mut dyn FnMut(&str)) -> Result<(), Error> {
         let mut manifests = BTreeSet::new();
         let mut segments = BTreeSet::new();
@@ -178,6 +188,7 @@ impl Archive {
                 newest.pop_first();
             }
         };
+
         self.retry(("list", "the backup"), async || self.store.list(&mut visit).await).await?;
         self.controls.replace(manifests.into_iter().chain(segments).collect());
         Ok(())
@@ -192,11 +203,13 @@ impl Archive {
         if let Some((_, cause)) = self.unreadable().get(&name) {
             return unreadable(cause.clone());
         }
+
         let text = name.to_string();
         let error = match self.retry(("read", &text), async || self.store.read(&text).await).await {
             Err(error) => error,
             read => return read,
         };
+
         // The error does not tell the cause: MinIO reports both corruption and overload as 503.
         let mut cause = String::new();
         for _ in 0..CONTROL_READS {
@@ -208,6 +221,7 @@ impl Archive {
                 return Err(error);
             }
         }
+
         if self.unreadable().len() < UNREADABLE_MAX {
             self.unreadable().insert(name, (self.host.monotonic(), cause.clone()));
         }

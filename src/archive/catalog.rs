@@ -55,7 +55,7 @@ impl Timeline {
     /// Whether an entry of another timeline refers to this one.
     pub fn is_named_by(&self, entry: &Predecessor) -> bool {
         let is_same = match entry.timeline_id {
-            // Earlier builds record no ID, so only the length tells.
+            // Earlier builds record no ID, so only the length of the log can be compared.
             0 => self.own_last >= entry.last_segment,
             id => id == self.id,
         };
@@ -117,11 +117,15 @@ impl Catalog {
         for name in archive.unreadable().keys().filter(|name| matches!(name, Name::Segment(..))) {
             catalog.add(&name.to_string());
         }
-        unusable.iter().for_each(|error| catalog.exclude(error));
+        for error in unusable {
+            catalog.exclude(error);
+        }
+
         for (number, timeline) in &mut catalog.timelines {
             let problems = &mut catalog.problems;
-            // Other snapshots may be those of another log, as after a late mount.
-            let known = known.0.get(number).filter(|known| known.0 == timeline.manifests);
+            // If the snapshots differ, the store may have another log, as after a late mount.
+            let known =
+                known.0.get(number).filter(|(manifests, _)| *manifests == timeline.manifests);
             let known = known.map(|(_, heads)| heads);
             Survey { archive, number: *number, timeline, problems, known }.run().await?;
         }
@@ -148,12 +152,17 @@ impl Catalog {
             }
             return;
         };
+
         let timeline = self.timelines.entry(name.timeline()).or_default();
         timeline.log.timeline = name.timeline();
         match name {
             Name::Segment(..) | Name::Pack(..) => timeline.log.objects.extend(Extent::of(name)),
-            Name::Manifest(_, id) => drop(timeline.manifests.insert(id)),
-            Name::Chunk(_, id, index) => drop(timeline.chunks.entry(id).or_default().insert(index)),
+            Name::Manifest(_, id) => {
+                timeline.manifests.insert(id);
+            }
+            Name::Chunk(_, id, index) => {
+                timeline.chunks.entry(id).or_default().insert(index);
+            }
         }
     }
 
@@ -164,7 +173,9 @@ impl Catalog {
             if is_merged && *defect == Defect::Missing {
                 return;
             }
-            log.unusable.extend((extent.len() > 1).then_some(extent));
+            if extent.len() > 1 {
+                log.unusable.insert(extent);
+            }
         }
         self.problems.insert(*name, defect.clone());
     }
@@ -258,6 +269,7 @@ impl Survey<'_> {
         if let Some(last) = self.timeline.log.last() {
             self.timeline.head = self.own_head(last).await?;
         }
+
         for snapshot in snapshots {
             if snapshot.manifest.timeline_id != self.timeline.id {
                 self.problems.insert(snapshot.name(), OTHER_BACKUP);
@@ -266,11 +278,13 @@ impl Survey<'_> {
                 self.add_to_chain(snapshot, end);
             }
         }
+
         let last = self.timeline.log.last().unwrap_or(0);
         let is_own = |head: &Head| head.header.timeline_id == self.timeline.id;
         let is_stray = self.timeline.heads.get(&last).is_some_and(|head| !is_own(head));
         let newest = self.timeline.heads.values().rfind(|head| is_own(head)).cloned();
-        self.timeline.own_last = newest.as_ref().filter(|_| is_stray).map_or(last, |h| h.sequence);
+        self.timeline.own_last =
+            newest.as_ref().filter(|_| is_stray).map_or(last, |head| head.sequence);
         self.timeline.newest_header = newest.map(|head| head.header);
         Ok(())
     }
@@ -290,7 +304,7 @@ impl Survey<'_> {
 
     /// Looks for an unlisted object that has a segment.
     async fn probe(&mut self, sequence: u64) -> Result<Option<Extent>, Error> {
-        // Narrowest first, which is the direction in which merging moves a segment.
+        // Try the narrowest object first, because merging moves a segment into wider ones.
         for extent in Extent::all_around(sequence).rev() {
             if !self.timeline.log.objects.contains(&extent)
                 && self.archive.exists(extent.name(self.number)).await?
@@ -327,9 +341,9 @@ impl Survey<'_> {
             let name = Name::Manifest(self.number, id);
             if !self.problems.contains_key(&name) {
                 let read = self.archive.read_manifest(name).await;
-                let snapshot = |manifest| Snapshot { timeline: self.number, id, manifest };
-                let read = read.map(snapshot);
-                snapshots.extend(self.usable(read)?);
+                if let Some(manifest) = self.usable(read)? {
+                    snapshots.push(Snapshot { timeline: self.number, id, manifest });
+                }
             }
         }
         Ok(snapshots)
@@ -339,15 +353,19 @@ impl Survey<'_> {
     /// into the log, so that no number of later, stray objects makes the history look foreign.
     /// Without such a snapshot, it is the one that most of a sample have.
     async fn own_id(&mut self, snapshots: &[Snapshot]) -> Result<u64, Error> {
-        let mut ids: Vec<u64> = snapshots.iter().map(|s| s.manifest.timeline_id).collect();
+        let mut ids: Vec<u64> =
+            snapshots.iter().map(|snapshot| snapshot.manifest.timeline_id).collect();
         let log = &self.timeline.log;
         let newest = log.objects.iter().rev().take(2);
         // The oldest segment is often in a large pack, so it is read only if votes are scarce.
         let oldest = log.objects.first().filter(|_| ids.len() < 2);
         let sample: BTreeSet<u64> = newest.chain(oldest).map(|extent| extent.last).collect();
         for sequence in sample {
-            ids.extend(self.head(sequence).await?.map(|head| head.header.timeline_id));
+            if let Some(head) = self.head(sequence).await? {
+                ids.push(head.header.timeline_id);
+            }
         }
+
         if ids.iter().any(|id| *id != ids[0]) {
             let mut by_age: Vec<&Snapshot> = snapshots.iter().collect();
             // Two logs have no common order but the clock.
@@ -359,6 +377,7 @@ impl Survey<'_> {
                 }
             }
         }
+
         let votes = |id: &&u64| ids.iter().filter(|other| other == id).count();
         Ok(ids.iter().rev().max_by_key(votes).copied().unwrap_or_default())
     }
@@ -368,6 +387,7 @@ impl Survey<'_> {
         if self.problems.contains_key(&Name::Segment(timeline, sequence)) {
             return Ok(None);
         }
+
         while !self.timeline.heads.contains_key(&sequence)
             && self.timeline.log.holder(sequence).is_some()
         {
@@ -375,9 +395,12 @@ impl Survey<'_> {
                 self.timeline.heads.insert(sequence, known.clone());
                 break;
             }
+
             let read = LogReader::new(self.archive, &self.timeline.log).read(sequence).await;
             let pack = match &read {
-                Err(Error::Object(error)) => Extent::of(error.name).filter(|e| e.len() > 1),
+                Err(Error::Object(error)) => {
+                    Extent::of(error.name).filter(|extent| extent.len() > 1)
+                }
                 _ => None,
             };
             if let Some((segment, digest)) = self.usable(read)? {
@@ -405,6 +428,7 @@ impl Survey<'_> {
         if self.problems.contains_key(&name) {
             return Ok(false);
         }
+
         let exists = is_listed || self.archive.exists(name).await?;
         if !exists {
             self.problems.insert(name, Defect::Missing);
@@ -431,6 +455,8 @@ impl Survey<'_> {
         if self.timeline.log.holder(anchor).is_none() && self.probe(anchor).await?.is_none() {
             self.note_hole(anchor);
         }
+
+        // The replay ends before the first missing or unusable segment.
         let log = &self.timeline.log;
         let stretch = log.stretches().into_iter().find(|stretch| stretch.contains(&(anchor + 1)));
         let mut end = stretch.map_or(anchor, |stretch| *stretch.end());
@@ -442,6 +468,8 @@ impl Survey<'_> {
         {
             end = unusable - 1;
         }
+
+        // Go back over later runs, until a segment belongs to the anchor's run.
         while end >= anchor {
             match self.own_head(end).await? {
                 Some(head) if head.header.run_start <= anchor => return Ok(Some(head)),
@@ -459,12 +487,14 @@ impl Survey<'_> {
         let (last, last_segment) = match &end {
             Some(Head { header, sequence, .. }) => {
                 let is_comparable = manifest.clock_period == header.clock.number;
-                let time =
-                    Timestamp(header.end_ms.max(manifest.time_ms * u64::from(is_comparable)));
+                let end_ms =
+                    if is_comparable { header.end_ms.max(manifest.time_ms) } else { header.end_ms };
+                let time = Timestamp(end_ms);
                 (Point { revision: header.last_revision, time }, *sequence)
             }
             None => (first, snapshot.id.anchor),
         };
+
         let is_continued = |chain: &&mut Chain| {
             chain.last_segment == last_segment
                 && (chain.range.first.revision..=chain.range.last.revision)
@@ -476,6 +506,7 @@ impl Survey<'_> {
             chain.snapshots.push(snapshot);
             return;
         }
+
         let timeline = self.number;
         let cluster_id = manifest.cluster_id;
         let range = RestorableRange { timeline, cluster_id, first, last, snapshots: 1 };

@@ -51,15 +51,19 @@ impl KeySet {
     /// The changes that turn this set into `after`, in key order.
     pub fn differences(&self, after: &KeySet) -> Vec<Difference> {
         let created = after.keys.keys().filter(|key| !self.keys.contains_key(*key));
-        let mut differences: Vec<Difference> = (self.keys.keys().chain(created))
-            .map(|key| (key, self.keys.get(key), after.keys.get(key)))
-            .filter(|(_, before, after)| content(*before) != content(*after))
-            .map(|(key, before, after)| Difference {
-                key: key.clone(),
-                before: before.cloned(),
-                after: after.cloned(),
-            })
-            .collect();
+        let mut differences = Vec::new();
+        for key in self.keys.keys().chain(created) {
+            let before = self.keys.get(key);
+            let after = after.keys.get(key);
+            if content(before) != content(after) {
+                differences.push(Difference {
+                    key: key.clone(),
+                    before: before.cloned(),
+                    after: after.cloned(),
+                });
+            }
+        }
+
         differences.sort_by(|a, b| a.key.cmp(&b.key));
         differences
     }
@@ -90,6 +94,7 @@ impl History {
             if key.is_empty() || !filter.contains(&key) {
                 return Ok(());
             }
+
             if is_tombstone {
                 set.remove(&key);
                 return Ok(());

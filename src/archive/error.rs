@@ -133,6 +133,7 @@ impl fmt::Display for Unrestorable {
             (None, Some(_), _) => ": the restorable history begins later",
             (None, None, _) => "",
         })?;
+
         if !is_intact {
             write!(f, "\nUnusable objects:{}", indented(&self.problems))?;
         }
@@ -141,18 +142,22 @@ impl fmt::Display for Unrestorable {
                 write!(f, "\nNearest {side} point: --to {revision} ({time})")?;
             }
         }
-        match self.ranges.is_empty() {
-            true => f.write_str(
+        if self.ranges.is_empty() {
+            f.write_str(
                 "\nNothing is restorable: the backup has no usable snapshot. Is the target right?",
-            ),
-            false => write!(f, "\nRestorable:{}", indented(&self.ranges)),
+            )
+        } else {
+            write!(f, "\nRestorable:{}", indented(&self.ranges))
         }
     }
 }
 
 /// One line for each item, each preceded by a line break.
 fn indented(items: &[impl fmt::Display]) -> String {
-    let lines = items.iter().take(LISTED_MAX).map(|item| format!("\n  {item}"));
-    let rest = items.len().saturating_sub(LISTED_MAX);
-    lines.chain((rest > 0).then(|| format!("\n  and {rest} more"))).collect()
+    let mut text: String =
+        items.iter().take(LISTED_MAX).map(|item| format!("\n  {item}")).collect();
+    if items.len() > LISTED_MAX {
+        text += &format!("\n  and {} more", items.len() - LISTED_MAX);
+    }
+    text
 }

@@ -59,7 +59,7 @@ pub(crate) struct Checker {
     snapshot: Option<Name>,
     /// The number of chunks that were read again, in rotation.
     rereads: usize,
-    /// The last segment that was read after it.
+    /// The last segment that was read after that snapshot.
     cursor: Option<Cursor>,
     /// The segments that the last check has read for its catalog, if it succeeded.
     known: KnownHeads,
@@ -68,7 +68,8 @@ pub(crate) struct Checker {
 impl Checker {
     /// Makes the next check read the log again, and the unusable objects, which may be repaired.
     pub fn forget(&mut self) {
-        (self.cursor, self.known) = Default::default();
+        self.cursor = None;
+        self.known = KnownHeads::default();
         self.unusable.clear();
     }
 
@@ -77,9 +78,10 @@ impl Checker {
         archive: &Archive,
         timeline: Option<u32>,
     ) -> Result<Checked, Error> {
-        // The next listing shows whether these are still missing.
+        // The next listing shows whether the missing objects are still missing.
         self.unusable.retain(|error| error.defect != Defect::Missing);
         self.unusable.drain(..self.unusable.len().saturating_sub(UNUSABLE_MAX));
+
         let mut plans = 1;
         loop {
             let known = std::mem::take(&mut self.known);
@@ -102,6 +104,7 @@ impl Checker {
                 Err(Error::Object(error)) if plans < PLANS_MAX => self.unusable.push(error),
                 Err(error) => return Err(error),
             }
+
             plans += 1;
             self.cursor = None;
         }
@@ -114,9 +117,11 @@ impl Checker {
             let index = self.rereads % snapshot.manifest.chunks().count();
             let chunk = snapshot.manifest.chunks().nth(index).expect("the index is in range");
             // After a failure, the snapshot counts only when it has been read completely again.
-            archive.read_chunk(snapshot, chunk).await.inspect_err(|error| {
-                self.snapshot.take_if(|_| matches!(error, Error::Object(_)));
-            })?;
+            let read = archive.read_chunk(snapshot, chunk).await;
+            if matches!(read, Err(Error::Object(_))) {
+                self.snapshot = None;
+            }
+            read?;
             self.rereads += 1;
         } else {
             let mut chunks = pin!(archive.read_chunks(snapshot));
@@ -128,6 +133,7 @@ impl Checker {
             self.snapshot = Some(snapshot.name());
             self.cursor = None;
         }
+
         let anchor = snapshot.id.anchor;
         let last = plan.chain.last_segment;
         self.cursor.take_if(|cursor| cursor.sequence > last);

@@ -72,12 +72,16 @@ impl History {
                             &[("error", &problem.to_string())],
                         );
                     }
+
                     history.highest_revision = catalog.highest_revision();
-                    let has_data = |number| !catalog.timelines[&number].chains.is_empty();
-                    history.unproven_predecessor = (catalog.predecessors(history.timeline).iter())
-                        .rfind(|entry| !entry.is_proven && has_data(entry.timeline))
-                        .filter(|_| selection.timeline.is_none())
-                        .map(|entry| entry.timeline);
+                    if selection.timeline.is_none() {
+                        let has_data = |number| !catalog.timelines[&number].chains.is_empty();
+                        let predecessors = catalog.predecessors(history.timeline);
+                        let unproven = predecessors
+                            .iter()
+                            .rfind(|entry| !entry.is_proven && has_data(entry.timeline));
+                        history.unproven_predecessor = unproven.map(|entry| entry.timeline);
+                    }
                     return Ok(history);
                 }
                 Err(Error::Object(error)) if unusable.len() + 1 < PLANS_MAX => unusable.push(error),
@@ -138,6 +142,7 @@ impl History {
             let defect = Defect::Corrupt("its chunks have another revision");
             return Err(ObjectError::new(plan.snapshot.name(), defect).into());
         }
+
         let mut history = History {
             host: Rc::clone(&archive.host),
             snapshot,
@@ -167,9 +172,11 @@ impl History {
         let mut reader = LogReader::ahead(archive, plan.log, anchor + 1..=last);
         let mut cursor = Cursor::after(plan.snapshot);
         while self.point.revision < plan.revision {
-            self.append(&cursor.advance(&mut reader, plan.snapshot).await?, plan.revision)?;
+            let segment = cursor.advance(&mut reader, plan.snapshot).await?;
+            self.append(&segment, plan.revision)?;
             self.host.progress("reading the changes", cursor.sequence - anchor, last - anchor);
         }
+
         // The TTL of a lease is looked up after its first change, and so may be in a later segment.
         for distance in 1..=LOOKAHEAD_SEGMENTS_MAX.min(last - cursor.sequence) {
             let Segment { header, leases, .. } =
@@ -180,7 +187,10 @@ impl History {
                     Err(error) => return Err(error),
                 };
             self.add_leases(&leases, plan.revision);
-            self.compactions.extend((distance == 1).then_some(header.compacted));
+            if distance == 1 {
+                self.compactions.insert(header.compacted);
+            }
+
             let is_blind = header.leases_revision == 0 && distance >= BLIND_LOOKAHEAD_SEGMENTS_MAX;
             if is_blind || header.leases_revision >= plan.revision {
                 break;
@@ -204,6 +214,7 @@ impl History {
     fn append(&mut self, segment: &Segment, last: i64) -> Result<(), Error> {
         self.add_leases(&segment.leases, last);
         self.compactions.insert(segment.header.compacted);
+
         let revision = segment.header.last_revision.min(last);
         let mark = segment.marks.iter().find(|mark| mark.revision >= revision);
         if let Some(mark) = mark.filter(|_| revision > self.point.revision) {
@@ -226,6 +237,7 @@ impl History {
         let last = last.min(self.point.revision);
         let total = self.snapshot.len() + self.changes.len();
         let mut done = 0;
+
         Database::open(&self.snapshot)?.scan(KEY_BUCKET, &mut |key, record| {
             let invalid = || Error::Snapshot(format!("{} is not a revision", norn_go::quote(key)));
             let (revision, is_tombstone) = Revision::from_bytes(key).ok_or_else(invalid)?;
@@ -236,6 +248,7 @@ impl History {
             }
             if revision.main <= last { visit(revision, is_tombstone, record) } else { Ok(()) }
         })?;
+
         let mut offset = 0;
         for (first_revision, len) in self.segments.iter().take_while(|(first, _)| *first <= last) {
             let changes = Changes::new(*first_revision, self.changes.read(offset, *len)?);

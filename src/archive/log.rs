@@ -136,6 +136,7 @@ impl<'a> LogReader<'a> {
                 (_, Err(error)) => return Err(error),
             },
         };
+
         let (_, segments) = self.held.insert((extent, segments));
         let segments = segments.as_ref().map_err(|error| error.clone())?;
         Ok(segments[(sequence - extent.first) as usize].clone())
@@ -158,6 +159,7 @@ impl<'a> LogReader<'a> {
         if !is_missing(&listed) {
             return listed;
         }
+
         // The object may have been merged since the listing.
         let is_candidate = |pack: &Extent| pack.len() > listed.0.len();
         for pack in Extent::all_around(sequence).rev().filter(is_candidate) {
@@ -198,9 +200,11 @@ async fn download(archive: &Archive, timeline: u32, extent: Extent) -> Download 
     let segments = match extent.len() {
         1 => archive.read_existing(name).await.map(|object| vec![object]),
         len => archive.read_pack(name).await.and_then(|pack| {
-            let defect = Defect::Corrupt("it has another number of segments than its name");
-            let is_complete = pack.segments.len() as u64 == len;
-            is_complete.then_some(pack.segments).ok_or(ObjectError::new(name, defect).into())
+            if pack.segments.len() as u64 != len {
+                let defect = Defect::Corrupt("it has another number of segments than its name");
+                return Err(ObjectError::new(name, defect).into());
+            }
+            Ok(pack.segments)
         }),
     };
     (extent, segments)

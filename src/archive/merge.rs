@@ -37,6 +37,7 @@ impl Merger {
     pub async fn pack(&mut self, archive: &Archive, timeline: &Timeline) -> Result<u64, Error> {
         let log = &timeline.log;
         let (Some(oldest), Some(last)) = (log.objects.first(), log.last()) else { return Ok(0) };
+
         let mut created = 0;
         // A wide pack is not made of single segments that can still become narrow ones.
         let mut limit = last - 1;
@@ -45,6 +46,7 @@ impl Merger {
             let examined = self.examined.entry(len).or_default();
             *examined = newest.map_or(0, |pack| pack.last).max(*examined);
             *examined = ((oldest.first - 1) / len * len).max(*examined);
+
             for _ in 0..ATTEMPTS_MAX {
                 let extent = Extent::around(*examined + 1, len);
                 if extent.last > limit {
@@ -79,19 +81,23 @@ impl Merger {
                 parts.entry(pack).or_default().insert(*part);
             }
         }
+
         self.waiting.retain(|pack, _| parts.contains_key(pack));
         for pack in parts.keys() {
             self.waiting.entry(*pack).or_insert(now);
         }
+
         // Oldest first: a writer relies on that when it checks that its last segment still exists.
         for (pack, parts) in parts {
             if now - self.waiting[&pack] < grace {
                 break;
             }
+
             let (stored, _) = LogReader::new(archive, log).read(pack.first).await?;
             if stored.header.timeline_id != timeline.id {
                 return Err(ObjectError::new(pack.name(log.timeline), OTHER_BACKUP).into());
             }
+
             for part in parts {
                 archive.delete(part.name(log.timeline)).await?;
             }
@@ -101,7 +107,7 @@ impl Merger {
     }
 }
 
-/// `None`: the segments are too large, or are not an intact part of the log.
+/// Reads the segments of a pack. `None`: they are too large, or are not an intact part of the log.
 async fn read_parts(
     archive: &Archive,
     timeline: &Timeline,
@@ -111,6 +117,7 @@ async fn read_parts(
     if (extent.first..=extent.last).any(|sequence| log.holder(sequence).is_none()) {
         return Ok(None);
     }
+
     let read = async {
         // One sample spares a busy cluster the download of its whole log.
         let middle = extent.first + extent.len() / 2;
@@ -118,15 +125,17 @@ async fn read_parts(
         if typical * extent.len() as usize > 2 * PACK_BYTES_MAX {
             return Ok(None);
         }
+
         let mut reader = LogReader::ahead(archive, log, extent.first..=extent.last);
         let mut segments = Vec::new();
         let mut bytes = 0;
-        let mut previous = None;
+        let mut previous: Option<crate::format::Digest> = None;
         for sequence in extent.first..=extent.last {
             let object = reader.read_sealed(sequence).await?;
             let name = Name::Segment(log.timeline, sequence);
             let (Segment { header, .. }, digest) = archive.open(name, &object, Segment::parse)?;
-            let is_linked = previous.replace(digest).is_none_or(|p| header.previous_digest == p);
+            let is_linked = previous.is_none_or(|previous| header.previous_digest == previous);
+            previous = Some(digest);
             bytes += object.len();
             if bytes > PACK_BYTES_MAX || !is_linked || header.timeline_id != timeline.id {
                 return Ok(None);
@@ -135,6 +144,7 @@ async fn read_parts(
         }
         Ok(Some(Pack { segments }))
     };
+
     match read.await {
         Err(Error::Object(_)) => Ok(None),
         other => other,

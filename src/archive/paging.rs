@@ -47,6 +47,7 @@ impl<'a> Pager<'a> {
                 other => break other?,
             }
         };
+
         if let Some(average) = page.encoded_len().checked_div(page.kvs.len()) {
             let keys_max = PAGE_KEYS_MAX.min(self.limit.max(GROWTH_MAX * page.kvs.len()));
             self.limit = (PAGE_BYTES / average).clamp(1, keys_max);

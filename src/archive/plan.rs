@@ -56,6 +56,7 @@ impl Cursor {
             let defect = Defect::Foreign("it does not fit into the log");
             return Err(ObjectError::new(name, defect).into());
         }
+
         self.sequence += 1;
         self.digest = digest.to_vec();
         self.revision = self.revision.max(segment.header.last_revision);
@@ -77,6 +78,7 @@ impl Catalog {
         if self.chains().next().is_none() {
             return Err(self.unrestorable(target, &[]));
         }
+
         if timeline.is_none() && target == Target::Latest {
             timeline = match self.current_timelines()[..] {
                 [] => None,
@@ -88,10 +90,12 @@ impl Catalog {
             .chains()
             .filter(|chain| timeline.is_none_or(|timeline| chain.range.timeline == timeline))
             .collect();
+
         let timing = match target {
             Target::Time(time) => self.resolve(archive, &chains, time, timeline).await?,
             Target::Latest | Target::Revision(_) => None,
         };
+
         let covers = |chain: &&Chain| {
             let range = chain.range;
             let has = |revision| (range.first.revision..=range.last.revision).contains(&revision);
@@ -111,10 +115,12 @@ impl Catalog {
         let Some(chain) = matches.last() else {
             return Err(self.unrestorable(target, &chains));
         };
+
         let revision = match (target, timing) {
             (Target::Revision(revision), _) | (_, Some(Candidate { revision, .. })) => revision,
             _ => chain.range.last.revision,
         };
+
         // Users and roles change without a revision, so a snapshot of this one may be too late.
         let is_late = |snapshot: &Snapshot| match target {
             Target::Time(time) if snapshot.manifest.revision == revision => {
@@ -122,8 +128,9 @@ impl Catalog {
             }
             _ => false,
         };
-        let mut usable = chain.snapshots.iter().filter(|s| s.manifest.revision <= revision);
-        let snapshot = usable.clone().rfind(|s| !is_late(s)).or(usable.next());
+        let mut usable =
+            chain.snapshots.iter().filter(|snapshot| snapshot.manifest.revision <= revision);
+        let snapshot = usable.clone().rfind(|snapshot| !is_late(snapshot)).or(usable.next());
         let snapshot = snapshot.expect("a range begins with its first snapshot");
         Ok(Plan { log: &self.timelines[&snapshot.timeline].log, chain, snapshot, revision, timing })
     }
@@ -160,6 +167,7 @@ impl Catalog {
             let timeline = &self.timelines[&chain.range.timeline];
             found.extend(timing::candidates(archive, timeline, chain, time).await?);
         }
+
         let mut clear = timing::choose(&found);
         if let Some(clear) = &mut clear {
             clear.precedes_jump |= self.has_jump_after(clear.timeline);
@@ -168,8 +176,10 @@ impl Catalog {
         if clear.is_some() || found.is_empty() {
             return Ok(clear);
         }
+
         self.require_one(chosen, found.iter().map(|candidate| candidate.timeline))?;
-        let mut candidates: Vec<_> = found.iter().map(|c| (c.timeline, c.revision)).collect();
+        let mut candidates: Vec<_> =
+            found.iter().map(|candidate| (candidate.timeline, candidate.revision)).collect();
         candidates.dedup();
         Err(Error::AmbiguousTime(AmbiguousTime { time, candidates }))
     }
@@ -200,11 +210,13 @@ impl Catalog {
             Target::Revision(_) => (point.revision, point.time),
             Target::Time(_) | Target::Latest => (0, point.time),
         };
+
         let before = chains.iter().map(|chain| chain.range.last).filter(is_earlier);
-        let after = chains.iter().map(|chain| chain.range.first).filter(|p| !is_earlier(p));
+        let after = chains.iter().map(|chain| chain.range.first).filter(|point| !is_earlier(point));
         let missing = self.missing_manifests().into_iter();
         let mut problems = self.problems();
         problems.extend(missing.map(|name| ObjectError::new(name, Defect::Missing)));
+
         Error::Unrestorable(Box::new(Unrestorable {
             target,
             problems,

@@ -66,10 +66,14 @@ impl History {
         let compacted = match compact_revision {
             Some(revision) if (oldest..=newest).contains(&revision) => revision,
             Some(_) => return Err(Error::CompactRevision { oldest, newest }),
-            None => {
-                self.compactions.range(..=newest).next_back().map_or(oldest, |r| oldest.max(*r))
-            }
+            None => self
+                .compactions
+                .range(..=newest)
+                .next_back()
+                .map_or(oldest, |revision| oldest.max(*revision)),
         };
+
+        // Find the records that a compaction after the snapshot has removed.
         let mut dead = Vec::new();
         let mut meta = BTreeMap::new();
         if compacted > oldest {
@@ -87,6 +91,7 @@ impl History {
         let (leases, unknown_ttls) = self.new_leases(&database, attached)?;
         copy_bucket(&database, &mut writer, LEASE_BUCKET, leases)?;
         copy_bucket(&database, &mut writer, META_BUCKET, meta)?;
+
         // An alarm may have been disarmed since, and names a member that a restore replaces. If its
         // cause persists, the new cluster raises it again.
         let mut dropped_alarms = 0;
@@ -95,14 +100,17 @@ impl History {
             Ok(())
         })?;
         writer.bucket(ALARM_BUCKET)?;
+
         for (name, _) in database.reader.buckets()? {
             if ![KEY_BUCKET, LEASE_BUCKET, META_BUCKET, ALARM_BUCKET].contains(&&name[..]) {
                 copy_bucket(&database, &mut writer, &name, BTreeMap::new())?;
             }
         }
+
         let (_, len) = writer.finish()?;
         sink.flush()?;
         self.append_checksum(output, len)?;
+
         let revision_bump = (self.highest_revision - newest).max(0) + REVISION_MARGIN;
         Ok(RestoreSummary {
             bytes: len + CHECKSUM_BYTES,
@@ -133,6 +141,7 @@ impl History {
                     lease => attached.insert(kv.key.to_vec(), lease),
                 };
             }
+
             if dead.next_if_eq(&&revision).is_none() {
                 let (key, len) = revision.to_bytes(is_tombstone);
                 writer.put(&key[..len], record)?;
@@ -165,6 +174,7 @@ impl History {
             }
             Ok(())
         })?;
+
         let row = |id: &i64| {
             let ttl = self.leases.get(id).copied().unwrap_or(UNKNOWN_TTL);
             let lease = leasepb::Lease { id: *id, ttl, remaining_ttl: 0 };
@@ -175,7 +185,8 @@ impl History {
         Ok((rows, unknown))
     }
 
-    /// The checksum needs a second pass, because bbolt's first pages are written last.
+    /// Appends the checksum. That needs a second pass, because bbolt's first pages are written
+    /// last.
     fn append_checksum(&self, output: &dyn RandomAccessFile, len: u64) -> io::Result<()> {
         let mut hash = Context::new(&SHA256);
         for offset in (0..len).step_by(BUFFER_BYTES) {
@@ -206,7 +217,11 @@ fn copy_bucket(
         }
         Ok(())
     })?;
-    edits.try_for_each(|(key, value)| Ok(writer.put(&key, &value)?))
+
+    for (key, value) in edits {
+        writer.put(&key, &value)?;
+    }
+    Ok(())
 }
 
 /// Combines consecutive pages into large writes.

@@ -41,6 +41,7 @@ impl<'a> Retention<'a> {
         if !names.is_empty() {
             check(self.archive, self.timeline, base).await?;
         }
+
         for name in names {
             self.archive.delete(name).await?;
             self.deleted += 1;
@@ -54,6 +55,7 @@ impl<'a> Retention<'a> {
         let age = self.period.saturating_add(self.period.min(GRACE_MAX));
         let now = self.archive.host.now();
         let steady_now = Timestamp(self.steady_ms);
+
         let mut base = None;
         let mut steady_time = Timestamp(0);
         for snapshot in self.timeline.chains.iter().flat_map(|chain| &chain.snapshots) {
@@ -61,6 +63,7 @@ impl<'a> Retention<'a> {
             // Release 0.1.0 recorded only the wall clock. No snapshot is older than an earlier one.
             let floor = if manifest.steady_ms == 0 { steady_time } else { Timestamp(0) };
             steady_time = floor.max(Timestamp(manifest.steady_time()));
+
             // The steady clock decides. The wall clock can only delay a deletion.
             let time = Timestamp(manifest.time_ms);
             if steady_now.since(steady_time) >= age && (time > now || now.since(time) >= age) {
@@ -97,6 +100,7 @@ async fn check(archive: &Archive, timeline: &Timeline, snapshot: &Snapshot) -> R
         let defect = Defect::Foreign("it does not fit into the log");
         return Err(ObjectError::new(snapshot.name(), defect).into());
     }
+
     let mut chunks = pin!(archive.read_chunks(snapshot));
     while let Some(chunk) = chunks.next().await {
         chunk?;

@@ -120,6 +120,7 @@ impl RevisionReader {
             if let Some(item) = self.ready.pop_front() {
                 return Ok(item);
             }
+
             let doublings = self.stall_timeout.doublings.get();
             let watch = self.watch.as_mut().map_err(|error| error.clone())?;
             match unless(host.sleep(SILENCE), watch.next()).await {
@@ -165,6 +166,7 @@ impl RevisionReader {
         if revision == 1 {
             return Ok(0);
         }
+
         loop {
             let item = self.next(host, revision).await?;
             if let Item::Transaction(next) = &item
@@ -174,6 +176,7 @@ impl RevisionReader {
                 let leases = next.attachments.iter().map(|attachment| attachment.lease);
                 self.leases.extend(leases.filter(|lease| *lease != 0));
             }
+
             match item {
                 Item::Transaction(next) if next.revision == revision => return Ok(next.checksum),
                 Item::Transaction(Transaction { revision: other, .. }) | Item::Progress(other)
@@ -204,10 +207,15 @@ impl RevisionReader {
             self.ready.push_back(Item::Progress(revision));
             return Ok(());
         }
+
         self.silences = 0;
-        response.events.into_iter().for_each(|event| self.add(event));
-        if !response.fragment {
-            self.ready.extend(self.partial.take().map(Item::Transaction));
+        for event in response.events {
+            self.add(event);
+        }
+        if !response.fragment
+            && let Some(complete) = self.partial.take()
+        {
+            self.ready.push_back(Item::Transaction(complete));
         }
         Ok(())
     }
@@ -216,21 +224,26 @@ impl RevisionReader {
         let is_tombstone = event.r#type() == EventType::Delete;
         let kv = event.kv.unwrap_or_default();
         let revision = kv.mod_revision;
-        self.ready.extend(self.partial.take_if(|t| t.revision != revision).map(Item::Transaction));
+        if let Some(complete) = self.partial.take_if(|partial| partial.revision != revision) {
+            self.ready.push_back(Item::Transaction(complete));
+        }
         let is_first = self.partial.is_none();
         let transaction =
             self.partial.get_or_insert(Transaction { revision, ..Default::default() });
-        let record = match is_tombstone {
-            true => KeyValue { key: kv.key, ..KeyValue::default() },
-            false => KeyValue {
+
+        let record = if is_tombstone {
+            KeyValue { key: kv.key, ..KeyValue::default() }
+        } else {
+            KeyValue {
                 key: kv.key,
                 create_revision: kv.create_revision,
                 mod_revision: revision,
                 version: kv.version,
                 value: kv.value,
                 lease: kv.lease,
-            },
+            }
         };
+
         let start = transaction.changes.len();
         put_change(&mut transaction.changes, is_first, is_tombstone, &record.encode());
         transaction.checksum =
@@ -238,8 +251,10 @@ impl RevisionReader {
         transaction
             .attachments
             .push(Attachment { key: crc32c::crc32c(&record.key), lease: record.lease });
+
         if transaction.changes.len() > REVISION_BYTES_MAX {
-            (transaction.changes, transaction.attachments) = Default::default();
+            transaction.changes = Vec::new();
+            transaction.attachments = Vec::new();
             transaction.is_too_large = true;
         }
     }

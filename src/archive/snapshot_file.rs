@@ -84,9 +84,10 @@ impl ChecksumVerifier {
     }
 
     pub fn finish(self) -> Result<(), Error> {
-        match self.hash.finish().as_ref() == self.held {
-            true => Ok(()),
-            false => Err(Error::Snapshot("its SHA-256 does not match".to_owned())),
+        if self.hash.finish().as_ref() == self.held {
+            Ok(())
+        } else {
+            Err(Error::Snapshot("its SHA-256 does not match".to_owned()))
         }
     }
 }
@@ -111,9 +112,10 @@ impl Database<'_> {
         let mut result = Ok(());
         let mut previous = Vec::new();
         self.reader.scan(&bucket, &[], &mut |key, value| {
-            result = match previous[..] < key[..] {
-                true => visit(key, value),
-                false => Err(Error::Snapshot("its keys are out of order".to_owned())),
+            result = if previous[..] < key[..] {
+                visit(key, value)
+            } else {
+                Err(Error::Snapshot("its keys are out of order".to_owned()))
             };
             previous.clear();
             previous.extend_from_slice(key);
@@ -142,6 +144,7 @@ impl Database<'_> {
     pub fn revision(&self) -> Result<i64, Error> {
         let missing = || Error::Snapshot("the bucket \"key\" is missing".to_owned());
         let bucket = self.reader.bucket(KEY_BUCKET)?.ok_or_else(missing)?;
+
         let mut present = 1;
         let mut absent = Revision::MAIN_MAX;
         while absent - present > 1 {
@@ -152,7 +155,11 @@ impl Database<'_> {
                 has_later = true;
                 ControlFlow::Break(())
             })?;
-            *(if has_later { &mut present } else { &mut absent }) = middle;
+            if has_later {
+                present = middle;
+            } else {
+                absent = middle;
+            }
         }
         Ok(present.max(self.compacted()?))
     }

@@ -38,11 +38,16 @@ impl Source<'_> {
         if !self.is_compacted(known.min(current)).await? {
             return Ok(known);
         }
+
         let mut gone = known.max(1);
         let mut readable = current;
         while readable - gone > 1 {
             let middle = gone + (readable - gone) / 2;
-            *(if self.is_compacted(middle).await? { &mut gone } else { &mut readable }) = middle;
+            if self.is_compacted(middle).await? {
+                gone = middle;
+            } else {
+                readable = middle;
+            }
         }
         Ok(readable)
     }
@@ -55,8 +60,8 @@ impl Source<'_> {
         Ok(revision.saturating_sub_unsigned(status.raft_index))
     }
 
-    /// An upper bound of the same, now and until the next restore. The read follows the status, and
-    /// so includes every entry that the member had committed.
+    /// An upper bound of the revision minus the Raft index, now and until the next restore. The
+    /// read follows the status, and so includes every entry that the member had committed.
     pub async fn revision_offset_max(&self) -> Result<i64, ClusterError> {
         let raft_index = self.cluster.status().await?.raft_index;
         Ok(self.read_at(0).await?.revision.saturating_sub_unsigned(raft_index))

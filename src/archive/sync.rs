@@ -30,7 +30,9 @@ impl<T> Shared<T> {
 
     pub fn update<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
         let result = change(&mut self.value.borrow_mut());
-        self.waiters.take().into_iter().for_each(Waker::wake);
+        for waiter in self.waiters.take() {
+            waiter.wake();
+        }
         result
     }
 
@@ -39,6 +41,7 @@ impl<T> Shared<T> {
             if condition(&self.value.borrow()) {
                 return Poll::Ready(());
             }
+
             let mut waiters = self.waiters.borrow_mut();
             if !waiters.iter().any(|waker| waker.will_wake(cx.waker())) {
                 waiters.push(cx.waker().clone());

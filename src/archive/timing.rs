@@ -74,14 +74,18 @@ pub(crate) async fn candidates(
         trust,
     };
     let Some(mut end) = chain.end.clone() else {
-        found.extend((time == chain.range.first.time).then(|| candidate(0, Trust::Settled)));
+        if time == chain.range.first.time {
+            found.push(candidate(0, Trust::Settled));
+        }
         return Ok(found);
     };
+
     let newest = timeline.head.as_ref().unwrap_or(&end).header.clock.number;
     let future = archive.host.now().0.saturating_add(FUTURE_MS_MAX);
     let mut reader = LogReader::new(archive, &timeline.log);
     // The start of the period after `end`.
     let mut next_start = None;
+
     loop {
         let period = end.header.clock;
         let manifests = || chain.snapshots.iter().map(|snapshot| &snapshot.manifest);
@@ -93,13 +97,16 @@ pub(crate) async fn candidates(
         let own = manifests().filter(|manifest| manifest.clock_period == period.number);
         let end_ms = own.map(|manifest| manifest.time_ms).fold(end.header.end_ms, u64::max);
         let precedes_jump = period.number < newest || end_ms > future;
+
         if (start_ms..=end_ms).contains(&time.0) {
             let first = period.first_segment.max(oldest.id.anchor + 1);
             let (logged, uncertain_since) = search(&mut reader, first, &end, time).await?;
             // A snapshot may have had a revision before the watch delivered it.
-            let earlier =
-                manifests().filter(|m| (m.clock_period, m.time_ms) <= (period.number, time.0));
+            let earlier = manifests().filter(|manifest| {
+                (manifest.clock_period, manifest.time_ms) <= (period.number, time.0)
+            });
             let revision = earlier.map(|manifest| manifest.revision).fold(logged, i64::max);
+
             let trust = trust(&end.header, end_ms, precedes_jump, time);
             // A clock that has outlasted the retention period is taken for right.
             let follows_jump =
@@ -109,6 +116,7 @@ pub(crate) async fn candidates(
         } else if next_start.is_some_and(|next| (end_ms..next).contains(&time.0)) {
             found.push(candidate(end.header.last_revision, Trust::Transient));
         }
+
         if is_first || period.first_segment > end.sequence {
             found.reverse();
             return Ok(found);
@@ -147,6 +155,7 @@ fn trust(last: &Header, mut end_ms: u64, precedes_jump: bool, time: Timestamp) -
             end_ms = period.paused_ms;
         }
     }
+
     let is_brief = end_ms.saturating_sub(start_ms) < SETTLED_MS;
     match (is_brief, follows_jump, precedes_jump) {
         (_, true, _) if time.0 < start_ms => Trust::Transient,
@@ -169,6 +178,7 @@ async fn search(
     let mut revision = end.header.last_revision;
     let mut confirmed_ms = end.header.confirmed_ms;
     let mut arrived = time;
+
     let mut later = end.sequence + 1;
     while end.header.end_ms > time.0 && first < later {
         let middle = first + (later - first) / 2;
@@ -177,19 +187,30 @@ async fn search(
             first = middle + 1;
             continue;
         }
+
         later = middle;
-        let (past, coming) =
-            segment.marks.split_at(segment.marks.partition_point(|mark| mark.before_ms <= time.0));
+        let arrived_count = segment.marks.partition_point(|mark| mark.before_ms <= time.0);
+        let (past, coming) = segment.marks.split_at(arrived_count);
         revision = past.last().map_or(segment.first_revision - 1, |mark| mark.revision);
-        (confirmed_ms, arrived) = match coming.first() {
-            Some(mark) => (mark.after_ms, Timestamp(mark.before_ms)),
-            None => (segment.header.confirmed_ms, time),
-        };
+        if let Some(mark) = coming.first() {
+            confirmed_ms = mark.after_ms;
+            arrived = Timestamp(mark.before_ms);
+        } else {
+            confirmed_ms = segment.header.confirmed_ms;
+            arrived = time;
+        }
     }
+
     let period = end.header.clock;
     let known = Timestamp(confirmed_ms.max(period.start_ms));
     let was_behind = known < time && arrived.since(known) > UNCERTAINTY_MAX;
     let was_stopped = (period.paused_ms + 1..period.resumed_ms).contains(&time.0);
-    let stopped = was_stopped.then_some(Timestamp(period.paused_ms));
-    Ok((revision, was_behind.then_some(known).or(stopped)))
+    let uncertain_since = if was_behind {
+        Some(known)
+    } else if was_stopped {
+        Some(Timestamp(period.paused_ms))
+    } else {
+        None
+    };
+    Ok((revision, uncertain_since))
 }

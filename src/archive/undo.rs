@@ -96,6 +96,7 @@ impl UndoPlan {
     ) -> Result<UndoPlan, Error> {
         let (current, header) = read_keys(cluster, filter, revision).await?;
         let mut steps = current.differences(&wanted);
+
         let leases: BTreeSet<i64> = steps.iter().map(lease).filter(|lease| *lease != 0).collect();
         let mut is_expired = BTreeMap::from([(0, false)]);
         for lease in leases {
@@ -103,6 +104,7 @@ impl UndoPlan {
         }
         let expired = steps.iter().filter(|step| is_expired[&lease(step)]);
         let expired: Vec<Bytes> = expired.map(|step| step.key.clone()).collect();
+
         match expired_leases {
             ExpiredLeases::Skip => steps.retain(|step| !is_expired[&lease(step)]),
             ExpiredLeases::Detach => {
@@ -128,6 +130,7 @@ impl UndoPlan {
         let mut rest = &self.steps[..];
         while !rest.is_empty() {
             let (batch, later) = rest.split_at(batch_len(rest));
+
             // One key can fail a whole transaction, so a rejected batch is split.
             let mut batches = vec![batch];
             while let Some(batch) = batches.pop() {
@@ -145,6 +148,7 @@ impl UndoPlan {
                     (other, _) => other?,
                 }
             }
+
             rest = later;
             let total = self.steps.len();
             host.progress("writing", (total - rest.len()) as u64, total as u64);
@@ -181,12 +185,16 @@ async fn read_keys(
         })?;
         header = page.header.unwrap_or_default();
         header.revision = *revision.get_or_insert(header.revision);
-        let next = page.kvs.last().filter(|_| page.more).map(|kv| [&kv.key[..], &[0]].concat());
-        match next {
-            Some(next) => ranges.push((next.into(), range_end)),
-            // Another range may have much larger values.
-            None => pager = Pager::new(cluster),
+
+        match page.kvs.last() {
+            Some(last) if page.more => {
+                let next_key = [&last.key[..], &[0]].concat();
+                ranges.push((next_key.into(), range_end));
+            }
+            // The next range may have much larger values, so the page size starts over.
+            _ => pager = Pager::new(cluster),
         }
+
         for kv in page.kvs.iter().filter(|kv| filter.contains(&kv.key)) {
             // A slice would keep the whole page in memory, with the keys that are not selected.
             set.insert(KeyValue {
@@ -220,6 +228,7 @@ async fn apply_batch(
 ) -> Result<(), ClusterError> {
     let success = batch.iter().map(conditional_write).collect();
     let request = pb::TxnRequest { success, ..Default::default() };
+
     let mut attempts = 1;
     let response = loop {
         match cluster.txn(request.clone()).await {
@@ -228,6 +237,7 @@ async fn apply_batch(
         }
         host.sleep(RETRY_DELAY).await;
     };
+
     for (index, step) in batch.iter().enumerate() {
         match response.responses.get(index).and_then(|op| op.response.as_ref()) {
             Some(Response::ResponseTxn(txn)) if txn.succeeded || is_as_planned(step, txn) => {
@@ -263,6 +273,7 @@ fn conditional_write(step: &Difference) -> pb::RequestOp {
         }
     };
     let read = Request::RequestRange(pb::RangeRequest { key: key(), ..Default::default() });
+
     operation(Request::RequestTxn(pb::TxnRequest {
         compare: vec![unchanged],
         success: vec![operation(write)],

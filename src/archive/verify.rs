@@ -57,13 +57,18 @@ impl Archive {
     /// # Errors
     /// The store or a temporary file failed. Damage is not an error, but a finding.
     pub async fn verify(&self) -> Result<Verification, Error> {
-        let (unusable, hashes, found) = Default::default();
-        let mut verifier = Verifier { archive: self, unusable, hashes, found };
+        let mut verifier = Verifier {
+            archive: self,
+            unusable: Vec::new(),
+            hashes: BTreeMap::new(),
+            found: Verification::default(),
+        };
         for (number, timeline) in &Catalog::load(self).await?.timelines {
             for stretch in timeline.log.stretches() {
                 verifier.check_log(*number, timeline, stretch).await?;
             }
         }
+
         let catalog = Catalog::load_without(self, &verifier.unusable).await?;
         for chain in catalog.chains() {
             let log = &catalog.timelines[&chain.range.timeline].log;
@@ -71,6 +76,7 @@ impl Archive {
                 verifier.check_snapshot(log, chain, index).await?;
             }
         }
+
         // Retention may have deleted objects meanwhile. A new listing tells which ones are lost.
         verifier.unusable.retain(|error| error.defect != Defect::Missing);
         let catalog = Catalog::load_without(self, &verifier.unusable).await?;
@@ -99,6 +105,7 @@ impl Verifier<'_> {
         let mut previous: Option<(u64, Digest)> = None;
         let first = *sequences.start();
         let last = *sequences.end();
+
         for sequence in sequences {
             archive.host.progress("verifying the log", sequence + 1 - first, last + 1 - first);
             let (header, digest) = match reader.read(sequence).await {
@@ -108,6 +115,7 @@ impl Verifier<'_> {
                     continue;
                 }
             };
+
             let name = Name::Segment(number, sequence);
             let expected = previous.filter(|(before, _)| before + 1 == sequence);
             if header.timeline_id != timeline.id {
@@ -145,6 +153,7 @@ impl Verifier<'_> {
             }
         };
         self.found.snapshots += 1;
+
         let compacted = Database::open(&history.snapshot)?.compacted()?;
         let keys = history.index(last)?;
         let run = (snapshot.timeline, 0)..=(snapshot.timeline, snapshot.id.anchor);
@@ -155,6 +164,7 @@ impl Verifier<'_> {
             (first..=last).contains(&recorded.revision)
                 && (compacted..=recorded.revision).contains(&recorded.compact_revision.max(0))
         };
+
         for recorded in hashes.into_iter().filter(is_comparable) {
             let RecordedHash { revision, compact_revision, hash } = *recorded;
             let store = Store::restore(keys.clone(), last, compact_revision, compact_revision);
@@ -176,7 +186,9 @@ impl Verifier<'_> {
         let archive = self.archive;
         let mut chunks = pin!(archive.read_chunks(snapshot));
         while let Some(chunk) = chunks.next().await {
-            chunk.map(drop).or_else(|error| self.note(error))?;
+            if let Err(error) = chunk {
+                self.note(error)?;
+            }
         }
         Ok(())
     }

@@ -86,10 +86,15 @@ impl Arguments {
 
     /// The value of an optional flag that is a positive number.
     pub fn positive<T: TryFrom<i64>>(&self, flag: &str) -> CommandResult<Option<T>> {
-        let number = Some(self.line.int(flag)).filter(|number| *number > 0);
-        let number = number.and_then(|number| T::try_from(number).ok());
-        let number = number.ok_or_else(|| self.invalid(flag, "expected a positive number"));
-        self.line.is_set(flag).then_some(number).transpose()
+        if !self.line.is_set(flag) {
+            return Ok(None);
+        }
+
+        let number = self.line.int(flag);
+        match T::try_from(number) {
+            Ok(converted) if number > 0 => Ok(Some(converted)),
+            _ => Err(self.invalid(flag, "expected a positive number")),
+        }
     }
 
     /// The point that `flag` names, on the timeline of `--timeline`.
@@ -104,10 +109,12 @@ impl Arguments {
         let values = |flag| self.line.occurrences(flag).into_iter().map(go::unescape_bytes);
         let mut filter = KeyFilter::default();
         let mut words = Vec::new();
+
         for prefix in values("prefix") {
             filter = filter.prefix(&prefix);
             words.push(go::quote(&prefix));
         }
+
         for key in values("exact-key") {
             if key.is_empty() {
                 return exit::bad_args("--exact-key is empty");
@@ -115,6 +122,7 @@ impl Arguments {
             filter = filter.key(&key);
             words.push(format!("the key {}", go::quote(&key)));
         }
+
         for name in values("namespace") {
             let is_allowed = |byte: &u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
             if name.is_empty() || !name.iter().all(is_allowed) {
@@ -126,6 +134,7 @@ impl Arguments {
             filter = filter.namespace(&name);
             words.push(format!("the namespace {}", go::quote(&name)));
         }
+
         Ok((!words.is_empty()).then(|| SelectedKeys { filter, description: words.join(" and ") }))
     }
 
@@ -142,7 +151,8 @@ impl Arguments {
         let target = self.target()?;
         let key = self.key()?;
         let store = store::open(target, access);
-        let store = store.map_err(|e| failure(format!("{}: {e}", go::quote(target.as_bytes()))))?;
+        let store =
+            store.map_err(|error| failure(format!("{}: {error}", go::quote(target.as_bytes()))))?;
         let host = Rc::new(RealHost::new(temporary_dir));
         Ok((Archive::new(store, host.clone(), key), host))
     }
@@ -153,6 +163,7 @@ impl Arguments {
         if !self.line.is_set(FLAG) {
             return Ok(None);
         }
+
         let mut content = Vec::new();
         File::open(self.line.text(FLAG))
             .and_then(|file| file.take(KEY_FILE_BYTES_MAX).read_to_end(&mut content))
@@ -167,6 +178,7 @@ impl Arguments {
             config.receive_bytes_max = RESPONSE_BYTES_MAX;
         }
         let client = config.options().client().map_err(failed)?;
+
         // Wrong credentials are fatal. Later requests report, or outlast, an unreachable cluster.
         match client.authenticate().await {
             Err(error @ norn_client::Error::Refused(_)) => Err(failed(error)),

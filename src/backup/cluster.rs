@@ -117,6 +117,7 @@ impl Cluster for RealCluster {
         // timeout would become the deadline of the whole stream.
         let call = RelayedCall { path, headers, repeat: Idempotency::Read };
         let stream = self.client.without_response_timeout().relay_stream(call);
+
         let mut watch = Watch { stream, needs_fragments: Rc::clone(&self.needs_fragments) };
         watch.send(RequestUnion::CreateRequest(pb::WatchCreateRequest {
             key: Bytes::from_static(&[0]),
@@ -162,6 +163,7 @@ impl WatchStream for Watch {
             let message = self.stream.next().await.map_err(convert).inspect_err(|error| {
                 self.needs_fragments.set(matches!(error, ClusterError::TooLarge(_)));
             })?;
+
             let ended = || ClusterError::Unavailable("the member ended the watch".to_owned());
             let response = pb::WatchResponse::decode(message.ok_or_else(ended)?)
                 .map_err(|error| ClusterError::Rejected(format!("invalid response: {error}")))?;

@@ -69,7 +69,8 @@ impl Host for RealHost {
     fn progress(&self, operation: &'static str, done: u64, total: u64) {
         let mut shown = self.progress.borrow_mut();
         shown.take_if(|(other, _)| *other != operation);
-        shown.get_or_insert_with(|| (operation, Progress::new(operation))).1.update(done, total);
+        let (_, progress) = shown.get_or_insert_with(|| (operation, Progress::new(operation)));
+        progress.update(done, total);
     }
 }
 

@@ -31,6 +31,7 @@ fn run(program: &str, args: &[String]) -> CommandResult {
         print!("{}", completion::candidates(&spec, rest));
         return Ok(());
     }
+
     let env = spec.env_vars()?;
     let line = match spec.parse_with_examples(args, &env, include_str!("examples.txt"))? {
         ParseOutcome::Run(line) => line,
@@ -39,6 +40,7 @@ fn run(program: &str, args: &[String]) -> CommandResult {
             return Ok(());
         }
     };
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| CommandError::new(exit::ERROR, error))?;
     let result = runtime.block_on(commands::run(&spec, &line));

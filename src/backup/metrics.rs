@@ -51,6 +51,7 @@ async fn respond(socket: TcpStream, follower: &Follower, interval: Duration) {
             .body(Full::new(Bytes::from(body)));
         Ok::<_, Infallible>(response.expect("the header is valid"))
     });
+
     let mut builder = http1::Builder::new();
     // A probe through `nc` closes its sending side after the request.
     builder.keep_alive(false).half_close(true);
@@ -59,7 +60,7 @@ async fn respond(socket: TcpStream, follower: &Follower, interval: Duration) {
     let _ = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await;
 }
 
-/// `now` is the Unix time.
+/// The response of `/readyz`. `now` is the Unix time.
 fn readiness(status: FollowerStatus, now: Duration, interval: Duration) -> (StatusCode, String) {
     let lag = now.abs_diff(Duration::from_millis(status.confirmed.0));
 
@@ -109,6 +110,7 @@ fn render(status: &FollowerStatus) -> String {
         ("store_failures_total", &status.store_failures, "Failed store and file operations."),
         ("retention_failures_total", &status.retention_failures, "Failed retention passes."),
     ];
+
     let lines = metrics.map(|(name, value, help)| {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
         let name = format!("norn_backup_{name}");

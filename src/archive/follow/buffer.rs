@@ -41,7 +41,8 @@ pub(super) struct Buffer {
     jumps: u64,
     /// Leases whose TTL is recorded, or is in `lookups`.
     known_leases: BTreeSet<i64>,
-    /// One key of each of those. While it has the lease, the ID cannot have been granted again.
+    /// The checksum of one key of each known lease. While that key has the lease, the lease's ID
+    /// cannot have been granted again.
     holders: BTreeMap<u32, i64>,
     /// Leases whose TTL is still needed, each after the revision of its first change.
     lookups: VecDeque<(i64, i64)>,
@@ -90,6 +91,7 @@ impl Buffer {
         if !self.marks.is_empty() || self.header.confirmed_ms > self.cut_confirmed_ms {
             self.cut();
         }
+
         let number = self.header.clock.number.saturating_add(1);
         self.header.clock = ClockPeriod { number, start_ms: now.time.0, ..ClockPeriod::default() };
         self.header.end_ms = now.time.0;
@@ -126,23 +128,30 @@ impl Buffer {
         let header = &mut self.header;
         let revision = transaction.revision;
         assert_eq!(revision, header.last_revision + 1, "revisions are consecutive");
+
         self.changes.extend_from_slice(&transaction.changes);
         header.last_revision = revision;
         header.log_bytes = header.log_bytes.saturating_add(transaction.changes.len() as u64);
         header.tail.drain(..(header.tail.len() + 1).saturating_sub(TAIL_REVISIONS));
         header.tail.push(transaction.checksum);
         header.end_ms = header.end_ms.max(now.rounded_up().0);
+
+        // Consecutive revisions with the same times share one mark.
         let mark = Mark { revision, after_ms: header.confirmed_ms, before_ms: header.end_ms };
         match self.marks.last_mut() {
             Some(last) if mark == (Mark { revision, ..*last }) => *last = mark,
             _ => self.marks.push(mark),
         }
+
         while let Some((_, time)) = self.confirmations.front().filter(|(at, _)| *at <= revision) {
             let time = *time;
             self.confirmations.pop_front();
             self.confirm_at(revision, time);
         }
-        transaction.attachments.iter().for_each(|attachment| self.attach(revision, *attachment));
+
+        for attachment in &transaction.attachments {
+            self.attach(revision, *attachment);
+        }
         if size(&self.changes, &self.marks) >= self.segment_bytes {
             self.cut();
         }
@@ -174,15 +183,23 @@ impl Buffer {
         if self.holders.get(&key) == Some(&lease) {
             return;
         }
+
         // Two keys with one checksum only cause a needless lookup.
         if let Some(released) = self.holders.remove(&key) {
             self.known_leases.remove(&released);
         }
-        if lease == 0 || self.known_leases.contains(&lease) || !self.look_up(revision, lease) {
+        if lease == 0 || self.known_leases.contains(&lease) {
             return;
         }
+
+        let is_queued = self.look_up(revision, lease);
+        if !is_queued {
+            return;
+        }
+
         if self.known_leases.len() >= KNOWN_LEASES_MAX {
-            (self.known_leases, self.holders) = Default::default();
+            self.known_leases.clear();
+            self.holders.clear();
         }
         self.known_leases.insert(lease);
         self.holders.insert(key, lease);
@@ -190,9 +207,12 @@ impl Buffer {
 
     /// Queues the lookup of a lease that `revision` uses. Returns `false` if the queue is full.
     pub fn look_up(&mut self, revision: i64, lease: i64) -> bool {
-        let has_room = self.lookups.len() < LOOKUPS_MAX;
-        self.lookups.extend(has_room.then_some((revision, lease)));
-        has_room
+        if self.lookups.len() >= LOOKUPS_MAX {
+            return false;
+        }
+
+        self.lookups.push_back((revision, lease));
+        true
     }
 
     /// The leases that wait for a lookup, oldest first.
@@ -202,7 +222,8 @@ impl Buffer {
 
     /// Records the result of the oldest lookup. `None`: the lease has expired.
     pub fn finish_lookup(&mut self, ttl: Option<i64>) {
-        if let Some(((revision, id), ttl)) = self.lookups.pop_front().zip(ttl) {
+        let Some((revision, id)) = self.lookups.pop_front() else { return };
+        if let Some(ttl) = ttl {
             self.leases.push(Lease { id, ttl, revision });
             self.is_header_new = true;
         }
@@ -214,7 +235,10 @@ impl Buffer {
     }
 
     pub fn set_hash(&mut self, hash: RecordedHash) {
-        self.is_header_new |= self.header.hash.replace(hash) != Some(hash);
+        if self.header.hash != Some(hash) {
+            self.header.hash = Some(hash);
+            self.is_header_new = true;
+        }
     }
 
     /// Prepares the last segment of a session. Without it, an idle period before a disaster would
@@ -247,6 +271,7 @@ impl Buffer {
             marks: std::mem::take(&mut self.marks),
             leases: std::mem::take(&mut self.leases),
         });
+
         self.first_revision = self.header.last_revision + 1;
         self.cut_confirmed_ms = self.header.confirmed_ms;
         self.is_header_new = false;

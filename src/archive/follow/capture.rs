@@ -48,6 +48,7 @@ pub(super) async fn watch(
                 Err(error) => return Interruption::Failed(error),
             };
         }
+
         let expected = session.read().buffer.expected_revision();
         let item = match reader.next(cx.host(), expected).await {
             Ok(item) => item,
@@ -55,6 +56,7 @@ pub(super) async fn watch(
         };
         session.update(|session| session.deliveries += 1);
         let Item::Transaction(transaction) = item else { continue };
+
         let revision = transaction.revision;
         let next = session.read().buffer.header().last_revision + 1;
         if revision < next {
@@ -68,6 +70,7 @@ pub(super) async fn watch(
                 "revision {next} exceeds {REVISION_BYTES_MAX} bytes"
             ));
         }
+
         let now = cx.observe_clock(session);
         session.update(|session| session.buffer.push(&transaction, now.time));
     }
@@ -78,6 +81,7 @@ pub(super) async fn watch(
 async fn reopen(cx: &Context, session: &Shared<Session>) -> Result<RevisionReader, ClusterError> {
     cx.host().log(Level::Warning, "the buffer is full: the watch is closed until it drains", &[]);
     session.wait(|session| session.buffer.bytes() <= cx.options.buffer_bytes / 2).await;
+
     let log = session.read().buffer.header().clone();
     // The buffer has the lookups of its leases. Without a steady time, the header would pass for
     // one of release 0.1.0.
@@ -92,7 +96,7 @@ async fn reopen(cx: &Context, session: &Shared<Session>) -> Result<RevisionReade
 /// Reads the cluster's revision periodically. A member that is cut off looks like an idle cluster
 /// to a watch, but fails these reads.
 pub(super) async fn confirm(cx: &Context, session: &Shared<Session>) -> Interruption {
-    let mut previous = None;
+    let mut previous: Option<i64> = None;
     loop {
         let log = session.read().buffer.header().clone();
         let step = async {
@@ -101,20 +105,25 @@ pub(super) async fn confirm(cx: &Context, session: &Shared<Session>) -> Interrup
             if position.cluster_id != log.cluster_id || position.revision < known {
                 return Ok(false);
             }
+
             cx.observe_clock(session);
             session.update(|session| session.buffer.confirm(position.revision, position.now));
             let is_requested = std::mem::take(&mut cx.schedule.borrow_mut().is_segment_due);
             if is_requested || is_heartbeat_due(cx, &session.read()) {
                 session.update(|session| session.buffer.force_segment());
             }
+
             // The watch has delivered all that the cluster had at the previous read.
-            if previous.replace(position.revision).is_some_and(|at| at <= log.last_revision) {
+            if previous.is_some_and(|revision| revision <= log.last_revision) {
                 cx.stall_timeout.reset();
             }
+            previous = Some(position.revision);
+
             let compacted = cx.source().compacted(log.compacted, position.revision).await?;
             session.update(|session| session.buffer.set_compacted(compacted));
             Ok::<_, ClusterError>(true)
         };
+
         match step.await {
             Ok(true) => {}
             Ok(false) => {
@@ -123,6 +132,7 @@ pub(super) async fn confirm(cx: &Context, session: &Shared<Session>) -> Interrup
             }
             Err(error) => cx.report("cannot read the cluster's revision", &error.into()),
         }
+
         cx.publish(&session.read());
         cx.host().sleep(CONFIRM_INTERVAL).await;
     }

@@ -41,6 +41,7 @@ impl Clock {
         let time = host.now();
         let after = host.monotonic();
         let mut reading = Reading { time, jumps: 0, before, after };
+
         if let Some(last) = self.last.get() {
             let step = Duration::from_millis(STEP_MS_MAX);
             let has_jumped = last.time.since(time) > step
@@ -48,6 +49,7 @@ impl Clock {
                 || time.since(last.time) > after.saturating_sub(last.before) + step;
             reading.jumps = last.jumps + u64::from(has_jumped);
         }
+
         self.last.set(Some(reading));
         reading
     }

@@ -144,7 +144,8 @@ impl Context {
     pub fn status(&self) -> FollowerStatus {
         let mut status = self.status.borrow().clone();
         let schedule = self.schedule.borrow();
-        status.snapshot = schedule.snapshot.as_ref().map(|s| self.time_of(&s.manifest));
+        status.snapshot =
+            schedule.snapshot.as_ref().map(|snapshot| self.time_of(&snapshot.manifest));
         status.is_restorable &= schedule.followed.is_none() || schedule.snapshot.is_some();
         if let Some(mixed) = &*self.mixed_endpoints.borrow() {
             status.is_restorable = false;
@@ -159,8 +160,9 @@ impl Context {
         let followed = &self.schedule.borrow().followed;
         let age = self.clock.steady_ms(self.host()).saturating_sub(manifest.steady_time());
         let at_most = now.saturating_sub(age);
+
         let is_comparable =
-            followed.as_ref().is_none_or(|f| f.clock_period == manifest.clock_period);
+            followed.as_ref().is_none_or(|followed| followed.clock_period == manifest.clock_period);
         let is_plausible = manifest.time_ms <= at_most.saturating_add(STEP_MS_MAX);
         Timestamp(if is_comparable && is_plausible { manifest.time_ms } else { at_most })
     }
@@ -175,6 +177,7 @@ impl Context {
             run_start: header.run_start,
             clock_period: header.clock.number,
         };
+
         let mut schedule = self.schedule.borrow_mut();
         schedule.snapshot.take_if(|snapshot| !followed.continues(snapshot));
         let run = |followed: &Followed| (followed.timeline_id, followed.run_start);
@@ -221,6 +224,7 @@ impl Context {
     pub fn publish(&self, session: &Session) {
         let mut status = self.status.borrow_mut();
         status.buffered_bytes = session.buffer.bytes() as u64;
+
         let Some(Head { timeline, header: saved, .. }) = &session.durable else { return };
         let buffered = session.buffer.header();
         let header = if buffered.last_revision == saved.last_revision { buffered } else { saved };
@@ -255,6 +259,7 @@ impl Context {
             self.report("an upload failed, and is retried", &error);
             None
         });
+
         self.has_upload_failed.set(outcome.is_none());
         if outcome == Some(true) {
             self.status.borrow_mut().uploaded_bytes += object.len() as u64;

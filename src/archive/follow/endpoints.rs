@@ -34,11 +34,13 @@ pub(super) async fn compare(cx: &Context) -> Option<MixedEndpoints> {
     };
     let earlier = read_all().await;
     let later = read_all().await;
+
     let pairs = || earlier.iter().flat_map(|first| later.iter().map(move |second| (first, second)));
     // Two clusters may have one ID. But in one cluster, a linearizable read never goes back.
     let found = pairs().find(|((a, first), (b, second))| {
         a != b && (first.cluster_id != second.cluster_id || first.revision > second.revision)
     });
+
     let has_responded = |name: &String| {
         [&earlier, &later].iter().all(|reads| reads.iter().any(|(other, _)| *other == name))
     };
@@ -50,7 +52,11 @@ pub(super) async fn compare(cx: &Context) -> Option<MixedEndpoints> {
             cx.host().log(Level::Warning, message, &[("error", &error)]);
         }
         Some(_) => {}
-        None => drop(mixed.take_if(|mixed| mixed.0.iter().all(has_responded))),
+        None => {
+            if mixed.as_ref().is_some_and(|mixed| mixed.0.iter().all(has_responded)) {
+                *mixed = None;
+            }
+        }
     }
     mixed.clone()
 }

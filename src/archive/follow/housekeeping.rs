@@ -37,6 +37,7 @@ pub(super) async fn run(cx: &Context) -> Infallible {
         (now + interval.min(FIRST_DELAY_MAX), now + cx.options.check_interval)
     };
     let (mut retention_due, mut merge_due) = first_passes();
+
     loop {
         let due = retention_due.min(merge_due);
         host.sleep(due.saturating_sub(host.monotonic()).max(INTERVAL_MIN)).await;
@@ -50,6 +51,7 @@ pub(super) async fn run(cx: &Context) -> Infallible {
         if housekeeper.timeline_id != followed.timeline_id {
             housekeeper = Housekeeper { timeline_id: followed.timeline_id, ..Default::default() };
         }
+
         if host.monotonic() >= retention_due {
             retention_due = host.monotonic() + interval;
             if let Err(error) = housekeeper.prune(cx, &followed).await {
@@ -57,6 +59,7 @@ pub(super) async fn run(cx: &Context) -> Infallible {
                 housekeeper.fail(cx, "cannot delete expired objects", error);
             }
         }
+
         if host.monotonic() >= merge_due {
             if housekeeper.merger.has_work(followed.last_segment)
                 && let Err(error) = housekeeper.merge(cx, &followed).await
@@ -73,7 +76,8 @@ impl Housekeeper {
         if cx.mixed_endpoints.borrow().is_some() {
             return Ok(());
         }
-        // These belong to `followed`, whereas the follower may move on during the listing.
+
+        // Read these two values before the listing, during which the follower may leave `followed`.
         let steady_ms = cx.clock.steady_ms(cx.host());
         let id = cx.schedule.borrow().own_timeline_id;
         let archive = &cx.archive;
@@ -81,12 +85,15 @@ impl Housekeeper {
         let catalog = Catalog::load_without(archive, &self.unusable).await?;
         let own = catalog.timelines.get(&followed.timeline).filter(|found| Some(found.id) == id);
         let Some(timeline) = own else { return Ok(()) };
-        // Another instance may have a longer retention. But a full store admits no new writer.
+
+        // Only the writer deletes, because instances may differ in their retention. A full store is
+        // the exception: no instance can become the writer until there is space.
         let is_writer = cx.schedule.borrow().has_saved_data
             && timeline.head.as_ref().is_some_and(|head| head.header.writer_id == cx.writer_id);
         if !is_writer && !cx.has_upload_failed.get() {
             return Ok(());
         }
+
         let mut retention = Retention { archive, timeline, period, steady_ms, deleted: 0 };
         let result = retention.run().await;
         if retention.deleted > 0 {
@@ -101,7 +108,9 @@ impl Housekeeper {
     async fn merge(&mut self, cx: &Context, followed: &Followed) -> Result<(), Error> {
         let catalog = Catalog::load_without(&cx.archive, &self.unusable).await?;
         let Some(timeline) = catalog.timelines.get(&followed.timeline) else { return Ok(()) };
-        // Each of the two goes on if the other fails: a disk may be full, or a bucket locked.
+
+        // Deleting and packing each run even if the other fails: a disk may be full, or a bucket
+        // locked.
         let deleted =
             self.merger.delete_parts(&cx.archive, timeline, cx.options.check_interval).await;
         let packs = self.merger.pack(&cx.archive, timeline).await?;

@@ -63,6 +63,7 @@ pub(super) async fn is_contradicted(cx: &Context, timeline: &Timeline) -> Result
     if !is_small(newest, head) {
         return Ok(false);
     }
+
     let log = &timeline.log;
     let revision = chain.range.last.revision;
     let plan = Plan { log, chain, snapshot: newest, revision, timing: None };
@@ -74,9 +75,12 @@ pub(super) async fn is_contradicted(cx: &Context, timeline: &Timeline) -> Result
 /// taken the address. The store is listed only if the backup is small.
 pub(super) async fn is_own_log_contradicted(cx: &Context, head: &Head) -> Result<bool, Error> {
     let snapshot = cx.schedule.borrow().snapshot.clone();
-    if head.header.writer_id != cx.writer_id || !snapshot.is_some_and(|s| is_small(&s, head)) {
+    if head.header.writer_id != cx.writer_id
+        || !snapshot.is_some_and(|snapshot| is_small(&snapshot, head))
+    {
         return Ok(false);
     }
+
     match Catalog::load(&cx.archive).await?.timelines.get(&head.timeline) {
         Some(timeline) => is_contradicted(cx, timeline).await,
         None => Ok(false),
@@ -98,6 +102,7 @@ pub(super) async fn find_origin(
     if offset <= NEW_CLUSTER_OFFSET {
         return Ok(None);
     }
+
     let usable = catalog.timelines.iter().rev().filter(|(_, timeline)| !timeline.chains.is_empty());
     for (number, timeline) in usable.take(ORIGINS_MAX) {
         let last = timeline.chains.iter().map(|chain| chain.range.last.revision).fold(0, i64::max);
@@ -119,6 +124,7 @@ async fn has_writes_of(cx: &Context, timeline: &Timeline, revision: i64) -> Resu
     let Some(revision) = restorable_from(timeline, written).filter(|_| written > 0) else {
         return Ok(false);
     };
+
     let agreement = compare(cx, load(cx, timeline.log.timeline, revision).await, 0).await?;
     Ok(agreement.is_some_and(|agreement| agreement.identical > 0 && agreement.contradicting == 0))
 }
@@ -141,13 +147,15 @@ pub(super) fn predecessors(catalog: &Catalog, relative: Option<(u32, bool)>) -> 
         {
             family.insert(*number, is_proven && link.is_proven);
         } else if timeline.chains.is_empty() && catalog.predecessors(*number).is_empty() {
-            // Nothing can be restored from it, so it is no alternative for `latest`.
+            // This timeline can restore nothing, so it must not make `latest` ambiguous.
             family.entry(*number).or_insert(false);
         }
     }
+
     for link in relative.iter().flat_map(|(relative, _)| unrecorded(catalog, *relative)) {
         family.entry(link.timeline).or_insert(false);
     }
+
     for (member, is_proven) in family.clone() {
         for link in catalog.predecessors(member) {
             family.entry(link.timeline).or_insert(is_proven && link.is_proven);
@@ -157,14 +165,18 @@ pub(super) fn predecessors(catalog: &Catalog, relative: Option<(u32, bool)>) -> 
 }
 
 /// The predecessors of a timeline of release 0.1.0, which recorded none: all its other timelines.
-/// Those that are still followed void their entries.
+/// If one of those timelines is still followed, its next segment voids its entry.
 pub(super) fn unrecorded(catalog: &Catalog, number: u32) -> Vec<Predecessor> {
     let is_old = |timeline: &Timeline| {
         timeline.newest_header.as_ref().is_some_and(Header::is_of_first_release)
     };
     let old = catalog.timelines.iter().filter(|(_, timeline)| is_old(timeline));
     let mut others: BTreeMap<u32, bool> = old.map(|(number, _)| (*number, false)).collect();
-    others.remove(&number).map_or_else(Vec::new, |_| entries(catalog, others))
+    if others.remove(&number).is_none() {
+        return Vec::new();
+    }
+
+    entries(catalog, others)
 }
 
 fn entries(catalog: &Catalog, timelines: BTreeMap<u32, bool>) -> Vec<Predecessor> {

@@ -61,18 +61,17 @@ impl Follower {
     pub fn new(mut archive: Archive, cluster: Rc<dyn Cluster>, options: FollowOptions) -> Follower {
         let writer_id = random_id(&*archive.host);
         archive.retry_time = STORE_RETRY_TIME;
-        let (status, schedule, clock, conditions, stall_timeout, is_check_due) = Default::default();
         let cx = Context {
             archive,
             cluster,
             options,
             writer_id,
-            status,
-            schedule,
-            clock,
-            conditions,
-            stall_timeout,
-            is_check_due,
+            status: Default::default(),
+            schedule: Default::default(),
+            clock: Default::default(),
+            conditions: Default::default(),
+            stall_timeout: Default::default(),
+            is_check_due: Shared::new(false),
             has_upload_failed: false.into(),
             space_refusals: Shared::new(0),
             mixed_endpoints: None.into(),
@@ -121,6 +120,7 @@ impl Follower {
                     cx.is_log_replaced.update(|is_replaced| *is_replaced = false);
                     let replaced = cx.is_log_replaced.wait(|is_replaced| *is_replaced);
                     known = unless(replaced, self.follow(start).boxed_local()).await.flatten();
+
                     cx.status.borrow_mut().is_standby = false;
                     if host.monotonic() - began >= STABLE_SESSION {
                         backoff.reset();
@@ -149,6 +149,7 @@ impl Follower {
         let number = timeline.to_string();
         let revision = start.header.last_revision.to_string();
         host.log(Level::Info, "following", &[("timeline", &number), ("revision", &revision)]);
+
         match self.session(start).await {
             Ok(end) => Some(end),
             Err(Displaced::HeadDeleted) => {
@@ -175,19 +176,24 @@ impl Follower {
         cx.follow(&end.head, &header);
         cx.schedule.borrow_mut().own_timeline_id = Some(header.timeline_id);
         cx.schedule.borrow_mut().is_segment_due = false;
+
         let first_without_ttls = header.looked_up_revision() + 1;
         let is_header_new = is_new_run || header.predecessors != end.head.header.predecessors;
         let mut buffer = Buffer::new(header, is_header_new, cx.options.segment_bytes, end.jumps);
         for lease in std::mem::take(&mut reader.leases) {
             buffer.look_up(first_without_ttls, lease);
         }
+
         let now = cx.now();
         if buffer.resume(now) {
             cx.report_jump(now);
         }
         buffer.confirm(position.revision, position.now);
+
         let durable = (!is_new_run).then(|| end.head.clone());
         let session = &Shared::new(Session { buffer, durable, deliveries: 0, is_closed: false });
+
+        // Run until a task ends the session, or until the writer is displaced.
         let tasks = select_all([
             self.stopped().map(|()| None).boxed_local(),
             capture::watch(cx, session, reader).map(Some).boxed_local(),
@@ -210,6 +216,8 @@ impl Follower {
             }
             None => {}
         }
+
+        // Let the writer drain the buffer.
         session.update(|session| {
             session.buffer.close();
             session.is_closed = true;

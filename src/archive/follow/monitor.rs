@@ -43,6 +43,7 @@ pub(super) async fn run(cx: &Context) -> Infallible {
     let requested = || cx.is_check_due.wait(|is_due| *is_due);
     // The first session asks for a check. Without a cluster, there may be none.
     unless(host.sleep(interval / 10), requested()).await;
+
     loop {
         cx.is_check_due.update(|is_due| *is_due = false);
         checks += 1;
@@ -53,12 +54,14 @@ pub(super) async fn run(cx: &Context) -> Infallible {
         if checks % period == 0 {
             checker.forget();
         }
+
         let result = unless(probe(cx), check(cx, &mut checker, &mut repairs)).await;
         let result = result.expect("probing does not end");
         publish(cx, result.as_ref().err().map(Error::to_string));
         if matches!(result, Err(Error::Store { .. })) {
             cx.status.borrow_mut().store_failures += 1;
         }
+
         if result.is_ok() {
             backoff.reset();
             unless(host.sleep(interval), requested()).await;
@@ -75,6 +78,7 @@ fn publish(cx: &Context, problem: Option<String>) {
         let message = "the latest revision cannot be restored";
         cx.host().log(Level::Warning, message, &[("error", problem)]);
     }
+
     let mut status = cx.status.borrow_mut();
     status.is_restorable = problem.is_none();
     status.problem = problem;
@@ -87,6 +91,7 @@ async fn probe(cx: &Context) {
         // The object must exist: a cache may know that a name does not.
         let manifest = cx.schedule.borrow().snapshot.as_ref().map(Snapshot::name);
         let Some(manifest) = manifest else { continue };
+
         let mut read = pin!(cx.archive.read_sealed(manifest));
         if unless(cx.host().sleep(PROBE_TIMEOUT), &mut read).await.is_none() {
             publish(cx, Some(format!("the target has not responded for {PROBE_TIMEOUT:?}")));
@@ -102,6 +107,7 @@ async fn check(cx: &Context, checker: &mut Checker, repairs: &mut Repairs) -> Re
     let followed = cx.schedule.borrow().followed.clone();
     let result =
         checker.run(&cx.archive, followed.as_ref().map(|followed| followed.timeline)).await;
+
     if let Some(followed) = &followed {
         let is_replaced = match &result {
             Ok(checked) => is_replaced(cx, &checked.catalog, followed).await?,
@@ -110,11 +116,12 @@ async fn check(cx: &Context, checker: &mut Checker, repairs: &mut Repairs) -> Re
             Err(_) => is_replaced(cx, &Catalog::load(&cx.archive).await?, followed).await?,
         };
         if is_replaced {
-            // What it knows about names applies to other objects.
+            // The checker remembers objects by name, and those names now belong to other objects.
             *checker = Checker::default();
             return Err(leave(cx, followed));
         }
     }
+
     match result {
         Ok(Checked { snapshot, catalog, .. }) => {
             let timeline = snapshot.timeline;
@@ -126,9 +133,11 @@ async fn check(cx: &Context, checker: &mut Checker, repairs: &mut Repairs) -> Re
                 require_last_segment(cx, &catalog, &followed)?;
                 contradict_successors(cx, &catalog, &followed);
             }
-            match catalog.current_timelines() == [timeline] {
-                true => Ok(()),
-                false => Err(Error::AmbiguousTimeline(catalog.ranges())),
+
+            if catalog.current_timelines() == [timeline] {
+                Ok(())
+            } else {
+                Err(Error::AmbiguousTimeline(catalog.ranges()))
             }
         }
         Err(error @ Error::Store { .. }) => Err(error),
@@ -198,6 +207,7 @@ fn require_last_segment(cx: &Context, catalog: &Catalog, followed: &Followed) ->
     if stored.unwrap_or(0) >= followed.last_segment {
         return Ok(());
     }
+
     cx.schedule.borrow_mut().is_segment_due = true;
     let name = Name::Segment(followed.timeline, followed.last_segment);
     Err(ObjectError::new(name, Defect::Missing).into())
@@ -207,5 +217,6 @@ fn require_last_segment(cx: &Context, catalog: &Catalog, followed: &Followed) ->
 /// the cluster of that one still runs.
 fn contradict_successors(cx: &Context, catalog: &Catalog, followed: &Followed) {
     let mut entries = catalog.timelines.keys().flat_map(|number| catalog.predecessors(*number));
-    cx.schedule.borrow_mut().is_segment_due = entries.any(|e| e.timeline == followed.timeline);
+    cx.schedule.borrow_mut().is_segment_due =
+        entries.any(|entry| entry.timeline == followed.timeline);
 }

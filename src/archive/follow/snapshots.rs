@@ -54,6 +54,7 @@ pub(super) async fn run(cx: &Context, session: &Shared<Session>) -> Infallible {
                 }
             }
         }
+
         let log = durable(session).header;
         let hashed = session.read().buffer.header().hash.map(|hash| hash.revision);
         let is_due = host.monotonic() >= cx.schedule.borrow().hash_due;
@@ -65,6 +66,7 @@ pub(super) async fn run(cx: &Context, session: &Shared<Session>) -> Infallible {
             wait_for_log(session, deliveries, hash.revision).await;
             record_hash(cx, session, hash);
         }
+
         host.sleep(CHECK_INTERVAL).await;
     }
 }
@@ -98,6 +100,7 @@ async fn reason_for_snapshot(cx: &Context, head: &Head) -> Option<&'static str> 
     if replayed >= last.bytes.max(options.replay_bytes_min) {
         return Some("the changes outweigh the last snapshot");
     }
+
     if host.monotonic() < cx.schedule.borrow().auth_due {
         return None;
     }
@@ -125,6 +128,7 @@ async fn replace_unfinished(
 ) -> Result<(), Error> {
     let unfinished = unfinished_snapshots(cx, durable(session).timeline).await;
     let refusals = *cx.space_refusals.read();
+
     let make_room = pin!(async {
         let full = cx.space_refusals.wait(|count| *count > refusals);
         unless(full, cx.host().sleep(ABANDONED_AFTER)).await;
@@ -134,6 +138,7 @@ async fn replace_unfinished(
         Either::Left((result, _)) => result?,
         Either::Right(((), snapshot)) => snapshot.await?,
     }
+
     delete_abandoned(cx, &unfinished).await;
     Ok(())
 }
@@ -141,6 +146,7 @@ async fn replace_unfinished(
 async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) -> Result<(), Error> {
     let host = cx.host();
     host.log(Level::Info, "taking a snapshot", &[("reason", reason)]);
+
     let anchor = durable(session);
     // No log could follow a snapshot whose anchor is lost. The next segment repairs the log.
     if !ends_an_object(&cx.archive, anchor.timeline, anchor.sequence, &anchor.digest).await? {
@@ -148,11 +154,13 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
         let name = Name::Segment(anchor.timeline, anchor.sequence);
         return Err(ObjectError::new(name, Defect::Missing).into());
     }
+
     // Snapshots with one anchor are ordered by their names, whatever the clock does.
     let previous = cx.schedule.borrow().snapshot.as_ref().map(|snapshot| snapshot.id);
     let previous = previous.filter(|id| id.anchor == anchor.sequence);
     let requested_ms = host.now().0.max(previous.map_or(0, |id| id.requested_ms.saturating_add(1)));
     let id = SnapshotId { anchor: anchor.sequence, requested_ms };
+
     // A linearizable read makes the member catch up with the anchor.
     cx.position().await?;
     let (spool, times) = download(cx, session).await?;
@@ -164,10 +172,12 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
         cx.cluster.switch_member();
         return Err(Error::Snapshot(format!("its revision {revision} is behind the log")));
     }
-    // A compaction may make this impossible after a long upload.
+
+    // Read the hash now. After a long upload, its revision may be compacted.
     let hash = read_hash(cx, revision).await;
     let deliveries = session.read().deliveries;
     let chunk_digests = upload(cx, anchor.timeline, id, &spool).await?;
+
     let manifest = Manifest {
         timeline_id: anchor.header.timeline_id,
         cluster_id: anchor.header.cluster_id,
@@ -183,20 +193,24 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
         auth_enabled,
         auth_revision,
     };
+
     wait_for_log(session, deliveries, revision).await;
     wait_for_period(session, times.period).await;
     if let Some(hash) = hash {
         record_hash(cx, session, hash);
     }
+
     let snapshot = Snapshot { timeline: anchor.timeline, id, manifest };
     create_manifest(cx, &snapshot).await?;
     cx.set_snapshot(Some(snapshot));
+
     // Only the writer of the log deletes older snapshots, and an idle cluster causes no segment.
     cx.schedule.borrow_mut().has_saved_data = true;
     if durable(session).header.writer_id != cx.writer_id {
         session.update(|session| session.buffer.force_segment());
     }
     cx.request_check();
+
     cx.status.borrow_mut().snapshots += 1;
     cx.schedule.borrow_mut().auth_due = host.monotonic().saturating_add(cx.options.auth_interval);
     let revision_text = revision.to_string();
@@ -211,7 +225,9 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
 async fn wait_for_log(session: &Shared<Session>, deliveries: u64, revision: i64) {
     let has_revision = |head: &Head| head.header.last_revision >= revision;
     session
-        .wait(|s| s.deliveries > deliveries && s.durable.as_ref().is_some_and(has_revision))
+        .wait(|session| {
+            session.deliveries > deliveries && session.durable.as_ref().is_some_and(has_revision)
+        })
         .await;
 }
 
@@ -238,6 +254,7 @@ async fn download(cx: &Context, session: &Shared<Session>) -> Result<(Spool, Tim
         checksum.update(&bytes);
         spool.append(&bytes)?;
     }
+
     checksum.finish()?;
     Ok((spool, time.unwrap_or_default()))
 }
@@ -256,6 +273,7 @@ async fn unfinished_snapshots(cx: &Context, number: u32) -> Unfinished {
 async fn delete_abandoned(cx: &Context, before: &Unfinished) {
     let Some(&(number, _)) = before.keys().next() else { return };
     cx.host().sleep(FINISH_TIME).await;
+
     let mut abandoned = unfinished_snapshots(cx, number).await;
     abandoned.retain(|snapshot, indexes| before.get(snapshot) == Some(indexes));
     for ((_, id), indexes) in abandoned {
@@ -296,6 +314,7 @@ async fn require_chunks(cx: &Context, snapshot: &Snapshot) -> Result<(), Error> 
         }
     };
     cx.archive.list(&mut visit).await?;
+
     // A listing may miss a new object.
     for name in unlisted {
         cx.archive.read_existing(name).await?;
@@ -314,6 +333,7 @@ async fn upload(
     let uploads = stream::iter(offsets).map(|(offset, index)| async move {
         create(cx, Name::Chunk(timeline, id, index), &spool.read(offset, chunk_bytes)?).await
     });
+
     let mut uploads = pin!(uploads.buffered(UPLOADS_MAX));
     let mut digests = Vec::new();
     while let Some(digest) = uploads.next().await {
@@ -324,10 +344,7 @@ async fn upload(
 
 async fn create(cx: &Context, name: Name, payload: &[u8]) -> Result<Digest, Error> {
     let object = cx.archive.seal(name, payload);
-    match cx.create(name, &object).await {
-        true => Ok(digest_of(&object)),
-        false => Err(name_is_taken(name)),
-    }
+    if cx.create(name, &object).await { Ok(digest_of(&object)) } else { Err(name_is_taken(name)) }
 }
 
 fn name_is_taken(name: Name) -> Error {

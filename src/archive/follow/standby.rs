@@ -1,5 +1,5 @@
-//! Waits while another instance writes the log. It needs no lock: whoever creates the next segment
-//! is the writer.
+//! Waits while another instance writes the log. No lock is needed: the instance that creates the
+//! next segment is the writer.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const LAG_MAX: Duration = Duration::from_secs(60);
 /// Heartbeat intervals without a segment after which the standby takes over from the writer of an
 /// idle cluster. Snapshots and retention must go on.
 const MISSED_HEARTBEATS_MAX: u32 = 2;
-/// The same limit, whatever that interval.
+/// The longest time without a segment before a takeover, whatever the heartbeat interval.
 const IDLE_MAX: Duration = Duration::from_secs(600);
 
 /// Reads the log from the segment `next` on. Returns when this instance should try to write:
@@ -33,6 +33,7 @@ pub(super) async fn stand_by(cx: &Context, timeline: u32, mut next: u64) -> Opti
     let mut awaited: Option<(Position, Duration)> = None;
     let idle_max =
         cx.options.heartbeat_interval.saturating_mul(MISSED_HEARTBEATS_MAX).min(IDLE_MAX);
+
     while host.monotonic() - grown < idle_max.max(stall_max) {
         match cx.archive.read_segment(timeline, next).await {
             Ok((segment, digest)) => {
@@ -52,26 +53,33 @@ pub(super) async fn stand_by(cx: &Context, timeline: u32, mut next: u64) -> Opti
                 continue;
             }
         }
+
+        // The log has no further segment. Compare its end with the cluster.
         let log = &end.as_ref()?.head.header;
         match cx.position().await {
             Ok(position) => {
                 if position.cluster_id != log.cluster_id || position.revision < log.last_revision {
                     return None;
                 }
+
                 let is_saved = |position: &Position| position.revision <= log.last_revision;
                 let reached = awaited.take_if(|(position, _)| is_saved(position));
                 if !is_saved(&position) {
                     awaited.get_or_insert((position, host.monotonic()));
                 }
+
                 let mut status = cx.status.borrow_mut();
                 status.timeline = timeline;
                 status.revision = log.last_revision;
-                let saved =
-                    Some(position).filter(is_saved).or(reached.map(|(position, _)| position));
-                status.confirmed = saved.map_or(status.confirmed, |position| position.now.time);
+                if is_saved(&position) {
+                    status.confirmed = position.now.time;
+                } else if let Some((earlier, _)) = reached {
+                    status.confirmed = earlier.now.time;
+                }
             }
             Err(error) => cx.report("cannot read the cluster's revision", &error.into()),
         }
+
         if let Some((_, since)) = awaited {
             let now = host.monotonic();
             if now - since.max(grown) > stall_max {

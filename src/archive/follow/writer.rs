@@ -39,6 +39,7 @@ pub(super) async fn write(
             return Ok(LogEnd { jumps: session.read().buffer.jumps(), ..end });
         };
         due = host.monotonic().saturating_add(cx.options.interval);
+
         let header = &mut segment.header;
         let head = &end.head;
         let sequence = end.head.sequence + 1;
@@ -48,9 +49,12 @@ pub(super) async fn write(
         let is_same_period = header.clock.number == head.header.clock.number;
         header.clock.first_segment =
             if is_same_period { head.header.clock.first_segment } else { sequence };
+
         let name = Name::Segment(head.timeline, sequence);
         let object = cx.archive.seal(name, &segment.encode_to_vec());
-        append(cx, &mut end, &object, std::mem::take(&mut is_first)).await?;
+        append(cx, &mut end, &object, is_first).await?;
+        is_first = false;
+
         let digest = digest_of(&object);
         let header = segment.header.clone();
         end.head = Head { sequence, digest, header, ..end.head };
@@ -62,6 +66,7 @@ pub(super) async fn write(
             session.durable = Some(end.head.clone());
         });
         cx.publish(&session.read());
+
         probe_store(cx, name, object).await;
     }
 }
@@ -81,12 +86,14 @@ async fn append(
     let name = Name::Segment(head.timeline, next);
     let pause_max = cx.options.check_interval.min(cx.options.retention) / 2;
     let was_paused = || cx.now().at_most_since(end.seen) > pause_max;
+
     let attempt = async || {
         let began = cx.now();
         let conditions = cx.conditions.get();
         if (was_paused() || conditions == Conditions::Ignored) && !is_stored(cx, head).await? {
             return Ok(Some(Err(Displaced::HeadDeleted)));
         }
+
         // Without conditions, a read narrows the race between two writers to one request.
         let is_ours = match conditions {
             Conditions::Honoured => None,
@@ -96,16 +103,23 @@ async fn append(
             None => cx.try_create(name, object).await,
             known => known,
         };
-        Ok(is_ours.map(|is_ours| is_ours.then_some(began).ok_or(Displaced::Conflict(next))))
+        Ok(match is_ours {
+            Some(true) => Some(Ok(began)),
+            Some(false) => Some(Err(Displaced::Conflict(next))),
+            None => None,
+        })
     };
     let began = persist(cx, attempt).await?;
+
     if is_first || was_paused() {
-        // The order is the reverse of that in which merging deletes.
+        // Look for the pack and then for the head, in the reverse of the order in which merging
+        // deletes.
         let is_end = async || Ok(Some(!begins_pack(cx, name).await? && is_stored(cx, head).await?));
         if !persist(cx, is_end).await {
             return Err(Displaced::HeadDeleted);
         }
     }
+
     end.seen = began;
     Ok(())
 }
@@ -133,7 +147,9 @@ async fn is_stored(cx: &Context, head: &Head) -> Result<bool, Error> {
 /// previous segment outlive it.
 async fn begins_pack(cx: &Context, segment: Name) -> Result<bool, Error> {
     let first = Extent::of(segment).expect("a segment has an extent").first;
-    for pack in Extent::all_around(first).rev().filter(|e| e.first == first && e.len() > 1) {
+    for pack in
+        Extent::all_around(first).rev().filter(|extent| extent.first == first && extent.len() > 1)
+    {
         if cx.archive.exists(pack.name(segment.timeline())).await? {
             return Ok(true);
         }
@@ -146,6 +162,7 @@ async fn probe_store(cx: &Context, name: Name, object: Bytes) {
     if cx.conditions.get() != Conditions::Unknown {
         return;
     }
+
     match cx.archive.create(name, object).await {
         Ok(false) => cx.conditions.set(Conditions::Honoured),
         Ok(true) => {

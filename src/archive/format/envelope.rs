@@ -44,12 +44,14 @@ pub fn seal(name: Name, payload: &[u8], key: Option<&Key>, nonce: [u8; NONCE_BYT
     assert!(payload.len() <= PAYLOAD_BYTES_MAX, "{name} has {} bytes", payload.len());
     let name = name.to_string();
     let mut body = lz4_flex::block::compress(payload);
+
     let mut object = MAGIC.to_vec();
     object.put_u8(VERSION);
     object.put_u8(if key.is_some() { CIPHER_AES_GCM_SIV } else { CIPHER_NONE });
     object.put_u16_le(name.len() as u16);
     object.put_u32_le(payload.len() as u32);
     object.put_slice(name.as_bytes());
+
     if let Some(key) = key {
         object.put_slice(&key.id);
         object.put_slice(&nonce);
@@ -57,6 +59,7 @@ pub fn seal(name: Name, payload: &[u8], key: Option<&Key>, nonce: [u8; NONCE_BYT
         let sealed = key.cipher.seal_in_place_append_tag(nonce, Aad::from(&object), &mut body);
         sealed.expect("the payload is within the cipher's limit");
     }
+
     object.reserve_exact(body.len() + size_of::<Digest>());
     object.put_slice(&body);
     object.put_slice(digest(&SHA256, &object).as_ref());
@@ -77,11 +80,13 @@ pub fn open(name: Name, object: &[u8], key: Option<&Key>) -> Result<Bytes, Defec
     if !object.starts_with(&MAGIC[..MAGIC.len().min(object.len())]) {
         return Err(Defect::Corrupt("it does not begin like an object of nornbackup"));
     }
+
     // Every version ends with this checksum, so a damaged version is not mistaken for a newer one.
     let (content, checksum): (_, &Digest) = object.split_last_chunk().ok_or(TRUNCATED)?;
     if digest(&SHA256, content).as_ref() != checksum {
         return Err(Defect::Corrupt("its checksum does not match"));
     }
+
     let mut rest = content.get(MAGIC.len()..).ok_or(TRUNCATED)?;
     match rest.try_get_u8().map_err(|_| TRUNCATED)? {
         VERSION => {}
@@ -94,6 +99,7 @@ pub fn open(name: Name, object: &[u8], key: Option<&Key>) -> Result<Bytes, Defec
     if own_name != name.to_string().as_bytes() {
         return Err(Defect::Renamed(own_name.to_vec()));
     }
+
     match (cipher, key) {
         (CIPHER_NONE, None) => decompress(rest, payload_bytes),
         (CIPHER_NONE, Some(_)) => Err(Defect::NotEncrypted),
@@ -104,6 +110,7 @@ pub fn open(name: Name, object: &[u8], key: Option<&Key>) -> Result<Bytes, Defec
             if *id != key.id {
                 return Err(Defect::WrongKey);
             }
+
             let header = Aad::from(&content[..content.len() - body.len()]);
             let mut body = body.to_vec();
             let block =
@@ -122,6 +129,7 @@ fn decompress(block: &[u8], payload_bytes: usize) -> Result<Bytes, Defect> {
     if payload_bytes > PAYLOAD_BYTES_MAX.min(block.len().saturating_mul(EXPANSION_MAX)) {
         return Err(INVALID);
     }
+
     let mut payload = vec![0; payload_bytes];
     match lz4_flex::block::decompress_into(block, &mut payload) {
         Ok(len) if len == payload_bytes => Ok(payload.into()),

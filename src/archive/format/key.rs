@@ -33,6 +33,7 @@ impl Key {
         let text = decode_text(file).ok_or(InvalidKey)?;
         let text: String =
             text.chars().filter(|c| !c.is_whitespace() && *c != '\u{feff}').collect();
+
         let digits: Option<Vec<u32>> = text.chars().map(|c| c.to_digit(16)).collect();
         let secret = match digits.filter(|digits| digits.len() == 2 * SECRET_BYTES) {
             Some(digits) => digits.chunks(2).map(|pair| (pair[0] * 16 + pair[1]) as u8).collect(),
@@ -41,6 +42,7 @@ impl Key {
         if secret.len() != SECRET_BYTES {
             return Err(InvalidKey);
         }
+
         let secret = hmac::Key::new(hmac::HMAC_SHA256, &secret);
         let cipher = hmac::sign(&secret, b"nornbackup 1 cipher");
         let cipher = UnboundKey::new(&AES_256_GCM_SIV, cipher.as_ref()).expect("a 256-bit key");

@@ -40,7 +40,9 @@ impl Name {
         let [timeline, kind, directory, file] = parts[..] else { return None };
         let timeline = timeline.strip_prefix("timeline-")?.parse().ok();
         let timeline = timeline.filter(|number| *number <= TIMELINE_MAX)?;
-        let sequence = |text: &str| text.parse().ok().filter(|n| (1..=SEQUENCE_MAX).contains(n));
+
+        let sequence =
+            |text: &str| text.parse().ok().filter(|number| (1..=SEQUENCE_MAX).contains(number));
         let name = if kind == "log" {
             Name::Segment(timeline, sequence(file)?)
         } else if kind == "packs" {
@@ -48,7 +50,10 @@ impl Name {
             let first: u64 = sequence(first)?;
             let last: u64 = sequence(last)?;
             let is_aligned = |len: &u64| first + len - 1 == last && last.is_multiple_of(*len);
-            PACK_LENGTHS.iter().any(is_aligned).then_some(Name::Pack(timeline, first, last))?
+            if !PACK_LENGTHS.iter().any(is_aligned) {
+                return None;
+            }
+            Name::Pack(timeline, first, last)
         } else {
             let (anchor, time) = directory.split_once('-')?;
             let id = SnapshotId { anchor: sequence(anchor)?, requested_ms: time.parse().ok()? };
@@ -57,6 +62,7 @@ impl Name {
                 index => Name::Chunk(timeline, id, index.parse().ok()?),
             }
         };
+
         // Each object has one spelling.
         (name.to_string() == text).then_some(name)
     }

@@ -34,7 +34,11 @@ impl Pack {
             }
             segments.push(payload.split_to(len));
         }
-        PACK_LENGTHS.contains(&(segments.len() as u64)).then_some(Pack { segments }).ok_or(INVALID)
+
+        if !PACK_LENGTHS.contains(&(segments.len() as u64)) {
+            return Err(INVALID);
+        }
+        Ok(Pack { segments })
     }
 
     /// The payload: each segment after its length, which has 4 bytes and is little-endian.

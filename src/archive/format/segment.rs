@@ -196,6 +196,7 @@ impl Segment {
         {
             return false;
         }
+
         let mut changes = Changes::new(*first_revision, self.changes.clone());
         let are_records_valid = changes.all(|(revision, is_tombstone, record)| {
             let expected = if is_tombstone { 0 } else { revision.main };
@@ -204,6 +205,7 @@ impl Segment {
                     kv.mod_revision == expected && (0..=Revision::MAIN_MAX).contains(&kv.version)
                 })
         });
+
         are_records_valid
             && changes.rest.is_empty()
             && changes.revision.main == last
@@ -241,6 +243,7 @@ impl Iterator for Changes {
         let len = usize::try_from(prefix >> FLAG_BITS).ok().filter(|len| *len <= unread.len())?;
         let prefix_bytes = self.rest.len() - unread.len();
         self.rest.advance(prefix_bytes);
+
         let Revision { main, sub } = self.revision;
         self.revision = match prefix & STARTS_REVISION {
             0 => Revision::new(main, sub + 1),

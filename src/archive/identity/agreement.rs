@@ -75,6 +75,7 @@ impl Batch {
         if key < &self.start[..] || self.end.as_ref().is_some_and(|end| key >= &end[..]) {
             return;
         }
+
         match version {
             // A slice would keep its whole segment in memory.
             Some(version) => self.keys.insert(Bytes::copy_from_slice(key), version),
@@ -136,12 +137,14 @@ impl History {
             let range_end = page_end.clone().or(end.clone()).unwrap_or(UNBOUNDED);
             let request = pb::RangeRequest { key, range_end, revision, ..Default::default() };
             let page = pager.read(request).await?;
+
             for kv in page.kvs.iter().filter(|kv| kv.create_revision <= last) {
                 let live = Version::new(kv.create_revision, kv.mod_revision, &kv.value);
                 agreement.count(keys.remove(&kv.key), live, last);
             }
             next = page.kvs.last().filter(|_| page.more).map(|kv| successor(&kv.key)).or(page_end);
         }
+
         agreement.changed += keys.len();
         Ok(())
     }
@@ -162,6 +165,7 @@ pub(crate) async fn last_write(cluster: &dyn Cluster, revision: i64) -> Result<i
             ..Default::default()
         };
         let page = cluster.range(request).await?;
+
         let writes = page.kvs.iter().flat_map(|kv| [kv.create_revision, kv.mod_revision]);
         last = writes.filter(|written| *written <= revision).fold(last, i64::max);
         next = page.kvs.last().filter(|_| page.more).map(|kv| successor(&kv.key));

@@ -40,11 +40,13 @@ pub(crate) async fn compare_log(
     if cluster_id != log.cluster_id || current < last {
         return Ok(Continuity::Diverged);
     }
+
     let compacted = source.compacted(0, current).await?;
     if compacted > last {
         let was_restored = was_restored_since(source, log).await?;
         return Ok(if was_restored { Continuity::Diverged } else { Continuity::Unproven });
     }
+
     // A compaction may remove changes of its own revision, so that one is only a last resort.
     let tail_start = last + 1 - log.tail.len() as i64;
     let oldest = last.min(compacted + 1);
@@ -58,13 +60,15 @@ pub(crate) async fn compare_log(
             return Ok(if is_explained { Continuity::Unproven } else { Continuity::Diverged });
         }
     }
-    // This follows the watch's first response, so it is of the cluster that the watch reads.
-    // The watch waits for it: closing the watch would cost another hash, which holds history too.
+
+    // The hash is requested after the watch's first response, so both come from the same cluster.
+    // The watch stays open meanwhile: a new one would need another hash, which pins history too.
     let hash = log.hash.filter(|hash| hash.compact_revision.max(1) == compacted.max(1));
     let has_same_hash = match hash {
         Some(hash) => has_hash(source, hash).await?,
         None => None,
     };
+
     // The revision after `--bump-revision` has no changes, and so equals that of any restore.
     let is_conclusive = tail().all(|(revision, checksum)| revision == 1 || checksum != 0);
     Ok(match has_same_hash {
@@ -127,6 +131,7 @@ impl History {
         if current.cluster_id != self.cluster_id() || current.revision < self.point().revision {
             return Ok(false);
         }
+
         let mut has_log = false;
         // Every cluster begins with an empty revision 1.
         if let Some(head) = head.filter(|head| head.header.last_revision > 1) {
@@ -143,6 +148,7 @@ impl History {
                 Continuity::Matching(_) | Continuity::Unproven => {}
             }
         }
+
         let agreement = self.compare_closest(cluster, &KeyFilter::default().prefix(b"")).await?;
         // Two clusters may end with the same writes, and differ in older ones.
         Ok(agreement.is_same_cluster() || (has_log && agreement.contradicting == 0))

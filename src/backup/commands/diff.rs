@@ -15,6 +15,7 @@ pub async fn run(args: &Arguments) -> CommandResult {
     let selected = args.selected_keys()?.map(|selected| selected.filter);
     let filter = selected.unwrap_or_else(|| KeyFilter::default().prefix(b""));
     let (archive, host) = args.archive(Access::Read)?;
+
     let mut sets = Vec::new();
     for (label, selection) in [("From", from), ("To", to)] {
         let flag = format!("point: --{}", label.to_lowercase());
@@ -25,10 +26,13 @@ pub async fn run(args: &Arguments) -> CommandResult {
         host.end_progress();
         eprintln!("{label} {}", print::chosen(&history, selection.target));
     }
+
     let differences = sets[0].differences(&sets[1]);
     let mut out = BufWriter::new(std::io::stdout().lock());
-    let written = (differences.iter())
-        .try_for_each(|d| writeln!(out, "{}", print::difference(d, args.line.bool("values"))));
+    let with_values = args.line.bool("values");
+    let written = differences
+        .iter()
+        .try_for_each(|difference| writeln!(out, "{}", print::difference(difference, with_values)));
     match written.and_then(|()| out.flush()) {
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {
             norn_go::exit_with_sigpipe_status()

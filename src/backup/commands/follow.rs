@@ -28,11 +28,13 @@ pub async fn run(args: &Arguments) -> CommandResult {
     options.heartbeat_interval = HEARTBEAT_INTERVAL;
     options.starts_with_snapshot = args.line.bool("new-snapshot");
     let interval = options.interval;
+
     let listener = listen(args).await?;
     let (archive, host) = args.archive(Access::Write)?;
-    // Every snapshot needs one, so the problem should show now.
+    // Every snapshot needs a temporary file, so report a bad directory at once.
     host.temporary_file().map_err(|error| failure(format!("{error}: set TMPDIR")))?;
     let follower = Follower::new(archive, Rc::new(args.cluster().await?), options);
+
     let mut terminate = signal(SignalKind::terminate()).map_err(failure)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failure)?;
     let stop = async {
@@ -50,6 +52,7 @@ pub async fn run(args: &Arguments) -> CommandResult {
         }
         pending().await
     };
+
     tokio::select! {
         result = follower.run() => result.map_err(failure),
         () = stop => exit::failed("the last changes could not be saved: the next start fetches them"),

@@ -15,6 +15,7 @@ pub fn chosen(history: &History, target: Target) -> String {
         }
         _ => format!("revision {revision} of timeline {timeline}, committed by {time}"),
     };
+
     if let Some(since) = history.uncertain_since() {
         text += &format!(
             "\nWarning: the backup was stopped or behind from {since} on. Later revisions are left \
@@ -56,6 +57,7 @@ pub fn ranges(catalog: &Catalog) -> String {
         row(range.first, range.last, revisions, range.snapshots.to_string());
         previous = Some(range);
     }
+
     if rows.is_empty() {
         return "Nothing is restorable: the backup has no usable snapshot.\n".to_owned();
     }
@@ -91,6 +93,7 @@ pub fn difference(difference: &Difference, with_values: bool) -> String {
             before.iter().chain(after).map(|kv| go::quote(&kv.value)).collect();
         line += &format!(": {}", values.join(" -> "));
     }
+
     let lease = |id: i64| if id == 0 { "none".to_owned() } else { format!("{id:x}") };
     match [before, after].map(|kv| kv.as_ref().map(|kv| kv.lease)) {
         [Some(old), Some(new)] if old != new => {
@@ -102,8 +105,8 @@ pub fn difference(difference: &Difference, with_values: bool) -> String {
 }
 
 pub fn counts(differences: &[Difference]) -> String {
-    let created = differences.iter().filter(|d| d.before.is_none()).count();
-    let deleted = differences.iter().filter(|d| d.after.is_none()).count();
+    let created = differences.iter().filter(|difference| difference.before.is_none()).count();
+    let deleted = differences.iter().filter(|difference| difference.after.is_none()).count();
     let changed = differences.len() - created - deleted;
     format!("{created} created, {changed} changed, {deleted} deleted")
 }

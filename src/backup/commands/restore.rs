@@ -22,6 +22,7 @@ const PARTIAL: &str = "nornbackup.part";
 pub async fn run(args: &Arguments) -> CommandResult {
     let selection = args.selection("to")?;
     let compact_revision = args.positive("compact-revision")?;
+
     let name = args.required("output")?;
     let output = Path::new(name);
     let dir = entries::parent(Path::new(name));
@@ -35,6 +36,7 @@ pub async fn run(args: &Arguments) -> CommandResult {
     if matches!(name, "" | "-") || name.ends_with('/') || !dir.is_dir() {
         return Err(args.invalid("output", "expected a new file in an existing directory"));
     }
+
     temporary::remove_on_abnormal_exit();
     temporary::remove_abandoned(&dir.join(PARTIAL));
     // The output's file system has space for a database, whereas TMPDIR may be in memory.
@@ -73,6 +75,7 @@ pub async fn run(args: &Arguments) -> CommandResult {
             summary.unknown_ttls
         );
     }
+
     println!(
         "Next, for each member, with its --name, --initial-cluster and \
          --initial-advertise-peer-urls (with the state auto or join, for one member alone):\n  \

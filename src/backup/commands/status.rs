@@ -18,6 +18,7 @@ pub async fn run(args: &Arguments) -> CommandResult {
     };
     let timeline = args.positive("timeline")?;
     let max_age = args.duration("max-age")?;
+
     let (archive, host) = match args.archive(Access::Read) {
         Err(error) if is_json => {
             println!("{}", json!({"healthy": false, "error": error.message}));
@@ -59,11 +60,13 @@ fn to_text(result: &Result<Health, Error>, is_stalled: bool) -> String {
         Ok(health) => health,
         Err(error) => return format!("Unhealthy: {error}"),
     };
+
     let Health { timeline, latest, snapshot, problems, .. } = health;
 
-    let verdict = match is_stalled {
-        true => format!("Stalled: {}.\nStill,", explain_stall(health)),
-        false => "Healthy:".to_owned(),
+    let verdict = if is_stalled {
+        format!("Stalled: {}.\nStill,", explain_stall(health))
+    } else {
+        "Healthy:".to_owned()
     };
     let mut text = format!(
         "{verdict} revision {} of timeline {timeline} can be restored. The log ends at {}.\n\

@@ -22,10 +22,12 @@ pub async fn run(args: &Arguments) -> CommandResult {
     let Some(keys) = args.selected_keys()? else {
         return exit::bad_args("--prefix is required, or else --exact-key or --namespace");
     };
-    let expired_leases = match args.line.bool("detach-expired-leases") {
-        true => ExpiredLeases::Detach,
-        false => ExpiredLeases::Skip,
+    let expired_leases = if args.line.bool("detach-expired-leases") {
+        ExpiredLeases::Detach
+    } else {
+        ExpiredLeases::Skip
     };
+
     let (archive, host) = args.archive(Access::Read)?;
     let cluster = args.cluster().await?;
     let history = History::load(&archive, selection).await.map_err(failure)?;
@@ -54,11 +56,13 @@ pub async fn run(args: &Arguments) -> CommandResult {
         }
         println!("Warning: {mismatch}.");
     }
+
     show(&plan, expired_leases, if is_dry_run { usize::MAX } else { SHOWN_MAX });
     if plan.steps.is_empty() || is_dry_run {
         println!("Nothing was changed.");
         return Ok(());
     }
+
     let resume = format!(
         "--timeline {} --to {} --resume {}",
         history.timeline(),
@@ -73,6 +77,7 @@ pub async fn run(args: &Arguments) -> CommandResult {
     let outcome = plan.apply(&cluster, &*host).await;
     let outcome = outcome.map_err(|error| failure(format!("{error}\nContinue with: {resume}")))?;
     host.end_progress();
+
     show_keys("Left alone, because they changed after the plan:", &outcome.changed, usize::MAX);
     show_keys("Left alone, because their lease expired meanwhile:", &outcome.expired, usize::MAX);
     let heading =
@@ -103,6 +108,7 @@ fn show(plan: &UndoPlan, expired_leases: ExpiredLeases, shown_max: usize) {
              check that no two share a node port or an IP."
         );
     }
+
     let heading = match expired_leases {
         ExpiredLeases::Detach => "Their lease has expired. They get none, and never expire:",
         _ => "Not put back, because their lease has expired (see --detach-expired-leases):",
@@ -119,7 +125,9 @@ fn show_keys(heading: &str, keys: &[Bytes], shown_max: usize) {
 
 fn show_lines(lines: impl ExactSizeIterator<Item = String>, shown_max: usize) {
     let hidden = lines.len().saturating_sub(shown_max);
-    lines.take(shown_max).for_each(|line| println!("  {line}"));
+    for line in lines.take(shown_max) {
+        println!("  {line}");
+    }
     if hidden > 0 {
         println!("  and {hidden} more, which --dry-run shows");
     }

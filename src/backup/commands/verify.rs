@@ -10,6 +10,7 @@ pub async fn run(args: &Arguments) -> CommandResult {
     let (archive, host) = args.archive(Access::Read)?;
     let found = archive.verify().await.map_err(failure)?;
     host.end_progress();
+
     print!("{}", print::findings(&found.catalog));
     for (timeline, revision) in &found.wrong_hashes {
         println!("Wrong: revision {revision} of timeline {timeline} lacks the cluster's HashKV");
@@ -19,6 +20,7 @@ pub async fn run(args: &Arguments) -> CommandResult {
         "Intact segments: {}. Replayed snapshots: {}. Matching hashes: {}.",
         found.segments, found.snapshots, found.matching_hashes
     );
+
     if found.is_ok() {
         Ok(())
     } else if found.matching_hashes == 0

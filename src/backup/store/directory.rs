@@ -30,6 +30,7 @@ impl Directory {
         if is_writable {
             entries::create_dir_durably(&root)?;
         }
+
         for entry in fs::read_dir(&root)?.flatten().filter(|_| is_writable) {
             let age = entry.metadata().and_then(|file| file.modified()).map(|time| time.elapsed());
             if entry.file_name().to_string_lossy().starts_with(UPLOAD_PREFIX)
@@ -91,7 +92,9 @@ impl ObjectStore for Directory {
     fn list<'a>(&'a self, visit: &'a mut dyn FnMut(&str)) -> StoreFuture<'a, ()> {
         let names = self.spawn("", |root, _| list_files(root));
         Box::pin(async move {
-            names.await?.iter().for_each(|name| visit(name));
+            for name in names.await? {
+                visit(&name);
+            }
             Ok(())
         })
     }
@@ -99,6 +102,7 @@ impl ObjectStore for Directory {
     fn delete<'a>(&'a self, name: &'a str) -> StoreFuture<'a, ()> {
         self.spawn(name, |root, path| {
             ignore_not_found(fs::remove_file(path))?;
+
             // This fails at the first directory that is not empty.
             let mut parents = path.ancestors().skip(1).take_while(|dir| *dir != root);
             let _ = parents.try_for_each(fs::remove_dir);
@@ -115,10 +119,12 @@ fn write(
     content: &[u8],
     rename: fn(&Path, &Path) -> io::Result<()>,
 ) -> io::Result<bool> {
-    // This comes first: if the root is gone, as after an unmount, it is not created again.
+    // Create the file first. If the root is gone, as after an unmount, this fails before the
+    // directories would be created again.
     let upload = Temporary::file_beside(&root.join(UPLOAD_PREFIX))?;
     upload.as_file().write_all(content)?;
     upload.as_file().sync_all()?;
+
     let dir = entries::parent(path);
     if !dir.is_dir() {
         entries::create_dir_durably(dir)?;
@@ -128,6 +134,7 @@ fn write(
         Err(error) if error.kind() == ErrorKind::AlreadyExists => false,
         Err(error) => return Err(error),
     };
+
     // An existing object may be from an attempt that failed before this sync.
     entries::sync_dir(dir)?;
     Ok(is_created)
@@ -148,14 +155,16 @@ fn list_files(root: &Path) -> io::Result<Vec<String>> {
             // Someone else's directory may be unreadable.
             Err(error) if error.path().is_some_and(|path| is_foreign(root, path)) => continue,
             Err(error) => {
-                // A snapshot's directory fails only that snapshot: a read of its manifest tells.
-                // Without a directory of the log, an older revision would pass for the latest.
+                // An unreadable snapshot directory affects only that snapshot: list its manifest,
+                // whose read then fails. Any other fails the listing, or an older revision would
+                // pass for the latest.
                 let dir = error.path().and_then(|path| path.strip_prefix(root).ok());
                 let manifest = dir.map(|dir| format!("{}/manifest", dir.display()));
                 names.push(manifest.filter(|name| Name::parse(name).is_some()).ok_or(error)?);
                 continue;
             }
         };
+
         let name = entry.path().strip_prefix(root).unwrap_or(entry.path()).to_string_lossy();
         if !entry.file_type().is_dir() && !name.starts_with(UPLOAD_PREFIX) {
             names.push(name.into_owned());

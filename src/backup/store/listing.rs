@@ -1,6 +1,6 @@
-//! Adapts S3 listings to the library. It fails a whole listing for one key that is not a clean
-//! path, such as `a//b`. And it knows only ListObjectsV2: a store with only the first version
-//! ignores the request for it, and its first page would pass for the whole listing.
+//! Adapts S3 listings to the S3 library, which has two limits. It fails a whole listing for one key
+//! that is not a clean path, such as `a//b`. It also knows only ListObjectsV2, so the first page of
+//! a store that has only version 1 would be mistaken for the whole listing.
 
 use std::sync::Arc;
 
@@ -30,6 +30,7 @@ impl Marker {
     pub fn apply(&self, request: &mut HttpRequest) -> Result<(), HttpError> {
         let uri = format!("{}&marker={}", request.uri(), self.encoded_key).parse::<http::Uri>();
         *request.uri_mut() = uri.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
+
         let Some(credential) = &self.credential else { return Ok(()) };
         let signed =
             AwsAuthorizer::new(credential, "s3", &self.region).try_authorize(request, None);
@@ -40,6 +41,7 @@ impl Marker {
 /// The page as the library needs it.
 pub fn adapt_page(page: &str) -> String {
     let mut adapted = escape_foreign_keys(page);
+
     let is_truncated = last_element(page, "IsTruncated").is_some_and(|text| text.trim() == "true");
     if is_truncated
         && last_element(page, "NextContinuationToken").is_none()
@@ -91,7 +93,7 @@ fn escape_foreign_keys(page: &str) -> String {
     escaped
 }
 
-/// `key` is text of an XML document.
+/// Escapes one key, which is given as the text of an XML element.
 fn escape(key: &str) -> String {
     let mut parts = key.split("&#");
     let mut text = parts.next().unwrap_or_default().to_owned();
@@ -104,6 +106,7 @@ fn escape(key: &str) -> String {
             None => text.extend(["&#", part]),
         }
     }
+
     let segment = |segment: &str| match segment {
         "" => "%2F".to_owned(),
         "." | ".." => segment.replace('.', "%2E"),

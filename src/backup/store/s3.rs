@@ -46,6 +46,7 @@ impl Bucket {
         if bucket.is_empty() || !bucket.chars().all(is_allowed) {
             return Err(OpenError::InvalidBucket);
         }
+
         let retry = RetryConfig {
             max_retries: RETRIES_MAX,
             retry_timeout: RETRY_TIMEOUT,
@@ -59,6 +60,7 @@ impl Bucket {
             .with_disable_bulk_delete(true);
         check_credentials(&builder)?;
         builder = builder.with_http_connector(connector()?);
+
         let endpoint = builder.get_config_value(&Key::S3Endpoint);
         if let Some(endpoint) = endpoint.or_else(|| builder.get_config_value(&Key::Endpoint)) {
             let url = endpoint.parse::<http::Uri>().ok().filter(|url| url.host().is_some());
@@ -68,6 +70,7 @@ impl Bucket {
                 _ => return Err(OpenError::InvalidEndpoint),
             }
         }
+
         let prefix = Path::parse(prefix)?;
         let is_signed = !builder.get_config_value(&Key::SkipSignature).is_some_and(|on| is_on(&on));
         let region = builder.get_config_value(&Key::Region).unwrap_or(DEFAULT_REGION.to_owned());
@@ -81,6 +84,7 @@ impl Bucket {
         let Some(key) = Marker::key_in(token) else {
             return Ok(PaginatedListOptions { page_token: Some(token.to_owned()), ..options });
         };
+
         let credential = match self.region {
             Some(_) => Some(self.client.credentials().get_credential().await?),
             None => None,
@@ -152,6 +156,7 @@ fn check_credentials(builder: &AmazonS3Builder) -> Result<(), OpenError> {
         || (has(Key::WebIdentityTokenFile) && has(Key::RoleArn))
         || has(Key::ContainerCredentialsRelativeUri)
         || (has(Key::ContainerCredentialsFullUri) && has(Key::ContainerAuthorizationTokenFile));
+
     let is_disabled = variable("AWS_EC2_METADATA_DISABLED");
     let is_disabled = is_disabled.is_some_and(|value| value.eq_ignore_ascii_case("true"));
     // The library does not read profiles, and the instance's role would be another identity.
@@ -171,6 +176,7 @@ fn describe(error: &Error) -> io::Error {
         Some(cause) => format!("{text}: {cause}"),
         None => text,
     };
+
     let transport = causes().find_map(|cause| cause.downcast_ref::<HttpError>());
     let kind = match (transport.map(HttpError::kind), status_in(&text)) {
         (Some(HttpErrorKind::Unknown), _) => ErrorKind::Other,
@@ -186,6 +192,7 @@ fn describe(error: &Error) -> io::Error {
         (None, _) if matches!(error, Error::NotImplemented { .. }) => ErrorKind::Unsupported,
         (None, _) => ErrorKind::Other,
     };
+
     // The text may quote a response.
     io::Error::new(kind, text.replace(char::is_control, " "))
 }
@@ -225,6 +232,7 @@ impl ObjectStore for Bucket {
                 }
                 other => other.map_err(|error| describe(&error))?,
             };
+
             let mut content = Vec::with_capacity(OBJECT_BYTES_MAX.min(object.meta.size as usize));
             let mut parts = object.into_stream();
             while content.len() < OBJECT_BYTES_MAX
@@ -238,7 +246,7 @@ impl ObjectStore for Bucket {
 
     fn list<'a>(&'a self, visit: &'a mut dyn FnMut(&str)) -> StoreFuture<'a, ()> {
         Box::pin(async move {
-            let prefix = Some(format!("{}/", self.prefix)).filter(|prefix| prefix != "/");
+            let prefix = (!self.prefix.as_ref().is_empty()).then(|| format!("{}/", self.prefix));
             let mut options = PaginatedListOptions::default();
             let mut previous = None;
             loop {
@@ -250,6 +258,7 @@ impl ObjectStore for Bucket {
                         visit(name.trim_start_matches('/'));
                     }
                 }
+
                 let Some(token) = page.page_token.filter(|token| !token.is_empty()) else {
                     return Ok(());
                 };

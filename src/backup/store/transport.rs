@@ -22,8 +22,8 @@ use crate::times::parse_duration;
 /// the log for a minute. It doubles with each timeout, for a store or a link that is merely slow.
 const STALL_MIN: Duration = Duration::from_secs(5);
 const STALL_MAX: Duration = Duration::from_secs(80);
-/// The same for the body of a response. It is longer, because a restore shares the link among many
-/// downloads, and a retry begins an object again.
+/// The time without progress after which a response's body is abandoned. It is longer, because a
+/// restore shares the link among many downloads, and a retry begins an object again.
 const BODY_STALL: Duration = Duration::from_secs(30);
 /// An upload is handed to the connection in pieces of this size, each of which is progress.
 const PIECE_BYTES: usize = 64 << 10;
@@ -58,6 +58,7 @@ impl Connector {
     ) -> Result<reqwest::Client, Box<dyn std::error::Error + Send + Sync>> {
         let value = |key| options.get_config_value(&key);
         let is_on = |key| value(key).is_some_and(|text| is_on(&text));
+
         let is_verified = !is_on(ClientConfigKey::AllowInvalidCertificates);
         let verifier = CertVerifier::new(is_verified.then(|| self.trust_store.clone()), None);
         let tls = rustls::ClientConfig::builder_with_provider(Arc::new(norn_trust::provider()))
@@ -65,6 +66,7 @@ impl Connector {
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier))
             .with_no_client_auth();
+
         let mut builder = reqwest::Client::builder()
             .user_agent(concat!("nornbackup/", env!("CARGO_PKG_VERSION")))
             .tls_backend_preconfigured(tls)
@@ -105,6 +107,7 @@ impl HttpService for Transport {
         }
         let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type="));
         let (mut parts, body) = http::Response::from(self.send(request).await?).into_parts();
+
         let pieces = stream::try_unfold(body.into_data_stream(), async |mut body| {
             let piece = timeout(BODY_STALL, body.next()).await.map_err(|_| stalled(BODY_STALL))?;
             Ok(piece.transpose().map_err(convert)?.map(|piece| (piece, body)))
@@ -114,6 +117,7 @@ impl HttpService for Transport {
             let body = HttpResponseBody::new(http_body_util::StreamBody::new(frames));
             return Ok(HttpResponse::from_parts(parts, body));
         }
+
         let mut pieces = std::pin::pin!(pieces);
         let mut page = Vec::new();
         while page.len() < LISTING_BYTES_MAX
@@ -121,9 +125,13 @@ impl HttpService for Transport {
         {
             page.extend_from_slice(&piece?);
         }
+
         parts.headers.remove(CONTENT_LENGTH);
         let page = Full::new(Bytes::from(adapt_page(&String::from_utf8_lossy(&page))));
-        Ok(HttpResponse::from_parts(parts, HttpResponseBody::new(page.map_err(|e| match e {}))))
+        Ok(HttpResponse::from_parts(
+            parts,
+            HttpResponseBody::new(page.map_err(|never| match never {})),
+        ))
     }
 }
 
@@ -135,6 +143,7 @@ impl Transport {
         let buffered = content.len().min(BUFFERED_BYTES_MAX);
         let stall = *lock(&self.stall);
         let limit = stall + Duration::from_secs((buffered / BYTES_PER_SECOND_MIN) as u64);
+
         let progress = Arc::new(Mutex::new(Instant::now()));
         let mut request = self.client.request(parts.method, parts.uri.to_string());
         if content.len() > PIECE_BYTES {
@@ -148,6 +157,7 @@ impl Transport {
         } else {
             request = request.body(content);
         }
+
         let mut response = std::pin::pin!(request.headers(parts.headers).send());
         loop {
             let last = *lock(&progress);
