@@ -291,7 +291,9 @@ async fn recover_does_not_silently_prefer_a_snapshot_from_before_a_restore() {
 #[tokio::test]
 async fn member_starts_with_the_directories_that_recover_prints() {
     let (mut server, _) = stopped_server().await;
-    let [old, new, wal] = [server.data_dir(), server.dir().join("new"), server.dir().join("wal")];
+    let old = server.data_dir();
+    let new = server.dir().join("new");
+    let wal = server.dir().join("wal");
     let to = ["--data-dir", path_str(&new), "--wal-dir", path_str(&wal)];
     let printed = nornutl(&[&["recover", path_str(&old), "--yes"], &to[..]].concat()).ok();
     let flags = printed.lines().find_map(|line| line.strip_prefix("Start n1 with ")).unwrap();
