@@ -69,24 +69,23 @@ impl EncodedRequest {
     /// The message is too long.
     pub fn new<Q: Message, R>(
         method: &Method<Q, R>,
-        length: CallKind,
+        kind: CallKind,
         message: &Q,
         bytes_max: usize,
     ) -> Result<EncodedRequest, Error> {
-        let Method { path, idempotency: repeat, needs_leader, .. } = *method;
+        let Method { path, idempotency, needs_leader, .. } = *method;
         let framed = encode_frame(message, bytes_max).map_err(Error::Refused)?;
         // Keep a keep-alive stream open until its response arrives: some servers do not respond on
         // a half-closed stream.
-        let is_whole = path != WATCH.path && path != LEASE_KEEP_ALIVE.path;
-        let path = PathAndQuery::from_static(path);
-        let headers = HeaderMap::new();
+        let end_stream = path != WATCH.path && path != LEASE_KEEP_ALIVE.path;
+
         Ok(EncodedRequest {
-            path,
-            headers,
-            idempotency: repeat,
+            path: PathAndQuery::from_static(path),
+            headers: HeaderMap::new(),
+            idempotency,
             needs_leader,
-            kind: length,
-            end_stream: is_whole,
+            kind,
+            end_stream,
             framed,
         })
     }
@@ -153,11 +152,12 @@ impl Client {
         if self.inner.tokens.credentials.is_none() {
             return Ok(());
         }
+
         let mut retry = RetryState::new(Idempotency::Read);
         let Some(timeout) = self.timeout else { return retry.authenticate(&self.inner).await };
         let in_time = select! {
             biased;
-            signed_in = retry.authenticate(&self.inner) => Some(signed_in),
+            result = retry.authenticate(&self.inner) => Some(result),
             () = self.runtime().sleep(timeout) => None,
         };
         in_time.unwrap_or_else(|| Err(retry.timed_out()))
@@ -183,6 +183,7 @@ impl Client {
         if exchange.send(Bytes::new(), true).is_err() {
             return;
         }
+
         let runtime = Arc::clone(self.runtime());
         self.runtime().spawn(Box::pin(async move {
             select! {
@@ -239,15 +240,17 @@ async fn run_with_timeout(
     request: &EncodedRequest,
 ) -> Result<OpenedStream, Error> {
     let core = &*client.inner;
-    let world = &core.pool.dialer.runtime;
+    let runtime = &core.pool.dialer.runtime;
     retry.retry_timeout = client.retry_timeout;
     let Some(timeout) = timeout else { return retry.run(core, request, None).await };
-    let deadline = world.now().saturating_add(timeout);
+
+    let deadline = runtime.now().saturating_add(timeout);
     let in_time = select! {
         biased;
         opened = retry.run(core, request, Some(deadline)) => Some(opened),
-        () = world.sleep(timeout) => None,
+        () = runtime.sleep(timeout) => None,
     };
+
     in_time.unwrap_or_else(|| {
         // The member may be partitioned or overloaded.
         if let Some(connection) = &retry.connection {
@@ -287,9 +290,9 @@ pub(crate) struct RetryState {
 }
 
 impl RetryState {
-    pub fn new(repeat: Idempotency) -> RetryState {
+    pub fn new(idempotency: Idempotency) -> RetryState {
         RetryState {
-            idempotency: repeat,
+            idempotency,
             first_unsent: None,
             first_failure: None,
             retry_timeout: None,
@@ -365,6 +368,7 @@ impl RetryState {
             self.connection = None;
             break (connection, result);
         };
+
         let is_healthy = match &result {
             Ok(_) => true,
             Err(failure) => {
@@ -388,6 +392,7 @@ impl RetryState {
         deadline: Option<Duration>,
     ) -> Result<OpenedStream, AttemptError> {
         self.token = core.token(connection).await?;
+
         let left = deadline.map(|deadline| deadline.saturating_sub(core.pool.dialer.runtime.now()));
         let mut headers = core.headers(self.token.as_ref(), request.needs_leader, left);
         for name in request.headers.keys() {
@@ -402,6 +407,7 @@ impl RetryState {
                 ))
             })?;
         }
+
         let may_fail_over =
             request.idempotency != Idempotency::Never && core.pool.addresses.len() > 1;
         self.connection = Some(Arc::clone(connection));
@@ -424,6 +430,7 @@ impl RetryState {
         } else {
             exchange.await
         };
+
         let (exchange, first) = result?;
         let connection = Arc::clone(connection);
         let token = self.token.clone();
@@ -464,16 +471,19 @@ impl RetryState {
             error = %failure.status,
             "attempt failed"
         );
+
         self.attempts += 1;
-        let is_certain = failure.had_no_effect();
-        self.is_indeterminate |= !is_certain && self.idempotency != Idempotency::Read;
+        let had_no_effect = failure.had_no_effect();
+        self.is_indeterminate |= !had_no_effect && self.idempotency != Idempotency::Read;
         let members = core.pool.addresses.len() as u32;
+
         if self.needs_auth_retry(core, path, &failure) {
             core.tokens.invalidate(self.token.as_ref());
             self.auth_retries += 1;
             if self.auth_retries >= AUTH_RETRIES_MAX || self.has_retried_too_long(core) {
                 return Err(self.error(failure));
             }
+
             self.last_status = Some(failure.status);
             // The first rejection is the normal end of a token, and is retried at once.
             if let Some(earlier) = self.auth_retries.checked_sub(2) {
@@ -481,6 +491,7 @@ impl RetryState {
             }
             return Ok(());
         }
+
         let is_not_applied = failure.status.etcd_error() == Some(EtcdError::NotApplied);
         self.not_applied =
             if is_not_applied && path == RANGE.path { self.not_applied + 1 } else { 0 };
@@ -492,18 +503,19 @@ impl RetryState {
                 let began = *self.first_unsent.get_or_insert(now);
                 core.options
                     .wait_for_ready_timeout
-                    .is_none_or(|reach| now.saturating_sub(began) < reach)
+                    .is_none_or(|timeout| now.saturating_sub(began) < timeout)
             }
             // The other members may be down now and accept the call later.
             _ if failure.is_learner() => members > 1,
             _ => {
                 let is_idempotent = self.idempotency != Idempotency::Never;
-                failure.is_transient() && (is_certain || is_idempotent)
+                failure.is_transient() && (had_no_effect || is_idempotent)
             }
         };
         if !is_retryable || self.has_retried_too_long(core) {
             return Err(self.error(failure));
         }
+
         self.last_status = Some(failure.status);
         if self.attempts.is_multiple_of(members) {
             core.pool.dialer.runtime.sleep(backoff(self.attempts / members - 1)).await;
@@ -543,6 +555,7 @@ async fn unless_excluded(
     if filter.as_ref().is_some_and(|filter| filter.excludes(endpoint)) {
         return Err(AttemptError::not_sent(EXCLUDED));
     }
+
     let excluded = async {
         match &filter {
             Some(filter) => filter.excluded(endpoint).await,
@@ -563,19 +576,20 @@ async fn send_request(
     request: &EncodedRequest,
     headers: HeaderMap,
 ) -> Result<(RpcStream, Bytes), AttemptError> {
-    let EncodedRequest { kind: length, end_stream: is_whole, .. } = *request;
+    let EncodedRequest { kind, end_stream, .. } = *request;
     let path = request.path.clone();
     let mut exchange = connection.call(path, headers, guard, core.response_bytes_max).await?;
     let _in_flight = connection.keepalive.track_request(request.framed.len());
-    exchange.send(request.framed.clone(), is_whole)?;
-    let no_answer = || {
+    exchange.send(request.framed.clone(), end_stream)?;
+
+    let no_response = || {
         AttemptError::responded(Status::new(
             Code::Internal,
             "the server ended the call without a response",
         ))
     };
-    let first = exchange.next().await?.ok_or_else(no_answer)?;
-    if length == CallKind::Unary && is_whole {
+    let first = exchange.next().await?.ok_or_else(no_response)?;
+    if kind == CallKind::Unary && end_stream {
         // The status follows the response.
         exchange.next().await?;
     }
@@ -632,6 +646,7 @@ impl ClientInner {
         let headers = self.headers(None, true, None);
         let response =
             send_request(self, connection, connection.reserve_unary(), &request, headers).await;
+
         // The call that needs the token has not been sent, so it cannot have taken effect.
         let (_, response) = response.map_err(|failure| {
             let is_overloaded = failure.status.etcd_error() == Some(EtcdError::TooManyRequests);
@@ -641,6 +656,7 @@ impl ClientInner {
                 failure
             }
         })?;
+
         let response = norn_proto::etcdserverpb::AuthenticateResponse::decode(response);
         response
             .map(|response| response.token)

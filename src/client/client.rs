@@ -21,15 +21,15 @@ impl Options {
     /// # Errors
     /// There is no endpoint, a TLS file is unusable, or there is no tokio runtime.
     pub fn client(self) -> Result<Client, Error> {
-        let world = match &self.runtime {
-            Some(world) => Arc::clone(world),
+        let runtime = match &self.runtime {
+            Some(runtime) => Arc::clone(runtime),
             None => {
                 let outside =
                     || Error::Setup("the client must be created inside a tokio runtime".to_owned());
                 Arc::new(Tokio::current().ok_or_else(outside)?)
             }
         };
-        Client::with_runtime(self, world)
+        Client::with_runtime(self, runtime)
     }
 }
 
@@ -80,13 +80,17 @@ impl Client {
         Options::new(endpoints).client()
     }
 
-    pub(crate) fn with_runtime(options: Options, world: Arc<dyn Runtime>) -> Result<Client, Error> {
-        let dialler = options.dialer(world)?;
-        let first = if options.start_with_first { 0 } else { dialler.runtime.random() as usize };
-        let pool = EndpointPool::new(dialler, &options.endpoints.0, first)?;
+    pub(crate) fn with_runtime(
+        options: Options,
+        runtime: Arc<dyn Runtime>,
+    ) -> Result<Client, Error> {
+        let dialer = options.dialer(runtime)?;
+        let first = if options.start_with_first { 0 } else { dialer.runtime.random() as usize };
+        let pool = EndpointPool::new(dialer, &options.endpoints.0, first)?;
         let token = options.token.as_ref().map(|token| token.parse()).transpose();
         let token =
             token.map_err(|_| Error::Setup("the token contains invalid characters".to_owned()))?;
+
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         headers.insert(TE, HeaderValue::from_static("trailers"));
@@ -94,6 +98,7 @@ impl Client {
         headers.insert(USER_AGENT, HeaderValue::from_static(agent));
         let version = HeaderName::from_static("client-api-version");
         headers.insert(version, HeaderValue::from_static("3.7"));
+
         let core = ClientInner {
             pool,
             tokens: TokenCache::new(options.credentials.clone(), token),
@@ -183,12 +188,13 @@ impl Client {
     /// The endpoint is unreachable, or the status is not 200.
     pub async fn http_get(&self, path: &str) -> std::io::Result<String> {
         let address = &self.inner.pool.addresses[0];
-        let mut wire = self.inner.pool.dialer.connect_transport(address, &["http/1.1"]).await?;
+        let mut stream = self.inner.pool.dialer.connect_transport(address, &["http/1.1"]).await?;
         // With HTTP/1.0, the server closes the connection after the response.
         let request = format!("GET {path} HTTP/1.0\r\nHost: {}\r\n\r\n", address.authority());
-        wire.write_all(request.as_bytes()).await?;
+        stream.write_all(request.as_bytes()).await?;
+
         let mut response = Vec::new();
-        wire.read_to_end(&mut response).await?;
+        stream.read_to_end(&mut response).await?;
         let response = String::from_utf8_lossy(&response);
         let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
         let status = head.lines().next().unwrap_or_default();

@@ -94,14 +94,14 @@ impl Connection {
     /// # Errors
     /// The peer closes the connection or does not speak HTTP/2.
     pub async fn handshake(
-        world: &Arc<dyn Runtime>,
-        wire: Box<dyn AsyncStream>,
+        runtime: &Arc<dyn Runtime>,
+        stream: Box<dyn AsyncStream>,
         origin: Origin,
-        keep_alive: KeepaliveConfig,
+        config: KeepaliveConfig,
         endpoint: usize,
         role: ConnectionRole,
     ) -> io::Result<Connection> {
-        let pulse = Arc::new(KeepaliveState::default());
+        let keepalive = Arc::new(KeepaliveState::default());
         let mut builder = h2::client::Builder::new();
         builder
             .initial_window_size(role.stream_window())
@@ -109,33 +109,37 @@ impl Connection {
             .max_local_error_reset_streams(Some(RESET_STREAMS_MAX))
             .data_frame_budget(SMALL_FRAMES_COST_MAX)
             .enable_push(false);
-        let counted = MonitoredStream::new(wire, Arc::clone(&pulse));
+        let counted = MonitoredStream::new(stream, Arc::clone(&keepalive));
         let (sender, mut connection) =
             builder.handshake::<_, Bytes>(counted).await.map_err(io::Error::other)?;
+
         let mut pings = connection.ping_pong();
         if let Some(pings) = &mut pings {
-            let mut hello = pin!(pings.ping(Ping::opaque()));
+            let mut first_ping = pin!(pings.ping(Ping::opaque()));
             select! {
                 biased;
-                response = &mut hello => response.map(|_| ()).map_err(io::Error::other)?,
+                response = &mut first_ping => response.map(|_| ()).map_err(io::Error::other)?,
                 ended = &mut connection => {
-                    let hung_up = || io::Error::new(io::ErrorKind::ConnectionReset, "the server closed the connection");
-                    return Err(ended.err().map_or_else(hung_up, io::Error::other));
+                    let message = "the server closed the connection";
+                    let closed = || io::Error::new(io::ErrorKind::ConnectionReset, message);
+                    return Err(ended.err().map_or_else(closed, io::Error::other));
                 }
             }
         }
-        let tasks = Arc::clone(world);
-        let watched = Arc::clone(&pulse);
-        world.spawn(Box::pin(async move {
+
+        let task_runtime = Arc::clone(runtime);
+        let watched = Arc::clone(&keepalive);
+        runtime.spawn(Box::pin(async move {
             // Calls on the connection see the error themselves. The task ends once no handle or
             // call is left.
             select! {
                 _ = connection => {}
-                () = watched.run(&*tasks, pings, keep_alive) => {}
+                () = watched.run(&*task_runtime, pings, config) => {}
             }
         }));
+
         let token_fetch_lock = tokio::sync::Mutex::new(());
-        Ok(Connection { sender, origin, role, keepalive: pulse, endpoint, token_fetch_lock })
+        Ok(Connection { sender, origin, role, keepalive, endpoint, token_fetch_lock })
     }
 
     /// Whether another call of this kind fits within the server's limit on concurrent streams, and
@@ -157,6 +161,7 @@ impl Connection {
         if kind == CallKind::Unary {
             return Some(self.reserve_unary());
         }
+
         let one_more = |streams| self.fits(kind, streams).then_some(streams + 1);
         self.keepalive.streams.fetch_update(Relaxed, Relaxed, one_more).ok()?;
         Some(OpenCallGuard { keepalive: Arc::clone(&self.keepalive), kind })
@@ -173,10 +178,11 @@ impl Connection {
         path: PathAndQuery,
         headers: HeaderMap,
         guard: OpenCallGuard,
-        answer_bytes_max: usize,
+        response_bytes_max: usize,
     ) -> Result<RpcStream, AttemptError> {
         let unsent = |error: h2::Error| AttemptError::not_sent(error.to_string());
         let mut sender = self.sender.clone().ready().await.map_err(unsent)?;
+
         let mut uri = http::uri::Parts::default();
         uri.scheme = Some(self.origin.scheme.clone());
         uri.authority = Some(self.origin.authority.clone());
@@ -186,8 +192,9 @@ impl Connection {
         *request.version_mut() = Version::HTTP_2;
         *request.uri_mut() = Uri::from_parts(uri).expect("it has all three parts");
         *request.headers_mut() = headers;
+
         let (response, requests) = sender.send_request(request, false).map_err(unsent)?;
-        let frames = FrameDecoder::new(answer_bytes_max);
+        let frames = FrameDecoder::new(response_bytes_max);
         Ok(RpcStream { send: requests, recv: RecvState::Headers(response), frames, _open: guard })
     }
 }

@@ -38,9 +38,9 @@ impl Session {
         election: impl Binary,
         value: impl Binary,
     ) -> Result<Leadership, Error> {
-        let mut place = Waiter::enqueue(self, election.into_bytes(), value.into_bytes()).await?;
-        place.wait().await?;
-        Ok(Leadership(place))
+        let mut waiter = Waiter::enqueue(self, election.into_bytes(), value.into_bytes()).await?;
+        waiter.wait().await?;
+        Ok(Leadership(waiter))
     }
 }
 
@@ -188,6 +188,7 @@ impl Leaders {
                 self.last_response = found;
                 return Ok(leader);
             }
+
             // Any change under the prefix may change the leader.
             let queue = [&self.election[..], b"/"].concat();
             if self.watch.is_none() {
@@ -202,6 +203,7 @@ impl Leaders {
                     Err(error) => return Err(error),
                 };
             }
+
             let watch = self.watch.as_mut().expect("it was opened above");
             match watch.next().await {
                 Some(Ok(_)) => {}

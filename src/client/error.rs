@@ -131,7 +131,7 @@ impl AttemptError {
                 use Code::{
                     Aborted, Canceled, DataLoss, DeadlineExceeded, Internal, Unavailable, Unknown,
                 };
-                let may = matches!(
+                let may_have_applied = matches!(
                     self.status.code,
                     Aborted
                         | Canceled
@@ -141,7 +141,8 @@ impl AttemptError {
                         | Unavailable
                         | Unknown
                 );
-                !may || self.is_leaderless()
+                !may_have_applied
+                    || self.is_leaderless()
                     || self.is_not_applying()
                     || self.is_learner()
                     || self.is_auth_rejection()

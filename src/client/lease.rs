@@ -86,12 +86,15 @@ impl Client {
     pub async fn lease_info(&self, lease: i64) -> Result<Option<LeaseInfo>, Error> {
         let request = pb::LeaseTimeToLiveRequest { id: lease, keys: true };
         let reply = self.call(&method::LEASE_TIME_TO_LIVE, &request).await?;
-        let info = |reply: pb::LeaseTimeToLiveResponse| LeaseInfo {
+        if reply.ttl < 0 {
+            return Ok(None);
+        }
+
+        Ok(Some(LeaseInfo {
             left: seconds(reply.ttl),
             granted: seconds(reply.granted_ttl),
             keys: reply.keys,
-        };
-        Ok((reply.ttl >= 0).then(|| info(reply)))
+        }))
     }
 
     /// Lists the IDs of all leases.

@@ -54,6 +54,7 @@ impl Config {
                 return exit::bad_args(format!("empty string is passed to --{name} option"));
             }
         }
+
         let text = |name: &str| line.text(name).to_owned();
         let send = line.int("max-request-bytes");
         let receive = line.int("max-recv-bytes");
@@ -63,9 +64,10 @@ impl Config {
             );
             return Err(CommandError::new(exit::BAD_CONNECTION, text));
         }
+
         let limit = |name: &str, default: usize| match line.int(name) {
             0 => default,
-            n => usize::try_from(n).unwrap_or(default),
+            bytes => usize::try_from(bytes).unwrap_or(default),
         };
         Ok(Self {
             endpoints: endpoints(line)?,
@@ -106,6 +108,7 @@ impl Config {
         if self.prefers_tls() {
             options = options.tls(self.tls.options());
         }
+
         match &self.user {
             _ if !self.token.is_empty() => options.token(&self.token),
             Some((name, password)) => options.user(name, password),
@@ -118,8 +121,13 @@ impl Config {
 fn endpoints(line: &CommandLine) -> CommandResult<Vec<String>> {
     let domain = line.text("discovery-srv");
     if domain.is_empty() {
-        return Ok(line.list("endpoints").into_iter().filter(|e| !e.is_empty()).collect());
+        return Ok(line
+            .list("endpoints")
+            .into_iter()
+            .filter(|endpoint| !endpoint.is_empty())
+            .collect());
     }
+
     let found =
         norn_client::Endpoints::discover_srv_blocking(line.text("discovery-srv-name"), domain);
     let mut found: Vec<String> = found.or_else(exit::bad_args)?.iter().map(str::to_owned).collect();
@@ -136,11 +144,12 @@ fn user(line: &CommandLine) -> CommandResult<Option<(String, String)>> {
     if !password.is_empty() {
         return Ok(Some((user.into(), password.into())));
     }
+
     match user.split_once(':') {
         Some((name, password)) => Ok(Some((name.into(), password.into()))),
         None => {
-            let password =
-                read_password("Password: ").map_err(|e| CommandError::new(exit::ERROR, e))?;
+            let password = read_password("Password: ")
+                .map_err(|error| CommandError::new(exit::ERROR, error))?;
             Ok(Some((user.into(), password)))
         }
     }
@@ -176,9 +185,10 @@ impl fmt::Display for CallFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = self.0.message.as_str();
         let known = ["etcdserver: ", "auth: ", "raft: ", "lease: ", "membership: "];
-        if known.iter().any(|k| text.starts_with(k)) {
+        if known.iter().any(|prefix| text.starts_with(prefix)) {
             return f.write_str(text);
         }
+
         match self.0.code {
             Code::DeadlineExceeded => f.write_str("context deadline exceeded"),
             Code::Canceled => f.write_str("context canceled"),

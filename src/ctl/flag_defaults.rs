@@ -15,7 +15,7 @@ pub fn grammar(program: &str) -> CliSpec {
 }
 
 pub fn spec(name: &str) -> &'static CommandSpec {
-    COMMANDS.iter().find(|s| s.name == name).expect("a command of the table below")
+    COMMANDS.iter().find(|command| command.name == name).expect("a command of the table below")
 }
 
 const KEYS: &str = "Key-value commands";

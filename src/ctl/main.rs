@@ -37,6 +37,7 @@ fn run_command(program: &str, args: &[String]) -> CommandResult {
         print!("{}", completion::candidates(&grammar, rest));
         return Ok(());
     }
+
     let parsed =
         grammar.parse_with_examples(args, &grammar.env_vars()?, include_str!("examples.txt"));
     if !matches!(parsed, Ok(ParseOutcome::Run(_))) {
@@ -50,12 +51,14 @@ fn run_command(program: &str, args: &[String]) -> CommandResult {
         ParseOutcome::Run(line) => line,
     };
     line.require_utf8(BINARY_ARG_COMMANDS.contains(&&line.path[..]))?;
+
     match line.path[..] {
         ["lock" | "elect"] => go::exit_on_signals_as_init(go::Handled::Shutdown),
-        // It removes its temporary file first.
+        // This command handles signals itself, to remove its temporary file first.
         ["snapshot", "save"] => {}
         _ => go::exit_on_signals_as_init(go::Handled::None),
     }
+
     let printer = Printer::new(line.text("write-out"), line.bool("hex"))?;
     if line.bool("debug") {
         for flag in grammar.globals {
@@ -63,11 +66,12 @@ fn run_command(program: &str, args: &[String]) -> CommandResult {
             eprintln!("ETCDCTL_{name}={}", line.text(flag.name));
         }
     }
+
     let config = Config::from_line(&line)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|e| CommandError::new(norn_command::exit::ERROR, e))?;
+        .map_err(|error| CommandError::new(norn_command::exit::ERROR, error))?;
     let result = runtime.block_on(run(Context { grammar, line, printer, config }));
     // A read of stdin may still block in the background. It must not delay the exit.
     runtime.shutdown_background();

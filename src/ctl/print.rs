@@ -132,6 +132,7 @@ impl Printer {
             };
             CommandError::new(exit::BAD_FEATURE, format!("{name} not supported as output format"))
         })?;
+
         let mut stdout = std::io::stdout().lock();
         match stdout.write_all(&out).and_then(|()| stdout.flush()) {
             // Without this exit, a watch would run forever after its reader has closed the pipe.
@@ -148,15 +149,15 @@ fn member_rows(reply: &pb::MemberListResponse) -> Vec<Vec<String>> {
     reply
         .members
         .iter()
-        .map(|m| {
-            let status = if m.name.is_empty() { "unstarted" } else { "started" };
+        .map(|member| {
+            let status = if member.name.is_empty() { "unstarted" } else { "started" };
             vec![
-                format!("{:x}", m.id),
+                format!("{:x}", member.id),
                 status.into(),
-                m.name.clone(),
-                m.peer_ur_ls.join(","),
-                m.client_ur_ls.join(","),
-                m.is_learner.to_string(),
+                member.name.clone(),
+                member.peer_ur_ls.join(","),
+                member.client_ur_ls.join(","),
+                member.is_learner.to_string(),
             ]
         })
         .collect()
@@ -165,29 +166,30 @@ fn member_rows(reply: &pb::MemberListResponse) -> Vec<Vec<String>> {
 fn status_rows(statuses: &[(String, pb::StatusResponse)]) -> Vec<Vec<String>> {
     statuses
         .iter()
-        .map(|(endpoint, s)| {
-            let header = s.header.unwrap_or_default();
-            let unused = if s.db_size > 0 {
-                (((s.db_size - s.db_size_in_use) as f64 / s.db_size as f64) * 100.0) as i64
+        .map(|(endpoint, status)| {
+            let header = status.header.unwrap_or_default();
+            let unused = if status.db_size > 0 {
+                (((status.db_size - status.db_size_in_use) as f64 / status.db_size as f64) * 100.0)
+                    as i64
             } else {
                 0
             };
-            let downgrade = s.downgrade_info.clone().unwrap_or_default();
+            let downgrade = status.downgrade_info.clone().unwrap_or_default();
             vec![
                 endpoint.clone(),
                 format!("{:x}", header.member_id),
-                s.version.clone(),
-                s.storage_version.clone(),
-                go::format_size(s.db_size as u64),
-                go::format_size(s.db_size_in_use as u64),
+                status.version.clone(),
+                status.storage_version.clone(),
+                go::format_size(status.db_size as u64),
+                go::format_size(status.db_size_in_use as u64),
                 format!("{unused}%"),
-                go::format_size(s.db_size_quota as u64),
-                (s.leader == header.member_id).to_string(),
-                s.is_learner.to_string(),
-                s.raft_term.to_string(),
-                s.raft_index.to_string(),
-                s.raft_applied_index.to_string(),
-                s.errors.join(", "),
+                go::format_size(status.db_size_quota as u64),
+                (status.leader == header.member_id).to_string(),
+                status.is_learner.to_string(),
+                status.raft_term.to_string(),
+                status.raft_index.to_string(),
+                status.raft_applied_index.to_string(),
+                status.errors.join(", "),
                 downgrade.target_version.clone(),
                 downgrade.enabled.to_string(),
             ]
@@ -198,8 +200,8 @@ fn status_rows(statuses: &[(String, pb::StatusResponse)]) -> Vec<Vec<String>> {
 fn hash_rows(hashes: &[(String, pb::HashKvResponse)]) -> Vec<Vec<String>> {
     hashes
         .iter()
-        .map(|(endpoint, h)| {
-            vec![endpoint.clone(), h.hash.to_string(), h.hash_revision.to_string()]
+        .map(|(endpoint, hash)| {
+            vec![endpoint.clone(), hash.hash.to_string(), hash.hash_revision.to_string()]
         })
         .collect()
 }

@@ -52,6 +52,7 @@ pub fn create_dir_durably(dir: &Path) -> io::Result<()> {
     };
     let new: Vec<&Path> = dir.ancestors().take_while(is_new).collect();
     create_dir(dir)?;
+
     for dir in new {
         // Unlike `Path::parent`, this is also right for a symbolic link.
         match sync_dir(&dir.join("..")) {
@@ -151,6 +152,7 @@ pub fn rename_exclusive(from: &Path, to: &Path) -> io::Result<()> {
         Err(error) if is_unavailable(&error) => {}
         renamed => return renamed,
     }
+
     // NFS lacks the flag, but has links. No file system has them for directories.
     match fs::hard_link(from, to) {
         Ok(()) => fs::remove_file(from),
@@ -187,6 +189,7 @@ fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
         _ => DirBuilder::new().mode(0o700).create(to)?,
     }
+
     let names = fs::read_dir(from)?.map(|entry| Ok(entry?.file_name()));
     let mut names = names.collect::<io::Result<Vec<_>>>()?;
     // A fixed order limits the states that a crash can leave.
@@ -194,6 +197,7 @@ fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
     for name in names {
         rename(&from.join(&name), &to.join(&name))?;
     }
+
     sync_dir(to)?;
     fs::remove_dir(from)
 }

@@ -132,9 +132,11 @@ impl LayeredReader {
         if let Some(handle) = self.lock_state().open.get(file) {
             return Ok(Arc::clone(handle));
         }
+
         let path = self.path(file).ok_or_else(|| DiskError::NotFound { file: file.clone() })?;
         let handle =
             Arc::new(File::open(path).map_err(|error| to_disk_error(file, "open", &error))?);
+
         let mut state = self.lock_state();
         if state.open.len() >= OPEN_MAX {
             state.open.clear();
@@ -160,6 +162,7 @@ impl LayeredReader {
                 .map_err(|error| to_disk_error(file, "copy", &error))?;
             self.lock_state().open.remove(file);
         }
+
         OpenOptions::new()
             .write(true)
             .open(upper)
@@ -194,6 +197,7 @@ impl LayeredReader {
         };
         let is_non_empty_dir =
             |dir| Ok::<_, DiskError>(self.is_dir(dir) && !self.list(dir)?.is_empty());
+
         match op {
             DiskOp::Create { file } if !self.is_dir(&parent(file)) => {
                 Err(DiskError::NotFound { file: file.clone() })
@@ -245,6 +249,7 @@ impl LayeredReader {
                 if self.path(from).is_none() && self.path(to).is_some() {
                     return Ok(());
                 }
+
                 let mut moved = Vec::new();
                 self.copy_up(from, &mut moved)?;
                 // The handles are closed first: a share renames no directory with an open file.
@@ -258,13 +263,18 @@ impl LayeredReader {
             }
             DiskOp::Remove { file } => {
                 let path = self.upper(file);
-                let is_dir = path.is_dir();
-                match if is_dir { std::fs::remove_dir(path) } else { std::fs::remove_file(path) } {
+                let removed = if path.is_dir() {
+                    std::fs::remove_dir(path)
+                } else {
+                    std::fs::remove_file(path)
+                };
+                match removed {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => {
                         return Err(to_disk_error(file, "remove", &error));
                     }
                     _ => {}
                 }
+
                 let mut state = self.lock_state();
                 state.whiteouts.insert(file.clone());
                 state.open.remove(file);
@@ -288,6 +298,7 @@ impl LayeredReader {
     fn zero(&self, file: &FileName, offset: u64, len: u64) -> Result<(), DiskError> {
         self.grow(file, offset + len)?;
         let handle = self.open_writable(file)?;
+
         let zeros = vec![0; len.min(1 << 20) as usize];
         let mut at = offset;
         while at < offset + len {
@@ -396,6 +407,7 @@ impl Disk for LayeredDisk {
             ran += 1;
             Ok(())
         });
+
         self.is_stopped |= !matches!(result, Ok(()) | Err(DiskError::NoSpace { .. }));
         self.done.push_back(Completion { id: batch.id, ran, result });
     }

@@ -99,6 +99,7 @@ impl DirectoryLock {
         entries::create_dir_durably(&member)
             .map_err(|error| LockError::Io(member.clone(), error))?;
         let member = Some(File::open(&member).map_err(|error| LockError::Io(member, error))?);
+
         let own = paths.path(&FileName::new(LOCK_FILE));
         let file = OpenOptions::new()
             .create(true)
@@ -108,6 +109,7 @@ impl DirectoryLock {
             .open(&own)
             .map_err(|error| LockError::Io(own.clone(), error))?;
         check_locked(file.try_lock(), &own)?;
+
         let lock = DirectoryLock { paths, _own: Some(file), member, etcd_locks: Mutex::default() };
         lock.refresh()?;
         Ok(lock)
@@ -136,6 +138,7 @@ impl DirectoryLock {
         if etcd_locks.database.is_none() {
             etcd_locks.database = lock_database(&database)?;
         }
+
         let Some(newest) = newest_segment(&self.paths.path(&FileName::new(WAL_DIR))) else {
             return Ok(());
         };
@@ -181,6 +184,7 @@ impl DirectoryLock {
         if self.member.as_ref().is_some_and(|dir| is_gone(dir, &member)) {
             return Presence::DirectoryGone;
         }
+
         // The thread that writes the log takes this lock, so it is not held during a `stat`.
         let etcd_locks = self.etcd_locks.lock().expect("no holder of this lock panics");
         let segment =
@@ -248,13 +252,17 @@ fn lock_if_exists(path: &Path) -> Result<Option<File>, LockError> {
     if !path.is_file() {
         return Ok(None);
     }
+
     // On NFS, an exclusive lock needs write access. Without that access, a shared lock still
     // excludes every writer.
     if let Ok(file) = OpenOptions::new().read(true).write(true).open(path) {
-        return check_locked(file.try_lock(), path).map(|()| Some(file));
+        check_locked(file.try_lock(), path)?;
+        return Ok(Some(file));
     }
+
     let file = File::open(path).map_err(|error| LockError::Io(path.to_owned(), error))?;
-    check_locked(file.try_lock_shared(), path).map(|()| Some(file))
+    check_locked(file.try_lock_shared(), path)?;
+    Ok(Some(file))
 }
 
 fn check_locked(result: Result<(), TryLockError>, path: &Path) -> Result<(), LockError> {

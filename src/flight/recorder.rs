@@ -160,9 +160,11 @@ impl Recorder {
         let part = part_numbers(&options.dir).map_err(with_path)?.last().map_or(1, |last| last + 1);
         let dir = part_dir(&options.dir, part);
         create_private_dir(&dir).map_err(with_path)?;
-        let redactor = match options.digests {
-            true => Some(Redactor::open(&options.dir.with_file_name("secret")).map_err(with_path)?),
-            false => None,
+
+        let redactor = if options.digests {
+            Some(Redactor::open(&options.dir.with_file_name("secret")).map_err(with_path)?)
+        } else {
+            None
         };
         if let Some(mirror) = mirror {
             directory = MemberDirs { data_dir: options.dir.join("mirror"), wal_dir: None };
@@ -171,8 +173,9 @@ impl Recorder {
         if redactor.is_none() {
             directory.capture(&dir).map_err(with_path)?;
         }
+
         let has_digests = options.digests;
-        let begin = PartHeader {
+        let header = PartHeader {
             goes_on: false,
             has_digests,
             now,
@@ -183,23 +186,23 @@ impl Recorder {
         let mut files = RecordingWriter::create(options.clone(), part).map_err(with_path)?;
         // Write the first frame synchronously, so that it exists however soon the process is
         // killed.
-        files.write(&first_frame(&begin)).map_err(with_path)?;
+        files.write(&first_frame(&header)).map_err(with_path)?;
+
         let shared = Arc::new(SharedState::default());
         let queue = Arc::clone(&shared);
-        let (writer, simulated) = match mirror {
-            Some(mirror) => (None, Some((mirror, files))),
-            None => {
-                let thread = thread::Builder::new().name("flight-recorder".into());
-                (
-                    Some(thread.spawn(move || run_writer(&mut files, &queue)).map_err(with_path)?),
-                    None,
-                )
-            }
-        };
+        let mut writer = None;
+        let mut simulated = None;
+        if let Some(mirror) = mirror {
+            simulated = Some((mirror, files));
+        } else {
+            let thread = thread::Builder::new().name("flight-recorder".into());
+            writer = Some(thread.spawn(move || run_writer(&mut files, &queue)).map_err(with_path)?);
+        }
+
         Ok(Recorder {
             options,
             directory,
-            header: begin,
+            header,
             part,
             part_bytes: 0,
             received: 0,
@@ -245,6 +248,7 @@ impl Recorder {
             redacted = inputs.iter().map(|input| redactor.redact_input(input)).collect();
             inputs = &redacted;
         }
+
         for input in inputs {
             if let NodeInput::SnapshotReceived { file, .. } = input
                 && self.redactor.is_none()
@@ -258,6 +262,7 @@ impl Recorder {
                 }
             }
         }
+
         self.observer.begin_turn();
         self.frame = frames::begin(&mut self.frames);
         RecordedTurn::encode_borrowed(now, at_us, inputs, &mut self.frames);
@@ -276,11 +281,14 @@ impl Recorder {
     pub fn finish_turn<R: Reader>(&mut self, node: &Node<R>) -> Result<(), RecordError> {
         let outcome = self.observer.end_turn(node);
         if let Some(redactor) = &self.redactor {
-            outcome.sent.iter_mut().for_each(|message| *message = redactor.redact_message(message));
+            for message in &mut outcome.sent {
+                *message = redactor.redact_message(message);
+            }
         }
         outcome.put(&mut self.frames);
         frames::end(&mut self.frames, self.frame);
         self.enqueue_frames()?;
+
         if self.is_part_full() && (self.redactor.is_some() || node.can_be_imaged()) {
             self.begin_part(node).map_err(|error| RecordError::NewPart(error.into()))?;
         }
@@ -300,11 +308,13 @@ impl Recorder {
         if let Some(reason) = &queue.error {
             return Err(reason.clone());
         }
+
         queue.bytes += self.frames.len();
         match queue.work.last_mut() {
             Some(WriteTask::Frames(frames)) => frames.append(&mut self.frames),
             _ => queue.work.push(WriteTask::Frames(std::mem::take(&mut self.frames))),
         }
+
         if let Some((_, files)) = &mut self.simulated {
             return run_tasks(files, queue.take())
                 .map_err(|error| RecordError::Write(error.into()));
@@ -335,11 +345,12 @@ impl Recorder {
         if self.redactor.is_none() {
             self.capture_image(node, dir)?;
         }
+
         let sum = self.observer.checksum();
-        let begin = PartHeader { goes_on: true, now: node.now(), sum, ..self.header.clone() };
+        let header = PartHeader { goes_on: true, now: node.now(), sum, ..self.header.clone() };
         let mut queue = self.shared.lock_queue();
         queue.work.push(WriteTask::Part(self.part));
-        queue.work.push(WriteTask::Frames(first_frame(&begin)));
+        queue.work.push(WriteTask::Frames(first_frame(&header)));
         Ok(())
     }
 
@@ -371,6 +382,7 @@ impl Drop for Recorder {
         frames::append_end_marker(&mut self.frames);
         // An earlier error has already been reported to the caller.
         let _ = self.enqueue_frames();
+
         self.shared.lock_queue().is_closed = true;
         self.shared.wakeup.notify_one();
         for thread in [self.writer.take(), self.image_writer.take()].into_iter().flatten() {
@@ -379,19 +391,22 @@ impl Drop for Recorder {
     }
 }
 
-fn first_frame(begin: &PartHeader) -> Vec<u8> {
+fn first_frame(header: &PartHeader) -> Vec<u8> {
     let mut frames = Vec::new();
     let frame = frames::begin(&mut frames);
-    begin.put(&mut frames);
+    header.put(&mut frames);
     frames::end(&mut frames, frame);
     frames
 }
 
 fn run_tasks(files: &mut RecordingWriter, work: Vec<WriteTask>) -> io::Result<()> {
-    work.into_iter().try_for_each(|work| match work {
-        WriteTask::Frames(frames) => files.write(&frames),
-        WriteTask::Part(number) => files.begin_part(number),
-    })
+    for task in work {
+        match task {
+            WriteTask::Frames(frames) => files.write(&frames)?,
+            WriteTask::Part(number) => files.begin_part(number)?,
+        }
+    }
+    Ok(())
 }
 
 fn run_writer(files: &mut RecordingWriter, shared: &SharedState) {
@@ -404,6 +419,7 @@ fn run_writer(files: &mut RecordingWriter, shared: &SharedState) {
         let work = queue.take();
         let is_closed = queue.is_closed;
         drop(queue);
+
         if let Err(error) = run_tasks(files, work) {
             return shared.fail(RecordError::Write(error.into()));
         }
@@ -424,6 +440,7 @@ fn write_image(image: Image, files: DeferredCopies, part: &Path, file: File) -> 
         out.write_all(chunk)
     })?;
     out.flush()?;
+
     entries::rename(&part.join(UNFINISHED_IMAGE_FILE), &part.join(IMAGE_FILE))?;
     Ok(bytes)
 }

@@ -55,7 +55,9 @@ impl RecordedTurn {
         now.put(out);
         at_us.put(out);
         inputs.len().put(out);
-        inputs.iter().for_each(|input| input.put(out));
+        for input in inputs {
+            input.put(out);
+        }
     }
 }
 
@@ -107,13 +109,13 @@ impl TurnObserver {
                 self.outcome.done.push((self.polls, completion.clone()));
             }
             HostEvent::DiskPolled => self.polls += 1,
-            HostEvent::Output(ready) => {
-                self.outcome.sum = checksum_outputs(self.outcome.sum, ready);
-                self.add_ranges(&ready.ranges);
+            HostEvent::Output(output) => {
+                self.outcome.sum = checksum_outputs(self.outcome.sum, output);
+                self.add_ranges(&output.ranges);
                 if self.keeps_outputs {
-                    self.outcome.sent.extend(ready.messages.iter().cloned());
+                    self.outcome.sent.extend(output.messages.iter().cloned());
                     let results =
-                        ready.replies.iter().map(|(call_id, result)| (*call_id, result.is_ok()));
+                        output.replies.iter().map(|(call_id, result)| (*call_id, result.is_ok()));
                     self.outcome.answered.extend(results);
                 }
             }
@@ -147,14 +149,14 @@ impl TurnObserver {
 /// Checksums every byte sent to the disk, to clients and to watchers, and the raft messages to
 /// other members. Log lines are excluded, because their wording may change without a change in
 /// behaviour.
-fn checksum_outputs(mut sum: u32, ready: &NodeOutput) -> u32 {
+fn checksum_outputs(mut sum: u32, output: &NodeOutput) -> u32 {
     let mut numbers = |numbers: &[u64]| {
         for number in numbers {
             sum = crc32c::crc32c_append(sum, &number.to_le_bytes());
         }
     };
-    numbers(&[ready.disk.len() as u64, ready.messages.len() as u64, ready.replies.len() as u64]);
-    for message in &ready.messages {
+    numbers(&[output.disk.len() as u64, output.messages.len() as u64, output.replies.len() as u64]);
+    for message in &output.messages {
         let last = message.entries.last().map_or(0, |entry| entry.term.0);
         numbers(&[
             message.kind as u64,
@@ -166,24 +168,25 @@ fn checksum_outputs(mut sum: u32, ready: &NodeOutput) -> u32 {
             message.reject_hint.0 ^ u64::from(message.reject) << 63,
         ]);
     }
-    for op in ready.disk.iter().flat_map(|batch| &batch.ops) {
+
+    for op in output.disk.iter().flat_map(|batch| &batch.ops) {
         if let DiskOp::Write { offset, data, .. } = op {
             sum = crc32c::crc32c_append(sum, &offset.to_le_bytes());
             sum = crc32c::crc32c_append(sum, data);
         }
     }
-    for (call_id, result) in &ready.replies {
+    for (call_id, result) in &output.replies {
         sum = crc32c::crc32c_append(sum, &call_id.0.to_le_bytes());
         sum = match result {
             Ok(bytes) => crc32c::crc32c_append(sum, bytes),
             Err(error) => crc32c::crc32c_append(sum, &[error.code() as u8]),
         };
     }
-    for (stream, response) in &ready.watch {
+    for (stream, response) in &output.watch {
         sum = crc32c::crc32c_append(sum, &stream.0.to_le_bytes());
         sum = crc32c::crc32c_append(sum, response.bytes());
     }
-    for (_, part) in &ready.exports {
+    for (_, part) in &output.exports {
         if let ExportPart::Data(data) = part {
             sum = data.iter().fold(sum, |sum, bytes| crc32c::crc32c_append(sum, bytes));
         }

@@ -105,9 +105,9 @@ pub struct Connection {
     growth: window_growth::WindowGrowth,
     /// Memory of the open streams, without their data.
     stream_bytes: usize,
-    /// Request data that handlers have not read, and how much of it no longer counts against
-    /// `recv_window`.
+    /// Bytes of request data that handlers have not read.
     unread_bytes: usize,
+    /// The part of `unread_bytes` that no longer counts against `recv_window`.
     released_early: usize,
     backpressure: Backpressure,
     /// Number of our SETTINGS frames that the client has not acknowledged.
@@ -127,7 +127,7 @@ pub struct Connection {
     awaiting_capacity: Vec<u32>,
     /// Bytes of response data that are buffered in streams.
     buffered_bytes: usize,
-    /// The part of it that belongs to complete responses.
+    /// The part of `buffered_bytes` that belongs to complete responses.
     finished_bytes: usize,
     output: Output,
 
@@ -162,6 +162,7 @@ impl Connection {
             "a window can only grow, and {} bytes are below the initial window size",
             limits.connection_window
         );
+
         let mut output = Output::default();
         let mut ours = vec![
             (settings::INITIAL_WINDOW_SIZE, limits.stream_window),
@@ -173,6 +174,7 @@ impl Connection {
         write_control_frame(&mut output, frame::SETTINGS, 0, &settings::write(&ours));
         let more = limits.connection_window - window::INITIAL_BYTES;
         write_window_update(&mut output, 0, more);
+
         Connection {
             limits,
             frame_decoder: FrameDecoder::default(),
@@ -246,6 +248,7 @@ impl Connection {
             // RFC, section 6.10: the frames of a header block must be contiguous.
             return protocol_error;
         }
+
         if self.counts_as_flood(head, payload) {
             if now.saturating_sub(self.unanswered_since) > FLOOD_WINDOW {
                 self.unanswered = 0;
@@ -256,6 +259,7 @@ impl Connection {
                 return Err(Http2Error::Connection(Reason::EnhanceYourCalm));
             }
         }
+
         match head.kind {
             frame::DATA => self.handle_data(head, payload),
             frame::HEADERS => self.handle_headers(head, payload),
@@ -338,6 +342,7 @@ impl Connection {
                 _ => Err(Http2Error::Connection(Reason::FrameSizeError)),
             };
         }
+
         for (setting, value) in settings::read(payload)? {
             match setting {
                 settings::HEADER_TABLE_SIZE => self.encoder.limit_table(value),
@@ -345,6 +350,7 @@ impl Connection {
                 _ => {}
             }
         }
+
         write_control_frame(&mut self.output, frame::SETTINGS, frame::ACK, &[]);
         // gRPC's C core applies its larger windows only when they are acknowledged.
         self.fill_output();
@@ -362,6 +368,7 @@ impl Connection {
             Err(_) => return Err(Http2Error::Connection(Reason::FrameSizeError)),
             Ok(content) => content,
         };
+
         if head.has_flag(frame::ACK) {
             if content == SHUTDOWN_PING
                 && matches!(self.go_away_state, GoAwayState::Announced { .. })
@@ -372,6 +379,7 @@ impl Connection {
             }
             return Ok(());
         }
+
         if !self.keepalive.allows_ping(now, !self.streams.is_empty()) {
             self.fail(Reason::EnhanceYourCalm, TOO_MANY_PINGS);
             return Ok(());
@@ -443,6 +451,7 @@ impl Connection {
                 next
             }
         };
+
         match self.go_away_state {
             GoAwayState::Announced { until } if until <= now => self.send_final_go_away(),
             GoAwayState::Announced { until } => return Some(next.min(until)),

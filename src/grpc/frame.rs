@@ -118,10 +118,13 @@ impl FrameDecoder {
             self.preface += count;
             *bytes = rest;
         }
+
         if std::mem::take(&mut self.is_returned) {
             self.buffer.clear();
             self.buffer.shrink_to(IDLE_BUFFER_CAPACITY);
         }
+
+        // A frame that is complete in the input is returned without a copy.
         if self.buffer.is_empty()
             && let Some((head, rest)) = bytes.split_first_chunk()
         {
@@ -132,6 +135,8 @@ impl FrameDecoder {
                 return Ok(Some((head, payload)));
             }
         }
+
+        // Otherwise the frame is collected in the buffer: its header, and then its payload.
         self.fill_buffer(HEAD_BYTES, bytes);
         let Some((head, _)) = self.buffer.split_first_chunk() else { return Ok(None) };
         let head = FrameHead::read(head);
@@ -155,9 +160,10 @@ impl FrameDecoder {
 
 fn check_len(head: FrameHead) -> Result<(), Http2Error> {
     // RFC, section 4.2.
-    match head.len <= PAYLOAD_BYTES_MAX {
-        true => Ok(()),
-        false => Err(Http2Error::Connection(Reason::FrameSizeError)),
+    if head.len <= PAYLOAD_BYTES_MAX {
+        Ok(())
+    } else {
+        Err(Http2Error::Connection(Reason::FrameSizeError))
     }
 }
 
@@ -169,6 +175,7 @@ pub fn without_padding(head: FrameHead, payload: &[u8]) -> Result<&[u8], Http2Er
     if !head.has_flag(PADDED) {
         return Ok(payload);
     }
+
     let padded = payload.split_first().and_then(|(count, rest)| {
         let end = rest.len().checked_sub(usize::from(*count))?;
         Some(&rest[..end])

@@ -11,7 +11,7 @@ use norn_knobs::Knob;
 const COPIED_MAX: Knob<usize> = Knob::new(4 << 10, 1..=64);
 /// Capacity that an idle connection keeps.
 const IDLE_CAPACITY: usize = 1 << 10;
-/// Written bytes from which they are removed, although unwritten ones follow.
+/// Once this many bytes are written, they are removed even if unwritten bytes follow them.
 const WRITTEN_BYTES_MAX: Knob<usize> = Knob::new(64 << 10, 16..=512);
 
 /// A send buffer that coalesces small chunks and keeps large ones without copying.
@@ -40,6 +40,7 @@ impl Output {
         if data.len() <= COPIED_MAX.get() {
             return self.tail.extend_from_slice(&data);
         }
+
         if !self.tail.is_empty() {
             let mut tail = Bytes::from(std::mem::take(&mut self.tail));
             let written = std::mem::take(&mut self.written);
@@ -56,21 +57,28 @@ impl Output {
         let rest = &self.tail[self.written..];
         let all = self.large.iter().map(|data| &data[..]).chain(std::iter::once(rest));
         let all = all.filter(|slice| !slice.is_empty());
-        slices.iter_mut().zip(all).map(|(slot, slice)| *slot = IoSlice::new(slice)).count()
+
+        let mut filled = 0;
+        for (slot, slice) in slices.iter_mut().zip(all) {
+            *slot = IoSlice::new(slice);
+            filled += 1;
+        }
+        filled
     }
 
     /// Removes bytes that were written.
     pub fn advance(&mut self, mut count: usize) {
         while let Some(first) = self.large.front_mut() {
-            let some = count.min(first.len());
-            first.advance(some);
-            self.large_bytes -= some;
-            count -= some;
+            let taken = count.min(first.len());
+            first.advance(taken);
+            self.large_bytes -= taken;
+            count -= taken;
             if !first.is_empty() {
                 return;
             }
             self.large.pop_front();
         }
+
         self.written += count;
         assert!(
             self.written <= self.tail.len(),
@@ -78,6 +86,7 @@ impl Output {
             self.written,
             self.tail.len()
         );
+
         if self.written == self.tail.len() {
             self.written = 0;
             self.tail.clear();

@@ -131,9 +131,10 @@ impl RecvBuffer {
         if self.tail.len() + data.len() > COALESCE_BYTES_MAX.get() && !self.tail.is_empty() {
             self.chunks.push_back(std::mem::take(&mut self.tail).into());
         }
-        match data.len() > COALESCE_BYTES_MAX.get() {
-            true => self.chunks.push_back(Bytes::copy_from_slice(data)),
-            false => self.tail.extend_from_slice(data),
+        if data.len() > COALESCE_BYTES_MAX.get() {
+            self.chunks.push_back(Bytes::copy_from_slice(data))
+        } else {
+            self.tail.extend_from_slice(data)
         }
     }
 

@@ -33,11 +33,11 @@ pub struct Context {
 /// # Errors
 /// Message and exit code for the user.
 pub fn run(context: &Context) -> CommandResult {
-    let form = OutputFormat::parse(context.line.text("write-out"))?;
+    let format = OutputFormat::parse(context.line.text("write-out"))?;
     match context.line.path.as_slice() {
-        ["snapshot", "status"] => snapshot_status(&context.line, form),
+        ["snapshot", "status"] => snapshot_status(&context.line, format),
         ["snapshot", "restore"] => snapshot_restore(&context.line),
-        ["hashkv"] => hashkv(&context.line, form),
+        ["hashkv"] => hashkv(&context.line, format),
         ["defrag"] => defragment(&context.line),
         ["migrate"] => migrate(&context.line),
         ["export"] => export(&context.line),
@@ -70,20 +70,22 @@ fn data_dir(path: &str) -> CommandResult<DataDirPaths> {
 /// Opens the data for a restore. With `--skip-hash-check` the operator accepts unverified data, so
 /// a damaged data directory is salvaged.
 fn open_to_restore(line: &CommandLine, path: &Path) -> CommandResult<SourceDatabase> {
-    let place = DataDirPaths::new(&placeholder::resolve(path).map_err(command_error)?);
-    if !line.bool("skip-hash-check") || !place.data_dir.is_dir() {
+    let paths = DataDirPaths::new(&placeholder::resolve(path).map_err(command_error)?);
+    if !line.bool("skip-hash-check") || !paths.data_dir.is_dir() {
         return open_source(line, path);
     }
-    let _lock = DirectoryLock::for_tool(&place, lock_timeout(line)).map_err(command_error)?;
-    let reason = match SourceDatabase::from_locked_dir(&place, EntryScope::Committed) {
+
+    let _lock = DirectoryLock::for_tool(&paths, lock_timeout(line)).map_err(command_error)?;
+    let reason = match SourceDatabase::from_locked_dir(&paths, EntryScope::Committed) {
         Ok(source) => return Ok(source),
         Err(reason) => reason,
     };
-    let salvaged = match SalvagedData::read(&place, AuthLossPolicy::Refuse) {
+
+    let salvaged = match SalvagedData::read(&paths, AuthLossPolicy::Refuse) {
         Err(SalvageError::NothingReadable { .. }) => return Err(command_error(reason)),
         other => other.map_err(command_error)?,
     };
-    print!("{} is damaged, and is salvaged.\n{}", place.data_dir.display(), salvaged.report);
+    print!("{} is damaged, and is salvaged.\n{}", paths.data_dir.display(), salvaged.report);
     salvaged.to_source().map_err(command_error)
 }
 
@@ -98,13 +100,14 @@ fn check_exists(path: &Path) -> Result<(), FileError> {
 
 fn defragment(line: &CommandLine) -> CommandResult {
     let [dir] = required(line, ["data-dir"])?;
-    let place = data_dir(dir)?;
+    let paths = data_dir(dir)?;
     log::line("info", "defragmenting", &[("dir", dir)]);
+
     // In an etcd data directory, only the database can be shrunk.
-    let database = place.data_dir.join(ETCD_DATABASE);
-    let exists = if place.data_dir.exists() { Ok(()) } else { check_exists(&database) };
+    let database = paths.data_dir.join(ETCD_DATABASE);
+    let exists = if paths.data_dir.exists() { Ok(()) } else { check_exists(&database) };
     let exists = exists.map_err(DefragError::File);
-    exists.and_then(|()| defrag::defragment(place, lock_timeout(line))).map_err(|reason| {
+    exists.and_then(|()| defrag::defragment(paths, lock_timeout(line))).map_err(|reason| {
         command_error(format!("Failed to defragment etcd data[{dir}] ({reason})"))
     })?;
     log::line("info", "finished defragmenting directory", &[("dir", dir)]);
@@ -122,6 +125,7 @@ fn migrate(line: &CommandLine) -> CommandResult {
             version(migrate::OLDEST)
         ));
     }
+
     let place = data_dir(dir)?;
     Migration { place, target, force: line.bool("force"), patience: lock_timeout(line) }
         .execute()
@@ -134,6 +138,7 @@ fn export(line: &CommandLine) -> CommandResult {
         data_dir: to.into(),
         wal_dir: Some(line.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from),
     };
+
     let target = match line.text("target-version") {
         "" => None,
         text => Some(migrate::parse_version(text).or_else(bad_args)?),
@@ -141,6 +146,7 @@ fn export(line: &CommandLine) -> CommandResult {
     if target.is_some_and(|target| !(migrate::OLDEST..=migrate::NEWEST).contains(&target)) {
         return bad_args("--target-version must be 3.5, 3.6 or 3.7");
     }
+
     let wal_dir =
         Some(line.text("source-wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from);
     let from = DataDirPaths { wal_dir, ..data_dir(from)? };
@@ -151,6 +157,7 @@ fn export(line: &CommandLine) -> CommandResult {
             from.data_dir.display()
         ));
     }
+
     let exported = export::export_for(from, &to, lock_timeout(line), target);
     let exported = exported.map_err(command_error)?;
     ownership::log_ownership(&to);
@@ -164,16 +171,16 @@ fn export(line: &CommandLine) -> CommandResult {
     Ok(())
 }
 
-fn snapshot_status(line: &CommandLine, form: OutputFormat) -> CommandResult {
+fn snapshot_status(line: &CommandLine, format: OutputFormat) -> CommandResult {
     let path = one_argument(line, "snapshot status")?;
     check_exists(path).map_err(command_error)?;
     let source = open_source(line, path)?;
     let database = Database::open_verified(&source.path).map_err(command_error)?;
-    print!("{}", output::format_status(form, &status::status(&database).map_err(command_error)?));
+    print!("{}", output::format_status(format, &status::status(&database).map_err(command_error)?));
     Ok(())
 }
 
-fn hashkv(line: &CommandLine, form: OutputFormat) -> CommandResult {
+fn hashkv(line: &CommandLine, format: OutputFormat) -> CommandResult {
     let [path] = &line.args[..] else {
         return failed(format!("accepts 1 arg(s), received {}", line.args.len()));
     };
@@ -183,19 +190,22 @@ fn hashkv(line: &CommandLine, form: OutputFormat) -> CommandResult {
     if let Err(reason) = database.check_integrity(&source.path) {
         log::line("warn", &reason.to_string(), &[]);
     }
+
     let hash = hash_kv::hash_kv(&database, line.int("rev")).map_err(command_error)?;
-    print!("{}", output::format_hash_kv(form, &hash));
+    print!("{}", output::format_hash_kv(format, &hash));
     Ok(())
 }
 
 fn snapshot_restore(line: &CommandLine) -> CommandResult {
     let from = one_argument(line, "snapshot restore")?;
     let bump_revision = line.uint("bump-revision")?;
+    // etcdutl has this flag. Its value is validated, and has no effect.
     line.uint("initial-memory-map-size")?;
     let mark_compacted = line.bool("mark-compacted");
     if (bump_revision > 0) != mark_compacted {
         return bad_args("--mark-compacted required if --revision-bump > 0");
     }
+
     let name = line.text("name");
     let cluster = go::urls::parse_cluster(line.text("initial-cluster")).map_err(command_error)?;
     let data_dir = match line.text("data-dir") {
@@ -203,32 +213,36 @@ fn snapshot_restore(line: &CommandLine) -> CommandResult {
         dir => PathBuf::from(dir),
     };
     let wal_dir = Some(line.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from);
-    let place = DataDirPaths { data_dir, wal_dir };
+    let paths = DataDirPaths { data_dir, wal_dir };
     let urls = line.list("initial-advertise-peer-urls");
     let urls: Vec<String> = urls.iter().map(|url| go::urls::normalize(url)).collect();
     check_own_urls(name, &urls, cluster.get(name))?;
-    bootstrap::check_empty(&place).map_err(command_error)?;
+    bootstrap::check_empty(&paths).map_err(command_error)?;
+
     let source = open_to_restore(line, from)?;
-    let skips = source.is_fresh || line.bool("skip-hash-check");
-    let database = restore::open_snapshot(&source.path, skips).map_err(command_error)?;
+    let skips_hash_check = source.is_fresh || line.bool("skip-hash-check");
+    let database = restore::open_snapshot(&source.path, skips_hash_check).map_err(command_error)?;
+
     let shown = |path: &Path| path.display().to_string();
-    let wal_dir = place.wal_dir.clone().unwrap_or_else(|| place.data_dir.join("member/wal"));
+    let wal_dir = paths.wal_dir.clone().unwrap_or_else(|| paths.data_dir.join("member/wal"));
     let fields = [
         ("path", shown(from)),
         ("wal-dir", shown(&wal_dir)),
-        ("data-dir", shown(&place.data_dir)),
-        ("snap-dir", shown(&place.data_dir.join("member/snap"))),
+        ("data-dir", shown(&paths.data_dir)),
+        ("snap-dir", shown(&paths.data_dir.join("member/snap"))),
     ];
     let fields: Vec<(&str, &str)> = fields.iter().map(|(name, value)| (*name, &**value)).collect();
     log::line("info", "restoring snapshot", &fields);
-    let wanted = RestoreOptions {
+
+    let options = RestoreOptions {
         name,
         cluster: &cluster,
         token: line.text("initial-cluster-token"),
         bump_revision,
         mark_compacted,
     };
-    let restored = wanted.restore(&database, &place).map_err(command_error)?;
+    let restored = options.restore(&database, &paths).map_err(command_error)?;
+
     for member in &restored.members {
         let id = format!("{:x}", member.id);
         let cluster = format!("{:x}", restored.cluster_id);
@@ -246,7 +260,8 @@ fn snapshot_restore(line: &CommandLine) -> CommandResult {
                     members with nornutl, from the same file and with the same options";
         log::line("info", text, &[("cluster-id", &format!("{:x}", restored.cluster_id))]);
     }
-    ownership::log_ownership(&place);
+
+    ownership::log_ownership(&paths);
     log::line("info", "restored snapshot", &fields);
     Ok(())
 }
@@ -260,6 +275,7 @@ fn check_own_urls(name: &str, urls: &[String], listed: Option<&Vec<String>>) -> 
     for url in urls {
         go::urls::validate(url).map_err(command_error)?;
     }
+
     let mut urls = urls.to_vec();
     urls.sort();
     if urls == *listed {

@@ -79,31 +79,33 @@ impl ResumedWatch {
     async fn create(
         client: &Client,
         mut request: pb::WatchCreateRequest,
-        ends_without_leader: bool,
+        fail_without_leader: bool,
     ) -> Result<ResumedWatch, Error> {
-        let tells_progress = request.progress_notify;
+        let delivers_progress = request.progress_notify;
         // Always request progress notifications. Otherwise an idle watch would resume from a
         // revision that may be compacted by then.
         request.progress_notify = true;
-        let question = encode_create_request(client, &request)?;
-        let mut tries = retry_state(ends_without_leader);
-        let opened = client.open(&question, client.timeout, &mut tries).await?;
+
+        let encoded = encode_create_request(client, &request)?;
+        let mut retry = retry_state(fail_without_leader);
+        let opened = client.open(&encoded, client.timeout, &mut retry).await?;
         let created = decode_response(&opened.first)?;
         if created.canceled {
             return Err(cancellation_error(&created));
         }
+
         let revision = created.header.as_ref().map_or(0, |header| header.revision);
         if request.start_revision == 0 {
             request.start_revision = revision.saturating_add(1);
         }
-        let told_revision = request.start_revision.saturating_sub(1);
+        let delivered_revision = request.start_revision.saturating_sub(1);
         let watch = ResumedWatch {
             client: client.clone(),
             request,
-            delivered_revision: told_revision,
+            delivered_revision,
             header_revision: 0,
-            fail_without_leader: ends_without_leader,
-            delivers_progress: tells_progress,
+            fail_without_leader,
+            delivers_progress,
             last_message: created,
             fragments: Vec::new(),
             state: StreamState::Open(Box::new(opened)),
@@ -125,7 +127,7 @@ impl ResumedWatch {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<pb::WatchResponse, Error>>> {
         loop {
-            let told = match &mut self.state {
+            let received = match &mut self.state {
                 StreamState::Closed => return Poll::Ready(None),
                 StreamState::Opening(opening) => match ready!(opening.as_mut().poll(cx)) {
                     Ok((opened, created)) => {
@@ -138,15 +140,16 @@ impl ResumedWatch {
                 StreamState::Open(opened) => match ready!(opened.exchange.poll_next(cx)) {
                     Ok(Some(message)) => decode_response(&message),
                     end => {
-                        let over = || AttemptError::lost("the server ended the watch");
-                        let failure = end.err().unwrap_or_else(over);
+                        let ended = || AttemptError::lost("the server ended the watch");
+                        let failure = end.err().unwrap_or_else(ended);
                         self.client.inner.pool.abandon(&opened.connection);
                         self.reopen(failure);
                         continue;
                     }
                 },
             };
-            match told.and_then(|reply| self.process_response(reply)) {
+
+            match received.and_then(|reply| self.process_response(reply)) {
                 Ok(Some(reply)) => return Poll::Ready(Some(Ok(reply))),
                 Ok(None) => {}
                 Err(error) => {
@@ -170,6 +173,7 @@ impl ResumedWatch {
         if reply.created {
             return Ok(None);
         }
+
         // A fragment may end within a revision, and a watch can only resume between revisions.
         if reply.fragment {
             self.fragments.append(&mut reply.events);
@@ -179,23 +183,25 @@ impl ResumedWatch {
             self.fragments.append(&mut reply.events);
             reply.events = std::mem::take(&mut self.fragments);
         }
-        let told = self.delivered_revision;
+
+        let delivered = self.delivered_revision;
         let revision = |event: &mvccpb::Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-        let now = reply.header.as_ref().map_or(0, |header| header.revision);
+        let header_revision = reply.header.as_ref().map_or(0, |header| header.revision);
         if reply.events.is_empty() {
             // Resume at this revision, not after it: some etcd versions send a progress
             // notification before the revision's events.
-            self.request.start_revision = self.request.start_revision.max(now);
+            self.request.start_revision = self.request.start_revision.max(header_revision);
             // After a failover, the new member may lag behind the previous one.
-            let is_news = now >= self.header_revision;
-            self.header_revision = self.header_revision.max(now);
-            return Ok((is_news && self.delivers_progress).then_some(reply));
+            let is_current = header_revision >= self.header_revision;
+            self.header_revision = self.header_revision.max(header_revision);
+            return Ok((is_current && self.delivers_progress).then_some(reply));
         }
-        reply.events.retain(|event| revision(event) > told);
+
+        reply.events.retain(|event| revision(event) > delivered);
         let Some(last) = reply.events.last() else { return Ok(None) };
         self.delivered_revision = revision(last);
         self.request.start_revision = self.delivered_revision.saturating_add(1);
-        self.header_revision = self.header_revision.max(now);
+        self.header_revision = self.header_revision.max(header_revision);
         if let Some(header) = &mut reply.header {
             header.revision = self.header_revision;
         }
@@ -219,20 +225,22 @@ impl ResumedWatch {
         let client = self.client.clone();
         let request = self.request.clone();
         self.fragments.clear();
-        let mut tries = retry_state(self.fail_without_leader);
+        let mut retry = retry_state(self.fail_without_leader);
         if let StreamState::Open(opened) = &self.state {
-            tries.token = opened.token.clone();
+            retry.token = opened.token.clone();
         }
+
         let is_stable = client.runtime().now().saturating_sub(self.opened_at) >= STABLE_AFTER;
         self.unstable_streams = if is_stable { 0 } else { self.unstable_streams.saturating_add(1) };
         let delay = self.unstable_streams.checked_sub(2).map(backoff);
+
         self.state = StreamState::Opening(Box::pin(async move {
-            let question = encode_create_request(&client, &request)?;
-            tries.on_failure(&client.inner, question.path.as_str(), failure).await?;
+            let encoded = encode_create_request(&client, &request)?;
+            retry.on_failure(&client.inner, encoded.path.as_str(), failure).await?;
             if let Some(delay) = delay {
                 client.runtime().sleep(delay).await;
             }
-            let opened = tries.run(&client.inner, &question, None).await?;
+            let opened = retry.run(&client.inner, &encoded, None).await?;
             let created = decode_response(&opened.first)?;
             Ok((opened, created))
         }));

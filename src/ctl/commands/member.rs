@@ -14,22 +14,22 @@ use crate::context::Context;
 use crate::print::{Format, Reply};
 use norn_client::method;
 
-fn member_id(c: &Context) -> CommandResult<u64> {
-    let [id] = &c.line.args[..] else { return bad_args("member ID is not provided") };
+fn member_id(context: &Context) -> CommandResult<u64> {
+    let [id] = &context.line.args[..] else { return bad_args("member ID is not provided") };
     parse_id(id)
 }
 
 fn parse_id(id: &str) -> CommandResult<u64> {
-    go::parse_uint_radix(id, 16).map_err(|e| {
+    go::parse_uint_radix(id, 16).map_err(|error| {
         CommandError::new(
             exit::BAD_ARGS,
-            format!("bad member ID arg ({e}), expecting ID in Hex: member list shows the ids"),
+            format!("bad member ID arg ({error}), expecting ID in Hex: member list shows the ids"),
         )
     })
 }
 
-fn peer_urls(c: &Context) -> CommandResult<Vec<String>> {
-    match c.line.text("peer-urls") {
+fn peer_urls(context: &Context) -> CommandResult<Vec<String>> {
+    match context.line.text("peer-urls") {
         "" => bad_args("member peer urls not provided"),
         urls => Ok(urls.split(',').map(str::to_owned).collect()),
     }
@@ -38,7 +38,7 @@ fn peer_urls(c: &Context) -> CommandResult<Vec<String>> {
 /// Validates URLs before a request is sent. The error matches that of etcd's parser.
 fn check_urls(urls: &[String]) -> CommandResult {
     for url in urls {
-        let scheme = url.split_once("://").map(|(s, _)| s);
+        let scheme = url.split_once("://").map(|(scheme, _)| scheme);
         if !matches!(scheme, Some("http" | "https" | "unix" | "unixs")) {
             return exit::failed(format!("URL scheme must be http, https, unix, or unixs: {url}"));
         }
@@ -46,30 +46,33 @@ fn check_urls(urls: &[String]) -> CommandResult {
     Ok(())
 }
 
-pub async fn add(c: &Context) -> CommandResult {
-    let name = match &c.line.args[..] {
+pub async fn add(context: &Context) -> CommandResult {
+    let name = match &context.line.args[..] {
         [] => return bad_args("member name not provided"),
         [name] => name,
         [_, url, ..] => {
-            let hint = match url.starts_with("http") {
-                true => format!(", did you mean --peer-urls={url}"),
-                false => String::new(),
+            let hint = if url.starts_with("http") {
+                format!(", did you mean --peer-urls={url}")
+            } else {
+                String::new()
             };
             return bad_args(format!("too many arguments{hint}"));
         }
     };
-    let urls = peer_urls(c)?;
+    let urls = peer_urls(context)?;
     check_urls(&urls)?;
-    let client = c.client().await?;
+
+    let client = context.client().await?;
     let request =
-        pb::MemberAddRequest { peer_ur_ls: urls.clone(), is_learner: c.line.bool("learner") };
+        pb::MemberAddRequest { peer_ur_ls: urls.clone(), is_learner: context.line.bool("learner") };
     let reply: pb::MemberAddResponse = client.call(&method::MEMBER_ADD, &request).await?;
-    c.printer.print(&Reply::MemberAdd(&reply))?;
-    if c.printer.format != Format::Simple {
+    context.printer.print(&Reply::MemberAdd(&reply))?;
+    if context.printer.format != Format::Simple {
         return Ok(());
     }
+
     // The rest prints the flags with which the new member must be started.
-    let new_id = reply.member.as_ref().map_or(0, |m| m.id);
+    let new_id = reply.member.as_ref().map_or(0, |member| member.id);
     let members = if reply.members.is_empty() {
         list_members(&client, false).await?.members
     } else {
@@ -77,11 +80,12 @@ pub async fn add(c: &Context) -> CommandResult {
     };
     let cluster: Vec<String> = members
         .iter()
-        .flat_map(|m| {
-            let shown = if m.id == new_id { name } else { &m.name };
-            m.peer_ur_ls.iter().map(move |url| format!("{shown}={url}"))
+        .flat_map(|member| {
+            let shown = if member.id == new_id { name } else { &member.name };
+            member.peer_ur_ls.iter().map(move |url| format!("{shown}={url}"))
         })
         .collect();
+
     println!();
     println!("ETCD_NAME={}", go::quote(name.as_bytes()));
     println!("ETCD_INITIAL_CLUSTER={}", go::quote(cluster.join(",").as_bytes()));
@@ -95,50 +99,48 @@ pub async fn list_members(
     serializable: bool,
 ) -> Result<pb::MemberListResponse, CallFailure> {
     let request = pb::MemberListRequest { linearizable: !serializable };
-    let method = match serializable {
-        true => method::MEMBER_LIST.without_leader(),
-        false => method::MEMBER_LIST,
-    };
+    let method =
+        if serializable { method::MEMBER_LIST.without_leader() } else { method::MEMBER_LIST };
     client.call(&method, &request).await
 }
 
-pub async fn list(c: &Context) -> CommandResult {
+pub async fn list(context: &Context) -> CommandResult {
     // etcdctl names the default in this error, whatever value was given.
-    let serializable = is_serializable(&c.line)
-        .map_err(|e| CommandError::new(e.code, "unknown consistency flag \"l\""))?;
-    let client = c.client().await?;
+    let serializable = is_serializable(&context.line)
+        .map_err(|error| CommandError::new(error.code, "unknown consistency flag \"l\""))?;
+    let client = context.client().await?;
     let reply = list_members(&client, serializable).await?;
-    c.printer.print(&Reply::MemberList(&reply))
+    context.printer.print(&Reply::MemberList(&reply))
 }
 
-pub async fn remove(c: &Context) -> CommandResult {
-    let id = member_id(c)?;
-    let client = c.client().await?;
+pub async fn remove(context: &Context) -> CommandResult {
+    let id = member_id(context)?;
+    let client = context.client().await?;
     let request = pb::MemberRemoveRequest { id };
     let reply = client.call(&method::MEMBER_REMOVE, &request).await?;
-    c.printer.print(&Reply::MemberRemove(id, &reply))
+    context.printer.print(&Reply::MemberRemove(id, &reply))
 }
 
-pub async fn update(c: &Context) -> CommandResult {
-    let id = member_id(c)?;
-    let urls = peer_urls(c)?;
+pub async fn update(context: &Context) -> CommandResult {
+    let id = member_id(context)?;
+    let urls = peer_urls(context)?;
     check_urls(&urls)?;
-    let client = c.client().await?;
+    let client = context.client().await?;
     let request = pb::MemberUpdateRequest { id, peer_ur_ls: urls };
     let reply = client.call(&method::MEMBER_UPDATE, &request).await?;
-    c.printer.print(&Reply::MemberUpdate(id, &reply))
+    context.printer.print(&Reply::MemberUpdate(id, &reply))
 }
 
-pub async fn promote(c: &Context) -> CommandResult {
-    let id = member_id(c)?;
-    let client = c.client().await?;
+pub async fn promote(context: &Context) -> CommandResult {
+    let id = member_id(context)?;
+    let client = context.client().await?;
     let request = pb::MemberPromoteRequest { id };
-    let has_user = c.config.user.is_some() || !c.config.token.is_empty();
-    let reply = if has_user || !c.config.tls.cert.is_empty() {
-        let leader = client_of_leader(&client, &c.config).await;
+    let has_user = context.config.user.is_some() || !context.config.token.is_empty();
+    let reply = if has_user || !context.config.tls.cert.is_empty() {
+        let leader = client_of_leader(&client, &context.config).await;
         leader.call(&method::MEMBER_PROMOTE, &request).await.map_err(CallFailure::from)?
     } else {
         client.call(&method::MEMBER_PROMOTE, &request).await?
     };
-    c.printer.print(&Reply::MemberPromote(id, &reply))
+    context.printer.print(&Reply::MemberPromote(id, &reply))
 }

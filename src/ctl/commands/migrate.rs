@@ -57,62 +57,73 @@ struct MemberStatus {
 }
 
 struct Migration<'a> {
-    c: &'a Context,
+    context: &'a Context,
     client: Client,
     step_timeout: Duration,
 }
 
-pub async fn migrate(c: &Context) -> CommandResult {
-    let [old, name] = &c.line.args[..] else {
+pub async fn migrate(context: &Context) -> CommandResult {
+    let [old, name] = &context.line.args[..] else {
         return bad_args(
             "migrate needs the name or id of the old member, and the name of the new one",
         );
     };
-    let urls = c.line.list("peer-urls");
+    let urls = context.line.list("peer-urls");
     if urls.iter().all(String::is_empty) {
         return bad_args("member peer urls not provided");
     }
-    let mut migration =
-        Migration { c, client: c.client().await?, step_timeout: c.line.duration("wait") };
+
+    let mut migration = Migration {
+        context,
+        client: context.client().await?,
+        step_timeout: context.line.duration("wait"),
+    };
     let before = migration.fetch_statuses().await?;
     let replaced = migration.check_preconditions(&before, old, name).await?;
     let old = &replaced.member;
+
     print_plan(&before, old, name, &urls);
     let rise = VersionRise::find(&before, replaced);
     if let Some(rise) = &rise {
         println!("{}\n", rise.warning(&old.name, name));
     }
-    if !c.line.bool("yes") && !confirm()? {
+    if !context.line.bool("yes") && !confirm()? {
         return failed("nothing was changed");
     }
+
     let downgrade = before.iter().find_map(|peer| peer.downgrade.clone());
     if let Some(version) = &downgrade {
         println!("Waiting until the cluster has downgraded to version {version}.");
         migration.wait_for_version(version).await?;
     }
+
     let new = migration.add_learner(&urls).await?;
     let undo = format!(
         "To roll back: nornctl member remove {new:x}, and switch {name} off. {} was not touched.",
         old.name
     );
-    let back = |exit: CommandError| CommandError { after: undo.clone(), ..exit };
+    let with_rollback_hint = |exit: CommandError| CommandError { after: undo.clone(), ..exit };
     if downgrade.is_some() {
-        migration.cancel_downgrade().await.map_err(back)?;
+        migration.cancel_downgrade().await.map_err(with_rollback_hint)?;
     }
+
     println!(
         "Added {name} as member {new:x}. Start it now, with an empty data directory and these flags (nornd and etcd have the same):\n"
     );
     println!("{}\n", start_flags(&before, name, &urls));
     println!("{} Its --initial-cluster must name these members.\n", norn_advice::AUTOMATIC_REJOIN);
-    migration.wait_for_start(new).await.map_err(back)?;
+
+    migration.wait_for_start(new).await.map_err(with_rollback_hint)?;
     println!("{name} runs. It is copying the data.");
-    migration.promote(new).await.map_err(back)?;
+    migration.promote(new).await.map_err(with_rollback_hint)?;
     println!("{name} has all data, and votes.");
-    migration.compare_hashes().await.map_err(back)?;
-    migration.exclude_member(old.id).await.map_err(back)?;
-    migration.move_leader(old.id, new).await.map_err(back)?;
+    migration.compare_hashes().await.map_err(with_rollback_hint)?;
+
+    migration.exclude_member(old.id).await.map_err(with_rollback_hint)?;
+    migration.move_leader(old.id, new).await.map_err(with_rollback_hint)?;
     let is_stopped = !needs_old_member(before.len()) && migration.wait_for_stop(old).await;
-    migration.remove(old.id).await.map_err(back)?;
+    migration.remove(old.id).await.map_err(with_rollback_hint)?;
+
     let switch_off = if is_stopped { "Leave it off" } else { "Switch it off" };
     println!("Removed {}. {switch_off}, and give clients the address of {name}.", old.name);
     println!(
@@ -132,15 +143,18 @@ fn print_plan(before: &[MemberStatus], old: &pb::Member, name: &str, urls: &[Str
         urls.join(",")
     );
     println!("  3. wait until it has all data, and promote it");
-    match has_comparable_hashes(before) {
-        true => println!("  4. compare its data with that of the others, unless it runs etcd 3.5"),
-        false => println!("  4. NOT compare its data: members before 3.6 hash theirs differently"),
+    if has_comparable_hashes(before) {
+        println!("  4. compare its data with that of the others, unless it runs etcd 3.5")
+    } else {
+        println!("  4. NOT compare its data: members before 3.6 hash theirs differently")
     }
+
     let old_name = &old.name;
     let old_id = short_id(old.id);
-    let last = match needs_old_member(before.len()) {
-        true => format!("remove {old_name} ({old_id}), which then exits by itself"),
-        false => format!("wait until you have stopped {old_name} ({old_id}), and remove it"),
+    let last = if needs_old_member(before.len()) {
+        format!("remove {old_name} ({old_id}), which then exits by itself")
+    } else {
+        format!("wait until you have stopped {old_name} ({old_id}), and remove it")
     };
     println!("  5. {last}\n");
 }
@@ -159,17 +173,21 @@ impl VersionRise {
         let lowest = all.iter().filter_map(version).min()?;
         let is_downgrading = all.iter().any(|peer| peer.downgrade.is_some());
         let is_older = Some(lowest) < parse_major_minor(norn_command::VERSION);
-        (is_older && version(replaced) == Some(lowest) && !is_downgrading).then(|| VersionRise {
-            from: format!("{}.{}", lowest.0, lowest.1),
-            is_imminent: all.iter().filter(|peer| version(peer) == Some(lowest)).count() == 1,
-        })
+        if !is_older || version(replaced) != Some(lowest) || is_downgrading {
+            return None;
+        }
+
+        let (major, minor) = lowest;
+        let is_imminent = all.iter().filter(|peer| version(peer) == Some(lowest)).count() == 1;
+        Some(VersionRise { from: format!("{major}.{minor}"), is_imminent })
     }
 
     fn warning(&self, old: &str, new: &str) -> String {
         let from = &self.from;
-        let when = match self.is_imminent {
-            true => format!("{old} is the last member that runs etcd {from}. Without it"),
-            false => format!("{old} runs etcd {from}. Once no member does"),
+        let when = if self.is_imminent {
+            format!("{old} is the last member that runs etcd {from}. Without it")
+        } else {
+            format!("{old} runs etcd {from}. Once no member does")
         };
         format!(
             "Warning: {when}, the cluster version rises, and etcd {from} cannot rejoin.\nTo keep a \
@@ -250,7 +268,7 @@ impl Migration<'_> {
     }
 
     async fn client_for(&self, member: &pb::Member) -> CommandResult<Client> {
-        Client::with_endpoints(&self.c.config, member.client_ur_ls.clone()).await
+        Client::with_endpoints(&self.context.config, member.client_ur_ls.clone()).await
     }
 
     /// Talks only to the other members from now on. All endpoints of the command line may belong to
@@ -258,7 +276,7 @@ impl Migration<'_> {
     async fn exclude_member(&mut self, old: u64) -> CommandResult {
         let others = self.members().await?.into_iter().filter(|member| member.id != old);
         let urls = others.flat_map(|member| member.client_ur_ls).collect();
-        self.client = Client::with_endpoints(&self.c.config, urls).await?;
+        self.client = Client::with_endpoints(&self.context.config, urls).await?;
         Ok(())
     }
 
@@ -281,6 +299,7 @@ impl Migration<'_> {
                     format!("member {name} does not respond ({error}): all members must be running during a migration"),
                 )
             })?;
+
             all.push(MemberStatus {
                 version: status.version,
                 leader: status.leader,
@@ -321,6 +340,7 @@ impl Migration<'_> {
         if let Some(lost) = all.iter().find(|peer| peer.leader == 0) {
             return failed(format!("{} has no leader", lost.member.name));
         }
+
         let alarms: pb::AlarmResponse =
             self.client.call(&method::ALARM, &pb::AlarmRequest::default()).await?;
         if !alarms.alarms.is_empty() {
@@ -338,6 +358,7 @@ impl Migration<'_> {
             if let Some(existing) = members.iter().find(|member| member.peer_ur_ls == urls) {
                 return Ok(existing.id);
             }
+
             let reply = self.client.call(&method::MEMBER_ADD, &request);
             let reply = reply.await.map_err(StepError::Call)?;
             Ok(reply.member.map_or(0, |member| member.id))
@@ -349,18 +370,20 @@ impl Migration<'_> {
     /// member that is stopped gracefully lets its clients' calls finish, whereas an etcd that is
     /// removed while running aborts them.
     async fn wait_for_stop(&self, old: &pb::Member) -> bool {
-        let timeout = self.c.line.duration("stop-within");
+        let timeout = self.context.line.duration("stop-within");
         if timeout.is_zero() {
             return false;
         }
+
         println!(
             "Stop {} now (SIGTERM), so that it can finish its requests. If it is still running in {}, it is removed anyway.",
             old.name,
             go::format_duration(timeout)
         );
+
         let start = Instant::now();
         while start.elapsed() < timeout {
-            if !is_reachable(old, self.c.config.dial_timeout).await {
+            if !is_reachable(old, self.context.config.dial_timeout).await {
                 return true;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -375,6 +398,7 @@ impl Migration<'_> {
             if members.iter().all(|member| member.id != id) {
                 return Ok(());
             }
+
             let reply = self.client.call(&method::MEMBER_REMOVE, &request);
             reply.await.map(drop).map_err(StepError::Call)
         })
@@ -446,7 +470,7 @@ impl Migration<'_> {
     async fn promote(&self, id: u64) -> CommandResult {
         let request = pb::MemberPromoteRequest { id };
         self.retry("copying the data", async || {
-            let leader = client_of_leader(&self.client, &self.c.config).await;
+            let leader = client_of_leader(&self.client, &self.context.config).await;
             match leader.call(&method::MEMBER_PROMOTE, &request).await {
                 // An earlier attempt has succeeded without a response.
                 Err(error)
@@ -474,6 +498,7 @@ impl Migration<'_> {
             println!("Members before 3.6 hash their data differently: it was not compared.");
             return Ok(());
         }
+
         let mut revision = 0;
         let mut hashes = Vec::new();
         for peer in &all {
@@ -483,6 +508,7 @@ impl Migration<'_> {
             revision = reply.hash_revision;
             hashes.push((reply.hash, reply.compact_revision));
         }
+
         // If a compaction happened between two responses, try again.
         if hashes.iter().any(|(_, compacted)| *compacted != hashes[0].1) {
             return failed("members are compacting");
@@ -511,6 +537,7 @@ impl Migration<'_> {
             if leader.member.id != old {
                 return Ok(());
             }
+
             let client = self.client_for(&leader.member).await.map_err(StepError::Command)?;
             let request = pb::MoveLeaderRequest { target_id: new };
             client.call(&method::MOVE_LEADER, &request).await.map_err(StepError::Call)?;

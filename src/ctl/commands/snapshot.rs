@@ -22,41 +22,46 @@ const HASH_BYTES: u64 = 32;
 /// would stall behind a single sync of gigabytes.
 const SYNC_BYTES: u64 = 8 << 20;
 
-fn interrupted(e: impl std::fmt::Display) -> CommandError {
-    CommandError::new(exit::INTERRUPTED, e)
+fn interrupted(error: impl std::fmt::Display) -> CommandError {
+    CommandError::new(exit::INTERRUPTED, error)
 }
 
-pub async fn save(c: &Context) -> CommandResult {
-    let [path] = &c.line.args[..] else {
+pub async fn save(context: &Context) -> CommandResult {
+    let [path] = &context.line.args[..] else {
         return bad_args("snapshot save expects one argument <filename>");
     };
-    let [endpoint] = &c.config.endpoints[..] else {
+    let [endpoint] = &context.config.endpoints[..] else {
         return Err(interrupted(format!(
             "snapshot must be requested to one selected node, not multiple [{}]: choose one with --endpoints or \
              ETCDCTL_ENDPOINTS",
-            c.config.endpoints.join(" ")
+            context.config.endpoints.join(" ")
         )));
     };
+
     let start = Instant::now();
     let part = format!("{path}.part");
     temporary::remove_on_abnormal_exit();
     let partial = Temporary::file_at(Path::new(&part))
-        .map_err(|e| interrupted(format!("could not open {part} ({e})")))?;
+        .map_err(|error| interrupted(format!("could not open {part} ({error})")))?;
     let file = partial.as_file();
     log::line("info", "", "created temporary db file", &[("path", &part)]);
-    let timeout = match c.config.command_timeout_set {
-        true => c.config.command_timeout,
-        false => Duration::from_secs(u64::from(u32::MAX)),
+
+    let timeout = if context.config.command_timeout_set {
+        context.config.command_timeout
+    } else {
+        Duration::from_secs(u64::from(u32::MAX))
     };
-    let version = tokio::time::timeout(timeout, receive(c, file))
+    let version = tokio::time::timeout(timeout, receive(context, file))
         .await
         .map_err(|_| interrupted("context deadline exceeded"))??;
+
     let size = verify(file).map_err(interrupted)?;
     file.sync_all().map_err(interrupted)?;
     entries::rename(partial.path(), Path::new(path))
-        .map_err(|e| interrupted(format!("could not rename {part} to {path} ({e})")))?;
+        .map_err(|error| interrupted(format!("could not rename {part} to {path} ({error})")))?;
     drop(partial);
     entries::sync_dir(entries::parent(Path::new(path))).map_err(interrupted)?;
+
     let size = go::format_size(size);
     let took = go::format_duration(start.elapsed());
     log::line(
@@ -74,12 +79,13 @@ pub async fn save(c: &Context) -> CommandResult {
 }
 
 /// Writes the stream to the file. Returns the server's version.
-async fn receive(c: &Context, mut file: &File) -> CommandResult<String> {
-    let client = c.client().await.map_err(|e| interrupted(e.message))?;
+async fn receive(context: &Context, mut file: &File) -> CommandResult<String> {
+    let client = context.client().await.map_err(|error| interrupted(error.message))?;
     let stream_error = |error| interrupted(CallFailure::from(error));
     let mut snapshot = client.snapshot().await.map_err(stream_error)?;
     log::line("info", "client", "opened snapshot stream; downloading", &[]);
-    log::line("info", "", "fetching snapshot", &[("endpoint", &c.config.endpoints[0])]);
+    log::line("info", "", "fetching snapshot", &[("endpoint", &context.config.endpoints[0])]);
+
     let mut progress = Progress::new("saving");
     let mut received = 0;
     while let Some(chunk) = snapshot.next().await.map_err(stream_error)? {
@@ -112,6 +118,7 @@ fn verify(mut file: &File) -> Result<u64, VerifyError> {
     if size % 512 != HASH_BYTES {
         return Err(VerifyError::NoChecksum { size });
     }
+
     file.rewind()?;
     let mut left = size - HASH_BYTES;
     let mut hash = digest::Context::new(&SHA256);
@@ -122,6 +129,7 @@ fn verify(mut file: &File) -> Result<u64, VerifyError> {
         hash.update(&buffer[..take]);
         left -= take as u64;
     }
+
     let mut expected = [0; HASH_BYTES as usize];
     file.read_exact(&mut expected)?;
     if hash.finish().as_ref() != expected {

@@ -33,16 +33,17 @@ struct WatchArgs {
     command: Vec<String>,
 }
 
-pub async fn watch(c: &Context) -> CommandResult {
-    if c.line.bool("interactive") {
-        return interactive(c).await;
+pub async fn watch(context: &Context) -> CommandResult {
+    if context.line.bool("interactive") {
+        return interactive(context).await;
     }
-    let watch_args = parse_watch_args(&c.line)?;
-    let client = c.client().await?;
+
+    let watch_args = parse_watch_args(&context.line)?;
+    let client = context.client().await?;
     if let Some(mut watch) = open_watch(&client, watch_args.request).await {
         loop {
             let item = watch.next().await;
-            if handle_response(c, &watch, item, &watch_args.command).await?.is_break() {
+            if handle_response(context, &watch, item, &watch_args.command).await?.is_break() {
                 break;
             }
         }
@@ -71,7 +72,7 @@ type WatchItem = Option<Result<pb::WatchResponse, Error>>;
 
 /// Prints a response of a watch, and runs the command for its events. Breaks at the watch's end.
 async fn handle_response(
-    c: &Context,
+    context: &Context,
     watch: &ResumedWatch,
     item: WatchItem,
     command: &[String],
@@ -82,14 +83,15 @@ async fn handle_response(
             if let Error::Compacted { .. } = error {
                 // Print the response too: programs that read the output take the first remaining
                 // revision from it.
-                c.printer.print(&Reply::Watch(watch.last_message()))?;
+                context.printer.print(&Reply::Watch(watch.last_message()))?;
             }
             report_cancellation(error);
             return Ok(ControlFlow::Break(()));
         }
         None => return Ok(ControlFlow::Break(())),
     };
-    c.printer.print(&Reply::Watch(&reply))?;
+
+    context.printer.print(&Reply::Watch(&reply))?;
     if let [program, args @ ..] = command {
         let revision = reply.header.map_or(0, |header| header.revision);
         for event in &reply.events {
@@ -116,10 +118,11 @@ async fn run_event_command(
         .env("ETCD_WATCH_VALUE", go::quote(&kv.value))
         .status()
         .await;
+
     let why = match status {
         Ok(status) if status.success() => return Ok(()),
         Ok(status) => format!("exit status {}", status.code().unwrap_or(-1)),
-        Err(e) => e.to_string(),
+        Err(error) => error.to_string(),
     };
     let tokens: Vec<&str> =
         std::iter::once(program).chain(args.iter().map(String::as_str)).collect();
@@ -140,15 +143,19 @@ fn parse_watch_args(line: &CommandLine) -> CommandResult<WatchArgs> {
         [key, ..] => (go::unescape_bytes(key), Vec::new()),
         [] => return bad_args(BAD_ARGUMENT_COUNT),
     };
+
     if line.bool("prefix") {
         if !end.is_empty() {
             return bad_args("`range_end` and `--prefix` are mutually exclusive");
         }
-        end = if key.is_empty() { vec![0] } else { prefix_end(&key) };
         if key.is_empty() {
             key = vec![0];
+            end = vec![0];
+        } else {
+            end = prefix_end(&key);
         }
     }
+
     Ok(WatchArgs {
         request: pb::WatchCreateRequest {
             key: Bytes::from(key),
@@ -182,19 +189,20 @@ fn unreadable_line(cause: impl std::fmt::Display) -> CommandError {
     CommandError::new(exit::INVALID_INPUT, format!("error reading watch request line: {cause}"))
 }
 
-async fn interactive(c: &Context) -> CommandResult {
-    let client = c.client().await?;
+async fn interactive(context: &Context) -> CommandResult {
+    let client = context.client().await?;
     let mut lines = read_lines_in_background();
     let mut watches: Vec<(ResumedWatch, Vec<String>)> = Vec::new();
     loop {
         let item = poll_fn(|cx| {
-            let mut all = watches.iter_mut().enumerate();
-            let item = all.find_map(|(index, (watch, _))| match watch.poll_next(cx) {
-                Poll::Ready(item) => Some((index, item)),
-                Poll::Pending => None,
-            });
-            item.map_or(Poll::Pending, Poll::Ready)
+            for (index, (watch, _)) in watches.iter_mut().enumerate() {
+                if let Poll::Ready(item) = watch.poll_next(cx) {
+                    return Poll::Ready((index, item));
+                }
+            }
+            Poll::Pending
         });
+
         tokio::select! {
             biased;
             line = lines.recv() => {
@@ -203,8 +211,9 @@ async fn interactive(c: &Context) -> CommandResult {
                 match parse_interactive_command(line.trim_ascii())? {
                     InteractiveCommand::Watch(watch_args) => {
                         let WatchArgs { request, command } = *watch_args;
-                        let watch = open_watch(&client, request).await;
-                        watches.extend(watch.map(|watch| (watch, command)));
+                        if let Some(watch) = open_watch(&client, request).await {
+                            watches.push((watch, command));
+                        }
                     }
                     InteractiveCommand::Progress => {
                         for (watch, _) in &mut watches {
@@ -217,7 +226,7 @@ async fn interactive(c: &Context) -> CommandResult {
             }
             (index, item) = item => {
                 let (watch, command) = &watches[index];
-                if handle_response(c, watch, item, command).await?.is_break() {
+                if handle_response(context, watch, item, command).await?.is_break() {
                     watches.remove(index);
                 }
             }
@@ -241,6 +250,7 @@ fn parse_interactive_command(line: &str) -> CommandResult<InteractiveCommand> {
         let message = "Invalid command:  (watch and progress supported)";
         return Ok(InteractiveCommand::Invalid(message.into()));
     }
+
     let tokens = split_words(line).unwrap_or_default();
     match tokens.first().map(String::as_str) {
         Some("progress") => return Ok(InteractiveCommand::Progress),
@@ -251,6 +261,7 @@ fn parse_interactive_command(line: &str) -> CommandResult<InteractiveCommand> {
     if tokens.len() < 2 && !has_default_key {
         return Ok(invalid("command type or key is not provided"));
     }
+
     let grammar = CliSpec { globals: &[], ..grammar("etcdctl") };
     let parsed = match grammar.parse_command(spec("watch"), &tokens[1..]) {
         Ok(parsed) => parsed,
@@ -264,6 +275,7 @@ fn parse_interactive_command(line: &str) -> CommandResult<InteractiveCommand> {
     if parsed.args.is_empty() && !has_default_key {
         return bad_args(BAD_ARGUMENT_COUNT);
     }
+
     Ok(match parse_watch_args(&parsed) {
         Ok(watch_args) => InteractiveCommand::Watch(Box::new(watch_args)),
         Err(error) => invalid(&error.message),

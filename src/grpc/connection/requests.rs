@@ -66,6 +66,7 @@ impl Connection {
             stream.wants_data = !stream.is_read;
             return if stream.is_read { Inbound::End } else { Inbound::Later };
         };
+
         let len = data.len() as u32;
         if !stream.is_read
             && let Some(bytes) = stream.receiving.release_from(len, threshold)
@@ -95,11 +96,13 @@ impl Connection {
             self.release_capacity(head.len as u32);
             return accepted.map(|_| ());
         }
+
         let data = frame::without_padding(head, payload)?;
         let padding = (head.len - data.len()) as u32;
         if padding > 0 {
             self.release_capacity(padding);
         }
+
         let threshold = self.stream_update_bytes();
         let stream = self.streams.get_mut(&id).expect("an open stream");
         if let Err(reason) = stream.receiving.receive(head.len as u32) {
@@ -111,19 +114,26 @@ impl Connection {
         {
             write_window_update(&mut self.output, id, bytes);
         }
+
         stream.inbound.push(data);
         let is_announced = match &mut stream.announced {
             None => true,
-            Some(left) => left.checked_sub(data.len() as u64).map(|rest| *left = rest).is_some(),
+            Some(left) if *left < data.len() as u64 => false,
+            Some(left) => {
+                *left -= data.len() as u64;
+                true
+            }
         };
         // An empty frame, which may end the request, is allowed in any window (RFC, section 6.9.1).
         let allowed = THROTTLED_UNREAD_MAX + stream.receiving.ahead();
         let exceeds_throttle = !data.is_empty() && stream.inbound.len() > allowed;
+
         self.unread_bytes += data.len();
         self.data_bytes += data.len() as u64;
         self.transferred_bytes += data.len() as u64;
         self.release_unread();
         self.sample_data(head.len as u32);
+
         if exceeds_throttle && self.has_small_windows() && self.backpressure == Backpressure::Refuse
         {
             return Err(Http2Error::Stream(id, Reason::FlowControlError));
@@ -131,6 +141,7 @@ impl Connection {
         if !is_announced {
             return Err(Http2Error::Stream(id, Reason::ProtocolError));
         }
+
         if head.has_flag(frame::END_STREAM) {
             return self.handle_end_stream(id);
         }
@@ -169,6 +180,7 @@ impl Connection {
         if stream.is_multiple_of(2) {
             return Err(Http2Error::Connection(Reason::ProtocolError));
         }
+
         let mut block = frame::without_padding(head, payload)?;
         let mut depends_on_itself = false;
         if head.has_flag(frame::PRIORITIZED) {
@@ -178,6 +190,7 @@ impl Connection {
             depends_on_itself = is_self_dependency(stream, [*a, *b, *c, *d]);
             block = rest;
         }
+
         let ends_stream = head.has_flag(frame::END_STREAM);
         if head.has_flag(frame::END_HEADERS) {
             return self.handle_header_block(stream, ends_stream, depends_on_itself, block);
@@ -195,6 +208,7 @@ impl Connection {
         let block = self.block.as_mut().filter(|block| block.stream == head.stream);
         let block = block.ok_or(Http2Error::Connection(Reason::ProtocolError))?;
         block.bytes.extend_from_slice(payload);
+
         let bytes_max = match self.backpressure {
             Backpressure::Refuse => self.limits.header_bytes_max.min(REFUSED_BLOCK_BYTES_MAX),
             _ => self.limits.header_bytes_max,
@@ -202,6 +216,7 @@ impl Connection {
         if block.bytes.len() > bytes_max as usize {
             return Err(Http2Error::Connection(Reason::EnhanceYourCalm));
         }
+
         if !head.has_flag(frame::END_HEADERS) {
             return Ok(());
         }
@@ -228,6 +243,7 @@ impl Connection {
         let malformed = Err(Http2Error::Stream(id, Reason::ProtocolError));
         let head = FrameHead { kind: frame::HEADERS, stream: id, ..FrameHead::default() };
         let is_accepted = self.accepts(head)?;
+
         if id <= self.last_stream {
             // A gRPC server does not use request trailers.
             let is_valid = match fields {
@@ -243,6 +259,7 @@ impl Connection {
                 (true, false) => Ok(()),
             };
         }
+
         self.last_stream = id;
         if self.go_away_state == GoAwayState::Draining {
             // RFC, section 6.8: the GOAWAY tells the client to retry elsewhere.
@@ -263,6 +280,7 @@ impl Connection {
         if ends_stream && announced.is_some_and(|bytes| bytes > 0) {
             return malformed;
         }
+
         self.stream_bytes += stream_bytes(&head);
         let stream = Stream {
             head: Arc::new(head),
@@ -302,7 +320,9 @@ impl Connection {
         let stream = self.streams.remove(&id)?;
         self.unanswered = self.unanswered.saturating_sub(1);
         self.buffered_bytes -= stream.outbound_bytes();
-        self.finished_bytes -= if stream.is_finished() { stream.outbound_bytes() } else { 0 };
+        if stream.is_finished() {
+            self.finished_bytes -= stream.outbound_bytes();
+        }
         self.stream_bytes -= stream_bytes(&stream.head);
         debug_assert!(
             !self.streams.is_empty() || self.stream_bytes == 0,

@@ -82,6 +82,7 @@ impl Candidate {
             let uncommitted_max = if other.term < self.term { other.index } else { 0 };
             return self.revision.saturating_add_unsigned(uncommitted_max) >= other.revision;
         }
+
         let is_shared = |member: &Member| other.members.iter().any(|listed| listed.id == member.id);
         // Salvage may have found no members.
         let is_unknown = self.members.is_empty() || other.members.is_empty();
@@ -140,7 +141,7 @@ pub enum DataLoss {
 
 pub(super) fn check_same_cluster(all: &[Candidate]) -> Result<(), RecoveryError> {
     let clusters: BTreeSet<u64> =
-        all.iter().filter_map(|one| Some(one.member?.cluster_id)).collect();
+        all.iter().filter_map(|candidate| Some(candidate.member?.cluster_id)).collect();
     if clusters.len() > 1 {
         return Err(RecoveryError::DifferentClusters {
             cluster_ids: clusters.into_iter().collect(),
@@ -155,21 +156,25 @@ pub(super) fn check_same_cluster(all: &[Candidate]) -> Result<(), RecoveryError>
 /// There are no candidates, they are from different clusters, or their order is not certain.
 pub fn choose(all: &[Candidate]) -> Result<(&Candidate, DataLoss), RecoveryError> {
     check_same_cluster(all)?;
+
     // Compare logs as raft does: a higher term wins over a longer log. Snapshots contain only
     // committed entries.
     let best = all
         .iter()
-        .max_by_key(|one| (one.term, one.index, one.member.is_some()))
+        .max_by_key(|candidate| (candidate.term, candidate.index, candidate.member.is_some()))
         .ok_or(RecoveryError::NoCandidates)?;
     if let Some(other) = all.iter().find(|other| !best.can_follow(other)) {
         return Err(RecoveryError::NotComparable {
             paths: [best, other].map(|candidate| candidate.path.clone()),
         });
     }
+
     if best.member.is_none() {
         return Ok((best, DataLoss::SinceSnapshot));
     }
-    let left: BTreeSet<u64> = all.iter().filter_map(|one| Some(one.member?.id)).collect();
+
+    let left: BTreeSet<u64> =
+        all.iter().filter_map(|candidate| Some(candidate.member?.id)).collect();
     let voters: Vec<&Member> = best.members.iter().filter(|member| !member.is_learner).collect();
     let mut gone: Vec<String> = voters
         .iter()

@@ -33,6 +33,7 @@ pub fn run(line: &CommandLine) -> CommandResult {
     if line.args.is_empty() {
         return bad_args("recover needs what is left: data directories and snapshots");
     }
+
     let mut all: Vec<RecoveryInput> = Vec::new();
     for path in &line.args {
         match RecoveryInput::open(Path::new(path), lock_timeout(line)) {
@@ -40,6 +41,7 @@ pub fn run(line: &CommandLine) -> CommandResult {
             Err(reason) => println!("not usable: {reason}"),
         }
     }
+
     let chosen = input::choose(&mut all, lock_timeout(line));
     if !all.is_empty() {
         print!("{}", candidates_table(&all));
@@ -51,6 +53,7 @@ pub fn run(line: &CommandLine) -> CommandResult {
             input.candidate.path.display()
         );
     }
+
     let (best, loss, source) = chosen.map_err(command_error)?;
     let is_ahead = |input: &&RecoveryInput| input.candidate.revision > all[best].candidate.revision;
     for input in all.iter().filter(is_ahead).filter(|_| loss != DataLoss::Nothing) {
@@ -61,11 +64,13 @@ pub fn run(line: &CommandLine) -> CommandResult {
             salvaged.report
         );
     }
+
     let plan = RecoveryPlan::new(line, &all[best], &loss)?;
     print!("{}", plan.describe(&loss));
     if !line.bool("yes") && !confirm("Type yes to do this: ").map_err(command_error)? {
         return failed("nothing was changed");
     }
+
     let kept = plan.execute(&source.path).map_err(command_error)?;
     if let Some(kept) = kept {
         println!("The old state is in {}.", kept.display());
@@ -78,14 +83,14 @@ fn candidates_table(all: &[RecoveryInput]) -> String {
     let rows: Vec<Vec<String>> = all
         .iter()
         .map(|input| {
-            let one = &input.candidate;
-            let names: Vec<&str> = one.members.iter().map(|member| &*member.name).collect();
+            let candidate = &input.candidate;
+            let names: Vec<&str> = candidate.members.iter().map(|member| &*member.name).collect();
             vec![
-                one.path.display().to_string(),
+                candidate.path.display().to_string(),
                 input.owner(),
-                one.term.to_string(),
-                one.index.to_string(),
-                one.revision.to_string(),
+                candidate.term.to_string(),
+                candidate.index.to_string(),
+                candidate.revision.to_string(),
                 names.join(" "),
             ]
         })
@@ -128,6 +133,7 @@ impl RecoveryPlan<'_> {
         for url in &urls {
             go::urls::validate(url).map_err(command_error)?;
         }
+
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let bump_revision = match line.int("bump-revision") {
             -1 if *loss == DataLoss::Nothing => 0,
@@ -136,6 +142,7 @@ impl RecoveryPlan<'_> {
                 u64::try_from(bump).or_else(|_| bad_args("--bump-revision must not be below -1"))?
             }
         };
+
         let wal_dir = given("wal-dir").map(PathBuf::from);
         let to = given("data-dir")
             .map(|dir| DataDirPaths { data_dir: dir.into(), wal_dir: wal_dir.clone() });
@@ -162,6 +169,7 @@ impl RecoveryPlan<'_> {
                     .map_err(command_error)?;
             }
         }
+
         Ok(RecoveryPlan {
             best,
             salvage_report: input.salvaged.as_ref().map(|salvaged| salvaged.report.to_string()),
@@ -198,10 +206,12 @@ impl RecoveryPlan<'_> {
                 format!("Everything after revision {} is lost.\n", self.best.revision)
             }
         };
+
         if self.best.lineage().is_some_and(|lineage| lineage.source.is_some()) {
             text += "This cluster was itself restored or recovered. Members from before that may hold \
                      writes that it never had.\n";
         }
+
         text += &format!(
             "\nThe new cluster has one member, {} ({}), and {} keys up to revision {}.\n",
             self.name,
@@ -235,11 +245,13 @@ impl RecoveryPlan<'_> {
             bump_revision: self.bump_revision,
             mark_compacted: self.bump_revision > 0,
         };
+
         if let Some(place) = &self.to {
             options.restore_copy(&database, self.best.source(), place)?;
             ownership::log_ownership(place);
             return Ok(None);
         }
+
         let data_dir = &self.best.path;
         let building = Temporary::dir_beside(&data_dir.join("member"));
         let building = building.map_err(FileError::at(data_dir))?;
@@ -247,6 +259,7 @@ impl RecoveryPlan<'_> {
         if let Some(owner) = Owner::for_files_at(&data_dir.join("member")) {
             owner.chown_recursive(building.path())?;
         }
+
         let kept = temporary::uninterrupted(|| replace_member(data_dir, building.path()))?;
         ownership::log_ownership(&DataDirPaths::new(data_dir));
         Ok(Some(kept))
@@ -259,8 +272,9 @@ impl RecoveryPlan<'_> {
             wal_dir.map_or_else(String::new, |dir| format!(" --wal-dir={}", dir.display()));
         let mut text =
             format!("Start {} with --data-dir={}{wal_flag}.\n", self.name, dir.display());
+
         let mut others: Vec<&Member> =
-            self.best.members.iter().filter(|one| !self.is_recovered_member(one)).collect();
+            self.best.members.iter().filter(|member| !self.is_recovered_member(member)).collect();
         others.sort_by(|a, b| a.name.cmp(&b.name));
         if !others.is_empty() {
             text += &format!(
@@ -269,6 +283,7 @@ impl RecoveryPlan<'_> {
                  the other, and start each with these flags before you add the next:\n"
             );
         }
+
         let mut cluster = initial_cluster_entries(&self.name, &self.urls);
         for member in others {
             // A member that has never run has not published its name.

@@ -22,20 +22,24 @@ pub(crate) fn run(line: &CommandLine) -> CommandResult {
     let [output] = required(line, ["output"])?;
     let output = Path::new(output);
     let wal_dir = Some(line.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from);
-    let place = DataDirPaths { data_dir, wal_dir };
-    check_output(output, &place).map_err(command_error)?;
-    // Create it first, so that an unwritable location is reported before the slow work.
+    let paths = DataDirPaths { data_dir, wal_dir };
+    check_output(output, &paths).map_err(command_error)?;
+
+    // Create the output first, so that an unwritable location is reported before the slow work.
     let temporary = replace::temporary_beside(output).map_err(command_error)?;
     let auth_loss =
         if line.bool("accept-auth-loss") { AuthLossPolicy::Accept } else { AuthLossPolicy::Refuse };
-    let _lock = DirectoryLock::for_tool(&place, lock_timeout(line)).map_err(command_error)?;
-    let salvaged = SalvagedData::read(&place, auth_loss).map_err(command_error)?;
+    let _lock = DirectoryLock::for_tool(&paths, lock_timeout(line)).map_err(command_error)?;
+    let salvaged = SalvagedData::read(&paths, auth_loss).map_err(command_error)?;
+
     salvaged.write(temporary.path()).map_err(command_error)?;
     bbolt::append_checksum(temporary.path()).map_err(command_error)?;
     replace::rename_no_replace(temporary.path(), output).map_err(command_error)?;
-    let bump = match salvaged.report.may_have_lost_writes() {
-        true => format!(" \\\n    --bump-revision {BUMP_AFTER_LOSS} --mark-compacted"),
-        false => String::new(),
+
+    let bump = if salvaged.report.may_have_lost_writes() {
+        format!(" \\\n    --bump-revision {BUMP_AFTER_LOSS} --mark-compacted")
+    } else {
+        String::new()
     };
     let (name, urls) = match salvaged.own_member() {
         Some(own) if !own.name.is_empty() => (own.name.as_str(), own.peer_urls.clone()),
@@ -57,14 +61,15 @@ pub(crate) fn run(line: &CommandLine) -> CommandResult {
     std::io::stdout().write_all(text.as_bytes()).map_err(command_error)
 }
 
-fn check_output(output: &Path, place: &DataDirPaths) -> Result<(), SalvageError> {
+fn check_output(output: &Path, paths: &DataDirPaths) -> Result<(), SalvageError> {
     if output.symlink_metadata().is_ok() {
         return Err(SalvageError::OutputExists { output: output.to_owned() });
     }
     let Ok(dir) = entries::parent(output).canonicalize() else { return Ok(()) };
-    let mut inputs = place.wal_dir.iter().chain([&place.data_dir]);
-    match inputs.any(|input| input.canonicalize().is_ok_and(|input| dir.starts_with(input))) {
-        true => Err(SalvageError::OutputInDataDir { output: output.to_owned() }),
-        false => Ok(()),
+    let mut inputs = paths.wal_dir.iter().chain([&paths.data_dir]);
+    if inputs.any(|input| input.canonicalize().is_ok_and(|input| dir.starts_with(input))) {
+        Err(SalvageError::OutputInDataDir { output: output.to_owned() })
+    } else {
+        Ok(())
     }
 }

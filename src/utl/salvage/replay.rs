@@ -70,6 +70,7 @@ pub(super) fn replay(
     let pair = ["a", "b"].map(|name| Member::new(name, vec![format!("http://{name}:1")], "", None));
     let mut initial_log = InitialLog::from_members("a", &pair, None)?;
     let mut members = base.members.clone();
+
     for stored in entries {
         let entry = codec::decode_entry(stored.data.clone())
             .map_err(|source| ReplayError::Entry { index: stored.index, source })?;
@@ -85,29 +86,34 @@ pub(super) fn replay(
             }
             _ => {}
         }
+
         let term = initial_log.applied.term;
         let index = initial_log.state.commit + 1;
         let data = codec::encode_entry(&Entry { term: Term(term), index: Index(index), ..entry });
         initial_log.following.push(WalEntry { term, index, data });
         initial_log.state.commit = index;
     }
+
     let scratch = source::temporary_dir()?;
-    let place = DataDirPaths::new(&scratch.path().join("member-to-replay"));
+    let paths = DataDirPaths::new(&scratch.path().join("member-to-replay"));
     let pair = Members::new(pair, BTreeSet::new());
     let edits = restore::membership_edits(&pair, initial_log.applied);
-    bootstrap::write_member(&place, &initial_log, &base.open()?, edits)?;
-    let mut member = OfflineMember::writable(place.clone())?;
+    bootstrap::write_member(&paths, &initial_log, &base.open()?, edits)?;
+
+    let mut member = OfflineMember::writable(paths.clone())?;
     let applied = member.node().applied();
     let commit = initial_log.state.commit;
     if applied != commit {
         return Err(ReplayError::Unapplied { count: commit.abs_diff(applied) });
     }
+
     let database = scratch.path().join("db");
     bootstrap::rename(&member.export_database()?, &database)?;
     drop(member);
     // Free the space early. Anything left is removed with the scratch directory.
-    let _ = std::fs::remove_dir_all(&place.data_dir);
-    let (index, term) = entries.last().map_or((base.index, base.term), |e| (e.index, e.term));
+    let _ = std::fs::remove_dir_all(&paths.data_dir);
+    let (index, term) =
+        entries.last().map_or((base.index, base.term), |entry| (entry.index, entry.term));
     Ok(AppliedState { database, index, term, members, _scratch: Some(scratch) })
 }
 

@@ -45,7 +45,7 @@ pub(crate) struct SalvagedData {
     pub(crate) report: Report,
     /// The member according to the WAL, if the WAL identifies it.
     pub(crate) identity: Option<MemberIdentity>,
-    /// Its ID according to the WAL, or else to the store.
+    /// The member's ID according to the WAL, or else to the store.
     member_id: Option<u64>,
     state: AppliedState,
     turns_auth_off: bool,
@@ -54,36 +54,38 @@ pub(crate) struct SalvagedData {
 impl SalvagedData {
     /// Reads a data directory, which the caller has locked, without changing it.
     pub(crate) fn read(
-        place: &DataDirPaths,
+        paths: &DataDirPaths,
         auth_loss: AuthLossPolicy,
     ) -> Result<SalvagedData, SalvageError> {
         // Nothing writes through this disk. If something did, it would go to the scratch directory.
         let scratch = source::temporary_dir()?;
-        let disk = LayeredDisk::overlay(place.clone(), scratch.path());
+        let disk = LayeredDisk::overlay(paths.clone(), scratch.path());
         let mut store = SalvagedStore::scan(&disk, &FileName::new(REV_DIR));
         let mut wal = SalvagedWal::scan(&disk, &FileName::new(WAL_DIR));
         let mut damage = std::mem::take(&mut store.log.damage);
-        if offline_member::is_etcd_dir(place) {
+        if offline_member::is_etcd_dir(paths) {
             damage.clear();
         }
         let identity = identify(&mut wal, &store);
         let recorded = Identity::read(&disk, &FileName::new(REV_DIR)).ok().flatten();
         let member_id = identity.map(|own| own.id).or(recorded.map(|own| own.member_id));
         damage.append(&mut wal.damage);
-        let databases = find_databases(&disk, place, &mut damage);
+
+        let databases = find_databases(&disk, paths, &mut damage);
 
         let rebuilt = rebuild(&mut store, &wal, databases)?;
-        let data_dir = place.data_dir.clone();
+        let data_dir = paths.data_dir.clone();
         if rebuilt.state.index == 0 && store.log.records.is_empty() {
             return Err(SalvageError::NothingReadable { data_dir });
         }
+
         let auth = AuthStatus::determine(&rebuilt, &wal)?;
         if auth == AuthStatus::MayHaveBeenOn && auth_loss == AuthLossPolicy::Refuse {
             return Err(SalvageError::AuthLost { data_dir });
         }
 
         let mut report = Report::new(&store, &wal, &rebuilt)?;
-        report.damage = damage.iter().map(|damage| describe_damage(damage, place)).collect();
+        report.damage = damage.iter().map(|damage| describe_damage(damage, paths)).collect();
         report.recovered.push(auth.describe().to_owned());
         if wal.metadata.is_none() {
             let hint =
@@ -128,6 +130,7 @@ impl SalvagedData {
 fn identify(wal: &mut SalvagedWal, store: &SalvagedStore<'_>) -> Option<MemberIdentity> {
     let metadata = pb::Metadata::decode(wal.metadata.clone()?).ok()?;
     let identity = MemberIdentity { id: metadata.node_id(), cluster_id: metadata.cluster_id() };
+
     let last = store.log.points.len() - 1;
     let tables = store.log.tables_at(last);
     let mut known = (tables.keys())
@@ -138,6 +141,7 @@ fn identify(wal: &mut SalvagedWal, store: &SalvagedStore<'_>) -> Option<MemberId
     if !is_decidable || known.any(|(_, id)| *id == own) {
         return Some(identity);
     }
+
     let what = format!("not used: it is the WAL of member {own}, which the store does not know");
     *wal = SalvagedWal::default();
     wal.damage.push(Damage::whole_file(&FileName::new(WAL_DIR), what));
@@ -147,15 +151,22 @@ fn identify(wal: &mut SalvagedWal, store: &SalvagedStore<'_>) -> Option<MemberId
 /// The databases in `member/snap`: etcd's, a restored one, or one that a leader has sent.
 fn find_databases(
     disk: &LayeredDisk,
-    place: &DataDirPaths,
+    paths: &DataDirPaths,
     damage: &mut Vec<Damage>,
 ) -> Vec<AppliedState> {
     let dir = FileName::new(SNAP_DIR);
-    let names = disk.list(&dir).map_err(|error| damage.push(Damage::whole_file(&dir, error)));
+    let names = match disk.list(&dir) {
+        Ok(names) => names,
+        Err(error) => {
+            damage.push(Damage::whole_file(&dir, error));
+            return Vec::new();
+        }
+    };
+
     let mut databases = Vec::new();
-    for name in names.unwrap_or_default() {
+    for name in names {
         let file = FileName::new(format!("{dir}/{name}"));
-        let path = place.path(&file);
+        let path = paths.path(&file);
         let is_database =
             name == "db" || name.ends_with(".snap.db") || name.starts_with("old-etcd-db-");
         if is_database && !placeholder::is_placeholder(&path) {
@@ -169,8 +180,8 @@ fn find_databases(
     databases
 }
 
-fn describe_damage(damage: &Damage, place: &DataDirPaths) -> String {
-    let path = place.path(&damage.file);
+fn describe_damage(damage: &Damage, paths: &DataDirPaths) -> String {
+    let path = paths.path(&damage.file);
     match damage.offset {
         Some(offset) => format!("{}, at byte {offset}: {}", path.display(), damage.what),
         None => format!("{}: {}", path.display(), damage.what),
@@ -194,6 +205,7 @@ impl AuthStatus {
         let root = root.and_then(|user| authpb::User::decode(user).ok());
         let has_root = root.is_some_and(|user| user.roles.iter().any(|role| role == ROOT));
         let is_on = has_root && value(Table::Auth, AUTH_ENABLED)?.is_some_and(|on| on[..] == [1]);
+
         let mut unapplied = wal.entries.range(rebuilt.state.index + 1..);
         Ok(match (is_on, rebuilt.has_all_tables) {
             (true, true) => AuthStatus::On,

@@ -78,6 +78,7 @@ impl<'a> SalvagedStore<'a> {
         if self.rebuilt.is_empty() && self.log.records.iter().all(is_known) {
             return Ok(doubtful);
         }
+
         let doubtful_below = self.compacted().min(self.log.collected_up_to);
         // The position in `log.records`, or `None` for a rebuilt record.
         let mut all: Vec<(Revision, Option<usize>)> = (self.log.records.iter().enumerate())
@@ -85,6 +86,7 @@ impl<'a> SalvagedStore<'a> {
             .chain(self.rebuilt.keys().map(|own| (*own, None)))
             .collect();
         all.sort_unstable();
+
         // For each key: whether one of its later records is dead.
         let mut later: BTreeMap<Bytes, bool> = BTreeMap::new();
         for (own, at) in all.into_iter().rev() {
@@ -93,6 +95,7 @@ impl<'a> SalvagedStore<'a> {
                 None => (Liveness::Unknown, self.rebuilt[&own].clone()),
             };
             let key = Bytes::copy_from_slice(&KeyValue::decode_key(&value).unwrap_or_default());
+
             let mut is_dead = liveness == Liveness::Dead;
             if liveness == Liveness::Unknown && !is_tombstone && !key.is_empty() {
                 // A compaction removes the puts of a key oldest first.
@@ -100,7 +103,9 @@ impl<'a> SalvagedStore<'a> {
                     later.get(&key) == Some(&true) || self.is_in_image(&key, own) == Some(false);
                 match at {
                     Some(at) if is_dead => self.log.records[at].liveness = Liveness::Dead,
-                    None if is_dead => drop(self.rebuilt.remove(&own)),
+                    None if is_dead => {
+                        self.rebuilt.remove(&own);
+                    }
                     _ if !later.contains_key(&key) && own.main < doubtful_below => {
                         doubtful.insert(key.clone(), own);
                     }
@@ -153,6 +158,7 @@ impl<'a> SalvagedStore<'a> {
                     writer.put(key, value)?;
                 }
             }
+
             writer.bucket(b"key")?;
             let mut written = 1;
             let mut put = |revision: Revision, is_tombstone: bool, value: &[u8]| {
@@ -160,8 +166,11 @@ impl<'a> SalvagedStore<'a> {
                 written = revision.main;
                 writer.put(&key[..len], value)
             };
+
             let mut rebuilt = self.rebuilt.iter().filter(|(at, _)| at.main <= last_main).peekable();
-            for record in self.log.records.iter().take_while(|r| r.revision().0 <= last_main) {
+            for record in
+                self.log.records.iter().take_while(|record| record.revision().0 <= last_main)
+            {
                 let own = revision(record.revision());
                 while let Some((at, (is_tombstone, value))) = rebuilt.next_if(|(at, _)| **at < own)
                 {
@@ -176,6 +185,7 @@ impl<'a> SalvagedStore<'a> {
             for (at, (is_tombstone, value)) in rebuilt {
                 put(*at, *is_tombstone, value)?;
             }
+
             let compacted = tables.get(&(Table::Meta, SCHEDULED_COMPACTION.into()));
             let compacted = compacted.and_then(|row| Revision::from_bytes(row));
             if written.max(compacted.map_or(0, |(at, _)| at.main)) < last_main {
@@ -186,6 +196,7 @@ impl<'a> SalvagedStore<'a> {
             }
             Ok(())
         })?;
+
         let point = &self.log.points[point];
         let index = point.applied_index;
         let term = point.term;
@@ -206,23 +217,27 @@ impl<'a> SalvagedStore<'a> {
         let database = replayed.open()?;
         database.scan_revisions(from + 1, &mut |at, is_tombstone, value| {
             seen.insert(at);
-            let Ok(found) = records.binary_search_by_key(&at, |r| revision(r.revision())) else {
+            let Ok(found) = records.binary_search_by_key(&at, |record| revision(record.revision()))
+            else {
                 let gap = gaps.get(gaps.partition_point(|gap| revision(gap.last) < at));
                 if gap.is_some_and(|gap| revision(gap.first) <= at) {
                     result.in_gaps.insert(at, (is_tombstone, Bytes::copy_from_slice(value)));
                 }
                 return ControlFlow::Continue(());
             };
+
             match self.read(&records[found]) {
                 Ok(own) if own == *value => result.last_equal = at,
                 Ok(_) => result.differs = true,
                 Err(error) => failed = Some(error),
             }
-            match result.differs || failed.is_some() {
-                true => ControlFlow::Break(()),
-                false => ControlFlow::Continue(()),
+            if result.differs || failed.is_some() {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
             }
         })?;
+
         // An intact record that the replay should have produced is a difference, too.
         let produced = from.max(database.compacted()?) + 1..=seen.last().map_or(0, |at| at.main);
         let mut own = records.iter().map(|record| revision(record.revision()));

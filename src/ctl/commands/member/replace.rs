@@ -27,12 +27,13 @@ use crate::context::Context;
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-pub(crate) async fn replace(c: &Context) -> CommandResult {
-    let request = parse_request(c)?;
+pub(crate) async fn replace(context: &Context) -> CommandResult {
+    let request = parse_request(context)?;
     let client =
-        c.client().await.map_err(|exit| CommandError { after: no_quorum_hint(), ..exit })?;
+        context.client().await.map_err(|exit| CommandError { after: no_quorum_hint(), ..exit })?;
     let members = fetch_members(&client, &request).await?;
-    let probes = Probes::run(&client, &members, c.config.dial_timeout).await;
+    let probes = Probes::run(&client, &members, context.config.dial_timeout).await;
+
     let plan = plan::decide(&request, &members, &probes.liveness).or_else(failed)?;
     let replacement = match plan {
         Plan::Replace(replacement) => replacement,
@@ -46,30 +47,38 @@ pub(crate) async fn replace(c: &Context) -> CommandResult {
             return Ok(());
         }
     };
+
     // The endpoints of the command line may include the old member, and later the learner.
     let voters = members.iter().filter(|member| !member.is_learner);
     let urls: Vec<String> = voters.flat_map(|member| probes.endpoints_of(member.id)).collect();
     let client = client.with_endpoints(urls).or_else(failed)?;
+
     let resume = format!(
         "If this is interrupted, use the same endpoints and credentials, and continue with:\n\n  {}\n",
         resume_command(&request, &replacement)
     );
     // Printed before the removal, after which the cluster no longer has the name and peer URLs.
     println!("{resume}");
-    let steps =
-        ReplacementSteps { client, config: c.config.clone(), timeout: c.line.duration("wait") };
+
+    let steps = ReplacementSteps {
+        client,
+        config: context.config.clone(),
+        timeout: context.line.duration("wait"),
+    };
     let old_id = replacement.remove.as_ref().map(|old| old.id).or(request.removed_id());
     // The argument of a resumed run may be the learner instead.
-    let old_id = old_id.filter(|id| !members.iter().any(|m| m.id == *id && m.is_learner));
+    let old_id =
+        old_id.filter(|id| !members.iter().any(|member| member.id == *id && member.is_learner));
     steps.run(replacement, old_id).await.map_err(|exit| CommandError { after: resume, ..exit })
 }
 
-fn parse_request(c: &Context) -> CommandResult<ReplaceArgs> {
-    let target = match &c.line.args[..] {
+fn parse_request(context: &Context) -> CommandResult<ReplaceArgs> {
+    let target = match &context.line.args[..] {
         [target] if !target.is_empty() => target.clone(),
         _ => return bad_args("member replace needs one argument: the ID or name of the member"),
     };
-    let urls = c.line.text("peer-urls").split(',').filter(|url| !url.is_empty());
+
+    let urls = context.line.text("peer-urls").split(',').filter(|url| !url.is_empty());
     let peer_urls: Vec<String> = urls.map(go::urls::normalize).collect();
     // The cluster would refuse a bad URL only after the old member has been removed.
     for url in &peer_urls {
@@ -79,8 +88,9 @@ fn parse_request(c: &Context) -> CommandResult<ReplaceArgs> {
             return bad_args(format!("--peer-urls: {url} has no valid port"));
         }
     }
-    let name = Some(c.line.text("name").to_owned()).filter(|name| !name.is_empty());
-    let learners_max = usize::try_from(c.line.int("max-learners")).unwrap_or(0);
+
+    let name = Some(context.line.text("name").to_owned()).filter(|name| !name.is_empty());
+    let learners_max = usize::try_from(context.line.int("max-learners")).unwrap_or(0);
     Ok(ReplaceArgs { target, name, peer_urls, learners_max })
 }
 
@@ -98,12 +108,14 @@ async fn fetch_members(client: &Client, request: &ReplaceArgs) -> CommandResult<
         Err(error @ Error::Refused(_)) => return failed(error),
         Err(error) => error,
     };
+
     // A member without a leader still knows the size of its cluster, which makes a better message.
     let local = pb::MemberListRequest { linearizable: false };
     if let Ok(list) = client.call(&method::MEMBER_LIST.without_leader(), &local).await {
         let members: Vec<Member> = list.members.into_iter().map(Member::from).collect();
         plan::check_size(request, &members).or_else(failed)?;
     }
+
     let message = format!("cannot read the member list: {error}");
     Err(CommandError { after: no_quorum_hint(), ..CommandError::new(exit::ERROR, message) })
 }
@@ -185,6 +197,7 @@ impl ReplacementSteps {
             let disarm = async || Ok(alarms::disarm(&self.client, id).await?);
             self.retry("disarming the old member's alarms", disarm).await?;
         }
+
         let add = async || self.add(&replacement.peer_urls, replacement.is_voter).await;
         let (learner, members) = self.retry("adding the learner", add).await?;
         let id = learner.id;
@@ -196,6 +209,7 @@ impl ReplacementSteps {
             println!("{}\n", start_flags(&members, id, &replacement));
             println!("{AUTOMATIC_REJOIN}\n");
         }
+
         let promote = async || self.promote(id, replacement.name.as_deref()).await;
         let voter = self.retry("promoting the learner", promote).await?;
         println!("Member {} has caught up and votes.", label(&voter));
@@ -224,6 +238,7 @@ impl ReplacementSteps {
                 let timeout = go::format_duration(self.timeout);
                 return failed(format!("{step} timed out after {timeout} (--wait): {reason}"));
             }
+
             if reason != printed {
                 println!("Waiting: {reason}");
                 printed = reason;
@@ -253,10 +268,12 @@ impl ReplacementSteps {
         if let Some(added) = members.iter().find(|member| same_urls(&member.peer_urls, urls)) {
             return Ok((added.clone(), members));
         }
+
         let urls: Vec<&str> = urls.iter().map(String::as_str).collect();
-        let added = match is_voter {
-            true => self.client.add_member(&urls).await?,
-            false => self.client.add_learner(&urls).await?,
+        let added = if is_voter {
+            self.client.add_member(&urls).await?
+        } else {
+            self.client.add_learner(&urls).await?
         };
 
         members.push(added.clone());
@@ -280,6 +297,7 @@ impl ReplacementSteps {
                 learner.name
             )));
         }
+
         let leader = client_of_leader(&self.client, &self.config).await;
         let committed = leader.call(&method::STATUS, &pb::StatusRequest {}).await?.raft_index;
         self.check_applied(&learner, committed).await?;
