@@ -132,9 +132,9 @@ impl RecvBuffer {
             self.chunks.push_back(std::mem::take(&mut self.tail).into());
         }
         if data.len() > COALESCE_BYTES_MAX.get() {
-            self.chunks.push_back(Bytes::copy_from_slice(data))
+            self.chunks.push_back(Bytes::copy_from_slice(data));
         } else {
-            self.tail.extend_from_slice(data)
+            self.tail.extend_from_slice(data);
         }
     }
 

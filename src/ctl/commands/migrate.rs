@@ -144,9 +144,9 @@ fn print_plan(before: &[MemberStatus], old: &pb::Member, name: &str, urls: &[Str
     );
     println!("  3. wait until it has all data, and promote it");
     if has_comparable_hashes(before) {
-        println!("  4. compare its data with that of the others, unless it runs etcd 3.5")
+        println!("  4. compare its data with that of the others, unless it runs etcd 3.5");
     } else {
-        println!("  4. NOT compare its data: members before 3.6 hash theirs differently")
+        println!("  4. NOT compare its data: members before 3.6 hash theirs differently");
     }
 
     let old_name = &old.name;

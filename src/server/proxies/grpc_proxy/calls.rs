@@ -192,16 +192,16 @@ impl UnaryProxy {
             }
             "/v3electionpb.Election/Campaign" => {
                 let add = |request: &mut v3electionpb::CampaignRequest| {
-                    namespace.prefix_name(&mut request.name)
+                    namespace.prefix_name(&mut request.name);
                 };
                 let strip = |response: &mut v3electionpb::CampaignResponse| {
-                    namespace.strip_leader_key(&mut response.leader)
+                    namespace.strip_leader_key(&mut response.leader);
                 };
                 self.forward_with_namespace(call, message, add, strip).await
             }
             "/v3electionpb.Election/Proclaim" => {
                 let add = |request: &mut v3electionpb::ProclaimRequest| {
-                    namespace.prefix_leader_key(&mut request.leader)
+                    namespace.prefix_leader_key(&mut request.leader);
                 };
                 self.forward_with_namespace(
                     call,
@@ -213,16 +213,16 @@ impl UnaryProxy {
             }
             LEADER => {
                 let add = |request: &mut v3electionpb::LeaderRequest| {
-                    namespace.prefix_name(&mut request.name)
+                    namespace.prefix_name(&mut request.name);
                 };
                 let strip = |response: &mut v3electionpb::LeaderResponse| {
-                    namespace.strip_kvs(&mut response.kv)
+                    namespace.strip_kvs(&mut response.kv);
                 };
                 self.forward_with_namespace(call, message, add, strip).await
             }
             _ => {
                 let add = |request: &mut v3electionpb::ResignRequest| {
-                    namespace.prefix_leader_key(&mut request.leader)
+                    namespace.prefix_leader_key(&mut request.leader);
                 };
                 self.forward_with_namespace(
                     call,

@@ -84,10 +84,10 @@ fn emit_command(at: SpanPosition, command: Command, is_stream: bool) {
         }
         Command::Txn(txn) => emit_txn(at, &txn),
         Command::Compaction(request) => {
-            emit!(at, "compact", is_physical = request.physical, rev = request.revision)
+            emit!(at, "compact", is_physical = request.physical, rev = request.revision);
         }
         Command::LeaseGrant(request) => {
-            emit!(at, "lease_grant", id = request.id, ttl = request.ttl)
+            emit!(at, "lease_grant", id = request.id, ttl = request.ttl);
         }
         Command::LeaseRevoke(request) => emit!(at, "lease_revoke", id = request.id),
         _ => {}
