@@ -34,9 +34,10 @@ type ParsedRequest = (u32, Vec<u8>, Vec<u8>, Option<Vec<u8>>, Vec<u8>);
 
 pub fn body(bytes: &[u8]) {
     let mut choices = FuzzInput::new(bytes);
-    match choices.bool() {
-        true => check_arbitrary_frames(&mut choices),
-        false => check_valid_requests(&mut choices),
+    if choices.bool() {
+        check_arbitrary_frames(&mut choices);
+    } else {
+        check_valid_requests(&mut choices);
     }
 }
 
@@ -168,12 +169,11 @@ fn write_headers(
     let (first, rest) =
         block.split_at(if choices.bool() { block.len() } else { choices.below(block.len()) });
     let whole = if rest.is_empty() { END_HEADERS } else { 0 };
-    match choices.one_in(4) {
-        true => {
-            let payload = [&[2, 0, 0, 0, 0, 7][..], first, &[0, 0]].concat();
-            write_frame(out, HEADERS, ends | whole | PADDED | PRIORITIZED, stream, &payload);
-        }
-        false => write_frame(out, HEADERS, ends | whole, stream, first),
+    if choices.one_in(4) {
+        let payload = [&[2, 0, 0, 0, 0, 7][..], first, &[0, 0]].concat();
+        write_frame(out, HEADERS, ends | whole | PADDED | PRIORITIZED, stream, &payload);
+    } else {
+        write_frame(out, HEADERS, ends | whole, stream, first);
     }
     if !rest.is_empty() {
         write_frame(out, CONTINUATION, END_HEADERS, stream, rest);

@@ -117,15 +117,16 @@ fn without_leader(situation: &Situation, finding: String) -> Advice {
     let is_comparable =
         |(_, data): &(&Server, &Data)| data.cluster == newest.cluster && data.position.is_some();
     let is_newest_known = candidates.iter().all(is_comparable);
-    let recovery = match is_newest_known {
-        true => format!(
+    let recovery = if is_newest_known {
+        format!(
             "run nornutl recover on {}, which has the newest log of those that respond: {}",
             newest_server.name,
             instructions::recover(situation, newest_server)
-        ),
-        false => "stop the members that are left, and run nornutl recover on copies of all their \
-                  data directories"
-            .to_owned(),
+        )
+    } else {
+        "stop the members that are left, and run nornutl recover on copies of all their \
+         data directories"
+            .to_owned()
     };
 
     if let Some(mut advice) = for_unknown_peers(situation, &finding) {
@@ -278,12 +279,10 @@ fn for_running_member(situation: &Situation, own: &Data) -> Advice {
     }
 
     let has_led_peer = situation.available_peers().any(|(_, data)| data.has_leader);
-    let finding = match has_led_peer {
-        true => format!(
-            "other members have a leader ({states}), but this one has none ({})",
-            situation.own
-        ),
-        false => format!("the cluster has no leader ({states}; {})", situation.own),
+    let finding = if has_led_peer {
+        format!("other members have a leader ({states}), but this one has none ({})", situation.own)
+    } else {
+        format!("the cluster has no leader ({states}; {})", situation.own)
     };
 
     if situation.is_available(own) || situation.available_peers().any(|peer| !is_foreign(&peer)) {

@@ -306,9 +306,10 @@ impl IntoFuture for Range {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let method = match self.request.serializable {
-                true => method::RANGE.without_leader(),
-                false => method::RANGE,
+            let method = if self.request.serializable {
+                method::RANGE.without_leader()
+            } else {
+                method::RANGE
             };
             self.client.call(&method, &self.request).await.map(RangeResponse::from)
         })

@@ -53,10 +53,9 @@ pub fn run_with(
 /// A replacement of one of etcd's tools begins with etcd's version, because scripts read it.
 fn print_version(program: &str, replaces_etcd_tool: bool) {
     let own = env!("CARGO_PKG_VERSION");
-    match replaces_etcd_tool {
-        true => println!(
-            "{program} version: {VERSION}\nAPI version: {API_VERSION}\nNorn version: {own}"
-        ),
-        false => println!("{program} version: {own}"),
+    if replaces_etcd_tool {
+        println!("{program} version: {VERSION}\nAPI version: {API_VERSION}\nNorn version: {own}");
+    } else {
+        println!("{program} version: {own}");
     }
 }

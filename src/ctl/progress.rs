@@ -41,10 +41,11 @@ impl Drop for Progress {
 
 fn format_progress(what: &str, done: u64, all: u64, took: Duration) -> String {
     let share = done.min(all) as f64 / all.max(1) as f64;
-    let left = match share > 0.0 {
-        true => took.mul_f64((1.0 - share) / share).as_secs() + 1,
-        false => return format!("{what}: 0 %"),
-    };
+    if done.min(all) == 0 {
+        return format!("{what}: 0 %");
+    }
+
+    let left = took.mul_f64((1.0 - share) / share).as_secs() + 1;
     format!(
         "{what}: {:.0} %, {} left",
         share * 100.0,

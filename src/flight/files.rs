@@ -89,11 +89,10 @@ impl RecordingWriter {
             }
         }
         // Allow twice the limit, because it may take a while until the next part can begin.
-        match total > 2 * self.options.bytes_max {
-            true => Err(io::Error::other(
-                "the recording does not fit within --flight-recorder-max-bytes",
-            )),
-            false => Ok(()),
+        if total > 2 * self.options.bytes_max {
+            Err(io::Error::other("the recording does not fit within --flight-recorder-max-bytes"))
+        } else {
+            Ok(())
         }
     }
 }
@@ -111,9 +110,10 @@ fn disk_usage(dir: &Path) -> io::Result<u64> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let metadata = entry.metadata()?;
-        bytes += match metadata.is_dir() {
-            true => disk_usage(&entry.path())?,
-            false => metadata.blocks() * BLOCK_BYTES / metadata.nlink().max(1),
+        bytes += if metadata.is_dir() {
+            disk_usage(&entry.path())?
+        } else {
+            metadata.blocks() * BLOCK_BYTES / metadata.nlink().max(1)
         };
     }
     Ok(bytes)

@@ -128,9 +128,10 @@ pub fn find_members(dir: &Path) -> Result<Vec<PathBuf>, ReadError> {
         }
     }
     members.sort();
-    match members.is_empty() {
-        true => Err(ReadError::NoRecording { dir: dir.to_owned() }),
-        false => Ok(members),
+    if members.is_empty() {
+        Err(ReadError::NoRecording { dir: dir.to_owned() })
+    } else {
+        Ok(members)
     }
 }
 
@@ -158,10 +159,7 @@ pub fn open_runs(dir: &Path) -> Result<Vec<RecordedRun>, ReadError> {
             runs.push(RecordedRun { part, build, begin, turns });
         }
     }
-    match runs.is_empty() {
-        true => Err(ReadError::NoRecording { dir: dir.to_owned() }),
-        false => Ok(runs),
-    }
+    if runs.is_empty() { Err(ReadError::NoRecording { dir: dir.to_owned() }) } else { Ok(runs) }
 }
 
 impl RecordingPart {

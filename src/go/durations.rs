@@ -107,10 +107,8 @@ fn parse(text: &str) -> Result<i64, DurationError> {
         let sum = component.and_then(|component| total.checked_add(component));
         total = sum.filter(|sum| *sum <= DURATION_MAX).ok_or_else(invalid)?;
     }
-    let nanos = match is_negative {
-        true => 0i64.checked_sub_unsigned(total),
-        false => i64::try_from(total).ok(),
-    };
+    let nanos =
+        if is_negative { 0i64.checked_sub_unsigned(total) } else { i64::try_from(total).ok() };
     nanos.ok_or_else(invalid)
 }
 

@@ -107,9 +107,6 @@ impl SendWindow {
     /// The window would be larger than the RFC allows.
     pub fn grow(&mut self, bytes: i64) -> Result<(), Reason> {
         self.0 += bytes;
-        match self.0 <= i64::from(BYTES_MAX) {
-            true => Ok(()),
-            false => Err(Reason::FlowControlError),
-        }
+        if self.0 <= i64::from(BYTES_MAX) { Ok(()) } else { Err(Reason::FlowControlError) }
     }
 }

@@ -42,9 +42,10 @@ impl KeyPairPaths {
         if leaf.key.info != public {
             let cert = cert.clone();
             let key = key.clone();
-            return Err(match leaf.key.has_same_algorithm(public) {
-                true => LoadError::KeyMismatch { cert, key },
-                false => LoadError::KeyTypeMismatch { cert, key },
+            return Err(if leaf.key.has_same_algorithm(public) {
+                LoadError::KeyMismatch { cert, key }
+            } else {
+                LoadError::KeyTypeMismatch { cert, key }
             });
         }
         Ok(Arc::new(CertifiedKey::new(chain, signing).into()))

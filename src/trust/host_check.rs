@@ -35,9 +35,10 @@ impl Certificate {
                 return Ok(());
             }
             if self.ip_addresses.is_empty() {
-                return Err(match self.matches_legacy_common_name(host) {
-                    true => HostError::LegacyCommonName,
-                    false => HostError::NoAddresses { address },
+                return Err(if self.matches_legacy_common_name(host) {
+                    HostError::LegacyCommonName
+                } else {
+                    HostError::NoAddresses { address }
                 });
             }
             return Err(HostError::OtherAddresses { valid: self.ip_addresses.clone(), address });

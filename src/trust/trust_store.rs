@@ -372,9 +372,10 @@ impl<'a> ChainBuilder<'a> {
                 Err(error) => failure = Some(error),
             }
         }
-        match chains.is_empty() {
-            true => Err(failure.unwrap_or_else(|| unknown_authority_error(hint))),
-            false => Ok(chains),
+        if chains.is_empty() {
+            Err(failure.unwrap_or_else(|| unknown_authority_error(hint)))
+        } else {
+            Ok(chains)
         }
     }
 }

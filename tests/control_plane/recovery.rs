@@ -95,9 +95,10 @@ impl Operator {
 
     fn try_run(&self, commands: &str) -> Result<String, String> {
         let output = block_in_place(|| run(&mut self.page.command(commands), SETTLE_TIMEOUT));
-        match output.status.success() {
-            true => Ok(output.stdout),
-            false => Err(format!("{commands}: {}{}", output.stdout, output.stderr)),
+        if output.status.success() {
+            Ok(output.stdout)
+        } else {
+            Err(format!("{commands}: {}{}", output.stdout, output.stderr))
         }
     }
 

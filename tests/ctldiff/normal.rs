@@ -176,10 +176,11 @@ fn normalize_status_line(line: &str) -> String {
     };
     let cells: Vec<String> = line
         .split(separator)
-        .map(|cell| match STATUS_CELL.is_match(cell.trim()) {
-            true => " N ".to_owned(),
-            false => cell.to_owned(),
-        })
+        .map(
+            |cell| {
+                if STATUS_CELL.is_match(cell.trim()) { " N ".to_owned() } else { cell.to_owned() }
+            },
+        )
         .collect();
     cells.join(&separator.to_string())
 }

@@ -44,9 +44,10 @@ struct Options {
 impl Options {
     /// Runs the operations on new servers. With `all`, it tries to continue after a difference.
     async fn compare(&self, list: &[ops::Op], all: bool) -> Vec<pair::Difference> {
-        match self.proxy {
-            true => proxied::run(&self.servers.etcd, &self.servers.norn, list, all).await,
-            false => pair::run(&self.servers.etcd, &self.servers.norn, list, all).await,
+        if self.proxy {
+            proxied::run(&self.servers.etcd, &self.servers.norn, list, all).await
+        } else {
+            pair::run(&self.servers.etcd, &self.servers.norn, list, all).await
         }
     }
 }

@@ -360,10 +360,11 @@ impl Cacher {
         if self.log.events.insert((revision, key.clone()), observed).is_some() {
             self.record_problem(format!("{key} at {revision} came twice"));
         }
-        match is_put {
-            true => self.cache.insert(key, kv),
-            false => self.cache.remove(&key),
-        };
+        if is_put {
+            self.cache.insert(key, kv);
+        } else {
+            self.cache.remove(&key);
+        }
         self.revision = self.revision.max(revision);
     }
 

@@ -114,9 +114,10 @@ impl Mirror {
 
     /// The range of the mirrored keys.
     fn range(&self) -> (Bytes, Bytes) {
-        match self.prefix.is_empty() {
-            true => (Bytes::from_static(b"\0"), Bytes::from_static(b"\0")),
-            false => (self.prefix.clone(), prefix_end(&self.prefix).into()),
+        if self.prefix.is_empty() {
+            (Bytes::from_static(b"\0"), Bytes::from_static(b"\0"))
+        } else {
+            (self.prefix.clone(), prefix_end(&self.prefix).into())
         }
     }
 

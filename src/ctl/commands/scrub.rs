@@ -77,9 +77,10 @@ async fn scrub_once(
     endpoint: &str,
 ) -> Result<ScrubResponse, ScrubError> {
     // A scrub takes as long as reading all data slowly.
-    let client = match c.config.command_timeout_set {
-        true => norn_client::Client::clone(client),
-        false => client.without_response_timeout(),
+    let client = if c.config.command_timeout_set {
+        norn_client::Client::clone(client)
+    } else {
+        client.without_response_timeout()
     };
     let report = client.call(&method::SCRUB, &ScrubRequest {}).await.map_err(|error| {
         let failure = CallFailure::from(error);

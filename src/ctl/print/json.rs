@@ -46,10 +46,7 @@ impl JsonObject {
     }
 
     fn id(self, name: &str, value: u64) -> Self {
-        match self.hex {
-            true => self.raw(name, &format!("\"{value:x}\"")),
-            false => self.number(name, value),
-        }
+        if self.hex { self.raw(name, &format!("\"{value:x}\"")) } else { self.number(name, value) }
     }
 
     fn bool(self, name: &str, value: bool) -> Self {

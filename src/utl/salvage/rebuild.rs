@@ -253,10 +253,8 @@ impl<'a> Rebuilder<'a, '_> {
         let log = &self.store.log;
         let point = log.points[start].clone();
         let is_exact = point.has_all_tables && log.gaps.iter().all(|gap| gap.point >= start);
-        let tables = match point.has_all_tables {
-            true => log.tables_at(start),
-            false => self.fallback_tables(entries),
-        };
+        let tables =
+            if point.has_all_tables { log.tables_at(start) } else { self.fallback_tables(entries) };
         // Records that died in a later compaction were still live at this point.
         let with_dead = !point.is_after_checkpoint
             && (point.has_all_tables || point.last_main < self.store.compacted());

@@ -49,10 +49,11 @@ fn read(database: &Database) -> Result<SnapshotStatus, BoltError> {
             if is_keys && let Some((revision, tombstone)) = Revision::from_bytes(key) {
                 status.revision = revision.main;
                 if let Ok(kv) = KeyValue::decode(value) {
-                    match tombstone {
-                        true => keys.remove(&kv.key),
-                        false => keys.insert(Bytes::copy_from_slice(&kv.key)),
-                    };
+                    if tombstone {
+                        keys.remove(&kv.key);
+                    } else {
+                        keys.insert(Bytes::copy_from_slice(&kv.key));
+                    }
                 }
             }
             ControlFlow::Continue(())

@@ -51,9 +51,10 @@ pub async fn kill_minority(run: &mut Run, targets: Targets) -> Result<Vec<usize>
     let start = Instant::now();
     run.members.kill(&run.down).await;
     let is_timed = targets.leader && run.load == Load::Writes && run.impaired.is_empty();
-    let failover = match is_timed {
-        true => Some(run.probe.clone().time_failover(run.healthy_client(), start).await),
-        false => None,
+    let failover = if is_timed {
+        Some(run.probe.clone().time_failover(run.healthy_client(), start).await)
+    } else {
+        None
     };
     for member in &run.down {
         run.members.server(*member).kill();

@@ -178,12 +178,10 @@ impl Side {
         let secret = server.dir().join("secret");
         let ttl = TOKEN_TTL.as_secs();
         std::fs::write(&secret, "nobody knows this").unwrap();
-        server.setup.flags.push(match uses_jwt {
-            true => format!(
-                "--auth-token=jwt,sign-method=HS256,priv-key={},ttl={ttl}s",
-                secret.display()
-            ),
-            false => format!("--auth-token-ttl={ttl}"),
+        server.setup.flags.push(if uses_jwt {
+            format!("--auth-token=jwt,sign-method=HS256,priv-key={},ttl={ttl}s", secret.display())
+        } else {
+            format!("--auth-token-ttl={ttl}")
         });
         server.launch();
         server.wait_ready();

@@ -116,9 +116,10 @@ async fn every_method_rejects_undecodable_bytes() {
                 call_raw(&client, call, Bytes::copy_from_slice(body), LONG_TIMEOUT).await;
             let status = response.unwrap_or_else(|| panic!("{what}: no response"));
             let status = status.expect_err(&what);
-            let prefix = match call.is_stream {
-                true => "grpc: failed to unmarshal the received message: ",
-                false => "grpc: error unmarshalling request: ",
+            let prefix = if call.is_stream {
+                "grpc: failed to unmarshal the received message: "
+            } else {
+                "grpc: error unmarshalling request: "
             };
             assert_eq!(status.code(), Code::Internal, "{what}: {status:?}");
             assert!(status.message().starts_with(prefix), "{what}: {status:?}");

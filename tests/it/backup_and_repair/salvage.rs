@@ -26,9 +26,10 @@ pub fn path_str(path: &Path) -> &str {
 pub fn read_tree(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut files = BTreeMap::new();
     for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
-        match path.is_dir() {
-            true => files.extend(read_tree(&path)),
-            false => drop(files.insert(path.clone(), fs::read(path).unwrap())),
+        if path.is_dir() {
+            files.extend(read_tree(&path));
+        } else {
+            files.insert(path.clone(), fs::read(path).unwrap());
         }
     }
     files

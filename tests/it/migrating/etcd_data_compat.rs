@@ -90,9 +90,10 @@ pub fn copy_dir(from: &Path, to: &Path) {
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         let to = to.join(entry.file_name());
-        match entry.file_type().unwrap().is_dir() {
-            true => copy_dir(&entry.path(), &to),
-            false => drop(fs::copy(entry.path(), to).unwrap()),
+        if entry.file_type().unwrap().is_dir() {
+            copy_dir(&entry.path(), &to);
+        } else {
+            fs::copy(entry.path(), to).unwrap();
         }
     }
 }
@@ -180,9 +181,10 @@ impl RecoveryCase {
 
     /// Result of the start of `program` on a copy of the directory, after `change`.
     async fn open(&mut self, program: &Path, change: impl Fn(&Path)) -> StartOutcome {
-        let outcome = match self.launch(program, change) {
-            true => StartOutcome::Serves(Box::new(visible_state(&self.server.client()).await)),
-            false => StartOutcome::Refuses,
+        let outcome = if self.launch(program, change) {
+            StartOutcome::Serves(Box::new(visible_state(&self.server.client()).await))
+        } else {
+            StartOutcome::Refuses
         };
         self.server.kill();
         self.server.wipe();

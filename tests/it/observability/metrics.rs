@@ -79,10 +79,7 @@ impl MetricsPage {
 
 /// Description of a metric, in the form of the table.
 fn describe_family(page: &MetricsPage, name: &str) -> String {
-    let or_none = |list: Vec<String>| match list.is_empty() {
-        true => "-".to_owned(),
-        false => list.join(","),
-    };
+    let or_none = |list: Vec<String>| if list.is_empty() { "-".to_owned() } else { list.join(",") };
     let labels = page.labels.get(name).into_iter().flatten().cloned().collect();
     let bounds = page.bounds.get(name).cloned().unwrap_or_default();
     format!("{name} {} {} {}", page.types[name], or_none(labels), or_none(bounds))

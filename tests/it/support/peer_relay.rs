@@ -12,18 +12,20 @@ impl PeerRelay {
         let header =
             format!("{SENDER_HEADER}{}", id.map(|id| format!("{id:x}")).unwrap_or_default());
         let rejected = header.clone();
-        self.0.set_rule(move |chunk| match chunk.head.contains(&rejected) {
-            true => Verdict::CloseAfter(0),
-            false => Verdict::Forward,
+        self.0.set_rule(move |chunk| {
+            if chunk.head.contains(&rejected) { Verdict::CloseAfter(0) } else { Verdict::Forward }
         });
         self.0.close_connections_with(&header);
     }
 
     /// From now on, a connection is stuck once the member sends a large packet on it.
     pub fn lose_large_packets(&self) {
-        self.0.set_rule(|chunk| match !chunk.is_from_dialer && chunk.len > SMALL_PACKET_BYTES {
-            true => Verdict::Hold,
-            false => Verdict::Forward,
+        self.0.set_rule(|chunk| {
+            if !chunk.is_from_dialer && chunk.len > SMALL_PACKET_BYTES {
+                Verdict::Hold
+            } else {
+                Verdict::Forward
+            }
         });
     }
 }

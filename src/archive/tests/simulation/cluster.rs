@@ -93,9 +93,10 @@ impl SimCluster {
     }
 
     fn check(&self, connection: u64) -> Result<(), ClusterError> {
-        match self.is_down() || connection != self.connection.get() {
-            true => Err(ClusterError::Unavailable("connection reset".to_owned())),
-            false => Ok(()),
+        if self.is_down() || connection != self.connection.get() {
+            Err(ClusterError::Unavailable("connection reset".to_owned()))
+        } else {
+            Ok(())
         }
     }
 

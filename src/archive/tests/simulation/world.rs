@@ -284,9 +284,10 @@ impl World {
             |cluster: &Database| restores.iter().all(|restored| restored.matches(cluster));
         assert!(self.any_cluster(is_source), "no cluster had {range}, with revision {revision}");
         let is_clock_right = !self.has_wrong_clock;
-        let time = Timestamp(match is_clock_right {
-            true => self.sim.draw(first.time.0..last.time.0 + 1),
-            false => self.sim.now().0 - self.sim.draw(0..self.sim.now_ms()),
+        let time = Timestamp(if is_clock_right {
+            self.sim.draw(first.time.0..last.time.0 + 1)
+        } else {
+            self.sim.now().0 - self.sim.draw(0..self.sim.now_ms())
         });
         match self.history(Target::Time(time), Some(range.timeline)) {
             Ok(history) if history.precedes_clock_jump() || history.follows_clock_jump() => {

@@ -15,9 +15,10 @@ pub fn fixture(name: &str) -> Backup {
     let source = format!("{data}/{name}");
     for entry in walkdir::WalkDir::new(&source).into_iter().map(Result::unwrap) {
         let copy = backup.path("backup").join(entry.path().strip_prefix(&source).unwrap());
-        match entry.file_type().is_dir() {
-            true => fs::create_dir(copy).unwrap(),
-            false => drop(fs::copy(entry.path(), copy).unwrap()),
+        if entry.file_type().is_dir() {
+            fs::create_dir(copy).unwrap();
+        } else {
+            fs::copy(entry.path(), copy).unwrap();
         }
     }
     fs::copy(format!("{data}/key"), backup.path("key")).unwrap();

@@ -112,9 +112,10 @@ impl Report {
 impl Skip {
     /// The members and the reason.
     pub fn describe(&self) -> String {
-        match self.members.is_empty() {
-            true => self.reason.clone(),
-            false => format!("{}: {}", self.members.join(", "), self.reason),
+        if self.members.is_empty() {
+            self.reason.clone()
+        } else {
+            format!("{}: {}", self.members.join(", "), self.reason)
         }
     }
 }

@@ -83,10 +83,8 @@ fn aligned(cells: &[impl AsRef<str>]) -> String {
 
 fn cells(list: List, usage: &Usage, seconds: f64) -> Vec<String> {
     let rate = |count: u64| (count as f64 / seconds).ceil() as u64;
-    let connections = |count: u64| match list.has_connections() {
-        true => count.to_string(),
-        false => "-".to_owned(),
-    };
+    let connections =
+        |count: u64| if list.has_connections() { count.to_string() } else { "-".to_owned() };
     let quoted = go::quote(&usage.name);
     let unquoted = &quoted[1..quoted.len() - 1];
     let name = match list {
@@ -121,10 +119,8 @@ fn json_line(endpoint: &str, time: &str, total: &Usage, report: &TopResponse) ->
         "prefixes": rows(List::Prefixes, &report.prefixes),
     });
     // serde_json leaves DEL and the C1 controls unescaped, which a terminal would interpret.
-    let escape = |c: char| match c.is_control() {
-        true => format!("\\u{:04x}", u32::from(c)),
-        false => c.to_string(),
-    };
+    let escape =
+        |c: char| if c.is_control() { format!("\\u{:04x}", u32::from(c)) } else { c.to_string() };
     object.to_string().chars().map(escape).collect::<String>() + "\n"
 }
 

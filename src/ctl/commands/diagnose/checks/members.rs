@@ -74,9 +74,10 @@ fn unresponsive(cluster: &Cluster, member: &Member, out: &mut Outcome) {
 
         // Without a leader nothing can be replaced, and this member's data may be the newest.
         let has_leader = cluster.serving().any(|peer| peer.second.has_leader() == Ok(true));
-        let remedy = match has_leader {
-            true => problems::MEMBER_DOWN.remedy,
-            false => "Read the end of its log, and start or restart it. Keep its files.",
+        let remedy = if has_leader {
+            problems::MEMBER_DOWN.remedy
+        } else {
+            "Read the end of its log, and start or restart it. Keep its files."
         };
         out.advise(severity, &problems::MEMBER_DOWN, &summary, remedy);
     }

@@ -246,9 +246,10 @@ fn plan_after_removal(request: &ReplaceArgs, cluster: &ClusterView<'_>) -> Resul
         }
         Some(voter) if !voter.is_learner => {
             let has_name = name.is_none_or(|name| name == voter.name);
-            match has_name && cluster.is_running(voter) {
-                true => Ok(Plan::Nothing(voter.clone())),
-                false => Err(Refusal::UrlTaken(label(voter))),
+            if has_name && cluster.is_running(voter) {
+                Ok(Plan::Nothing(voter.clone()))
+            } else {
+                Err(Refusal::UrlTaken(label(voter)))
             }
         }
         learner => match (learner, cluster.members.iter().find(is_failed_voter)) {
