@@ -179,11 +179,9 @@ impl MemberMonitors {
                     self.noticed.events.push(Interruption::LostConnection);
                 }
                 // The first connection shortens the first election timeout.
-                NodeInput::PeerActive { is_active: true, .. } => {
-                    if !self.has_connected {
-                        self.has_connected = true;
-                        traffic.may_campaign_early = true;
-                    }
+                NodeInput::PeerActive { is_active: true, .. } if !self.has_connected => {
+                    self.has_connected = true;
+                    traffic.may_campaign_early = true;
                 }
                 NodeInput::Call { id, method, body, credentials } => {
                     self.arrived.push(Call::new(*id, *method, body, credentials));
