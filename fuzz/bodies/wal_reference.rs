@@ -6,7 +6,7 @@ use norn_storage::{Disk, DiskOp, DiskRead, FileName, MemDisk};
 
 /// A record with a complete frame and a valid checksum.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReferenceRecord {
+pub(crate) struct ReferenceRecord {
     pub kind: u64,
     pub offset: u64,
     pub data: Vec<u8>,
@@ -14,7 +14,7 @@ pub struct ReferenceRecord {
 
 /// The records at the beginning of a file, and the offset of the first damaged one or of the end.
 /// `crc` is the running checksum: it is read and updated.
-pub fn records(file: &[u8], crc: &mut u32) -> (Vec<ReferenceRecord>, u64) {
+pub(crate) fn records(file: &[u8], crc: &mut u32) -> (Vec<ReferenceRecord>, u64) {
     let mut found = Vec::new();
     let mut at = 0usize;
     while let Some(header) = file.get(at..at + 8) {
@@ -54,14 +54,14 @@ fn decode_record(bytes: &[u8]) -> Option<(u64, u32, Vec<u8>)> {
     Some((kind?, crc?, data))
 }
 
-pub enum Value<'a> {
+pub(crate) enum Value<'a> {
     Varint(u64),
     Bytes(&'a [u8]),
     Fixed,
 }
 
 /// Decodes the fields of a protobuf message, or returns `None` if the bytes are not one.
-pub fn decode_fields(mut bytes: &[u8]) -> Option<Vec<(u64, Value<'_>)>> {
+pub(crate) fn decode_fields(mut bytes: &[u8]) -> Option<Vec<(u64, Value<'_>)>> {
     let mut found = Vec::new();
     while !bytes.is_empty() {
         let key = varint(&mut bytes)?;
@@ -106,7 +106,7 @@ fn varint(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
-pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
+pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
         value >>= 7;
@@ -115,7 +115,7 @@ pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
 }
 
 /// An entry whose data is an encoded `raftpb.Entry` with this term, index and payload.
-pub fn entry(term: u64, index: u64, payload: &[u8]) -> WalEntry {
+pub(crate) fn entry(term: u64, index: u64, payload: &[u8]) -> WalEntry {
     let mut data = vec![0x08, 0x00, 0x10];
     put_varint(&mut data, term);
     data.push(0x18);
@@ -126,16 +126,16 @@ pub fn entry(term: u64, index: u64, payload: &[u8]) -> WalEntry {
     WalEntry { term, index, data: Bytes::from(data) }
 }
 
-pub fn dir() -> FileName {
+pub(crate) fn dir() -> FileName {
     FileName::new("member/wal")
 }
 
-pub fn segment(sequence: u64, index: u64) -> FileName {
+pub(crate) fn segment(sequence: u64, index: u64) -> FileName {
     FileName::new(format!("member/wal/{sequence:016x}-{index:016x}.wal"))
 }
 
 /// A disk that has only the directory `member/wal`, or only `member`.
-pub fn empty_disk(with_wal: bool) -> MemDisk {
+pub(crate) fn empty_disk(with_wal: bool) -> MemDisk {
     let mut disk = MemDisk::new();
     let name = FileName::new(if with_wal { "member/wal" } else { "member" });
     run(&mut disk, &[DiskOp::MakeDir { dir: name }]);
@@ -146,7 +146,7 @@ pub fn empty_disk(with_wal: bool) -> MemDisk {
 }
 
 /// Writes a file and syncs it, so that it survives a crash.
-pub fn put_file(disk: &mut MemDisk, file: &FileName, bytes: &[u8]) {
+pub(crate) fn put_file(disk: &mut MemDisk, file: &FileName, bytes: &[u8]) {
     let dir = file.as_str().rsplit_once('/').map_or("", |(dir, _)| dir);
     let data = Bytes::copy_from_slice(bytes);
     run(
@@ -160,13 +160,13 @@ pub fn put_file(disk: &mut MemDisk, file: &FileName, bytes: &[u8]) {
     );
 }
 
-pub fn run(disk: &mut MemDisk, ops: &[DiskOp]) {
+pub(crate) fn run(disk: &mut MemDisk, ops: &[DiskOp]) {
     for op in ops {
         disk.execute(op).expect("a healthy disk");
     }
 }
 
-pub fn read_file(disk: &MemDisk, name: &FileName) -> Vec<u8> {
+pub(crate) fn read_file(disk: &MemDisk, name: &FileName) -> Vec<u8> {
     let len = disk.len(name).expect("a healthy disk").unwrap_or(0);
     disk.read_at(name, 0, len as usize).expect("a healthy disk").to_vec()
 }

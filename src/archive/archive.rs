@@ -64,11 +64,11 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
-    pub fn name(&self) -> Name {
+    pub(crate) fn name(&self) -> Name {
         Name::Manifest(self.timeline, self.id)
     }
 
-    pub fn point(&self) -> Point {
+    pub(crate) fn point(&self) -> Point {
         Point { revision: self.manifest.revision, time: Timestamp(self.manifest.time_ms) }
     }
 }

@@ -44,16 +44,16 @@ pub(crate) struct Timeline {
 }
 
 impl Timeline {
-    pub fn recorded_predecessors(&self) -> &[Predecessor] {
+    pub(crate) fn recorded_predecessors(&self) -> &[Predecessor] {
         self.newest_header.as_ref().map_or(&[], |header| &header.predecessors)
     }
 
-    pub fn has_clock_jump(&self) -> bool {
+    pub(crate) fn has_clock_jump(&self) -> bool {
         self.newest_header.as_ref().is_some_and(|header| header.clock.number > 0)
     }
 
     /// Whether an entry of another timeline refers to this one.
-    pub fn is_named_by(&self, entry: &Predecessor) -> bool {
+    pub(crate) fn is_named_by(&self, entry: &Predecessor) -> bool {
         let is_same = match entry.timeline_id {
             // Earlier builds record no ID, so only the length of the log can be compared.
             0 => self.own_last >= entry.last_segment,

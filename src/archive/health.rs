@@ -67,13 +67,13 @@ pub(crate) struct Checker {
 
 impl Checker {
     /// Makes the next check read the log again, and the unusable objects, which may be repaired.
-    pub fn forget(&mut self) {
+    pub(crate) fn forget(&mut self) {
         self.cursor = None;
         self.known = KnownHeads::default();
         self.unusable.clear();
     }
 
-    pub async fn run(
+    pub(crate) async fn run(
         &mut self,
         archive: &Archive,
         timeline: Option<u32>,

@@ -20,17 +20,17 @@ pub(crate) struct Extent {
 
 impl Extent {
     /// The aligned extent of `len` segments that has `sequence`.
-    pub fn around(sequence: u64, len: u64) -> Extent {
+    pub(crate) fn around(sequence: u64, len: u64) -> Extent {
         let first = (sequence - 1) / len * len + 1;
         Extent { first, last: first + len - 1 }
     }
 
     /// All objects that may have `sequence`, widest first.
-    pub fn all_around(sequence: u64) -> impl DoubleEndedIterator<Item = Extent> {
+    pub(crate) fn all_around(sequence: u64) -> impl DoubleEndedIterator<Item = Extent> {
         PACK_LENGTHS.into_iter().chain([1]).map(move |len| Extent::around(sequence, len))
     }
 
-    pub fn of(name: Name) -> Option<Extent> {
+    pub(crate) fn of(name: Name) -> Option<Extent> {
         match name {
             Name::Segment(_, sequence) => Some(Extent::around(sequence, 1)),
             Name::Pack(_, first, last) => Some(Extent { first, last }),
@@ -38,14 +38,14 @@ impl Extent {
         }
     }
 
-    pub fn name(self, timeline: u32) -> Name {
+    pub(crate) fn name(self, timeline: u32) -> Name {
         match self.len() {
             1 => Name::Segment(timeline, self.first),
             _ => Name::Pack(timeline, self.first, self.last),
         }
     }
 
-    pub fn len(self) -> u64 {
+    pub(crate) fn len(self) -> u64 {
         self.last + 1 - self.first
     }
 
@@ -66,20 +66,20 @@ pub(crate) struct Log {
 impl Log {
     /// The object to read a segment from. A pack is preferred: after its segments were deleted, a
     /// writer that was paused may have used one of their names again.
-    pub fn holder(&self, sequence: u64) -> Option<Extent> {
+    pub(crate) fn holder(&self, sequence: u64) -> Option<Extent> {
         Extent::all_around(sequence)
             .find(|extent| self.objects.contains(extent) && !self.unusable.contains(extent))
     }
 
     /// The highest sequence number, usable or not.
-    pub fn last(&self) -> Option<u64> {
+    pub(crate) fn last(&self) -> Option<u64> {
         let newest = self.objects.last()?;
         let widest = Extent::all_around(newest.first).find(|extent| self.objects.contains(extent));
         widest.map(|extent| extent.last)
     }
 
     /// The maximal ranges of segments without a hole, ascending.
-    pub fn stretches(&self) -> Vec<RangeInclusive<u64>> {
+    pub(crate) fn stretches(&self) -> Vec<RangeInclusive<u64>> {
         let mut stretches: Vec<RangeInclusive<u64>> = Vec::new();
         for extent in self.objects.difference(&self.unusable) {
             match stretches.last_mut().filter(|stretch| extent.first <= stretch.end() + 1) {
@@ -108,12 +108,12 @@ pub(crate) struct LogReader<'a> {
 
 impl<'a> LogReader<'a> {
     /// A reader for any order.
-    pub fn new(archive: &'a Archive, log: &'a Log) -> LogReader<'a> {
+    pub(crate) fn new(archive: &'a Archive, log: &'a Log) -> LogReader<'a> {
         LogReader { archive, log, ahead: stream::empty().boxed_local(), held: None }
     }
 
     /// A reader with read-ahead, for `sequences` in ascending order.
-    pub fn ahead(
+    pub(crate) fn ahead(
         archive: &'a Archive,
         log: &'a Log,
         sequences: RangeInclusive<u64>,
@@ -127,7 +127,7 @@ impl<'a> LogReader<'a> {
     }
 
     /// A segment as it is stored, without checking it.
-    pub async fn read_sealed(&mut self, sequence: u64) -> Result<Bytes, Error> {
+    pub(crate) async fn read_sealed(&mut self, sequence: u64) -> Result<Bytes, Error> {
         let (extent, segments) = match self.held.take_if(|(held, _)| held.contains(sequence)) {
             Some(held) => held,
             None => match self.fetch(sequence).await {
@@ -142,7 +142,7 @@ impl<'a> LogReader<'a> {
         Ok(segments[(sequence - extent.first) as usize].clone())
     }
 
-    pub async fn read(&mut self, sequence: u64) -> Result<(Segment, Digest), Error> {
+    pub(crate) async fn read(&mut self, sequence: u64) -> Result<(Segment, Digest), Error> {
         let object = self.read_sealed(sequence).await?;
         self.archive.open(Name::Segment(self.log.timeline, sequence), &object, Segment::parse)
     }

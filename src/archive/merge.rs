@@ -28,13 +28,17 @@ pub(crate) struct Merger {
 
 impl Merger {
     /// Whether a pass may have work in a log that ends with the segment `last`.
-    pub fn has_work(&self, last: u64) -> bool {
+    pub(crate) fn has_work(&self, last: u64) -> bool {
         let is_due = |len: &u64| self.examined.get(len).copied().unwrap_or(0) + len < last;
         !self.waiting.is_empty() || PACK_LENGTHS.iter().any(is_due)
     }
 
     /// Creates the next packs. Returns their number.
-    pub async fn pack(&mut self, archive: &Archive, timeline: &Timeline) -> Result<u64, Error> {
+    pub(crate) async fn pack(
+        &mut self,
+        archive: &Archive,
+        timeline: &Timeline,
+    ) -> Result<u64, Error> {
         let log = &timeline.log;
         let (Some(oldest), Some(last)) = (log.objects.first(), log.last()) else { return Ok(0) };
 
@@ -67,7 +71,7 @@ impl Merger {
 
     /// Deletes the parts of the packs that have existed for `grace`. That time lets a listing see
     /// a pack or its parts, and tells a writer whether the name of a segment may be free again.
-    pub async fn delete_parts(
+    pub(crate) async fn delete_parts(
         &mut self,
         archive: &Archive,
         timeline: &Timeline,

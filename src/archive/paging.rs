@@ -23,18 +23,18 @@ pub(crate) struct Pager<'a> {
 }
 
 impl<'a> Pager<'a> {
-    pub fn new(cluster: &'a dyn Cluster) -> Pager<'a> {
+    pub(crate) fn new(cluster: &'a dyn Cluster) -> Pager<'a> {
         Pager { cluster, limit: PAGE_KEYS_FIRST }
     }
 
     /// The maximum number of keys in the next page.
-    pub fn limit(&self) -> usize {
+    pub(crate) fn limit(&self) -> usize {
         self.limit
     }
 
     /// Reads the first page of a range. One that is too large, or too slow, is requested again
     /// with a single key.
-    pub async fn read(
+    pub(crate) async fn read(
         &mut self,
         request: pb::RangeRequest,
     ) -> Result<pb::RangeResponse, ClusterError> {

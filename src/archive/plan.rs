@@ -32,14 +32,14 @@ pub(crate) struct Cursor {
 }
 
 impl Cursor {
-    pub fn after(snapshot: &Snapshot) -> Cursor {
+    pub(crate) fn after(snapshot: &Snapshot) -> Cursor {
         let sequence = snapshot.id.anchor;
         let manifest = &snapshot.manifest;
         Cursor { sequence, digest: manifest.anchor_digest.to_vec(), revision: manifest.revision }
     }
 
     /// Reads the next segment of a replay from `snapshot`.
-    pub async fn advance(
+    pub(crate) async fn advance(
         &mut self,
         reader: &mut LogReader<'_>,
         snapshot: &Snapshot,

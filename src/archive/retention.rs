@@ -35,7 +35,7 @@ impl<'a> Retention<'a> {
     ///
     /// # Errors
     /// The store failed. Or that snapshot is unusable, and nothing was deleted.
-    pub async fn run(&mut self) -> Result<(), Error> {
+    pub(crate) async fn run(&mut self) -> Result<(), Error> {
         let Some(base) = self.base() else { return Ok(()) };
         let names: Vec<Name> = objects_before(self.timeline, base.id).collect();
         if !names.is_empty() {

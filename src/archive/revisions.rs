@@ -40,7 +40,7 @@ pub(crate) struct StallTimeout {
 }
 
 impl StallTimeout {
-    pub fn reset(&self) {
+    pub(crate) fn reset(&self) {
         self.doublings.set(0);
     }
 }
@@ -98,7 +98,7 @@ pub(crate) struct RevisionReader {
 }
 
 impl RevisionReader {
-    pub fn new(watch: Box<dyn WatchStream>, stall_timeout: StallTimeout) -> RevisionReader {
+    pub(crate) fn new(watch: Box<dyn WatchStream>, stall_timeout: StallTimeout) -> RevisionReader {
         RevisionReader {
             watch: Ok(watch),
             ready: VecDeque::new(),
@@ -110,12 +110,16 @@ impl RevisionReader {
         }
     }
 
-    pub fn collect_leases_after(&mut self, revision: i64) {
+    pub(crate) fn collect_leases_after(&mut self, revision: i64) {
         self.leases_after = revision;
     }
 
     /// The next item. A member that sends no event, or no progress up to `expected`, is stalled.
-    pub async fn next(&mut self, host: &dyn Host, expected: i64) -> Result<Item, ClusterError> {
+    pub(crate) async fn next(
+        &mut self,
+        host: &dyn Host,
+        expected: i64,
+    ) -> Result<Item, ClusterError> {
         loop {
             if let Some(item) = self.ready.pop_front() {
                 return Ok(item);
@@ -139,7 +143,7 @@ impl RevisionReader {
 
     /// Runs `work`, which waits for the store, and keeps reading the watch meanwhile. Only complete
     /// revisions count against the limit, so that every watch makes progress.
-    pub async fn read_during<T>(&mut self, work: impl Future<Output = T>) -> T {
+    pub(crate) async fn read_during<T>(&mut self, work: impl Future<Output = T>) -> T {
         let read = async {
             let mut bytes = 0;
             while let Ok(watch) = &mut self.watch {
@@ -161,7 +165,11 @@ impl RevisionReader {
 
     /// The checksum of `revision`, which is the next one of the watch. It is 0 if the revision has
     /// no changes, as after `--bump-revision`.
-    pub async fn checksum(&mut self, host: &dyn Host, revision: i64) -> Result<u32, ClusterError> {
+    pub(crate) async fn checksum(
+        &mut self,
+        host: &dyn Host,
+        revision: i64,
+    ) -> Result<u32, ClusterError> {
         // The first change has revision 2.
         if revision == 1 {
             return Ok(0);

@@ -24,22 +24,22 @@ pub(crate) struct Spool {
 }
 
 impl Spool {
-    pub fn new(host: &dyn Host) -> io::Result<Spool> {
+    pub(crate) fn new(host: &dyn Host) -> io::Result<Spool> {
         Ok(Spool { file: host.temporary_file()?, len: 0 })
     }
 
-    pub fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.file.write_at(self.len, bytes)?;
         self.len += bytes.len() as u64;
         Ok(())
     }
 
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.len
     }
 
     /// Reads up to `len` bytes; fewer only at the end.
-    pub fn read(&self, offset: u64, len: usize) -> io::Result<Bytes> {
+    pub(crate) fn read(&self, offset: u64, len: usize) -> io::Result<Bytes> {
         let len = self.len.saturating_sub(offset).min(len as u64);
         self.file.read_at(offset.min(self.len), len as usize)
     }
@@ -72,18 +72,18 @@ pub(crate) struct ChecksumVerifier {
 }
 
 impl ChecksumVerifier {
-    pub fn new() -> ChecksumVerifier {
+    pub(crate) fn new() -> ChecksumVerifier {
         ChecksumVerifier { hash: Context::new(&SHA256), held: Vec::new() }
     }
 
-    pub fn update(&mut self, bytes: &[u8]) {
+    pub(crate) fn update(&mut self, bytes: &[u8]) {
         self.held.extend_from_slice(bytes);
         let content = self.held.len().saturating_sub(CHECKSUM_BYTES as usize);
         self.hash.update(&self.held[..content]);
         self.held.drain(..content);
     }
 
-    pub fn finish(self) -> Result<(), Error> {
+    pub(crate) fn finish(self) -> Result<(), Error> {
         if self.hash.finish().as_ref() == self.held {
             Ok(())
         } else {
@@ -98,12 +98,12 @@ pub(crate) struct Database<'a> {
 }
 
 impl Database<'_> {
-    pub fn open(spool: &Spool) -> Result<Database<'_>, Error> {
+    pub(crate) fn open(spool: &Spool) -> Result<Database<'_>, Error> {
         Ok(Database { reader: BoltReader::open(spool)? })
     }
 
     /// Visits the rows of a bucket in order. A missing bucket has none.
-    pub fn scan(
+    pub(crate) fn scan(
         &self,
         bucket: &[u8],
         visit: &mut dyn FnMut(&Bytes, &Bytes) -> Result<(), Error>,
@@ -130,7 +130,7 @@ impl Database<'_> {
     }
 
     /// The revision of the last compaction, finished or not. 0: none.
-    pub fn compacted(&self) -> Result<i64, Error> {
+    pub(crate) fn compacted(&self) -> Result<i64, Error> {
         let mut compacted = 0;
         for key in COMPACTION_KEYS {
             let revision = Revision::from_bytes(&self.value(META_BUCKET, key)?);
@@ -141,7 +141,7 @@ impl Database<'_> {
 
     /// The revision at which a server would start. A binary search finds the last record, because
     /// a scan would block the follower for seconds.
-    pub fn revision(&self) -> Result<i64, Error> {
+    pub(crate) fn revision(&self) -> Result<i64, Error> {
         let missing = || Error::Snapshot("the bucket \"key\" is missing".to_owned());
         let bucket = self.reader.bucket(KEY_BUCKET)?.ok_or_else(missing)?;
 
@@ -165,7 +165,7 @@ impl Database<'_> {
     }
 
     /// Whether authentication is enabled, and the revision of the users and roles.
-    pub fn auth_status(&self) -> Result<(bool, u64), Error> {
+    pub(crate) fn auth_status(&self) -> Result<(bool, u64), Error> {
         let is_enabled = self.value(b"auth", b"authEnabled")?[..] == [1];
         let revision = <[u8; 8]>::try_from(&self.value(b"auth", b"authRevision")?[..]);
         Ok((is_enabled, revision.map_or(0, u64::from_be_bytes)))

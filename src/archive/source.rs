@@ -19,13 +19,13 @@ pub(crate) struct Source<'a> {
 
 impl Source<'_> {
     /// The header of a linearizable read at `revision`. 0: the current one.
-    pub async fn read_at(&self, revision: i64) -> Result<pb::ResponseHeader, ClusterError> {
+    pub(crate) async fn read_at(&self, revision: i64) -> Result<pb::ResponseHeader, ClusterError> {
         let key = Bytes::from_static(&[0]);
         let request = pb::RangeRequest { key, revision, count_only: true, ..Default::default() };
         Ok(self.cluster.range(request).await?.header.unwrap_or_default())
     }
 
-    pub async fn is_compacted(&self, revision: i64) -> Result<bool, ClusterError> {
+    pub(crate) async fn is_compacted(&self, revision: i64) -> Result<bool, ClusterError> {
         match self.read_at(revision.max(1)).await {
             Err(ClusterError::Compacted) => Ok(true),
             other => other.map(|_| false),
@@ -34,7 +34,7 @@ impl Source<'_> {
 
     /// The compacted revision, which is between `known` and `current`. No RPC returns it cheaply,
     /// so a change is located by a binary search.
-    pub async fn compacted(&self, known: i64, current: i64) -> Result<i64, ClusterError> {
+    pub(crate) async fn compacted(&self, known: i64, current: i64) -> Result<i64, ClusterError> {
         if !self.is_compacted(known.min(current)).await? {
             return Ok(known);
         }
@@ -54,7 +54,7 @@ impl Source<'_> {
 
     /// A lower bound of the revision minus the Raft index. An entry makes at most one revision, so
     /// only a restore increases that, and the revisions up to it precede the cluster's Raft log.
-    pub async fn revision_offset(&self) -> Result<i64, ClusterError> {
+    pub(crate) async fn revision_offset(&self) -> Result<i64, ClusterError> {
         let status = self.cluster.status().await?;
         let revision = status.header.map_or(0, |header| header.revision);
         Ok(revision.saturating_sub_unsigned(status.raft_index))
@@ -62,12 +62,12 @@ impl Source<'_> {
 
     /// An upper bound of the revision minus the Raft index, now and until the next restore. The
     /// read follows the status, and so includes every entry that the member had committed.
-    pub async fn revision_offset_max(&self) -> Result<i64, ClusterError> {
+    pub(crate) async fn revision_offset_max(&self) -> Result<i64, ClusterError> {
         let raft_index = self.cluster.status().await?.raft_index;
         Ok(self.read_at(0).await?.revision.saturating_sub_unsigned(raft_index))
     }
 
-    pub fn watch(&self, start_revision: i64) -> RevisionReader {
+    pub(crate) fn watch(&self, start_revision: i64) -> RevisionReader {
         RevisionReader::new(self.cluster.watch(start_revision), self.stall_timeout.clone())
     }
 }

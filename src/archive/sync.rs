@@ -20,15 +20,15 @@ pub(crate) struct Shared<T> {
 }
 
 impl<T> Shared<T> {
-    pub fn new(value: T) -> Shared<T> {
+    pub(crate) fn new(value: T) -> Shared<T> {
         Shared { value: RefCell::new(value), waiters: RefCell::default() }
     }
 
-    pub fn read(&self) -> Ref<'_, T> {
+    pub(crate) fn read(&self) -> Ref<'_, T> {
         self.value.borrow()
     }
 
-    pub fn update<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
+    pub(crate) fn update<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
         let result = change(&mut self.value.borrow_mut());
         for waiter in self.waiters.take() {
             waiter.wake();
@@ -36,7 +36,7 @@ impl<T> Shared<T> {
         result
     }
 
-    pub async fn wait(&self, condition: impl Fn(&T) -> bool) {
+    pub(crate) async fn wait(&self, condition: impl Fn(&T) -> bool) {
         poll_fn(|cx| {
             if condition(&self.value.borrow()) {
                 return Poll::Ready(());
@@ -70,16 +70,16 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    pub fn up_to(max: Duration) -> Backoff {
+    pub(crate) fn up_to(max: Duration) -> Backoff {
         Backoff { next: INITIAL_BACKOFF, max }
     }
 
-    pub async fn wait(&mut self, host: &dyn Host) {
+    pub(crate) async fn wait(&mut self, host: &dyn Host) {
         host.sleep(self.next).await;
         self.next = self.max.min(2 * self.next);
     }
 
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.next = INITIAL_BACKOFF;
     }
 }

@@ -26,24 +26,24 @@ const KEY_FILE_BYTES_MAX: u64 = 4096;
 /// requested again: that of a watch in fragments, and a page with fewer keys.
 const RESPONSE_BYTES_MAX: usize = 128 << 20;
 
-pub struct Arguments {
+pub(crate) struct Arguments {
     pub line: CommandLine,
 }
 
 /// The keys that `--prefix`, `--exact-key` and `--namespace` select.
-pub struct SelectedKeys {
+pub(crate) struct SelectedKeys {
     pub filter: KeyFilter,
     /// The selection in words.
     pub description: String,
 }
 
 /// The error of a command that failed.
-pub fn failure(error: impl Display) -> CommandError {
+pub(crate) fn failure(error: impl Display) -> CommandError {
     CommandError::new(exit::ERROR, error)
 }
 
 impl Arguments {
-    pub fn new(line: &CommandLine) -> CommandResult<Arguments> {
+    pub(crate) fn new(line: &CommandLine) -> CommandResult<Arguments> {
         let takes_bytes =
             |message: &str| message.starts_with("--prefix") || message.starts_with("--exact-key");
         let mut checked = line.clone();
@@ -55,7 +55,7 @@ impl Arguments {
         Ok(Arguments { line })
     }
 
-    pub fn target(&self) -> CommandResult<&str> {
+    pub(crate) fn target(&self) -> CommandResult<&str> {
         match &self.line.args[..] {
             [target] if !target.is_empty() => Ok(target),
             [] | [_] => exit::bad_args("expected a TARGET: a directory, or s3://BUCKET/PREFIX"),
@@ -67,7 +67,7 @@ impl Arguments {
     }
 
     /// The value of a flag that must be given.
-    pub fn required(&self, flag: &str) -> CommandResult<&str> {
+    pub(crate) fn required(&self, flag: &str) -> CommandResult<&str> {
         self.target()?;
         match self.line.text(flag) {
             "" if !self.line.is_set(flag) => exit::bad_args(format!("--{flag} is required")),
@@ -75,17 +75,17 @@ impl Arguments {
         }
     }
 
-    pub fn invalid(&self, flag: &str, problem: impl Display) -> CommandError {
+    pub(crate) fn invalid(&self, flag: &str, problem: impl Display) -> CommandError {
         let value = go::quote(self.line.text(flag).as_bytes());
         CommandError::new(exit::BAD_ARGS, format!("--{flag} {value}: {problem}"))
     }
 
-    pub fn duration(&self, flag: &str) -> CommandResult<Duration> {
+    pub(crate) fn duration(&self, flag: &str) -> CommandResult<Duration> {
         times::parse_duration(self.line.text(flag)).map_err(|problem| self.invalid(flag, problem))
     }
 
     /// The value of an optional flag that is a positive number.
-    pub fn positive<T: TryFrom<i64>>(&self, flag: &str) -> CommandResult<Option<T>> {
+    pub(crate) fn positive<T: TryFrom<i64>>(&self, flag: &str) -> CommandResult<Option<T>> {
         if !self.line.is_set(flag) {
             return Ok(None);
         }
@@ -98,14 +98,14 @@ impl Arguments {
     }
 
     /// The point that `flag` names, on the timeline of `--timeline`.
-    pub fn selection(&self, flag: &str) -> CommandResult<Selection> {
+    pub(crate) fn selection(&self, flag: &str) -> CommandResult<Selection> {
         let target = times::parse_target(self.required(flag)?, host::now(), TimeZone::try_system);
         let target = target.map_err(|problem| self.invalid(flag, problem))?;
         Ok(Selection::new(target, self.positive("timeline")?))
     }
 
     /// `None`: no flag selects keys.
-    pub fn selected_keys(&self) -> CommandResult<Option<SelectedKeys>> {
+    pub(crate) fn selected_keys(&self) -> CommandResult<Option<SelectedKeys>> {
         let values = |flag| self.line.occurrences(flag).into_iter().map(go::unescape_bytes);
         let mut filter = KeyFilter::default();
         let mut words = Vec::new();
@@ -139,11 +139,11 @@ impl Arguments {
     }
 
     /// Opens the target, with temporary files in `TMPDIR`.
-    pub fn archive(&self, access: Access) -> CommandResult<(Archive, Rc<RealHost>)> {
+    pub(crate) fn archive(&self, access: Access) -> CommandResult<(Archive, Rc<RealHost>)> {
         self.archive_with(access, std::env::temp_dir())
     }
 
-    pub fn archive_with(
+    pub(crate) fn archive_with(
         &self,
         access: Access,
         temporary_dir: PathBuf,
@@ -171,7 +171,7 @@ impl Arguments {
         Key::parse(&content).map(Some).map_err(|error| self.invalid(FLAG, error))
     }
 
-    pub async fn cluster(&self) -> CommandResult<RealCluster> {
+    pub(crate) async fn cluster(&self) -> CommandResult<RealCluster> {
         let failed = |error| CommandError::new(exit::BAD_CONNECTION, error);
         let mut config = Config::from_line(&self.line)?;
         if !self.line.is_set("max-recv-bytes") {

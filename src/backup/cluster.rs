@@ -19,7 +19,7 @@ const TOO_LARGE: [&str; 3] = ["request is too large", "too many operations", "la
 /// The time for a read of a single endpoint. One that is down delays a new timeline by twice that.
 const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub struct RealCluster {
+pub(crate) struct RealCluster {
     client: Client,
     /// Whether a response of the last watch was too large. Only then are fragments requested,
     /// because etcd needs quadratic time to cut them: minutes for the deletion of 100,000 keys.
@@ -28,7 +28,7 @@ pub struct RealCluster {
 }
 
 impl RealCluster {
-    pub fn new(client: Client) -> Result<RealCluster, norn_client::Error> {
+    pub(crate) fn new(client: Client) -> Result<RealCluster, norn_client::Error> {
         let mut endpoints: Vec<(String, Box<dyn Cluster>)> = Vec::new();
         if client.endpoints().len() > 1 {
             for name in client.endpoints() {

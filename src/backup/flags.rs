@@ -6,7 +6,7 @@ use norn_command::flags::{CliSpec, CommandSpec, Flag, flag, with_short};
 const BACKUP: &str = "Commands (TARGET is a directory, or s3://BUCKET/PREFIX)";
 const UTILITY: &str = "Utility commands";
 
-pub fn cli_spec(program: &str) -> CliSpec {
+pub(crate) fn cli_spec(program: &str) -> CliSpec {
     // The connection flags of `nornctl` precede its output flags.
     let mut globals = norn_ctl::flag_defaults::GLOBALS.split(|flag| flag.name == "write-out");
     CliSpec {

@@ -13,7 +13,7 @@ use norn_archive::ports::{Host, Level, LocalBoxFuture, RandomAccessFile};
 use norn_ctl::progress::Progress;
 use rand::RngCore as _;
 
-pub struct RealHost {
+pub(crate) struct RealHost {
     start: Instant,
     temporary_dir: PathBuf,
     /// The operation whose progress is shown.
@@ -21,17 +21,17 @@ pub struct RealHost {
 }
 
 impl RealHost {
-    pub fn new(temporary_dir: PathBuf) -> RealHost {
+    pub(crate) fn new(temporary_dir: PathBuf) -> RealHost {
         RealHost { start: Instant::now(), temporary_dir, progress: RefCell::new(None) }
     }
 
     /// Erases the progress line, before other output.
-    pub fn end_progress(&self) {
+    pub(crate) fn end_progress(&self) {
         self.progress.take();
     }
 }
 
-pub fn now() -> Timestamp {
+pub(crate) fn now() -> Timestamp {
     Timestamp(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64)
 }
 
@@ -75,7 +75,7 @@ impl Host for RealHost {
 }
 
 /// A file whose errors say which one it is.
-pub struct LocalFile {
+pub(crate) struct LocalFile {
     pub file: File,
     pub description: String,
 }

@@ -24,7 +24,7 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 const LAG_MAX: Duration = Duration::from_secs(120);
 
 /// Serves until it is dropped. `interval` is the follower's time between two uploads.
-pub async fn serve(listener: TcpListener, follower: &Follower, interval: Duration) {
+pub(crate) async fn serve(listener: TcpListener, follower: &Follower, interval: Duration) {
     let accepted = stream::repeat(()).then(|()| listener.accept());
     let serve = |accepted: std::io::Result<(TcpStream, _)>| async move {
         match accepted {

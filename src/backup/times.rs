@@ -15,7 +15,7 @@ use crate::time_spellings::{self, SpellingError};
 const OFFSETS: RangeInclusive<i32> = -12 * 3600..=14 * 3600;
 
 #[derive(Debug, thiserror::Error)]
-pub enum TimeError {
+pub(crate) enum TimeError {
     #[error(transparent)]
     Spelling(#[from] SpellingError),
     #[error("the time of day is missing, as in `2026-12-25 14:05`")]
@@ -38,7 +38,7 @@ pub enum TimeError {
 }
 
 /// Parses a point in history. A time without an offset is in the zone that `local_zone` returns.
-pub fn parse_target(
+pub(crate) fn parse_target(
     text: &str,
     now: Timestamp,
     local_zone: impl FnOnce() -> Result<TimeZone, jiff::Error>,
@@ -124,7 +124,7 @@ fn is_zone_offset(seconds: i32) -> bool {
 }
 
 /// Parses a positive duration. A day has 24 hours.
-pub fn parse_duration(text: &str) -> Result<Duration, TimeError> {
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, TimeError> {
     let span = norn_text::trim(text).parse::<Span>().ok();
     let duration = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
     let duration = duration.and_then(|duration| Duration::try_from(duration).ok());

@@ -6,7 +6,7 @@ mod failover;
 mod floods;
 mod large_store;
 mod lossy_link;
-pub mod matrix;
+pub(crate) mod matrix;
 mod memory;
 mod servers;
 mod traffic;
@@ -21,7 +21,7 @@ use self::servers::Target;
 use crate::error::BenchError;
 use crate::options::Options;
 
-pub struct Plan {
+pub(crate) struct Plan {
     /// Names and binaries of the servers. Norn is the last.
     pub binaries: Vec<(String, PathBuf)>,
     /// Runs only the scenarios whose name contains one of these. Empty: all.
@@ -118,14 +118,14 @@ impl Scenario {
     }
 }
 
-pub struct AvailabilityResults {
+pub(crate) struct AvailabilityResults {
     /// In Markdown.
     pub table: String,
     /// Number of measurements that ended with an error. A missed goal is one only in the matrix.
     pub failures: usize,
 }
 
-pub fn run(plan: &Plan) -> std::result::Result<AvailabilityResults, BenchError> {
+pub(crate) fn run(plan: &Plan) -> std::result::Result<AvailabilityResults, BenchError> {
     let mut scenarios = failover::scenarios();
     scenarios.extend(floods::scenarios().chain(memory::scenarios()));
     scenarios.push(cold_reads::scenario());

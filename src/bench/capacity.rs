@@ -18,7 +18,7 @@ const BISECTIONS: usize = 3;
 const NODES_MIN: u64 = 50;
 
 /// Each size runs on a new cluster, across the first compaction, which is after two intervals.
-pub fn measure(
+pub(crate) fn measure(
     (binary, dir): (&Path, &Path),
     base: &Options,
     compact_interval: Duration,

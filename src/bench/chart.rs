@@ -19,7 +19,7 @@ fn write_text(out: &mut String, x: f64, y: f64, anchor: &str, text: &str) {
 }
 
 /// Draws a bar for each row, starting at 0. A line marks the value 1.
-pub fn bar_chart(title: &str, rows: &[(String, f64)]) -> String {
+pub(crate) fn bar_chart(title: &str, rows: &[(String, f64)]) -> String {
     const ROW: f64 = 24.0;
     const LEFT: f64 = 390.0;
     let height = 50.0 + ROW * rows.len() as f64;
@@ -50,13 +50,13 @@ pub fn bar_chart(title: &str, rows: &[(String, f64)]) -> String {
     out
 }
 
-pub struct Curve {
+pub(crate) struct Curve {
     pub name: String,
     pub points: Vec<(f64, f64)>,
 }
 
 /// Draws curves over a logarithmic axis. A value that grows with the logarithm is a straight line.
-pub fn line_chart(title: &str, x_name: &str, unit: &str, curves: &[Curve]) -> String {
+pub(crate) fn line_chart(title: &str, x_name: &str, unit: &str, curves: &[Curve]) -> String {
     const HEIGHT: f64 = 330.0;
     const LEFT: f64 = 70.0;
     const TOP: f64 = 50.0;

@@ -15,7 +15,7 @@ use crate::run::{Report, block_on, run_workload};
 use crate::table::Table;
 use crate::{capacity, lease, whole_store};
 
-pub struct Plan {
+pub(crate) struct Plan {
     /// Names and binaries of the servers. The last is the baseline for the ratios.
     pub binaries: Vec<(String, PathBuf)>,
     pub rounds: usize,
@@ -29,7 +29,7 @@ pub struct Plan {
 }
 
 /// Results of a comparison: resource costs, and throughput and latency.
-pub struct ComparisonResults {
+pub(crate) struct ComparisonResults {
     pub costs: Table,
     pub speeds: Table,
 }
@@ -55,7 +55,7 @@ const RESIDENT: &str = "RSS with all keys";
 const RESTART: &str = "restart with all keys, time to first read";
 const DEFRAGMENT: &str = "max put latency during defragmentation";
 
-pub fn run(plan: &Plan) -> Result<ComparisonResults, BenchError> {
+pub(crate) fn run(plan: &Plan) -> Result<ComparisonResults, BenchError> {
     let names: Vec<String> = plan.binaries.iter().map(|(name, _)| name.clone()).collect();
     let mut figures =
         ComparisonResults { costs: Table::new(names.clone()), speeds: Table::new(names) };

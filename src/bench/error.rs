@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use crate::status::CallFailure;
 
 #[derive(Debug, thiserror::Error)]
-pub enum BenchError {
+pub(crate) enum BenchError {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]

@@ -21,7 +21,7 @@ struct MessageCounter {
 }
 
 /// Runs the workload. The latency is the time from a put to the last of its events.
-pub async fn run(shared: Rc<RunState>) -> io::Result<()> {
+pub(crate) async fn run(shared: Rc<RunState>) -> io::Result<()> {
     let o = &shared.options;
     let received = Rc::new(MessageCounter::default());
     let mut readers = Vec::new();

@@ -11,7 +11,7 @@ use crate::process::rss_sum;
 use crate::run::{block_on, run_workload};
 use crate::whole_store;
 
-pub struct Plan {
+pub(crate) struct Plan {
     pub binaries: Vec<(String, PathBuf)>,
     pub keys: Vec<u64>,
     /// Revisions of each of the [`REVISED_KEYS`] keys, one measurement per number.
@@ -23,7 +23,7 @@ pub struct Plan {
 const REVISED_KEYS: u64 = 100;
 
 /// A chart with one curve per server.
-pub struct GrowthChart {
+pub(crate) struct GrowthChart {
     pub title: &'static str,
     pub file: &'static str,
     pub x_name: &'static str,
@@ -43,7 +43,7 @@ const BY_REVISIONS: [(&str, &str, &str); 2] = [
     ("CPU of a range of one key, by revisions per key", "range-by-revisions", "us"),
 ];
 
-pub fn run(plan: &Plan) -> Result<Vec<GrowthChart>, BenchError> {
+pub(crate) fn run(plan: &Plan) -> Result<Vec<GrowthChart>, BenchError> {
     let mut all: Vec<GrowthChart> = Vec::new();
     for (x_name, titles) in [("keys", &BY_KEYS[..]), ("revisions per key", &BY_REVISIONS)] {
         for (title, file, unit) in titles {

@@ -24,7 +24,7 @@ use crate::unary::call;
 use crate::whole_store;
 use crate::wire::GrpcConnection;
 
-pub struct Plan {
+pub(crate) struct Plan {
     /// Names and binaries of the servers. The last is the baseline for the ratios.
     pub binaries: Vec<(String, PathBuf)>,
     pub base: Options,
@@ -104,7 +104,7 @@ const LONG_OPERATIONS: [(&str, LongOperation); 9] = [
     }),
 ];
 
-pub fn run(plan: &Plan) -> Result<Table> {
+pub(crate) fn run(plan: &Plan) -> Result<Table> {
     let mut table = Table::new(plan.binaries.iter().map(|(name, _)| name.clone()).collect());
     for (server, (name, binary)) in plan.binaries.iter().enumerate() {
         eprintln!("{name}");

@@ -18,7 +18,7 @@ use crate::wire::{GrpcConnection, StreamEvent};
 const LEASE_BYTES: usize = 400;
 /// Number of objects per page of a list, as in kube-apiserver's caches.
 const PAGE: i64 = 500;
-pub const COMPACT_INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const COMPACT_INTERVAL: Duration = Duration::from_secs(5);
 const PODS: &str = "/nornbench/pods/";
 const LEASES: &str = "/nornbench/leases/";
 
@@ -47,7 +47,11 @@ struct Client {
 }
 
 /// Runs all clients of one connection, and a cache that watches their changes.
-pub async fn run_connection(shared: Rc<RunState>, index: usize, clients: usize) -> io::Result<()> {
+pub(crate) async fn run_connection(
+    shared: Rc<RunState>,
+    index: usize,
+    clients: usize,
+) -> io::Result<()> {
     let mut wire = shared.connect(index).await?;
     wire.keeps_messages = true;
     let watches: Vec<u32> = [PODS, LEASES].map(|prefix| open_watch(&mut wire, prefix)).to_vec();
@@ -156,7 +160,7 @@ fn prefix_range(name: &str) -> (bytes::Bytes, bytes::Bytes) {
     (name.to_owned().into(), end.into())
 }
 
-pub fn open_watch(wire: &mut GrpcConnection, name: &str) -> u32 {
+pub(crate) fn open_watch(wire: &mut GrpcConnection, name: &str) -> u32 {
     let (key, range_end) = prefix_range(name);
     let message = requests::encode_watch_create(pb::WatchCreateRequest {
         key,
@@ -169,7 +173,7 @@ pub fn open_watch(wire: &mut GrpcConnection, name: &str) -> u32 {
 }
 
 /// Compacts periodically, each time at the revision of one interval ago.
-pub async fn compact_periodically(shared: Rc<RunState>, every: Duration) -> io::Result<()> {
+pub(crate) async fn compact_periodically(shared: Rc<RunState>, every: Duration) -> io::Result<()> {
     let mut before = 0;
     let mut message = Vec::new();
     while !shared.stop.get() {

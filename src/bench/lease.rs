@@ -26,7 +26,7 @@ const EXPIRY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PUT_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Grants a lease to every client.
-pub async fn grant(shared: &RunState) -> io::Result<()> {
+pub(crate) async fn grant(shared: &RunState) -> io::Result<()> {
     let mut wire = shared.connect(0).await?;
     let mut message = Vec::new();
     for i in 0..shared.options.clients as i64 {
@@ -39,7 +39,11 @@ pub async fn grant(shared: &RunState) -> io::Result<()> {
 }
 
 /// Opens a stream for each client. Each renews its lease as soon as the previous renewal completes.
-pub async fn keep_alive(shared: Rc<RunState>, index: usize, clients: usize) -> io::Result<()> {
+pub(crate) async fn keep_alive(
+    shared: Rc<RunState>,
+    index: usize,
+    clients: usize,
+) -> io::Result<()> {
     let mut wire = shared.connect(index).await?;
     let leases = shared.leases.borrow().clone();
     let message = |client: usize| {
@@ -72,7 +76,7 @@ pub async fn keep_alive(shared: Rc<RunState>, index: usize, clients: usize) -> i
     Ok(())
 }
 
-pub struct ExpiryReport {
+pub(crate) struct ExpiryReport {
     /// Time from the moment when the first lease was due until the last key was gone.
     pub took: Duration,
     pub server_cpu: Duration,
@@ -81,7 +85,10 @@ pub struct ExpiryReport {
 }
 
 /// Measures the expiry of `count` leases that expire together. Each has one key.
-pub async fn measure_expiry(options: &Options, count: u64) -> Result<ExpiryReport, BenchError> {
+pub(crate) async fn measure_expiry(
+    options: &Options,
+    count: u64,
+) -> Result<ExpiryReport, BenchError> {
     let shared = RunState::new(options);
     let mut wire = shared.connect(0).await?;
     let ids = || (0..count).map(|i| FIRST_EXPIRING + i as i64);

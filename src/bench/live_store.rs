@@ -23,12 +23,14 @@ const OWN_RANGES: [(&[u8], &[u8]); 4] = [
 ];
 
 /// Whether a command leaves the store as it is.
-pub fn is_read_only(command: &str) -> bool {
+pub(crate) fn is_read_only(command: &str) -> bool {
     matches!(command, "range" | "list" | "stream" | "read-all" | "snapshot")
 }
 
 /// Returns a key that is not from a benchmark, with its endpoint. Marks empty stores.
-pub async fn find_foreign_key(options: &Options) -> Result<Option<(String, Vec<u8>)>, BenchError> {
+pub(crate) async fn find_foreign_key(
+    options: &Options,
+) -> Result<Option<(String, Vec<u8>)>, BenchError> {
     let shared = RunState::new(options);
     for (index, endpoint) in options.endpoints.iter().enumerate() {
         let mut wire = shared.connect(index).await?;

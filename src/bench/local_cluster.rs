@@ -15,7 +15,7 @@ const IS_LEADER_LINE: &str = "etcd_server_is_leader 1";
 
 /// An etcd-compatible server or cluster, with temporary data directories. Dropping it kills all
 /// members.
-pub struct LocalCluster {
+pub(crate) struct LocalCluster {
     binary: PathBuf,
     dir: PathBuf,
     members: Vec<Member>,
@@ -23,11 +23,11 @@ pub struct LocalCluster {
 }
 
 /// Starts a proxy for a peer URL, and returns the proxy's URL.
-pub type PeerProxy = Box<dyn Fn(&str) -> std::io::Result<String> + Send>;
+pub(crate) type PeerProxy = Box<dyn Fn(&str) -> std::io::Result<String> + Send>;
 
 /// How the members are started.
 #[derive(Default)]
-pub struct Launch {
+pub(crate) struct Launch {
     /// A program with its arguments that executes the server in its own process.
     pub wrapper: Vec<String>,
     pub flags: Vec<String>,
@@ -97,11 +97,11 @@ const EXIT_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl LocalCluster {
-    pub fn start(binary: &Path, dir: &Path, nodes: usize) -> Result<Self, BenchError> {
+    pub(crate) fn start(binary: &Path, dir: &Path, nodes: usize) -> Result<Self, BenchError> {
         Self::launch(binary, dir, nodes, Launch::default())
     }
 
-    pub fn launch(
+    pub(crate) fn launch(
         binary: &Path,
         dir: &Path,
         nodes: usize,
@@ -118,7 +118,7 @@ impl LocalCluster {
 
     /// Starts another member, and waits until it serves clients. `add` gets its peer URL, and adds
     /// it to the cluster.
-    pub fn join(
+    pub(crate) fn join(
         &mut self,
         name: &str,
         add: impl FnOnce(&str) -> Result<(), BenchError>,
@@ -149,7 +149,7 @@ impl LocalCluster {
     }
 
     /// Starts all members that are not running, and waits until they serve clients.
-    pub fn start_members(&mut self) -> Result<(), BenchError> {
+    pub(crate) fn start_members(&mut self) -> Result<(), BenchError> {
         self.spawn_members()?;
 
         let deadline = Instant::now() + READY_TIMEOUT;
@@ -209,12 +209,12 @@ impl LocalCluster {
         lines.filter(|line| line.contains(text)).count()
     }
 
-    pub fn endpoints(&self) -> Vec<String> {
+    pub(crate) fn endpoints(&self) -> Vec<String> {
         self.members.iter().map(|m| m.client.clone()).collect()
     }
 
     /// Puts the leader first in the list of members.
-    pub fn move_leader_first(&mut self) -> Result<(), BenchError> {
+    pub(crate) fn move_leader_first(&mut self) -> Result<(), BenchError> {
         for index in 0..self.members.len() {
             let endpoint = &self.members[index].client;
             let page = metrics(endpoint)
@@ -228,26 +228,26 @@ impl LocalCluster {
     }
 
     /// URLs with TLS. Their certificates are self-signed.
-    pub fn secure_endpoints(&self) -> Vec<String> {
+    pub(crate) fn secure_endpoints(&self) -> Vec<String> {
         self.members.iter().map(|m| m.secure.clone()).collect()
     }
 
-    pub fn pids(&self) -> Vec<u32> {
+    pub(crate) fn pids(&self) -> Vec<u32> {
         self.members.iter().filter_map(|m| m.process.as_ref()).map(ServerProcess::pid).collect()
     }
 
     /// The URL on which a member listens for its peers.
-    pub fn peer_url(&self, member: usize) -> &str {
+    pub(crate) fn peer_url(&self, member: usize) -> &str {
         &self.members[member].peer
     }
 
     /// Kills a member with SIGKILL, if it is running.
-    pub fn kill(&mut self, member: usize) {
+    pub(crate) fn kill(&mut self, member: usize) {
         self.members[member].process = None;
     }
 
     /// Stops all members with SIGTERM, and with SIGKILL after [`STOP_TIMEOUT`].
-    pub fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         let mut running: Vec<_> =
             self.members.iter_mut().filter_map(|m| m.process.take()).collect();
         running.iter_mut().for_each(|process| process.signal(Signal::TERM));

@@ -12,14 +12,14 @@ const STALL_MIN: Duration = Duration::from_millis(1);
 const STOLEN_COLUMN: usize = 8;
 
 /// Thread stalls that no server caused.
-pub struct SchedulerStalls {
+pub(crate) struct SchedulerStalls {
     /// Fraction of the time that threads were stalled, from 0 to 1.
     pub share: f64,
     pub longest: Duration,
 }
 
 /// Measures stalls for `duration`, with one thread per core that only reads the clock.
-pub fn measure_stalls(duration: Duration) -> SchedulerStalls {
+pub(crate) fn measure_stalls(duration: Duration) -> SchedulerStalls {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let watch = || {
         let begin = Instant::now();
@@ -48,7 +48,7 @@ pub fn measure_stalls(duration: Duration) -> SchedulerStalls {
 
 /// CPU steal time since boot, summed over all processors. Only a virtual machine reports it. It may
 /// decrease after a migration to another host.
-pub fn steal_time() -> Duration {
+pub(crate) fn steal_time() -> Duration {
     let ticks = std::fs::read_to_string("/proc/stat").ok().and_then(|text| {
         let line = text.lines().next()?;
         line.split_whitespace().nth(STOLEN_COLUMN)?.parse::<u64>().ok()
@@ -68,7 +68,7 @@ fn first_output_line(program: &Path, args: &[&str]) -> Option<String> {
     Some(text.lines().next()?.trim().to_owned()).filter(|line| !line.is_empty())
 }
 
-pub fn description() -> String {
+pub(crate) fn description() -> String {
     let cpu =
         read_proc_field("/proc/cpuinfo", "model name").unwrap_or_else(|| "unknown".to_owned());
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
@@ -78,13 +78,13 @@ pub fn description() -> String {
 }
 
 /// Name and version of a server, such as `etcd 3.7.1`.
-pub fn server_name(kind: &str, binary: &Path) -> String {
+pub(crate) fn server_name(kind: &str, binary: &Path) -> String {
     let version = first_output_line(binary, &["--version"]);
     let version = version.as_deref().and_then(|line| line.rsplit(' ').next());
     format!("{kind} {}", version.unwrap_or("of unknown version"))
 }
 
 /// Git commit of the working directory, or `None` if it is not under version control.
-pub fn commit() -> Option<String> {
+pub(crate) fn commit() -> Option<String> {
     first_output_line(Path::new("git"), &["rev-parse", "--short", "HEAD"])
 }

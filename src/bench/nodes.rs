@@ -26,7 +26,7 @@ use pacer::Pacer;
 use pods::Pods;
 
 /// Number of apiservers that share the nodes. Each of them watches all resources.
-pub const APISERVERS: usize = 3;
+pub(crate) const APISERVERS: usize = 3;
 /// Lease renewals per second and node. A kubelet renews after a quarter of the lease's 40 seconds.
 const RENEWALS_PER_NODE: f64 = 0.1;
 /// Status reports per second and node. A kubelet reports an unchanged status every five minutes.
@@ -43,7 +43,7 @@ const POD_BYTES: usize = 2_000;
 /// Interval of a cache's watch progress requests while clients read from it.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// Time between two compactions, as in kube-apiserver.
-pub const COMPACT_INTERVAL: Duration = Duration::from_secs(300);
+pub(crate) const COMPACT_INTERVAL: Duration = Duration::from_secs(300);
 /// Maximum number of in-flight requests per apiserver. Further ones queue in the apiserver, and
 /// that time counts as latency too.
 const IN_FLIGHT_MAX: usize = 5_000;
@@ -79,7 +79,7 @@ struct InFlightRequest {
 }
 
 /// One apiserver with its share of the nodes.
-pub struct Apiserver {
+pub(crate) struct Apiserver {
     shared: Rc<RunState>,
     wire: GrpcConnection,
     leases: Vec<Object>,
@@ -91,7 +91,7 @@ pub struct Apiserver {
 }
 
 /// Writes all initial objects.
-pub async fn fill(shared: &Rc<RunState>) -> io::Result<Vec<Apiserver>> {
+pub(crate) async fn fill(shared: &Rc<RunState>) -> io::Result<Vec<Apiserver>> {
     let all = (0..APISERVERS).map(|index| Apiserver::fill(Rc::clone(shared), index));
     futures_util::future::try_join_all(all).await
 }
@@ -127,7 +127,7 @@ impl Apiserver {
     }
 
     /// Sends requests until the run ends.
-    pub async fn run(mut self) -> io::Result<()> {
+    pub(crate) async fn run(mut self) -> io::Result<()> {
         let begin = Instant::now();
         let count = self.nodes.len() as f64;
         let [mut renewals, mut reports, mut pods] =
@@ -284,7 +284,7 @@ fn record_revision(object: &mut Object, response: &[u8]) -> Result<(), CallFailu
 }
 
 /// Opens all watches of all apiservers. Each watch has its own connection, as in kube-apiserver.
-pub fn watches(
+pub(crate) fn watches(
     shared: &Rc<RunState>,
 ) -> impl Iterator<Item = impl Future<Output = io::Result<()>> + use<>> {
     let shared = Rc::clone(shared);

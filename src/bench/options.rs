@@ -6,7 +6,7 @@ use std::time::Duration;
 use norn_ctl::tls::Tls;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum WorkloadKind {
+pub(crate) enum WorkloadKind {
     /// Puts of random keys.
     Put,
     /// Puts of a single key.
@@ -29,7 +29,7 @@ pub enum WorkloadKind {
 }
 
 #[derive(Clone, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     pub kind: WorkloadKind,
     pub endpoints: Vec<String>,
     pub tls: Option<Arc<Tls>>,

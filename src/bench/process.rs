@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::error::BenchError;
 
 /// User and system time that a process has used so far.
-pub fn cpu_time(pid: u32) -> Option<Duration> {
+pub(crate) fn cpu_time(pid: u32) -> Option<Duration> {
     read_cpu_time(&format!("/proc/{pid}/stat"))
 }
 
@@ -23,7 +23,7 @@ fn read_cpu_time(file: &str) -> Option<Duration> {
 }
 
 /// User and system time of each thread of these processes, by thread ID.
-pub fn thread_cpu(pids: &[u32]) -> BTreeMap<u32, Duration> {
+pub(crate) fn thread_cpu(pids: &[u32]) -> BTreeMap<u32, Duration> {
     let tasks = pids.iter().filter_map(|pid| std::fs::read_dir(format!("/proc/{pid}/task")).ok());
     let each = tasks.flatten().flatten().filter_map(|task| {
         let number = task.file_name().to_str()?.parse().ok()?;
@@ -33,7 +33,7 @@ pub fn thread_cpu(pids: &[u32]) -> BTreeMap<u32, Duration> {
 }
 
 /// CPU time of the busiest thread since `before`.
-pub fn busiest_thread_cpu(pids: &[u32], before: &BTreeMap<u32, Duration>) -> Duration {
+pub(crate) fn busiest_thread_cpu(pids: &[u32], before: &BTreeMap<u32, Duration>) -> Duration {
     let since = |(number, now): (u32, Duration)| {
         now.saturating_sub(before.get(&number).copied().unwrap_or_default())
     };
@@ -52,23 +52,23 @@ pub(crate) fn precise_cpu_time(pid: u32) -> Option<Duration> {
     Some(Duration::from_nanos(nanoseconds))
 }
 
-pub fn cpu_sum(pids: &[u32]) -> Duration {
+pub(crate) fn cpu_sum(pids: &[u32]) -> Duration {
     pids.iter().filter_map(|&pid| cpu_time(pid)).sum()
 }
 
 /// Resident memory of a process in bytes.
-pub fn rss(pid: u32) -> Option<u64> {
+pub(crate) fn rss(pid: u32) -> Option<u64> {
     status_field(pid, "VmRSS:").map(|kib| kib * 1024)
 }
 
 /// The number in a line of `/proc/PID/status`.
-pub fn status_field(pid: u32, name: &str) -> Option<u64> {
+pub(crate) fn status_field(pid: u32, name: &str) -> Option<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = status.lines().find(|line| line.starts_with(name))?;
     line.split_whitespace().nth(1)?.parse().ok()
 }
 
-pub fn rss_sum(pids: &[u32]) -> u64 {
+pub(crate) fn rss_sum(pids: &[u32]) -> u64 {
     pids.iter().filter_map(|&pid| rss(pid)).sum()
 }
 
@@ -87,12 +87,12 @@ pub(crate) fn read_bytes(pid: u32) -> Option<u64> {
     io_field(pid, "rchar:")
 }
 
-pub fn written_sum(pids: &[u32]) -> u64 {
+pub(crate) fn written_sum(pids: &[u32]) -> u64 {
     pids.iter().filter_map(|&pid| written_bytes(pid)).sum()
 }
 
 /// Fetches a server's metrics page.
-pub fn metrics(endpoint: &str) -> std::io::Result<String> {
+pub(crate) fn metrics(endpoint: &str) -> std::io::Result<String> {
     let address = endpoint.trim_start_matches("http://");
     let mut stream = TcpStream::connect(address)?;
     write!(stream, "GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
@@ -106,7 +106,7 @@ const INSTABILITY_METRICS: [&str; 2] =
     ["etcd_server_leader_changes_seen_total", "etcd_server_heartbeat_send_failures_total"];
 
 /// Number of times that servers lost a leader or failed to send a heartbeat.
-pub fn count_leader_instability(endpoints: &[String]) -> Result<f64, BenchError> {
+pub(crate) fn count_leader_instability(endpoints: &[String]) -> Result<f64, BenchError> {
     let mut sum = 0.0;
     for endpoint in endpoints {
         let page = metrics(endpoint)

@@ -8,7 +8,7 @@ use crate::error::BenchError;
 use crate::local_cluster::{Launch, LocalCluster};
 use crate::process;
 
-pub struct Workload {
+pub(crate) struct Workload {
     pub name: &'static str,
     /// The size of the values that it puts. `None` for gets.
     value_bytes: Option<usize>,
@@ -23,7 +23,7 @@ const fn puts(name: &'static str, value_bytes: usize, requests: u32) -> Workload
 }
 
 /// They run in this order on one cluster, so the first also warms it up.
-pub const SECURE_CLUSTER: [Workload; 5] = [
+pub(crate) const SECURE_CLUSTER: [Workload; 5] = [
     puts("three members, mTLS: put of 256 B", 256, 40_000),
     Workload { value_bytes: None, ..puts("three members, mTLS: get", 0, 40_000) },
     Workload { clients: 1, ..puts("three members, mTLS: put, one client", 256, 3_000) },
@@ -31,30 +31,30 @@ pub const SECURE_CLUSTER: [Workload; 5] = [
     puts("three members, mTLS: put of 20 kB", 20_000, 12_000),
 ];
 
-pub const ONE_MEMBER: [Workload; 2] = [
+pub(crate) const ONE_MEMBER: [Workload; 2] = [
     puts("put of 20 kB", 20_000, 25_000),
     Workload { clients: 8, ..puts("put of 1 MB, 8 clients", 1_000_000, 600) },
 ];
 
 /// The key that the gets read.
-pub const READ_KEY: &str = "read";
+pub(crate) const READ_KEY: &str = "read";
 const CONNECTIONS_MAX: u32 = 10;
 
 /// A cluster, and the flags with which `benchmark` reaches it.
-pub struct Target {
+pub(crate) struct Target {
     pub servers: LocalCluster,
     flags: Vec<String>,
 }
 
 impl Target {
-    pub fn one_member(binary: &Path, dir: &Path) -> Result<Target, BenchError> {
+    pub(crate) fn one_member(binary: &Path, dir: &Path) -> Result<Target, BenchError> {
         let servers = LocalCluster::start(binary, dir, 1)?;
         let flags = vec![format!("--endpoints={}", servers.endpoints().join(","))];
         Ok(Target { servers, flags })
     }
 
     /// One self-signed certificate is the CA, and identifies all members and clients.
-    pub fn secure_cluster(binary: &Path, dir: &Path) -> Result<Target, BenchError> {
+    pub(crate) fn secure_cluster(binary: &Path, dir: &Path) -> Result<Target, BenchError> {
         std::fs::create_dir_all(dir)?;
         let [cert, key] = ["cert.pem", "key.pem"].map(|name| dir.join(name).display().to_string());
         run(Command::new("openssl")
@@ -81,7 +81,7 @@ impl Target {
     }
 
     /// Runs a workload. Returns the CPU time of all members per request, in microseconds.
-    pub fn measure(&self, benchmark: &Path, workload: &Workload) -> Result<f64, BenchError> {
+    pub(crate) fn measure(&self, benchmark: &Path, workload: &Workload) -> Result<f64, BenchError> {
         let Workload { name, value_bytes, requests, clients, rate } = *workload;
         let mut command = Command::new(benchmark);
         match value_bytes {

@@ -8,7 +8,7 @@ use crate::run::Report;
 const QUANTILES: [(&str, f64); 5] =
     [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p99.9", 0.999), ("max", 1.0)];
 
-pub fn text(r: &Report, with_server: bool) -> String {
+pub(crate) fn text(r: &Report, with_server: bool) -> String {
     let mut out = String::new();
     let mut row = |name: &str, value: String| out += &format!("{name:<18} {value:>14}\n");
     row("operations", r.operations.to_string());
@@ -35,7 +35,7 @@ pub fn text(r: &Report, with_server: bool) -> String {
     out
 }
 
-pub fn json(name: &str, o: &Options, r: &Report) -> Value {
+pub(crate) fn json(name: &str, o: &Options, r: &Report) -> Value {
     let latency: Map<String, Value> = QUANTILES
         .iter()
         .map(|(n, q)| ((*n).to_owned(), r.latency.quantile_micros(*q).into()))

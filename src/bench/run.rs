@@ -21,7 +21,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time between two measurements of the servers' memory.
 const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
-pub struct Report {
+pub(crate) struct Report {
     pub latency: Histogram,
     /// Number of operations: calls, or events of a watch.
     pub operations: u64,
@@ -44,27 +44,27 @@ pub struct Report {
 }
 
 impl Report {
-    pub fn per_second(&self) -> f64 {
+    pub(crate) fn per_second(&self) -> f64 {
         self.operations as f64 / self.elapsed.as_secs_f64()
     }
 
     /// CPU time of the servers per operation, in microseconds.
-    pub fn server_cpu_us_per_op(&self) -> f64 {
+    pub(crate) fn server_cpu_us_per_op(&self) -> f64 {
         self.per_operation(self.server_cpu.as_secs_f64() * 1e6)
     }
 
     /// CPU time of the busiest thread per operation, in microseconds. It limits the rate of a
     /// machine with many cores.
-    pub fn busiest_thread_us_per_op(&self) -> f64 {
+    pub(crate) fn busiest_thread_us_per_op(&self) -> f64 {
         self.per_operation(self.busiest_cpu.as_secs_f64() * 1e6)
     }
 
-    pub fn own_cpu_us_per_op(&self) -> f64 {
+    pub(crate) fn own_cpu_us_per_op(&self) -> f64 {
         self.per_operation(self.own_cpu.as_secs_f64() * 1e6)
     }
 
     /// Bytes per operation that the servers wrote to the disk.
-    pub fn written_bytes_per_op(&self) -> f64 {
+    pub(crate) fn written_bytes_per_op(&self) -> f64 {
         self.per_operation(self.written_bytes as f64)
     }
 
@@ -74,14 +74,16 @@ impl Report {
 }
 
 /// Runs a future to completion on its own runtime.
-pub fn block_on<T>(work: impl Future<Output = Result<T, BenchError>>) -> Result<T, BenchError> {
+pub(crate) fn block_on<T>(
+    work: impl Future<Output = Result<T, BenchError>>,
+) -> Result<T, BenchError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     LocalSet::new().block_on(&runtime?, work)
 }
 
 /// Runs a load, and concurrently a function on another thread. The flag is set when the load has
 /// finished.
-pub fn run_with_background<T: Send>(
+pub(crate) fn run_with_background<T: Send>(
     load: &Options,
     background: impl FnOnce(&AtomicBool) -> Result<T, BenchError> + Send,
 ) -> Result<(Report, T), BenchError> {
@@ -95,7 +97,7 @@ pub fn run_with_background<T: Send>(
     })
 }
 
-pub async fn run_workload(options: &Options) -> Result<Report, BenchError> {
+pub(crate) async fn run_workload(options: &Options) -> Result<Report, BenchError> {
     let shared = Rc::new(RunState::new(options));
     let (mut tasks, compactor) = start_load(options, &shared).await?;
     let pids = &options.pids;

@@ -10,7 +10,7 @@ use crate::requests::key;
 use crate::status::CallFailure;
 use crate::wire::GrpcConnection;
 
-pub struct RunState {
+pub(crate) struct RunState {
     pub options: Options,
     pub value: Vec<u8>,
     random: Cell<u64>,
@@ -29,7 +29,7 @@ pub struct RunState {
 }
 
 impl RunState {
-    pub fn new(options: &Options) -> RunState {
+    pub(crate) fn new(options: &Options) -> RunState {
         let mut shared = RunState {
             value: Vec::new(),
             random: Cell::new(options.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1),
@@ -49,12 +49,12 @@ impl RunState {
     }
 
     /// A random value. It has only letters, so it can be printed anywhere.
-    pub fn random_letters(&self, len: usize) -> Vec<u8> {
+    pub(crate) fn random_letters(&self, len: usize) -> Vec<u8> {
         (0..len).map(|_| b'a' + (self.random() % 26) as u8).collect()
     }
 
     /// A random number by xorshift64*: cheap, reproducible, and good enough to choose keys.
-    pub fn random(&self) -> u64 {
+    pub(crate) fn random(&self) -> u64 {
         let mut x = self.random.get();
         x ^= x >> 12;
         x ^= x << 25;
@@ -63,7 +63,7 @@ impl RunState {
         x.wrapping_mul(0x2545_f491_4f6c_dd1d)
     }
 
-    pub fn record_failure(&self, failure: CallFailure) {
+    pub(crate) fn record_failure(&self, failure: CallFailure) {
         if self.measuring.get() {
             let is_unimplemented = failure.code == Some(norn_client::Code::Unimplemented);
             self.unimplemented.update(|count| count + u64::from(is_unimplemented));
@@ -71,30 +71,30 @@ impl RunState {
         }
     }
 
-    pub fn record_success(&self, latency: Duration) {
+    pub(crate) fn record_success(&self, latency: Duration) {
         self.record_successes(1, latency);
     }
 
     /// Counts `count` operations that finished together, with one latency for all.
-    pub fn record_successes(&self, count: u64, latency: Duration) {
+    pub(crate) fn record_successes(&self, count: u64, latency: Duration) {
         if self.measuring.get() {
             self.latency.borrow_mut().record(latency);
             self.operations.set(self.operations.get() + count);
         }
     }
 
-    pub fn record_events(&self, events: u64) {
+    pub(crate) fn record_events(&self, events: u64) {
         if self.measuring.get() {
             self.events.set(self.events.get() + events);
         }
     }
 
-    pub fn key(&self, index: u64) -> Vec<u8> {
+    pub(crate) fn key(&self, index: u64) -> Vec<u8> {
         key(index, self.options.key_bytes)
     }
 
     /// Connects to the endpoint with this index. Connections are spread over all endpoints.
-    pub async fn connect(&self, index: usize) -> std::io::Result<GrpcConnection> {
+    pub(crate) async fn connect(&self, index: usize) -> std::io::Result<GrpcConnection> {
         let endpoints = &self.options.endpoints;
         GrpcConnection::connect(&endpoints[index % endpoints.len()], self.options.tls.as_ref())
             .await

@@ -7,14 +7,14 @@ use norn_client::Code;
 /// An error for the error table: the name of the code, and the start of the message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub struct CallFailure {
+pub(crate) struct CallFailure {
     pub message: String,
     /// `None` if the server sent no gRPC status.
     pub code: Option<Code>,
 }
 
 impl CallFailure {
-    pub fn new(message: String) -> CallFailure {
+    pub(crate) fn new(message: String) -> CallFailure {
         CallFailure { message, code: None }
     }
 
@@ -30,7 +30,7 @@ const TEXT_CHARS_MAX: usize = 80;
 /// Number of cached blocks: response headers, success trailers, and repeated errors.
 const CACHED_BLOCKS_MAX: usize = 16;
 
-pub struct StatusDecoder {
+pub(crate) struct StatusDecoder {
     decoder: Decoder<'static>,
     /// Blocks read since the table last changed, with their meaning.
     known: Vec<(Vec<u8>, Option<CallResult>)>,
@@ -45,7 +45,7 @@ impl Default for StatusDecoder {
 impl StatusDecoder {
     /// Reads a header block, and returns its status if it has one. It must be given all blocks of
     /// the connection in order, because they change the table.
-    pub fn read(&mut self, block: &[u8]) -> Option<CallResult> {
+    pub(crate) fn read(&mut self, block: &[u8]) -> Option<CallResult> {
         if let Some((_, result)) = self.known.iter().find(|(known, _)| known == block) {
             return result.clone();
         }

@@ -13,7 +13,7 @@ use crate::run::{Report, block_on, run_with_background, run_workload};
 use crate::table::Table;
 use crate::{machine, whole_store};
 
-pub struct Plan {
+pub(crate) struct Plan {
     /// Names and binaries of the servers. The last is the baseline for the ratios.
     pub binaries: Vec<(String, PathBuf)>,
     /// Number of keys in the store.
@@ -34,7 +34,7 @@ const OVERLOAD_CLIENTS: usize = 5000;
 const OVERLOAD_CONNS: usize = 100;
 /// How long the machine's own stalls are measured.
 const STALL_MEASUREMENT: Duration = Duration::from_secs(5);
-pub fn run(plan: &Plan) -> Result<Table, BenchError> {
+pub(crate) fn run(plan: &Plan) -> Result<Table, BenchError> {
     let mut table = Table::new(plan.binaries.iter().map(|(name, _)| name.clone()).collect());
     for (nodes, title) in NODES {
         for (server, (name, binary)) in plan.binaries.iter().enumerate() {

@@ -2,24 +2,24 @@
 
 use std::fmt::Write as _;
 
-pub struct Row {
+pub(crate) struct Row {
     pub name: String,
     pub unit: &'static str,
     /// Values of the rounds, with one list per server.
     pub values: Vec<Vec<f64>>,
 }
 
-pub struct Table {
+pub(crate) struct Table {
     pub servers: Vec<String>,
     pub rows: Vec<Row>,
 }
 
 impl Table {
-    pub fn new(servers: Vec<String>) -> Table {
+    pub(crate) fn new(servers: Vec<String>) -> Table {
         Table { servers, rows: Vec::new() }
     }
 
-    pub fn add(&mut self, server: usize, name: &str, unit: &'static str, value: f64) {
+    pub(crate) fn add(&mut self, server: usize, name: &str, unit: &'static str, value: f64) {
         let at = self.rows.iter().position(|row| row.name == name).unwrap_or_else(|| {
             let values = vec![Vec::new(); self.servers.len()];
             self.rows.push(Row { name: name.to_owned(), unit, values });
@@ -29,7 +29,7 @@ impl Table {
     }
 
     /// Formats the table as Markdown. The last server is the baseline for the ratios.
-    pub fn markdown(&self) -> String {
+    pub(crate) fn markdown(&self) -> String {
         let others = self.servers.len() - 1;
         let mut out = String::from("| | unit |");
         self.servers.iter().for_each(|server| _ = write!(out, " {server} |"));
@@ -56,14 +56,14 @@ impl Table {
 
 impl Row {
     /// The ratio of a server's value to that of the last server.
-    pub fn ratio(&self, server: usize) -> Option<f64> {
+    pub(crate) fn ratio(&self, server: usize) -> Option<f64> {
         let last = self.values.last().filter(|values| !values.is_empty())?;
         let values = self.values.get(server).filter(|values| !values.is_empty())?;
         Some(mean(values) / mean(last)).filter(|ratio| ratio.is_finite())
     }
 }
 
-pub fn mean(values: &[f64]) -> f64 {
+pub(crate) fn mean(values: &[f64]) -> f64 {
     values.iter().sum::<f64>() / values.len().max(1) as f64
 }
 

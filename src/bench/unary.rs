@@ -28,7 +28,11 @@ struct InFlightCall {
 }
 
 /// Runs all clients of one connection until the run ends.
-pub async fn run_connection(shared: Rc<RunState>, index: usize, clients: usize) -> io::Result<()> {
+pub(crate) async fn run_connection(
+    shared: Rc<RunState>,
+    index: usize,
+    clients: usize,
+) -> io::Result<()> {
     let o = &shared.options;
     let mut wire = shared.connect(index).await?;
     let mut calls: VecDeque<InFlightCall> = VecDeque::new();
@@ -96,7 +100,7 @@ pub async fn run_connection(shared: Rc<RunState>, index: usize, clients: usize) 
 
 /// Makes a call and waits for it to finish. Returns the last response message if the connection
 /// keeps messages.
-pub async fn call(
+pub(crate) async fn call(
     wire: &mut GrpcConnection,
     path: &'static str,
     message: &[u8],
@@ -124,7 +128,7 @@ pub async fn call(
 const IN_FLIGHT: usize = 16;
 
 /// Makes all calls, a few at a time.
-pub async fn pipeline(
+pub(crate) async fn pipeline(
     wire: &mut GrpcConnection,
     calls: impl Iterator<Item = (&'static str, Vec<u8>)>,
 ) -> Result<(), BenchError> {

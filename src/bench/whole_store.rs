@@ -25,7 +25,7 @@ const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(60);
 const READ_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Writes keys `0..keys`, in large transactions.
-pub async fn fill(options: &Options) -> Result<Duration, BenchError> {
+pub(crate) async fn fill(options: &Options) -> Result<Duration, BenchError> {
     let puts = (TXN_BYTES / (options.key_bytes + options.value_bytes + 32)) as u64;
     let puts = puts.clamp(1, TXN_PUTS_MAX);
     let shared = RunState::new(options);
@@ -41,7 +41,7 @@ pub async fn fill(options: &Options) -> Result<Duration, BenchError> {
 }
 
 /// Waits until a linearizable read of one key succeeds.
-pub async fn wait_for_first_read(options: &Options) -> Result<(), BenchError> {
+pub(crate) async fn wait_for_first_read(options: &Options) -> Result<(), BenchError> {
     let start = Instant::now();
     let message = pb::RangeRequest { key: "k".into(), ..Default::default() }.encode_to_vec();
     let endpoint = &options.endpoints[0];
@@ -60,7 +60,7 @@ pub async fn wait_for_first_read(options: &Options) -> Result<(), BenchError> {
 
 /// Reads all keys as kube-apiserver does at startup: in one stream, or in pages if the server lacks
 /// `RangeStream`.
-pub async fn read_as_apiserver(options: &Options) -> Result<(), BenchError> {
+pub(crate) async fn read_as_apiserver(options: &Options) -> Result<(), BenchError> {
     let shared = RunState::new(options);
     let mut wire = shared.connect(0).await?;
     let range_end = bytes::Bytes::from_static(&[0]);
@@ -86,7 +86,7 @@ pub async fn read_as_apiserver(options: &Options) -> Result<(), BenchError> {
 }
 
 /// Compacts all past revisions.
-pub async fn compact(options: &Options) -> Result<(), BenchError> {
+pub(crate) async fn compact(options: &Options) -> Result<(), BenchError> {
     let shared = RunState::new(options);
     let mut wire = shared.connect(0).await?;
     wire.keeps_messages = true;
@@ -100,7 +100,7 @@ pub async fn compact(options: &Options) -> Result<(), BenchError> {
 }
 
 /// Adds a learner with the peer URL `peer`.
-pub async fn add_learner(options: &Options, peer: &str) -> Result<(), BenchError> {
+pub(crate) async fn add_learner(options: &Options, peer: &str) -> Result<(), BenchError> {
     let shared = RunState::new(options);
     let mut wire = shared.connect(0).await?;
     let add = pb::MemberAddRequest { peer_ur_ls: vec![peer.to_owned()], is_learner: true };
@@ -108,14 +108,14 @@ pub async fn add_learner(options: &Options, peer: &str) -> Result<(), BenchError
     Ok(())
 }
 
-pub struct SnapshotReport {
+pub(crate) struct SnapshotReport {
     pub bytes: u64,
     pub took: Duration,
     pub server_cpu: Duration,
 }
 
 /// Downloads a snapshot from the server and discards it.
-pub async fn download_snapshot(options: &Options) -> Result<SnapshotReport, BenchError> {
+pub(crate) async fn download_snapshot(options: &Options) -> Result<SnapshotReport, BenchError> {
     let shared = RunState::new(options);
     let mut wire = shared.connect(0).await?;
     let start = Instant::now();
@@ -136,7 +136,7 @@ pub async fn download_snapshot(options: &Options) -> Result<SnapshotReport, Benc
 }
 
 /// Defragments while one client puts as fast as it can. Returns the latencies of the puts.
-pub async fn defragment(options: &Options) -> Result<Histogram, BenchError> {
+pub(crate) async fn defragment(options: &Options) -> Result<Histogram, BenchError> {
     let shared = RunState::new(options);
     let mut writer = shared.connect(0).await?;
     let mut other = shared.connect(0).await?;
@@ -164,7 +164,7 @@ pub async fn defragment(options: &Options) -> Result<Histogram, BenchError> {
 }
 
 /// Returns how long the server takes to hash all keys.
-pub async fn hash_keys(options: &Options) -> Result<Duration, BenchError> {
+pub(crate) async fn hash_keys(options: &Options) -> Result<Duration, BenchError> {
     let mut wire = RunState::new(options).connect(0).await?;
     let start = Instant::now();
     call(&mut wire, requests::HASH_KV, &[]).await??;
@@ -172,7 +172,7 @@ pub async fn hash_keys(options: &Options) -> Result<Duration, BenchError> {
 }
 
 /// Writes one key.
-pub async fn put(options: &Options, key: &str) -> Result<(), BenchError> {
+pub(crate) async fn put(options: &Options, key: &str) -> Result<(), BenchError> {
     let shared = RunState::new(options);
     let mut message = Vec::new();
     requests::encode_put(&mut message, key.as_bytes(), &shared.value);

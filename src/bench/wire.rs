@@ -21,14 +21,14 @@ const WINDOW_UPDATE: u8 = 8;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 const ACK: u8 = 1;
-pub const WINDOW_MAX: u32 = (1 << 31) - 1;
-pub const DEFAULT_WINDOW: u32 = 65_535;
+pub(crate) const WINDOW_MAX: u32 = (1 << 31) - 1;
+pub(crate) const DEFAULT_WINDOW: u32 = 65_535;
 /// Bytes received after which a window update is sent.
 const WINDOW_UPDATE_THRESHOLD: u32 = 1 << 28;
 const READ_BYTES: usize = 256 << 10;
 
 #[derive(Debug)]
-pub enum StreamEvent {
+pub(crate) enum StreamEvent {
     /// Complete messages that arrived on a stream. `count` is 0 if only part of one arrived. `last`
     /// holds the last of them if the connection keeps messages.
     Messages { stream: u32, count: u32, last: Vec<u8> },
@@ -36,7 +36,7 @@ pub enum StreamEvent {
     End { stream: u32, outcome: Result<(), CallFailure> },
 }
 
-pub struct GrpcConnection {
+pub(crate) struct GrpcConnection {
     socket: Box<dyn Socket>,
     statuses: StatusDecoder,
     /// Whether messages are returned, and not only counted.
@@ -126,7 +126,7 @@ fn write_hpack_literal(out: &mut Vec<u8>, text: &str) {
 
 impl GrpcConnection {
     /// Connects to an endpoint, with TLS if its scheme is `https`.
-    pub async fn connect(endpoint: &str, tls: Option<&Arc<Tls>>) -> io::Result<Self> {
+    pub(crate) async fn connect(endpoint: &str, tls: Option<&Arc<Tls>>) -> io::Result<Self> {
         let (scheme, address) = endpoint.split_once("://").unwrap_or(("http", endpoint));
         let authority = address.trim_end_matches('/').to_owned();
         let tls = match (scheme, tls) {
@@ -139,7 +139,7 @@ impl GrpcConnection {
 
     /// Starts HTTP/2 on a socket. `window` is the receive window of the connection and of each
     /// stream. A small one is never extended.
-    pub fn over(socket: Box<dyn Socket>, authority: &str, window: u32) -> Self {
+    pub(crate) fn over(socket: Box<dyn Socket>, authority: &str, window: u32) -> Self {
         let mut output = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
         // No server push.
         write_frame_header(&mut output, 12, SETTINGS, 0, 0);
@@ -167,22 +167,22 @@ impl GrpcConnection {
     }
 
     /// Frees the buffers, and keeps the connection open.
-    pub fn into_socket(self) -> Box<dyn Socket> {
+    pub(crate) fn into_socket(self) -> Box<dyn Socket> {
         self.socket
     }
 
     /// Number of bytes received in messages and their prefixes.
-    pub fn received_bytes(&self) -> u64 {
+    pub(crate) fn received_bytes(&self) -> u64 {
         self.received_sum
     }
 
     /// Whether `bytes` of messages may be sent now.
-    pub fn has_window(&self, bytes: usize) -> bool {
+    pub(crate) fn has_window(&self, bytes: usize) -> bool {
         self.send_window >= bytes as i64
     }
 
     /// Opens a stream and sends its first message. `last` means that no other will follow.
-    pub fn open_stream(&mut self, path: &'static str, message: &[u8], last: bool) -> u32 {
+    pub(crate) fn open_stream(&mut self, path: &'static str, message: &[u8], last: bool) -> u32 {
         let stream = self.next_stream;
         self.next_stream += 2;
         let mut block = Vec::with_capacity(128);
@@ -217,7 +217,7 @@ impl GrpcConnection {
     }
 
     /// Sends another message on an open stream.
-    pub fn send(&mut self, stream: u32, message: &[u8], last: bool) {
+    pub(crate) fn send(&mut self, stream: u32, message: &[u8], last: bool) {
         let bytes = message.len() + 5;
         self.send_window -= bytes as i64;
         let mut head = Some(u32::try_from(message.len()).expect("a message is small"));
@@ -247,7 +247,7 @@ impl GrpcConnection {
         }
     }
 
-    pub async fn flush(&mut self) -> io::Result<()> {
+    pub(crate) async fn flush(&mut self) -> io::Result<()> {
         if !self.output.is_empty() {
             self.socket.write_all(&self.output).await?;
             // TLS buffers the records that the socket could not take.
@@ -259,7 +259,7 @@ impl GrpcConnection {
 
     /// Sends what is queued, waits for data from the server, and appends the resulting events. Only
     /// cancel-safe while nothing is queued.
-    pub async fn exchange(&mut self, events: &mut Vec<StreamEvent>) -> io::Result<()> {
+    pub(crate) async fn exchange(&mut self, events: &mut Vec<StreamEvent>) -> io::Result<()> {
         self.flush().await?;
         if self.input.capacity() - self.input.len() < READ_BYTES / 2 {
             self.input.reserve(READ_BYTES);

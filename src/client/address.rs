@@ -27,7 +27,7 @@ pub(crate) struct Address {
 }
 
 impl Address {
-    pub fn parse(text: &str) -> Address {
+    pub(crate) fn parse(text: &str) -> Address {
         let unix = || text.split_once(':').filter(|(scheme, _)| ["unix", "unixs"].contains(scheme));
         let (scheme, rest) = text.split_once("://").or_else(unix).unwrap_or(("", text));
         let (is_unix, wants_tls) = match scheme.to_ascii_lowercase().as_str() {
@@ -55,12 +55,12 @@ impl Address {
     }
 
     /// Host and port for the header `:authority`.
-    pub fn authority(&self) -> &str {
+    pub(crate) fn authority(&self) -> &str {
         &self.authority
     }
 
     /// The name that the server's certificate must have.
-    pub fn host(&self) -> &str {
+    pub(crate) fn host(&self) -> &str {
         let authority = self.authority();
         let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
         host.trim_matches(['[', ']'])

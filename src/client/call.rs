@@ -67,7 +67,7 @@ pub(crate) struct EncodedRequest {
 impl EncodedRequest {
     /// # Errors
     /// The message is too long.
-    pub fn new<Q: Message, R>(
+    pub(crate) fn new<Q: Message, R>(
         method: &Method<Q, R>,
         kind: CallKind,
         message: &Q,
@@ -290,7 +290,7 @@ pub(crate) struct RetryState {
 }
 
 impl RetryState {
-    pub fn new(idempotency: Idempotency) -> RetryState {
+    pub(crate) fn new(idempotency: Idempotency) -> RetryState {
         RetryState {
             idempotency,
             first_unsent: None,
@@ -310,7 +310,7 @@ impl RetryState {
         }
     }
 
-    pub async fn run(
+    pub(crate) async fn run(
         &mut self,
         core: &ClientInner,
         request: &EncodedRequest,
@@ -458,7 +458,7 @@ impl RetryState {
     ///
     /// # Errors
     /// The call must not be retried.
-    pub async fn on_failure(
+    pub(crate) async fn on_failure(
         &mut self,
         core: &ClientInner,
         path: &str,

@@ -93,7 +93,7 @@ impl Connection {
     ///
     /// # Errors
     /// The peer closes the connection or does not speak HTTP/2.
-    pub async fn handshake(
+    pub(crate) async fn handshake(
         runtime: &Arc<dyn Runtime>,
         stream: Box<dyn AsyncStream>,
         origin: Origin,
@@ -144,7 +144,7 @@ impl Connection {
 
     /// Whether another call of this kind fits within the server's limit on concurrent streams, and
     /// within ours.
-    pub fn has_capacity(&self, kind: CallKind) -> bool {
+    pub(crate) fn has_capacity(&self, kind: CallKind) -> bool {
         self.fits(kind, self.keepalive.streams.load(Relaxed))
     }
 
@@ -157,7 +157,7 @@ impl Connection {
 
     /// Counts a call as open. Returns `None` for a stream if other calls have taken the capacity
     /// since this connection was chosen.
-    pub fn reserve(&self, kind: CallKind) -> Option<OpenCallGuard> {
+    pub(crate) fn reserve(&self, kind: CallKind) -> Option<OpenCallGuard> {
         if kind == CallKind::Unary {
             return Some(self.reserve_unary());
         }
@@ -168,12 +168,12 @@ impl Connection {
     }
 
     /// Counts a unary call as open.
-    pub fn reserve_unary(&self) -> OpenCallGuard {
+    pub(crate) fn reserve_unary(&self) -> OpenCallGuard {
         self.keepalive.calls.fetch_add(1, Relaxed);
         OpenCallGuard { keepalive: Arc::clone(&self.keepalive), kind: CallKind::Unary }
     }
 
-    pub async fn call(
+    pub(crate) async fn call(
         &self,
         path: PathAndQuery,
         headers: HeaderMap,
@@ -238,16 +238,19 @@ pub(crate) struct RpcStream {
 
 impl RpcStream {
     /// Sends a length-prefixed message.
-    pub fn send(&mut self, framed: Bytes, is_last: bool) -> Result<(), AttemptError> {
+    pub(crate) fn send(&mut self, framed: Bytes, is_last: bool) -> Result<(), AttemptError> {
         self.send.send_data(framed, is_last).map_err(AttemptError::from)
     }
 
     /// Returns the next response, or `None` if the call ended with status OK.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, AttemptError> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, AttemptError> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, AttemptError>> {
+    pub(crate) fn poll_next(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Option<Bytes>, AttemptError>> {
         loop {
             match &mut self.recv {
                 RecvState::Headers(response) => {

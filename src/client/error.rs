@@ -103,18 +103,18 @@ pub(crate) enum AttemptOutcome {
 }
 
 impl AttemptError {
-    pub fn not_sent(message: impl Into<String>) -> AttemptError {
+    pub(crate) fn not_sent(message: impl Into<String>) -> AttemptError {
         AttemptError {
             status: Status::new(Code::Unavailable, message),
             outcome: AttemptOutcome::NotSent,
         }
     }
 
-    pub fn responded(status: Status) -> AttemptError {
+    pub(crate) fn responded(status: Status) -> AttemptError {
         AttemptError { status, outcome: AttemptOutcome::Responded }
     }
 
-    pub fn lost(message: impl Into<String>) -> AttemptError {
+    pub(crate) fn lost(message: impl Into<String>) -> AttemptError {
         AttemptError {
             status: Status::new(Code::Unavailable, message),
             outcome: AttemptOutcome::Lost,
@@ -122,7 +122,7 @@ impl AttemptError {
     }
 
     /// Whether the attempt certainly had no effect.
-    pub fn had_no_effect(&self) -> bool {
+    pub(crate) fn had_no_effect(&self) -> bool {
         match self.outcome {
             AttemptOutcome::NotSent => true,
             AttemptOutcome::Lost => false,
@@ -152,7 +152,7 @@ impl AttemptError {
 
     /// Whether the member rejected the call for lack of a leader. It checks this before processing
     /// the request.
-    pub fn is_leaderless(&self) -> bool {
+    pub(crate) fn is_leaderless(&self) -> bool {
         self.status.etcd_error() == Some(EtcdError::NoLeader)
     }
 
@@ -161,12 +161,12 @@ impl AttemptError {
         self.is_transient() && self.status.etcd_error() == Some(EtcdError::NotApplied)
     }
 
-    pub fn is_learner(&self) -> bool {
+    pub(crate) fn is_learner(&self) -> bool {
         self.status.etcd_error() == Some(EtcdError::NotSupportedForLearner)
     }
 
     /// Whether the member did not accept the caller's identity, so that a new auth token may help.
-    pub fn is_token_rejection(&self) -> bool {
+    pub(crate) fn is_token_rejection(&self) -> bool {
         use EtcdError::{AuthOldRevision, InvalidAuthToken, UserEmpty};
         matches!(self.status.etcd_error(), Some(InvalidAuthToken | AuthOldRevision | UserEmpty))
     }
@@ -176,7 +176,7 @@ impl AttemptError {
     }
 
     /// Whether the status code means that the same request may succeed later.
-    pub fn is_transient(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         matches!(self.status.code, Code::Unavailable | Code::Canceled | Code::DeadlineExceeded)
     }
 }

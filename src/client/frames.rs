@@ -35,11 +35,11 @@ pub(crate) struct FrameDecoder {
 }
 
 impl FrameDecoder {
-    pub fn new(bytes_max: usize) -> FrameDecoder {
+    pub(crate) fn new(bytes_max: usize) -> FrameDecoder {
         FrameDecoder { chunk: Bytes::new(), buffer: BytesMut::new(), bytes_max }
     }
 
-    pub fn push(&mut self, data: Bytes) {
+    pub(crate) fn push(&mut self, data: Bytes) {
         if self.buffer.is_empty() && self.chunk.is_empty() {
             self.chunk = data;
             return;
@@ -54,7 +54,7 @@ impl FrameDecoder {
     ///
     /// # Errors
     /// The message is too large, or is compressed although the client never offers compression.
-    pub fn next(&mut self) -> Result<Option<Bytes>, Status> {
+    pub(crate) fn next(&mut self) -> Result<Option<Bytes>, Status> {
         let head = if self.buffer.is_empty() { &self.chunk[..] } else { &self.buffer[..] };
         let Some(([is_compressed, length @ ..], rest)) = head.split_first_chunk::<HEADER_BYTES>()
         else {

@@ -62,18 +62,18 @@ pub(crate) struct KeepaliveState {
 }
 
 impl KeepaliveState {
-    pub fn is_unresponsive(&self) -> bool {
+    pub(crate) fn is_unresponsive(&self) -> bool {
         self.is_unresponsive.load(Relaxed)
     }
 
     /// Counts a request as in flight until the guard is dropped.
-    pub fn track_request(&self, bytes: usize) -> RequestGuard<'_> {
+    pub(crate) fn track_request(&self, bytes: usize) -> RequestGuard<'_> {
         self.request_bytes.fetch_add(bytes, Relaxed);
         RequestGuard { state: self, bytes }
     }
 
     /// Waits until the peer is unresponsive.
-    pub async fn wait_unresponsive(&self) {
+    pub(crate) async fn wait_unresponsive(&self) {
         let turned = self.became_unresponsive.notified();
         if !self.is_unresponsive() {
             turned.await;
@@ -81,7 +81,7 @@ impl KeepaliveState {
     }
 
     /// Sends pings as needed. Returns when one times out and the connection must be closed.
-    pub async fn run(
+    pub(crate) async fn run(
         &self,
         world: &dyn Runtime,
         pings: Option<PingPong>,
@@ -165,7 +165,10 @@ pub(crate) struct MonitoredStream {
 }
 
 impl MonitoredStream {
-    pub fn new(inner: Box<dyn AsyncStream>, keepalive: Arc<KeepaliveState>) -> MonitoredStream {
+    pub(crate) fn new(
+        inner: Box<dyn AsyncStream>,
+        keepalive: Arc<KeepaliveState>,
+    ) -> MonitoredStream {
         MonitoredStream { inner, keepalive, is_write_blocked: false }
     }
 

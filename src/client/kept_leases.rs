@@ -23,12 +23,12 @@ pub(crate) struct RenewalState {
 }
 
 impl RenewalState {
-    pub fn new(valid_until: Option<Duration>) -> RenewalState {
+    pub(crate) fn new(valid_until: Option<Duration>) -> RenewalState {
         let response = pb::LeaseKeepAliveResponse::default();
         RenewalState { renewals: 0, response, valid_until, error: None }
     }
 
-    pub fn end(&mut self, error: Error) {
+    pub(crate) fn end(&mut self, error: Error) {
         self.error.get_or_insert(error);
     }
 }
@@ -45,12 +45,12 @@ impl KeptLeases {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn insert(&self, lease: i64, publisher: &Arc<Publisher>) {
+    pub(crate) fn insert(&self, lease: i64, publisher: &Arc<Publisher>) {
         self.lock().entry(lease).or_default().push(Arc::downgrade(publisher));
     }
 
     /// Reports the lease as lost to all its handles, and stops its renewals.
-    pub fn end(&self, lease: i64) {
+    pub(crate) fn end(&self, lease: i64) {
         let publishers = self.lock().remove(&lease).unwrap_or_default();
         for publisher in publishers.iter().filter_map(Weak::upgrade) {
             publisher.send_modify(|state| state.end(Error::SessionLost));
@@ -58,7 +58,7 @@ impl KeptLeases {
     }
 
     /// Forgets the lease's keep-alive tasks that have ended.
-    pub fn prune(&self, lease: i64) {
+    pub(crate) fn prune(&self, lease: i64) {
         let mut leases = self.lock();
         let Some(publishers) = leases.get_mut(&lease) else { return };
         publishers.retain(|publisher| publisher.strong_count() > 0);

@@ -34,7 +34,7 @@ pub(crate) struct Dialer {
 
 impl Dialer {
     /// Opens a transport, with TLS if the endpoint uses it. `protocols` are offered through ALPN.
-    pub async fn connect_transport(
+    pub(crate) async fn connect_transport(
         &self,
         address: &Address,
         protocols: &[&str],
@@ -96,7 +96,11 @@ impl EndpointPool {
     ///
     /// # Errors
     /// There is no endpoint.
-    pub fn new(dialer: Dialer, endpoints: &[String], first: usize) -> Result<EndpointPool, Error> {
+    pub(crate) fn new(
+        dialer: Dialer,
+        endpoints: &[String],
+        first: usize,
+    ) -> Result<EndpointPool, Error> {
         let count = endpoints.len();
         if count == 0 {
             return Err(Error::Setup("etcdclient: no available endpoints".to_owned()));
@@ -114,7 +118,7 @@ impl EndpointPool {
     }
 
     /// The connection for the next call.
-    pub async fn connection(&self, kind: CallKind) -> Result<Arc<Connection>, AttemptError> {
+    pub(crate) async fn connection(&self, kind: CallKind) -> Result<Arc<Connection>, AttemptError> {
         if let Some(connection) = self.current(kind) {
             return Ok(connection);
         }
@@ -216,12 +220,12 @@ impl EndpointPool {
     }
 
     /// The connection that unary calls use now, if there is one.
-    pub fn primary(&self) -> Option<Arc<Connection>> {
+    pub(crate) fn primary(&self) -> Option<Arc<Connection>> {
         self.state().current[ConnectionRole::Primary as usize].clone()
     }
 
     /// Abandons the current endpoint.
-    pub fn switch_endpoint(&self) {
+    pub(crate) fn switch_endpoint(&self) {
         let mut state = self.state();
         for current in state.current.clone().into_iter().flatten() {
             state.abandon(current.endpoint);
@@ -230,7 +234,7 @@ impl EndpointPool {
 
     /// Abandons this connection's endpoint if it is still the current one, so that later calls fail
     /// over.
-    pub fn abandon(&self, connection: &Arc<Connection>) {
+    pub(crate) fn abandon(&self, connection: &Arc<Connection>) {
         let mut state = self.state();
         if state.current.iter().flatten().any(|current| Arc::ptr_eq(current, connection)) {
             state.abandon(connection.endpoint);

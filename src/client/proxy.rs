@@ -25,7 +25,7 @@ pub(crate) struct Proxy {
 
 impl Proxy {
     /// Reads `HTTPS_PROXY` and `NO_PROXY`, in upper or lower case.
-    pub fn from_env() -> Option<Proxy> {
+    pub(crate) fn from_env() -> Option<Proxy> {
         let variable = |names: [&str; 2]| {
             names.iter().filter_map(|name| std::env::var(name).ok()).find(|text| !text.is_empty())
         };
@@ -49,7 +49,7 @@ impl Proxy {
     }
 
     /// Whether `host:port` is reached through the proxy. Loopback addresses never are.
-    pub fn applies_to(&self, address: &str) -> bool {
+    pub(crate) fn applies_to(&self, address: &str) -> bool {
         let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
         let host = host.trim_matches(['[', ']']).trim_end_matches('.').to_lowercase();
         let ip: Option<IpAddr> = host.parse().ok();
@@ -63,7 +63,7 @@ impl Proxy {
     ///
     /// # Errors
     /// The proxy refuses.
-    pub async fn tunnel(&self, wire: &mut dyn AsyncStream, to: &str) -> io::Result<()> {
+    pub(crate) async fn tunnel(&self, wire: &mut dyn AsyncStream, to: &str) -> io::Result<()> {
         let credentials = self.credentials.as_ref();
         let credentials = credentials.map(|text| format!("Proxy-Authorization: Basic {text}\r\n"));
         let credentials = credentials.unwrap_or_default();

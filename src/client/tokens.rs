@@ -25,7 +25,10 @@ pub(crate) struct TokenCache {
 
 impl TokenCache {
     /// `token`: a token issued elsewhere, which is never refreshed.
-    pub fn new(credentials: Option<(String, String)>, token: Option<HeaderValue>) -> TokenCache {
+    pub(crate) fn new(
+        credentials: Option<(String, String)>,
+        token: Option<HeaderValue>,
+    ) -> TokenCache {
         let known = match (&credentials, token) {
             (_, Some(token)) => TokenState::Token(token),
             (Some(_), None) => TokenState::Missing,
@@ -49,7 +52,7 @@ impl TokenCache {
 
     /// Returns the token for a call, using `fetch` if a new one is needed. Concurrent calls with
     /// the same `fetch_lock` share one fetch.
-    pub async fn get(
+    pub(crate) async fn get(
         &self,
         fetch_lock: &tokio::sync::Mutex<()>,
         fetch: impl AsyncFnOnce(&str, &str) -> Result<String, AttemptError>,
@@ -80,7 +83,7 @@ impl TokenCache {
     }
 
     /// Discards a token that a member rejected, unless it has been replaced already.
-    pub fn invalidate(&self, refused: Option<&HeaderValue>) {
+    pub(crate) fn invalidate(&self, refused: Option<&HeaderValue>) {
         if self.credentials.is_none() {
             return;
         }

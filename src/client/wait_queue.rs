@@ -41,7 +41,11 @@ pub(crate) struct Waiter {
 
 impl Waiter {
     /// Joins the end of a queue.
-    pub async fn enqueue(session: &Session, name: Bytes, value: Bytes) -> Result<Waiter, Error> {
+    pub(crate) async fn enqueue(
+        session: &Session,
+        name: Bytes,
+        value: Bytes,
+    ) -> Result<Waiter, Error> {
         let queue: Bytes = [&name[..], b"/"].concat().into();
         // Go's package uses one key per session. Further waiters of the same session need a unique
         // suffix.
@@ -83,7 +87,7 @@ impl Waiter {
     }
 
     /// Waits until all earlier waiters are gone.
-    pub async fn wait(&mut self) -> Result<(), Error> {
+    pub(crate) async fn wait(&mut self) -> Result<(), Error> {
         let client = self.session.client().without_timeout();
         let mut has_waited = false;
         loop {
@@ -128,16 +132,16 @@ impl Waiter {
     }
 
     /// Whether the session is certainly alive, and no deletion of the key has been noticed.
-    pub fn is_held(&self) -> bool {
+    pub(crate) fn is_held(&self) -> bool {
         !self.is_lost.load(Relaxed) && self.session.is_alive()
     }
 
-    pub fn mark_lost(&self) {
+    pub(crate) fn mark_lost(&self) {
         self.is_lost.store(true, Relaxed);
     }
 
     /// Waits until the key is lost or may be lost: the session expires, or the key is deleted.
-    pub async fn lost(&self) {
+    pub(crate) async fn lost(&self) {
         let client = self.session.client().without_timeout();
         let own = KeyValue {
             key: self.key.clone(),
@@ -153,7 +157,7 @@ impl Waiter {
     }
 
     /// Leaves the queue.
-    pub async fn leave(mut self) -> Result<(), Error> {
+    pub(crate) async fn leave(mut self) -> Result<(), Error> {
         let left = delete(self.session.client(), &self.key).await;
         self.needs_cleanup = left.is_err();
         left.map(drop)

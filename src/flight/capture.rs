@@ -11,7 +11,7 @@ use norn_files::entries::{self, link_or_copy};
 use norn_storage::FileName;
 
 /// The subdirectory of a part that holds the captured data directory.
-pub const STATE_DIR: &str = "state";
+pub(crate) const STATE_DIR: &str = "state";
 /// The subdirectory of a part that holds the databases received from other members.
 const RECEIVED: &str = "received";
 

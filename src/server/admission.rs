@@ -11,7 +11,7 @@
 
 pub(crate) mod account;
 pub(crate) mod budget;
-pub mod connection_limiter;
+pub(crate) mod connection_limiter;
 mod eviction;
 pub(crate) mod fair_queue;
 pub(crate) mod meter;

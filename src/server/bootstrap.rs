@@ -45,7 +45,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 ///
 /// # Errors
 /// The flags or the other members rule out this start.
-pub async fn choose_start(
+pub(crate) async fn choose_start(
     config: &MemberConfig,
     dialer: &Dialer,
     applicant: Option<&Applicant>,
@@ -256,7 +256,7 @@ async fn check_not_bootstrapped(
 ///
 /// The peers are the members of the node's cluster, including any that join meanwhile. The flags
 /// may list other servers.
-pub fn spawn_bootstrap_checks(core: &Rc<Core>, config: &Rc<MemberConfig>) {
+pub(crate) fn spawn_bootstrap_checks(core: &Rc<Core>, config: &Rc<MemberConfig>) {
     let core = Rc::clone(core);
     let config = Rc::clone(config);
     task::spawn_local(async move {
@@ -381,7 +381,7 @@ fn on_other_initial_state(
 ///
 /// # Errors
 /// The data directory belongs to another member.
-pub fn check_directory(
+pub(crate) fn check_directory(
     config: &MemberConfig,
     id: u64,
     members: &Members,

@@ -1,7 +1,7 @@
 //! The client API: serves gRPC, HTTP/1.1 and WebSockets.
 
-pub mod auth;
+pub(crate) mod auth;
 mod eager_client;
-pub mod grpc;
-pub mod http;
-pub mod http2;
+pub(crate) mod grpc;
+pub(crate) mod http;
+pub(crate) mod http2;

@@ -26,7 +26,7 @@ pub(crate) mod large_reads;
 mod metrics;
 mod node_events;
 mod outputs;
-pub mod pending_calls;
+pub(crate) mod pending_calls;
 mod repairs;
 mod responder;
 mod turn;

@@ -1,6 +1,6 @@
 //! Connections to other members, in the format of etcd's package rafthttp.
 
-pub mod codec;
+pub(crate) mod codec;
 pub(crate) mod database_claims;
 mod encounters;
 pub(crate) mod export_reader;
@@ -10,6 +10,6 @@ mod requests;
 mod resend_buffer;
 pub(crate) mod resumable;
 pub(crate) mod segment_directories;
-pub mod transport;
+pub(crate) mod transport;
 
 pub use transport::{LocalMember, Transport};

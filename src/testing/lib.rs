@@ -19,6 +19,7 @@
 
 mod compat;
 mod example;
+#[allow(unreachable_pub, reason = "norn-faults includes this file and exports it")]
 mod port;
 
 use std::collections::BTreeSet;

@@ -6,7 +6,7 @@ use std::io;
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage, PeerIncompatible};
 
 /// Formats an I/O error as Go does.
-pub fn go_io_error(error: &io::Error) -> String {
+pub(crate) fn go_io_error(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => "no such file or directory".to_owned(),
         io::ErrorKind::PermissionDenied => "permission denied".to_owned(),
@@ -15,7 +15,7 @@ pub fn go_io_error(error: &io::Error) -> String {
 }
 
 /// Describes a handshake error for the log.
-pub fn describe_handshake_error(error: &io::Error) -> String {
+pub(crate) fn describe_handshake_error(error: &io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
         Some(error) => describe_tls_error(error),
         None if error.kind() == io::ErrorKind::UnexpectedEof => "EOF".to_owned(),

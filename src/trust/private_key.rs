@@ -15,7 +15,7 @@ use crate::small_rsa::SmallRsa;
 ///
 /// # Errors
 /// The key is encrypted or of an unsupported type. The message is Go's, followed by the reason.
-pub fn parse_private_key(block: &Block) -> Result<Arc<dyn SigningKey>, ContentError> {
+pub(crate) fn parse_private_key(block: &Block) -> Result<Arc<dyn SigningKey>, ContentError> {
     let bytes = block.bytes.as_slice();
     if block.is_encrypted || block.label == "ENCRYPTED PRIVATE KEY" {
         return Err(ContentError::EncryptedKey);

@@ -115,7 +115,7 @@ impl SmallRsaPublic {
 }
 
 /// Whether the signature is valid for this PKCS#1 public key.
-pub fn is_valid_signature(
+pub(crate) fn is_valid_signature(
     key: &[u8],
     scheme: SignatureScheme,
     message: &[u8],

@@ -47,7 +47,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
 
 /// Runs `work`, which must stay on this thread. Returns by how many bytes the memory of the other
 /// threads rose at most.
-pub async fn peak_growth(work: impl Future<Output = ()>) -> usize {
+pub(crate) async fn peak_growth(work: impl Future<Output = ()>) -> usize {
     IS_CLIENT.set(true);
     let before = HELD.load(Relaxed);
     PEAK.store(before, Relaxed);

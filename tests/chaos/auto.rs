@@ -18,7 +18,7 @@ const JOIN_STEPS: [&str; 5] = [
     "published local member",
 ];
 
-pub struct AutoFaults {
+pub(crate) struct AutoFaults {
     rng: Rng,
     /// Servers that are not listed yet.
     spare: Vec<Server>,
@@ -30,7 +30,7 @@ pub struct AutoFaults {
 impl AutoFaults {
     /// Starts a cluster of one or three members. Also returns the client URLs of all that it may
     /// grow to.
-    pub fn start(mut rng: Rng, setup: ServerSetup) -> (AutoFaults, Cluster, Vec<String>) {
+    pub(crate) fn start(mut rng: Rng, setup: ServerSetup) -> (AutoFaults, Cluster, Vec<String>) {
         let setup = setup.flag("--initial-cluster-state=auto");
         let prepare = |n| Server::prepare(ServerSetup { name: format!("n{n}"), ..setup.clone() });
         let mut servers: Vec<_> = (1..=MEMBERS_MAX).map(prepare).collect();
@@ -40,12 +40,12 @@ impl AutoFaults {
         (faults, Cluster::bootstrap(servers), urls)
     }
 
-    pub fn wipes(&self) -> usize {
+    pub(crate) fn wipes(&self) -> usize {
         self.wipes
     }
 
     /// Grows the cluster or wipes a member, and waits until all members vote.
-    pub async fn inject_next(&mut self, cluster: &mut Cluster) {
+    pub(crate) async fn inject_next(&mut self, cluster: &mut Cluster) {
         pause(self.rng.between(0, 500)).await;
         let leader = cluster.leader().await;
         let count = cluster.servers.len();
@@ -86,7 +86,7 @@ impl AutoFaults {
         tokio::task::block_in_place(|| cluster.servers.iter_mut().for_each(Server::wait_ready));
     }
 
-    pub fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         let members = MEMBERS_MAX - self.spare.len();
         let AutoFaults { wipes, leader_wipes, kills, .. } = self;
         format!("{wipes} wipes ({leader_wipes} of the leader), {kills} kills, {members} members")

@@ -10,16 +10,16 @@ use norn_tests::req::{bytes, get};
 use crate::clients::{ClientLog, PREFIX};
 
 #[derive(Debug, Default)]
-pub struct HistorySummary {
+pub(crate) struct HistorySummary {
     pub revisions: usize,
     pub hash: u32,
 }
 
 /// Key and value of every revision, as the watch of one member reports them.
-pub type Events = BTreeMap<i64, (String, u64)>;
+pub(crate) type Events = BTreeMap<i64, (String, u64)>;
 
 /// `first` is a revision that is not compacted, and not after any client's first write.
-pub async fn check(
+pub(crate) async fn check(
     cluster: &Cluster,
     logs: &[ClientLog],
     first: i64,
@@ -78,19 +78,19 @@ async fn read_history(client: &norn_tests::Client, first: i64, last: i64) -> Eve
 }
 
 /// A watch on all keys, which therefore reports every revision.
-pub fn watch_all(start_revision: i64) -> WatchCreateRequest {
+pub(crate) fn watch_all(start_revision: i64) -> WatchCreateRequest {
     let key = bytes("\0");
     let range_end = bytes("\0");
     WatchCreateRequest { key, range_end, start_revision, ..Default::default() }
 }
 
 /// A value that is not a number becomes `u64::MAX`, which no client writes.
-pub fn key_and_value(kv: &KeyValue) -> (String, u64) {
+pub(crate) fn key_and_value(kv: &KeyValue) -> (String, u64) {
     let value = std::str::from_utf8(&kv.value).ok().and_then(|v| v.parse().ok());
     (String::from_utf8_lossy(&kv.key).into_owned(), value.unwrap_or(u64::MAX))
 }
 
-pub fn compare_with_client_logs(
+pub(crate) fn compare_with_client_logs(
     events: &Events,
     logs: &[ClientLog],
     member: &str,

@@ -11,23 +11,23 @@ use norn_tests::{Client, pb};
 use tokio::time::timeout;
 
 /// Every write of a key with this prefix is in a [`ClientLog`].
-pub const PREFIX: &str = "c";
+pub(crate) const PREFIX: &str = "c";
 const KEYS_PER_CLIENT: u64 = 4;
 /// Timeout of a call. Without a response by then, its outcome is unknown.
-pub const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Percentage of the calls that are reads.
 const READ_PERCENT: u64 = 10;
 
 /// A write. Its value is the key's counter.
 #[derive(Debug, Clone, Copy)]
-pub struct Write {
+pub(crate) struct Write {
     pub value: u64,
     /// Revision in the acknowledgement, or `None` if there was no response.
     pub revision: Option<i64>,
 }
 
 #[derive(Debug, Default)]
-pub struct ClientLog {
+pub(crate) struct ClientLog {
     pub writes: BTreeMap<String, Vec<Write>>,
     pub reads: usize,
     /// Invariant violations that the client noticed during the run.
@@ -35,17 +35,17 @@ pub struct ClientLog {
 }
 
 impl ClientLog {
-    pub fn acknowledged(&self) -> usize {
+    pub(crate) fn acknowledged(&self) -> usize {
         self.writes.values().flatten().filter(|w| w.revision.is_some()).count()
     }
 
-    pub fn unknown(&self) -> usize {
+    pub(crate) fn unknown(&self) -> usize {
         self.writes.values().flatten().filter(|w| w.revision.is_none()).count()
     }
 }
 
 /// Runs one client until `stop` is set, with `pause` between requests.
-pub async fn run(
+pub(crate) async fn run(
     number: usize,
     urls: Vec<String>,
     pause: Duration,

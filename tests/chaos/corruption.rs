@@ -17,11 +17,11 @@ use norn_tests::{Client, Cluster, Server};
 use crate::damage;
 
 /// Frequent checkpoints, so that damage falls before and after the last one.
-pub const FLAGS: [&str; 3] =
+pub(crate) const FLAGS: [&str; 3] =
     ["--snapshot-count=500", "--heartbeat-interval=50", "--election-timeout=500"];
 /// Time between two requests of a client. Each round reads the whole history, and a scrub runs at
 /// the lowest priority: with saturated processors, each round would take longer than the last.
-pub const PAUSE: Duration = Duration::from_millis(10);
+pub(crate) const PAUSE: Duration = Duration::from_millis(10);
 /// Timeout of each step of a round.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
@@ -46,7 +46,7 @@ const OUTCOMES: [(&str, &str); 7] = [
 
 /// Stores a revision for each round to compact, and `megabytes` of values. Returns the next
 /// revision.
-pub async fn preload(cluster: &Cluster, rounds: u64, megabytes: u64) -> i64 {
+pub(crate) async fn preload(cluster: &Cluster, rounds: u64, megabytes: u64) -> i64 {
     let client = cluster.servers[0].client();
     let overwritten = (0..rounds + 4).map(|_| put("overwritten", &"o".repeat(2_000)));
     let large = (0..megabytes).map(|n| put(&format!("large/{n}"), &"l".repeat(1 << 20)));
@@ -61,7 +61,7 @@ pub async fn preload(cluster: &Cluster, rounds: u64, megabytes: u64) -> i64 {
 }
 
 /// Runs the rounds, and prints a tally. Stops at the first problem.
-pub async fn run(cluster: &mut Cluster, mut rng: Rng, rounds: u64) -> Result<(), String> {
+pub(crate) async fn run(cluster: &mut Cluster, mut rng: Rng, rounds: u64) -> Result<(), String> {
     let mut tally = BTreeMap::<_, usize>::new();
     let opening = FIRST_TARGETS.map(Some).into_iter();
     let mut result = Ok(());

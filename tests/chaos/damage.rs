@@ -14,7 +14,7 @@ const SECTOR: u64 = 512;
 /// is zeros, and is nearly all of it.
 const USED_PART_PERCENT: u64 = 90;
 
-pub struct Damage {
+pub(crate) struct Damage {
     /// The [`files::kind`] of the file.
     pub kind: String,
     pub description: String,
@@ -22,7 +22,11 @@ pub struct Damage {
 
 /// Damages a file below `dir`. `target` is a kind of file, and a text in it whose first byte is to
 /// be changed. Without it, the file and the offset are random.
-pub fn inflict(dir: &Path, rng: &mut Rng, target: Option<(&str, &str)>) -> io::Result<Damage> {
+pub(crate) fn inflict(
+    dir: &Path,
+    rng: &mut Rng,
+    target: Option<(&str, &str)>,
+) -> io::Result<Damage> {
     let (file, content) = choose_file(dir, rng, target)?;
     let is_in_used_part = rng.chance(USED_PART_PERCENT);
     let shape = rng.below(4);

@@ -11,7 +11,7 @@ use rustix::process::Signal;
 const LEADER_PAUSE: Duration = Duration::from_secs(5);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub struct FaultInjector {
+pub(crate) struct FaultInjector {
     rng: Rng,
     wipe: bool,
     kills: usize,
@@ -20,13 +20,13 @@ pub struct FaultInjector {
 }
 
 impl FaultInjector {
-    pub fn new(rng: Rng, wipe: bool) -> Self {
+    pub(crate) fn new(rng: Rng, wipe: bool) -> Self {
         Self { rng, wipe, kills: 0, stops: 0, wipes: 0 }
     }
 
     /// Waits a while, injects one fault, and waits until the cluster has recovered. At most one
     /// member is missing at a time.
-    pub async fn inject_next(&mut self, cluster: &mut Cluster) {
+    pub(crate) async fn inject_next(&mut self, cluster: &mut Cluster) {
         pause(self.rng.between(500, 2500)).await;
         match self.rng.below(10) {
             0..2 => self.stop_leader(cluster).await,
@@ -93,12 +93,12 @@ impl FaultInjector {
         self.wipes += 1;
     }
 
-    pub fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         format!("{} kills, {} stops, {} wipes", self.kills, self.stops, self.wipes)
     }
 }
 
 /// A pause between faults. It waits for no condition.
-pub async fn pause(milliseconds: i64) {
+pub(crate) async fn pause(milliseconds: i64) {
     tokio::time::sleep(Duration::from_millis(milliseconds.unsigned_abs())).await;
 }

@@ -23,7 +23,7 @@ use tokio_rustls::TlsConnector;
 /// Timeout of a call. Writes wait this long for a store without a leader.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
-pub const MERGE_PATCH: &str = "application/merge-patch+json";
+pub(crate) const MERGE_PATCH: &str = "application/merge-patch+json";
 const JSON: &str = "application/json";
 
 /// The apiserver's address, and the administrator's certificate.
@@ -168,7 +168,7 @@ impl ApiClient {
 }
 
 /// A watch: one JSON object per line, until the apiserver ends it.
-pub struct Watch {
+pub(crate) struct Watch {
     body: Incoming,
     text: Vec<u8>,
     /// Keeps the connection open.
@@ -177,7 +177,7 @@ pub struct Watch {
 
 impl Watch {
     /// Opens a watch. If the apiserver rejects it, the error has the status and the message.
-    pub async fn open(access: &Arc<ApiserverAccess>, path: &str) -> Result<Watch, String> {
+    pub(crate) async fn open(access: &Arc<ApiserverAccess>, path: &str) -> Result<Watch, String> {
         let mut api = ApiClient::new(access);
         let opened = timeout(CALL_TIMEOUT, api.send(Method::GET, path, JSON, &Value::Null)).await;
         let response = opened.map_err(|e| e.to_string())??;
@@ -194,7 +194,7 @@ impl Watch {
     }
 
     /// The next event. `None`: the watch has ended.
-    pub async fn next(&mut self) -> Option<Value> {
+    pub(crate) async fn next(&mut self) -> Option<Value> {
         loop {
             if let Some(end) = self.text.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = self.text.drain(..=end).collect();

@@ -36,7 +36,7 @@ struct WriterLog {
     problems: Vec<String>,
 }
 
-pub struct Checker {
+pub(crate) struct Checker {
     access: Arc<ApiserverAccess>,
     label: String,
     stop: Arc<AtomicBool>,
@@ -68,7 +68,7 @@ impl WatchLog {
 }
 
 /// The result of a checker, for the report of a step.
-pub struct Summary {
+pub(crate) struct Summary {
     pub writes: u64,
     pub failed: usize,
     pub longest_wait: Duration,
@@ -82,7 +82,7 @@ fn object_name(label: &str, writer: usize) -> String {
 }
 
 /// Starts a checker. Each needs its own `label`, because the objects are not deleted.
-pub async fn start(access: &Arc<ApiserverAccess>, label: String) -> Result<Checker, String> {
+pub(crate) async fn start(access: &Arc<ApiserverAccess>, label: String) -> Result<Checker, String> {
     let mut api = ApiClient::new(access);
     for writer in 0..WRITERS {
         let new = json!({"metadata": {"name": object_name(&label, writer), "labels": {"checker": label}}, "data": {"n": "0"}});
@@ -235,7 +235,7 @@ async fn run_watcher(
 }
 
 impl Checker {
-    pub async fn finish(self) -> Result<Summary, String> {
+    pub(crate) async fn finish(self) -> Result<Summary, String> {
         self.stop.store(true, Ordering::Relaxed);
         let mut all = Vec::new();
         for writer in self.writers {

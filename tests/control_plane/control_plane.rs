@@ -17,7 +17,7 @@ use crate::{Options, machines, wait_for};
 /// Time allowed for the apiserver to pass /readyz, with a store that starts at the same time.
 const READY_TIMEOUT: Duration = Duration::from_secs(90);
 /// Time allowed for controllers, scheduler and nodes to bring objects to their desired state.
-pub const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Secrets are encrypted before they reach the store.
 const ENCRYPTION: &str = "apiVersion: apiserver.config.k8s.io/v1
@@ -31,13 +31,13 @@ resources:
 
 /// Time to live of events, in seconds. `COMPACTION_SECONDS`: time between two compactions. By
 /// default, these are an hour and five minutes.
-pub const EVENT_SECONDS: u64 = 20;
-pub const COMPACTION_SECONDS: u64 = 15;
+pub(crate) const EVENT_SECONDS: u64 = 20;
+pub(crate) const COMPACTION_SECONDS: u64 = 15;
 /// Quota of the store. It can be filled within seconds.
-pub const QUOTA_BYTES: u64 = 128 << 20;
+pub(crate) const QUOTA_BYTES: u64 = 128 << 20;
 
 /// The names of kubeadm's static pods.
-pub const COMPONENTS: [&str; 4] =
+pub(crate) const COMPONENTS: [&str; 4] =
     ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"];
 
 pub struct ControlPlane {

@@ -15,7 +15,7 @@ const IDLE_DURATION: Duration = Duration::from_secs(60);
 const SHOWN_MIN: f64 = 10.0;
 const DEPLOYMENT: &str = "counted";
 
-pub async fn run_all(cluster: &mut ControlPlane, report: &mut Report, pods: usize) {
+pub(crate) async fn run_all(cluster: &mut ControlPlane, report: &mut Report, pods: usize) {
     count_requests_during(cluster, report, "nothing happens", async |_| {
         sleep(IDLE_DURATION).await;
         Ok(())

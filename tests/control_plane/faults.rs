@@ -19,7 +19,7 @@ const DOWNTIME: Duration = Duration::from_secs(6);
 const LARGE_BYTES: u64 = 900 << 10;
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 
-pub async fn run_all(cluster: &mut ControlPlane, report: &mut Report) {
+pub(crate) async fn run_all(cluster: &mut ControlPlane, report: &mut Report) {
     fault_under_load(cluster, report, "the leader is killed", async |cluster| {
         let leader = cluster.store.leader();
         cluster.store.members[leader - 1].kill();

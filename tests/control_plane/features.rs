@@ -17,7 +17,7 @@ const PODS: &str = "/api/v1/namespaces/default/pods";
 const LIST_OBJECTS: usize = 1200;
 const PAGE: usize = 500;
 
-pub async fn start_nodes(cluster: &mut ControlPlane, count: usize) -> Result<(), String> {
+pub(crate) async fn start_nodes(cluster: &mut ControlPlane, count: usize) -> Result<(), String> {
     fake_nodes::start(&cluster.access, count).await?;
     wait_for("ready nodes", SETTLE_TIMEOUT * 3, async || {
         cluster.restart_exited();
@@ -31,7 +31,7 @@ pub async fn start_nodes(cluster: &mut ControlPlane, count: usize) -> Result<(),
 }
 
 /// Adds two machines, as `kubeadm join` does it. Afterwards, the apiserver knows all members.
-pub async fn join_members(cluster: &mut ControlPlane) -> Result<(), String> {
+pub(crate) async fn join_members(cluster: &mut ControlPlane) -> Result<(), String> {
     block_in_place(|| {
         cluster.store.join(2);
         cluster.store.join(3);
@@ -39,7 +39,7 @@ pub async fn join_members(cluster: &mut ControlPlane) -> Result<(), String> {
     cluster.restart_apiserver().await
 }
 
-pub async fn run_all(cluster: &mut ControlPlane, report: &mut Report) {
+pub(crate) async fn run_all(cluster: &mut ControlPlane, report: &mut Report) {
     let event = report.step(cluster, "an event is written", write_event).await;
     report
         .step(cluster, "a deployment grows, and its watch reports each pod once", check_deployment)
@@ -75,7 +75,9 @@ pub async fn run_all(cluster: &mut ControlPlane, report: &mut Report) {
 }
 
 /// The response if the call succeeded. Otherwise, the error is the apiserver's message.
-pub fn require_success(response: Result<ApiResponse, String>) -> Result<ApiResponse, String> {
+pub(crate) fn require_success(
+    response: Result<ApiResponse, String>,
+) -> Result<ApiResponse, String> {
     let response = response?;
     if response.is_success() {
         Ok(response)
@@ -84,7 +86,7 @@ pub fn require_success(response: Result<ApiResponse, String>) -> Result<ApiRespo
     }
 }
 
-pub fn deployment(name: &str, replicas: usize) -> Value {
+pub(crate) fn deployment(name: &str, replicas: usize) -> Value {
     json!({
         "metadata": {"name": name},
         "spec": {
@@ -98,7 +100,7 @@ pub fn deployment(name: &str, replicas: usize) -> Value {
     })
 }
 
-pub async fn create_deployment(
+pub(crate) async fn create_deployment(
     cluster: &mut ControlPlane,
     name: &str,
     replicas: usize,
@@ -107,7 +109,7 @@ pub async fn create_deployment(
     wait_deployment(cluster, name, replicas).await
 }
 
-pub async fn wait_deployment(
+pub(crate) async fn wait_deployment(
     cluster: &mut ControlPlane,
     name: &str,
     replicas: usize,
@@ -117,7 +119,11 @@ pub async fn wait_deployment(
 }
 
 /// Sets the number of replicas of a deployment, which is created if it does not exist.
-pub async fn scale(cluster: &mut ControlPlane, name: &str, replicas: usize) -> Result<(), String> {
+pub(crate) async fn scale(
+    cluster: &mut ControlPlane,
+    name: &str,
+    replicas: usize,
+) -> Result<(), String> {
     let path = format!("{DEPLOYMENTS}/{name}");
     let change = json!({"spec": {"replicas": replicas}});
     let status = wait_for("a write", SETTLE_TIMEOUT, async || {

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use norn_tests::command::run;
 
-pub const COUNT: usize = 3;
+pub(crate) const COUNT: usize = 3;
 
 /// Address of a machine, from 10.77.0.1 to 10.77.0.3. The addresses exist only in the namespaces.
-pub fn address(machine: usize) -> String {
+pub(crate) fn address(machine: usize) -> String {
     format!("10.77.0.{machine}")
 }
 
-pub fn create_network() {
+pub(crate) fn create_network() {
     ip("link set lo up");
     ip("link add br0 type bridge");
     ip("addr add 10.77.0.254/24 dev br0");
@@ -36,7 +36,7 @@ fn ip(arguments: &str) {
 
 /// A command that runs a program on a machine. The child's PID is that of `program`, because `ip`
 /// execs it.
-pub fn command(machine: usize, program: &Path) -> Command {
+pub(crate) fn command(machine: usize, program: &Path) -> Command {
     let mut command = Command::new("ip");
     command.args(["netns", "exec", &format!("m{machine}")]).arg(program);
     command

@@ -16,7 +16,7 @@ const CONNECTIONS: usize = 4;
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(200);
 
 /// Registers the nodes, and keeps them alive until the program ends.
-pub async fn start(access: &Arc<ApiserverAccess>, count: usize) -> Result<(), String> {
+pub(crate) async fn start(access: &Arc<ApiserverAccess>, count: usize) -> Result<(), String> {
     let mut tasks = Vec::new();
     for first in 0..CONNECTIONS {
         let mut api = ApiClient::new(access);

@@ -21,7 +21,7 @@ const STATUS: &str = "nornbackup status $BACKUP --encryption-key-file $KEY -w js
 const SHOP: &str = "/api/v1/namespaces/shop";
 const WEB: &str = "/apis/apps/v1/namespaces/shop/deployments/web";
 
-pub async fn run_all(cluster: &mut ControlPlane, report: &mut Report) {
+pub(crate) async fn run_all(cluster: &mut ControlPlane, report: &mut Report) {
     let name = "a deleted namespace, the whole cluster and a lost node are restored as documented";
     let restore = async |cluster: &mut ControlPlane| {
         let mut operator = block_in_place(|| Operator::new(cluster));

@@ -14,7 +14,7 @@ use crate::programs::Program;
 
 const KEY_LIMIT_FLAG: &str = "--max-keys-per-prefix";
 /// The limit for a resource that nothing else in the cluster creates.
-pub const POD_TEMPLATES_MAX: usize = 40;
+pub(crate) const POD_TEMPLATES_MAX: usize = 40;
 
 const CTL_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -38,7 +38,7 @@ pub struct StoreCluster {
     pub members: Vec<Program>,
 }
 
-pub fn client_url(machine: usize) -> String {
+pub(crate) fn client_url(machine: usize) -> String {
     format!("https://{}:2379", address(machine))
 }
 
@@ -47,7 +47,7 @@ fn peer_url(machine: usize) -> String {
 }
 
 /// Addresses of all members, for clients.
-pub fn endpoints() -> String {
+pub(crate) fn endpoints() -> String {
     (1..=machines::COUNT).map(client_url).collect::<Vec<_>>().join(",")
 }
 

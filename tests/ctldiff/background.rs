@@ -9,7 +9,7 @@ use std::time::Duration;
 use norn_tests::poll;
 use rustix::process::{Pid, Signal, kill_process};
 
-pub struct BackgroundCommand {
+pub(crate) struct BackgroundCommand {
     child: Child,
     stdin: Option<ChildStdin>,
     stdout: PipeReader,
@@ -47,7 +47,7 @@ impl PipeReader {
 }
 
 impl BackgroundCommand {
-    pub fn start(mut command: Command) -> std::io::Result<Self> {
+    pub(crate) fn start(mut command: Command) -> std::io::Result<Self> {
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
         let stdin = child.stdin.take();
@@ -56,7 +56,7 @@ impl BackgroundCommand {
         Ok(Self { child, stdin, stdout, stderr })
     }
 
-    pub fn write_line(&mut self, line: &str) {
+    pub(crate) fn write_line(&mut self, line: &str) {
         if let Some(stdin) = &mut self.stdin {
             // An error means that the child has ended, which the next wait for its output reports.
             drop(writeln!(stdin, "{line}").and_then(|()| stdin.flush()));
@@ -65,7 +65,12 @@ impl BackgroundCommand {
 
     /// Waits until `text` was written `count` times to either output, or the command has ended. An
     /// old etcdctl may not know a flag, and its error message is then compared like other output.
-    pub fn wait_text(&mut self, text: &str, count: usize, limit: Duration) -> Result<(), String> {
+    pub(crate) fn wait_text(
+        &mut self,
+        text: &str,
+        count: usize,
+        limit: Duration,
+    ) -> Result<(), String> {
         let is_written = |child: &mut Child| {
             let outputs = [self.stdout.text(), self.stderr.text()];
             outputs.iter().map(|output| output.matches(text).count()).sum::<usize>() >= count
@@ -78,12 +83,15 @@ impl BackgroundCommand {
         })
     }
 
-    pub fn interrupt(&self) {
+    pub(crate) fn interrupt(&self) {
         // An error means that the process has ended already.
         let _ = kill_process(Pid::from_child(&self.child), Signal::INT);
     }
 
-    pub fn finish(mut self, limit: Duration) -> Result<(ExitStatus, String, String), String> {
+    pub(crate) fn finish(
+        mut self,
+        limit: Duration,
+    ) -> Result<(ExitStatus, String, String), String> {
         let Some(status) = poll::exit_within(limit, &mut self.child) else {
             return Err(format!("still runs:\n{}\n{}", self.stdout.text(), self.stderr.text()));
         };

@@ -12,30 +12,35 @@ use tempfile::TempDir;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Largest number of members: three, and one that joins.
-pub const MEMBERS: usize = 4;
+pub(crate) const MEMBERS: usize = 4;
 
-pub struct Environment {
+pub(crate) struct Environment {
     pub ports: Vec<(Port, Port)>,
     pub dir: TempDir,
 }
 
 impl Environment {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let port = || Port::reserve().expect("a free port");
         let ports = (0..MEMBERS).map(|_| (port(), port())).collect();
         Self { ports, dir: TempDir::with_prefix("norn-ctldiff-").expect("a directory") }
     }
 
-    pub fn client_address(&self, i: usize) -> String {
+    pub(crate) fn client_address(&self, i: usize) -> String {
         self.ports[i].0.address()
     }
 
-    pub fn peer_url(&self, i: usize) -> String {
+    pub(crate) fn peer_url(&self, i: usize) -> String {
         self.ports[i].1.url()
     }
 
     /// Starts the first members and waits until they are ready. The first one is the leader.
-    pub async fn start(&self, binary: &PathBuf, nodes: usize, flags: &[&str]) -> Vec<Server> {
+    pub(crate) async fn start(
+        &self,
+        binary: &PathBuf,
+        nodes: usize,
+        flags: &[&str],
+    ) -> Vec<Server> {
         let mut setup =
             if nodes == 1 { ServerSetup::single_member() } else { ServerSetup::default() };
         setup.binary.clone_from(binary);
@@ -55,7 +60,7 @@ impl Environment {
         cluster.servers
     }
 
-    pub fn prepare(&self, setup: &ServerSetup, i: usize) -> Server {
+    pub(crate) fn prepare(&self, setup: &ServerSetup, i: usize) -> Server {
         let setup = ServerSetup { name: format!("n{}", i + 1), ..setup.clone() };
         let (client, peer) = self.ports[i].clone();
         Server::prepare_at(setup, client, peer)
@@ -64,7 +69,7 @@ impl Environment {
 
 /// Waits until the storage version is that of the cluster. A real etcd checks this only every few
 /// seconds.
-pub async fn wait_for_storage_version(server: &Server) {
+pub(crate) async fn wait_for_storage_version(server: &Server) {
     until_async("the storage version", TIMEOUT, async || {
         let status = server.client().status().await.ok()?;
         (status.storage_version == "3.7.0").then_some(())
@@ -73,7 +78,7 @@ pub async fn wait_for_storage_version(server: &Server) {
 }
 
 /// Waits until every member has applied all writes that any of them had acknowledged.
-pub async fn wait_until_applied(clients: &[Client]) {
+pub(crate) async fn wait_until_applied(clients: &[Client]) {
     for client in clients {
         let response = client.range(norn_tests::req::get("no such key")).await;
         // With authentication the read is rejected, but only after the same wait.

@@ -95,7 +95,7 @@ fn compile(patterns: &[(&str, &'static str)]) -> Vec<(Regex, &'static str)> {
         .collect()
 }
 
-pub fn normalize_output(
+pub(crate) fn normalize_output(
     response: &CommandOutput,
     run: &RunResult,
     scenario: &Scenario,

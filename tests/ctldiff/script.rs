@@ -24,7 +24,7 @@
 //! id, and `{n1.data}` its data directory. `{dir}` is a directory, and `{mib}` a mebibyte of text.
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub(crate) enum Step {
     Ctl { words: Vec<String>, stdin: String },
     Utl { of: UtlChoice, words: Vec<String> },
     Start { name: String, words: Vec<String> },
@@ -43,14 +43,14 @@ pub enum Step {
 
 /// Which offline tool a line runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum UtlChoice {
+pub(crate) enum UtlChoice {
     Etcd,
     Own,
     Other,
 }
 
 #[derive(Debug, Clone)]
-pub struct ScriptLine {
+pub(crate) struct ScriptLine {
     /// File name and line number.
     pub number: String,
     pub text: String,
@@ -58,7 +58,7 @@ pub struct ScriptLine {
 }
 
 /// Parses a script. Panics on an invalid line, because the scripts are part of this program.
-pub fn parse(file: &str, text: &str) -> Vec<ScriptLine> {
+pub(crate) fn parse(file: &str, text: &str) -> Vec<ScriptLine> {
     let mut lines: Vec<ScriptLine> = Vec::new();
     for (i, text) in text.lines().enumerate() {
         let text = text.trim_start();

@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The client programs of one version.
 #[derive(Debug, Clone)]
-pub struct Tools {
+pub(crate) struct Tools {
     pub label: String,
     pub ctl: PathBuf,
     pub utl: Option<PathBuf>,
@@ -28,7 +28,7 @@ pub struct Tools {
 }
 
 #[derive(Debug, Clone)]
-pub struct CommandOutput {
+pub(crate) struct CommandOutput {
     pub command: String,
     pub code: String,
     pub stdout: String,
@@ -38,14 +38,14 @@ pub struct CommandOutput {
 
 /// The result of a run: outputs by script line, and captured values, which differ between the
 /// servers.
-pub struct RunResult {
+pub(crate) struct RunResult {
     pub outputs: BTreeMap<usize, CommandOutput>,
     pub captured: Vec<(String, String)>,
     /// Why the run ended early, if it did.
     pub failure: Option<String>,
 }
 
-pub struct ScriptRunner<'a> {
+pub(crate) struct ScriptRunner<'a> {
     environment: &'a Environment,
     tools: &'a Tools,
     runtime: &'a Runtime,
@@ -58,7 +58,7 @@ pub struct ScriptRunner<'a> {
 }
 
 impl<'a> ScriptRunner<'a> {
-    pub fn start(
+    pub(crate) fn start(
         environment: &'a Environment,
         tools: &'a Tools,
         runtime: &'a Runtime,
@@ -107,7 +107,7 @@ impl<'a> ScriptRunner<'a> {
         }
     }
 
-    pub fn run(mut self, lines: &[ScriptLine]) -> RunResult {
+    pub(crate) fn run(mut self, lines: &[ScriptLine]) -> RunResult {
         for (at, line) in lines.iter().enumerate() {
             match self.step(&line.step) {
                 Ok(Some(response)) => {

@@ -8,7 +8,7 @@ use crate::normal::render_normalized;
 use crate::pair::{OpResult, ServerUnderTest};
 
 #[derive(Clone, Copy, Debug)]
-pub enum TargetMember {
+pub(crate) enum TargetMember {
     /// The only voter. It is never removed.
     Own,
     /// The learner that was added last. It may have been removed.
@@ -17,7 +17,7 @@ pub enum TargetMember {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum MemberChange {
+pub(crate) enum MemberChange {
     Add(&'static str),
     Remove(TargetMember),
     Update(TargetMember, &'static str),
@@ -37,7 +37,7 @@ const URLS: [&str; 7] = [
 ];
 
 impl MemberChange {
-    pub fn random(rng: &mut Rng) -> Self {
+    pub(crate) fn random(rng: &mut Rng) -> Self {
         // The minimum of two draws makes valid URLs more frequent.
         let at = rng.below(6).min(rng.below(7)) as usize;
         let who = *rng.pick(&[
@@ -60,7 +60,7 @@ impl MemberChange {
         }
     }
 
-    pub async fn apply(self, side: &mut ServerUnderTest) -> OpResult {
+    pub(crate) async fn apply(self, side: &mut ServerUnderTest) -> OpResult {
         let own = match side.client.status().await {
             Ok(status) => status.header.map_or(0, |header| header.member_id),
             Err(status) => return OpResult::from_text(format!("no status: {status:?}")),

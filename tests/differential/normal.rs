@@ -5,7 +5,7 @@ use norn_tests::pb::response_op::Response;
 use norn_tests::pb::*;
 
 /// Renders a response as text, such that equivalent responses render equally.
-pub fn render_normalized<T: Normalize + std::fmt::Debug>(
+pub(crate) fn render_normalized<T: Normalize + std::fmt::Debug>(
     response: Result<T, tonic::Status>,
 ) -> String {
     match response {
@@ -17,7 +17,7 @@ pub fn render_normalized<T: Normalize + std::fmt::Debug>(
     }
 }
 
-pub trait Normalize {
+pub(crate) trait Normalize {
     fn normal(&mut self);
 }
 

@@ -18,7 +18,7 @@ use crate::members::MemberChange;
 
 /// Bytes that print as truncated text.
 #[derive(Clone, PartialEq)]
-pub struct DebugBytes(pub Vec<u8>);
+pub(crate) struct DebugBytes(pub Vec<u8>);
 
 impl fmt::Debug for DebugBytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -37,7 +37,7 @@ impl AsRef<[u8]> for DebugBytes {
 
 /// A revision that may be relative to the state when it is used.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Rev {
+pub(crate) enum Rev {
     Exactly(i64),
     /// The newest revision seen, plus this.
     Now(i64),
@@ -46,7 +46,7 @@ pub enum Rev {
 }
 
 #[derive(Clone)]
-pub struct Range {
+pub(crate) struct Range {
     pub key: DebugBytes,
     pub end: DebugBytes,
     pub revision: Rev,
@@ -91,7 +91,7 @@ impl fmt::Debug for Range {
 }
 
 #[derive(Clone, Debug)]
-pub struct Put {
+pub(crate) struct Put {
     pub key: DebugBytes,
     pub value: DebugBytes,
     pub lease: i64,
@@ -101,14 +101,14 @@ pub struct Put {
 }
 
 #[derive(Clone, Debug)]
-pub struct Delete {
+pub(crate) struct Delete {
     pub key: DebugBytes,
     pub end: DebugBytes,
     pub prev_kv: bool,
 }
 
 #[derive(Clone, Debug)]
-pub enum CompareOperand {
+pub(crate) enum CompareOperand {
     Version(i64),
     Create(Rev),
     Mod(Rev),
@@ -118,7 +118,7 @@ pub enum CompareOperand {
 }
 
 #[derive(Clone, Debug)]
-pub struct Compare {
+pub(crate) struct Compare {
     pub key: DebugBytes,
     pub end: DebugBytes,
     pub result: i32,
@@ -127,14 +127,14 @@ pub struct Compare {
 }
 
 #[derive(Clone, Debug)]
-pub struct Txn {
+pub(crate) struct Txn {
     pub compares: Vec<Compare>,
     pub success: Vec<TxnOp>,
     pub failure: Vec<TxnOp>,
 }
 
 #[derive(Clone, Debug)]
-pub enum TxnOp {
+pub(crate) enum TxnOp {
     Range(Range),
     Put(Put),
     Delete(Delete),
@@ -143,7 +143,7 @@ pub enum TxnOp {
 }
 
 #[derive(Clone, Debug)]
-pub struct Watch {
+pub(crate) struct Watch {
     pub stream: usize,
     pub key: DebugBytes,
     pub end: DebugBytes,
@@ -155,7 +155,7 @@ pub struct Watch {
 }
 
 #[derive(Clone, Debug)]
-pub enum Op {
+pub(crate) enum Op {
     Put(Put),
     Range(Range),
     RangeStream(Range),
@@ -204,7 +204,7 @@ pub enum Op {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum User {
+pub(crate) enum User {
     Root,
     /// May read and write half of the keys.
     Alice,
@@ -212,7 +212,7 @@ pub enum User {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum AuthChange {
+pub(crate) enum AuthChange {
     /// Sends the following calls as this user.
     CallAs(User),
     /// Waits until Alice's token has expired. Her watch streams stay open.
@@ -225,7 +225,7 @@ pub enum AuthChange {
 
 impl Op {
     /// All variants of this operation with one part removed. Only transactions have parts.
-    pub fn shrink_candidates(&self) -> Vec<Self> {
+    pub(crate) fn shrink_candidates(&self) -> Vec<Self> {
         match self {
             Self::Txn(txn) => txn.shrink_candidates().into_iter().map(Self::Txn).collect(),
             _ => Vec::new(),
@@ -288,11 +288,11 @@ fn without<T: Clone>(list: &[T], from: usize, to: usize) -> Option<Vec<T>> {
     (from < to).then(|| [&list[..from], &list[to..]].concat())
 }
 
-pub const STREAMS: usize = 3;
+pub(crate) const STREAMS: usize = 3;
 const KEYS: u64 = 16;
 const LEASES: i64 = 6;
 
-pub fn generate(seed: u64, count: usize) -> Vec<Op> {
+pub(crate) fn generate(seed: u64, count: usize) -> Vec<Op> {
     let mut generator = OpGenerator { rng: Rng::new(seed), alarm: None };
     (0..count).map(|_| generator.op()).collect()
 }

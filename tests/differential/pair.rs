@@ -15,18 +15,18 @@ use crate::watches::{Received, RecordedWatchStream, catch_up};
 
 /// A difference between the two servers.
 #[derive(Debug)]
-pub struct Difference {
+pub(crate) struct Difference {
     /// Index of the operation.
     pub at: usize,
     pub text: String,
 }
 
 /// Time limit for watch events to arrive.
-pub const WATCH_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const WATCH_TIMEOUT: Duration = Duration::from_secs(20);
 /// Operations between two comparisons of the watchers.
-pub const OPS_PER_WATCH_CHECK: usize = 20;
+pub(crate) const OPS_PER_WATCH_CHECK: usize = 20;
 
-pub struct ServerUnderTest {
+pub(crate) struct ServerUnderTest {
     server: Server,
     pub client: Client,
     streams: Vec<RecordedWatchStream>,
@@ -48,13 +48,13 @@ impl ServerUnderTest {
 /// Revisions that the run has reached. They are the same on both sides as long as the servers
 /// agree.
 #[derive(Clone, Copy, Debug)]
-pub struct ReachedRevisions {
+pub(crate) struct ReachedRevisions {
     pub revision: i64,
     pub compacted: i64,
 }
 
 impl ReachedRevisions {
-    pub fn resolve(&self, revision: Rev) -> i64 {
+    pub(crate) fn resolve(&self, revision: Rev) -> i64 {
         match revision {
             Rev::Exactly(n) => n,
             Rev::Now(n) => self.revision + n,
@@ -65,7 +65,7 @@ impl ReachedRevisions {
 
 /// Runs the operations. Returns no differences if the servers agree to the end. The first
 /// difference ends the run, unless `all` is set and both servers still have the same state.
-pub async fn run(etcd: &Path, norn: &Path, list: &[Op], all: bool) -> Vec<Difference> {
+pub(crate) async fn run(etcd: &Path, norn: &Path, list: &[Op], all: bool) -> Vec<Difference> {
     let mut found = Vec::new();
     let mut sides = [ServerUnderTest::start(etcd), ServerUnderTest::start(norn)];
     for side in &sides {
@@ -182,7 +182,7 @@ async fn cancel_compacted(sides: &mut [ServerUnderTest; 2], received: &[Received
     }
 }
 
-pub fn first_difference(received: &[Vec<Received>]) -> String {
+pub(crate) fn first_difference(received: &[Vec<Received>]) -> String {
     for (stream, (theirs, ours)) in received[0].iter().zip(&received[1]).enumerate() {
         let ids: std::collections::BTreeSet<i64> =
             theirs.keys().chain(ours.keys()).copied().collect();
@@ -207,7 +207,7 @@ pub fn first_difference(received: &[Vec<Received>]) -> String {
     "watchers differ".to_owned()
 }
 
-pub struct OpResult {
+pub(crate) struct OpResult {
     text: String,
     /// Revision in the header. 0: there is no header.
     revision: i64,
@@ -222,7 +222,7 @@ impl OpResult {
         Self { revision, accepted: response.is_ok(), text: render_normalized(response) }
     }
 
-    pub fn from_text(text: String) -> Self {
+    pub(crate) fn from_text(text: String) -> Self {
         Self { text, revision: 0, accepted: true }
     }
 }
@@ -326,7 +326,7 @@ async fn apply(side: &mut ServerUnderTest, op: &Op, reached: &ReachedRevisions) 
 
 /// Waits until the server has handled all requests on a stream. Some requests have no response, so
 /// this sends a create request that is rejected immediately and waits for that.
-pub async fn flush_stream(stream: &mut RecordedWatchStream) {
+pub(crate) async fn flush_stream(stream: &mut RecordedWatchStream) {
     let refused = WatchCreateRequest { start_revision: -1, ..req::watch("settle") };
     stream.create(refused).await;
 }
@@ -371,7 +371,7 @@ async fn merged_range_stream(client: &Client, request: RangeRequest) -> OpResult
     OpResult { text: broken + &response.text, ..response }
 }
 
-pub fn range_request(range: &ops::Range, reached: &ReachedRevisions) -> RangeRequest {
+pub(crate) fn range_request(range: &ops::Range, reached: &ReachedRevisions) -> RangeRequest {
     let [min_mod, max_mod, min_create, max_create] = range.filters.map(|r| reached.resolve(r));
     RangeRequest {
         key: req::bytes(&range.key),
@@ -390,7 +390,7 @@ pub fn range_request(range: &ops::Range, reached: &ReachedRevisions) -> RangeReq
     }
 }
 
-pub fn put_request(put: &ops::Put) -> PutRequest {
+pub(crate) fn put_request(put: &ops::Put) -> PutRequest {
     PutRequest {
         key: req::bytes(&put.key),
         value: req::bytes(&put.value),
@@ -401,7 +401,7 @@ pub fn put_request(put: &ops::Put) -> PutRequest {
     }
 }
 
-pub fn delete_request(delete: &ops::Delete) -> DeleteRangeRequest {
+pub(crate) fn delete_request(delete: &ops::Delete) -> DeleteRangeRequest {
     DeleteRangeRequest {
         key: req::bytes(&delete.key),
         range_end: req::bytes(&delete.end),
@@ -409,7 +409,7 @@ pub fn delete_request(delete: &ops::Delete) -> DeleteRangeRequest {
     }
 }
 
-pub fn txn_request(txn: &ops::Txn, reached: &ReachedRevisions) -> TxnRequest {
+pub(crate) fn txn_request(txn: &ops::Txn, reached: &ReachedRevisions) -> TxnRequest {
     let branch = |list: &[TxnOp]| list.iter().map(|op| txn_op(op, reached)).collect();
     TxnRequest {
         compare: txn.compares.iter().map(|c| compare_request(c, reached)).collect(),
@@ -446,7 +446,7 @@ fn compare_request(compare: &ops::Compare, reached: &ReachedRevisions) -> Compar
     }
 }
 
-pub fn watch_request(watch: &ops::Watch, reached: &ReachedRevisions) -> WatchCreateRequest {
+pub(crate) fn watch_request(watch: &ops::Watch, reached: &ReachedRevisions) -> WatchCreateRequest {
     WatchCreateRequest {
         key: req::bytes(&watch.key),
         range_end: req::bytes(&watch.end),

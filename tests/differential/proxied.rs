@@ -145,7 +145,7 @@ struct Run {
 
 /// Runs the operations. The first difference ends the run, unless `all` is set and it concerns no
 /// watch.
-pub async fn run(etcd: &Path, norn: &Path, list: &[Op], all: bool) -> Vec<Difference> {
+pub(crate) async fn run(etcd: &Path, norn: &Path, list: &[Op], all: bool) -> Vec<Difference> {
     let etcd = Side::start(etcd).await;
     let norn = Side::start(norn).await;
     let reached = ReachedRevisions { revision: 1, compacted: 0 };

@@ -14,7 +14,7 @@ use crate::ops::{self, AuthChange, Op, Range, STREAMS, Txn, TxnOp, User};
 const OPS_WHILE_EXPIRED: usize = 25;
 const VALUE_BYTES_MAX: usize = 1 << 20;
 
-pub fn generate(seed: u64, count: usize) -> Vec<Op> {
+pub(crate) fn generate(seed: u64, count: usize) -> Vec<Op> {
     let mut rng = Rng::new(!seed);
     // A token expires only once, because that takes seconds.
     let expiry = count / 3 + rng.below(count as u64 / 3 + 1) as usize;

@@ -5,7 +5,11 @@ use crate::Options;
 use crate::ops::Op;
 use crate::pair::Difference;
 
-pub async fn shrink(options: &Options, list: Vec<Op>, found: Difference) -> (Vec<Op>, Difference) {
+pub(crate) async fn shrink(
+    options: &Options,
+    list: Vec<Op>,
+    found: Difference,
+) -> (Vec<Op>, Difference) {
     let mut best = list;
     let mut last = found;
     let mut chunk_len = best.len() / 2;

@@ -13,20 +13,20 @@ use crate::normal::Normalize;
 
 /// Received responses by watch ID, in order. Responses that violate a rule of the stream are
 /// recorded under [`BROKEN`].
-pub type Received = BTreeMap<i64, Vec<String>>;
+pub(crate) type Received = BTreeMap<i64, Vec<String>>;
 
-pub const CANCELED: &str = "canceled";
-pub const BROKEN: i64 = i64::MIN;
+pub(crate) const CANCELED: &str = "canceled";
+pub(crate) const BROKEN: i64 = i64::MIN;
 
 #[derive(Debug)]
-pub struct RecordedWatchStream {
+pub(crate) struct RecordedWatchStream {
     requests: mpsc::Sender<RequestUnion>,
     pub received: Arc<Mutex<Received>>,
     created: mpsc::Receiver<WatchResponse>,
 }
 
 impl RecordedWatchStream {
-    pub fn new(stream: WatchStream) -> Self {
+    pub(crate) fn new(stream: WatchStream) -> Self {
         let (requests, wanted) = mpsc::channel(64);
         let (created_to, created) = mpsc::channel(64);
         let received = Arc::new(Mutex::new(Received::new()));
@@ -41,7 +41,7 @@ impl RecordedWatchStream {
     }
 
     /// Creates a watcher, and renders the response.
-    pub async fn create(&mut self, request: WatchCreateRequest) -> String {
+    pub(crate) async fn create(&mut self, request: WatchCreateRequest) -> String {
         match self.try_create(request).await {
             Ok(mut response) => {
                 response.header.normal();
@@ -52,7 +52,7 @@ impl RecordedWatchStream {
     }
 
     /// Creates a watcher and waits for the response.
-    pub async fn try_create(
+    pub(crate) async fn try_create(
         &mut self,
         request: WatchCreateRequest,
     ) -> Result<WatchResponse, &'static str> {
@@ -61,21 +61,21 @@ impl RecordedWatchStream {
         wait.await.map_err(|_| "no response to a watch create")?.ok_or("the watch stream ended")
     }
 
-    pub async fn send(&self, request: RequestUnion) {
+    pub(crate) async fn send(&self, request: RequestUnion) {
         // A send error means that the stream has ended, which shows in the received responses.
         drop(self.requests.send(request).await);
     }
 
     /// Watchers that a compaction has cancelled. They hold back all progress of the stream until
     /// the client cancels them, too.
-    pub fn compacted(received: &Received) -> Vec<i64> {
+    pub(crate) fn compacted(received: &Received) -> Vec<i64> {
         let last = |lines: &Vec<String>| {
             lines.last().is_some_and(|l| l.starts_with(CANCELED) && !l.contains("(0,"))
         };
         received.iter().filter(|(_, lines)| last(lines)).map(|(id, _)| *id).collect()
     }
 
-    pub fn snapshot(&self) -> Received {
+    pub(crate) fn snapshot(&self) -> Received {
         self.received.lock().expect("the mutex is not poisoned").clone()
     }
 }
@@ -160,7 +160,7 @@ impl Collector {
 /// Waits until every existing watcher of the server has caught up with its history. A new watcher
 /// with history, on the new `stream`, catches up in the same or a later round, and only then does
 /// it get a progress response.
-pub async fn catch_up(mut stream: WatchStream, revision: i64) {
+pub(crate) async fn catch_up(mut stream: WatchStream, revision: i64) {
     let create = WatchCreateRequest { start_revision: revision, ..req::watch("no such key") };
     stream.create(create).await;
     let limit = std::time::Duration::from_millis(20);

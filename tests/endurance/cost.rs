@@ -22,7 +22,7 @@ fn print_cost(what: &str, count: usize, began: Duration) {
     println!("{what}: {each:.2} us of CPU time");
 }
 
-pub async fn run(endpoints: &str) -> ExitCode {
+pub(crate) async fn run(endpoints: &str) -> ExitCode {
     let client = Client::new(endpoints).expect("endpoints");
     let began = cpu_time();
     let tasks = (0..TASKS).map(|task| {

@@ -29,7 +29,7 @@ const BULK_BYTES: usize = 1 << 20;
 /// Time for each step of the stalled reader, and for the workload to start or to end.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-pub fn run(server: &Path, time: Duration, uses_proxy: bool) -> ExitCode {
+pub(crate) fn run(server: &Path, time: Duration, uses_proxy: bool) -> ExitCode {
     let dir = tempfile::tempdir().expect("a directory");
     let key = dir.path().join("jwt.key");
     std::fs::write(&key, "a secret for this test cluster only").expect("a writable directory");

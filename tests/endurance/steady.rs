@@ -31,7 +31,7 @@ struct Stats {
     unknown: AtomicUsize,
 }
 
-pub async fn run(endpoints: &str, time: Duration) -> ExitCode {
+pub(crate) async fn run(endpoints: &str, time: Duration) -> ExitCode {
     let client = Client::new(endpoints).expect("endpoints");
     let workload = Workload::start(&client, WATCHES, 1).await;
     println!("ready");
@@ -39,7 +39,7 @@ pub async fn run(endpoints: &str, time: Duration) -> ExitCode {
 }
 
 /// The locks, elections, watches and leases of one client.
-pub struct Workload {
+pub(crate) struct Workload {
     client: Client,
     stats: Arc<Stats>,
     /// The watched keys of each writer.
@@ -49,7 +49,7 @@ pub struct Workload {
 
 impl Workload {
     /// Acquires everything. The watched keys are divided among `writers` concurrent tasks.
-    pub async fn start(client: &Client, watches: usize, writers: usize) -> Workload {
+    pub(crate) async fn start(client: &Client, watches: usize, writers: usize) -> Workload {
         let client = client.without_timeout();
         let held = (0..2 * LOCKS).map(|_| AtomicUsize::new(0)).collect();
         let stats = Arc::new(Stats { held, ..Stats::default() });
@@ -77,7 +77,7 @@ impl Workload {
     }
 
     /// Writes the watched keys for this long. Prints a report, and returns whether all was well.
-    pub async fn run(self, time: Duration) -> bool {
+    pub(crate) async fn run(self, time: Duration) -> bool {
         let Workload { client, stats, keys, leases } = self;
         let until = Instant::now() + time;
         let writers: JoinSet<usize> = keys

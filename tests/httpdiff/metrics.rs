@@ -14,7 +14,7 @@ const EXCLUDED: &[(&str, &str)] = &[
 ];
 
 /// Metrics that etcd has and Norn lacks, except those in `EXCLUDED`.
-pub fn missing_metrics(etcd: &str, norn: &str) -> Vec<String> {
+pub(crate) fn missing_metrics(etcd: &str, norn: &str) -> Vec<String> {
     let etcd = metric_names(etcd);
     let norn = metric_names(norn);
     let is_left_out = |name: &str| {

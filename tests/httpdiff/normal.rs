@@ -36,7 +36,7 @@ const SERVER_SPECIFIC_FIELDS: &[&str] = &[
 ];
 
 /// Renders a response as text, such that equivalent responses render equally.
-pub fn normalize_response(request: &TestRequest, response: &HttpResponse) -> String {
+pub(crate) fn normalize_response(request: &TestRequest, response: &HttpResponse) -> String {
     let named = response.headers.iter().filter(|(name, _)| HEADERS.contains(&name.as_str()));
     let mut headers: Vec<String> = named.map(|(name, value)| format!("{name}: {value}")).collect();
     headers.sort();

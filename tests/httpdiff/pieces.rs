@@ -1,7 +1,7 @@
 //! Valid and invalid JSON fragments, also used by the `gateway_json` fuzz body. Add new ones at the
 //! end, because its corpus refers to them by index.
 
-pub const JSON_FRAGMENTS: &[&str] = &[
+pub(crate) const JSON_FRAGMENTS: &[&str] = &[
     "{",
     "}",
     "[",

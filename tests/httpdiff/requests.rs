@@ -8,7 +8,7 @@ use norn_tests::rng::Rng;
 use crate::pieces::JSON_FRAGMENTS;
 
 #[derive(Clone, Debug)]
-pub struct TestRequest {
+pub(crate) struct TestRequest {
     pub method: &'static str,
     pub path: String,
     pub headers: Vec<(&'static str, String)>,
@@ -165,7 +165,7 @@ fn new_request(method: &'static str, path: impl Into<String>, body: &[u8]) -> Te
 }
 
 /// Requests that every run sends.
-pub fn fixed_requests() -> Vec<TestRequest> {
+pub(crate) fn fixed_requests() -> Vec<TestRequest> {
     let post =
         |(path, body): &(&str, &str)| new_request("POST", format!("/v3{path}"), body.as_bytes());
     let mut all: Vec<TestRequest> = VALID_REQUESTS.iter().map(post).collect();
@@ -192,7 +192,7 @@ pub fn fixed_requests() -> Vec<TestRequest> {
     all
 }
 
-pub fn random_request(rng: &mut Rng) -> TestRequest {
+pub(crate) fn random_request(rng: &mut Rng) -> TestRequest {
     loop {
         let request = random_candidate(rng);
         if is_comparable(&request) {

@@ -1,18 +1,18 @@
 //! The services of etcd, as clients see them.
 
-pub mod auth;
-pub mod authorization_matrix;
-pub mod calls;
-pub mod gateway;
-pub mod grpc_requests;
-pub mod headers;
-pub mod http;
-pub mod invalid_input;
-pub mod kv;
-pub mod lease;
-pub mod lease_fairness;
-pub mod limits;
-pub mod malformed_messages;
-pub mod recipes;
-pub mod watch;
-pub mod websocket;
+pub(crate) mod auth;
+pub(crate) mod authorization_matrix;
+pub(crate) mod calls;
+pub(crate) mod gateway;
+pub(crate) mod grpc_requests;
+pub(crate) mod headers;
+pub(crate) mod http;
+pub(crate) mod invalid_input;
+pub(crate) mod kv;
+pub(crate) mod lease;
+pub(crate) mod lease_fairness;
+pub(crate) mod limits;
+pub(crate) mod malformed_messages;
+pub(crate) mod recipes;
+pub(crate) mod watch;
+pub(crate) mod websocket;

@@ -1,12 +1,12 @@
 //! Damaged and lost data, and the ways back.
 
-pub mod corruption;
-pub mod damage;
-pub mod new_addresses;
-pub mod offline;
-pub mod offline_safety;
-pub mod operator_errors;
-pub mod remedies;
-pub mod salvage;
-pub mod scrub;
-pub mod wal_safety;
+pub(crate) mod corruption;
+pub(crate) mod damage;
+pub(crate) mod new_addresses;
+pub(crate) mod offline;
+pub(crate) mod offline_safety;
+pub(crate) mod operator_errors;
+pub(crate) mod remedies;
+pub(crate) mod salvage;
+pub(crate) mod scrub;
+pub(crate) mod wal_safety;

@@ -1,4 +1,4 @@
 //! `nornbench`.
 
-pub mod bench;
-pub mod bench_availability;
+pub(crate) mod bench;
+pub(crate) mod bench_availability;

@@ -1,10 +1,10 @@
 //! Client libraries, ours and others.
 
-pub mod client_guarantees;
-pub mod client_libraries;
-pub mod client_scenario;
-pub mod client_slow_links;
-pub mod client_tokens;
-pub mod client_unread_streams;
-pub mod etcd_errors;
-pub mod faulty_network;
+pub(crate) mod client_guarantees;
+pub(crate) mod client_libraries;
+pub(crate) mod client_scenario;
+pub(crate) mod client_slow_links;
+pub(crate) mod client_tokens;
+pub(crate) mod client_unread_streams;
+pub(crate) mod etcd_errors;
+pub(crate) mod faulty_network;

@@ -1,14 +1,14 @@
 //! Membership, elections and the peer protocol.
 
-pub mod auto_membership;
-pub mod discovery;
-pub mod failover;
-pub mod gray_failures;
-pub mod identity;
-pub mod leaderless;
-pub mod learner_reads;
-pub mod member;
-pub mod member_exits;
-pub mod member_replace;
-pub mod peers;
-pub mod takeover;
+pub(crate) mod auto_membership;
+pub(crate) mod discovery;
+pub(crate) mod failover;
+pub(crate) mod gray_failures;
+pub(crate) mod identity;
+pub(crate) mod leaderless;
+pub(crate) mod learner_reads;
+pub(crate) mod member;
+pub(crate) mod member_exits;
+pub(crate) mod member_replace;
+pub(crate) mod peers;
+pub(crate) mod takeover;

@@ -1,11 +1,11 @@
 //! Flags, variables and the configuration file.
 
-pub mod addresses;
-pub mod config;
-pub mod deprecated_flags;
-pub mod flag_extremes;
-pub mod flags;
-pub mod go_behaviour;
-pub mod programs;
-pub mod setting_sources;
-pub mod text_input;
+pub(crate) mod addresses;
+pub(crate) mod config;
+pub(crate) mod deprecated_flags;
+pub(crate) mod flag_extremes;
+pub(crate) mod flags;
+pub(crate) mod go_behaviour;
+pub(crate) mod programs;
+pub(crate) mod setting_sources;
+pub(crate) mod text_input;

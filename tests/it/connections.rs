@@ -1,9 +1,9 @@
 //! Sockets, HTTP/2 and the threads that serve them.
 
-pub mod http2_limits;
-pub mod http_stalls;
-pub mod ipv6;
-pub mod keepalive;
-pub mod tcp_keepalive;
-pub mod threads;
-pub mod unix;
+pub(crate) mod http2_limits;
+pub(crate) mod http_stalls;
+pub(crate) mod ipv6;
+pub(crate) mod keepalive;
+pub(crate) mod tcp_keepalive;
+pub(crate) mod threads;
+pub(crate) mod unix;

@@ -1,10 +1,10 @@
 //! The commands and programs of the manual.
 
-pub mod deprecated_api;
-pub mod first_steps;
-pub mod guarantees;
-pub mod help_examples;
-pub mod manual;
-pub mod pages;
-pub mod playground;
-pub mod production_clients;
+pub(crate) mod deprecated_api;
+pub(crate) mod first_steps;
+pub(crate) mod guarantees;
+pub(crate) mod help_examples;
+pub(crate) mod manual;
+pub(crate) mod pages;
+pub(crate) mod playground;
+pub(crate) mod production_clients;

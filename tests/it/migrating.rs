@@ -1,8 +1,8 @@
 //! Moving between etcd and Norn, and between versions.
 
-pub mod downgrade;
-pub mod etcd_data_compat;
-pub mod migration;
-pub mod mixed;
-pub mod old_directories;
-pub mod rollback;
+pub(crate) mod downgrade;
+pub(crate) mod etcd_data_compat;
+pub(crate) mod migration;
+pub(crate) mod mixed;
+pub(crate) mod old_directories;
+pub(crate) mod rollback;

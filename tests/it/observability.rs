@@ -1,7 +1,7 @@
 //! Metrics, logs, traces and recordings.
 
-pub mod audit_log;
-pub mod flight;
-pub mod log_lines;
-pub mod metrics;
-pub mod tracing;
+pub(crate) mod audit_log;
+pub(crate) mod flight;
+pub(crate) mod log_lines;
+pub(crate) mod metrics;
+pub(crate) mod tracing;

@@ -1,11 +1,11 @@
 //! A member that lacks memory, descriptors or time.
 
-pub mod availability;
+pub(crate) mod availability;
 // Only Linux can read from the page cache alone.
 #[cfg(target_os = "linux")]
-pub mod cold_reads;
-pub mod descriptors;
-pub mod gateway_budget;
-pub mod key_limits;
-pub mod memory_budget;
-pub mod panics;
+pub(crate) mod cold_reads;
+pub(crate) mod descriptors;
+pub(crate) mod gateway_budget;
+pub(crate) mod key_limits;
+pub(crate) mod memory_budget;
+pub(crate) mod panics;

@@ -1,8 +1,8 @@
 //! The TCP gateway and the gRPC proxy.
 
-pub mod forwarding;
-pub mod proxy_auth;
-pub mod proxy_failover;
-pub mod proxy_isolation;
-pub mod proxy_limits;
-pub mod proxy_moves;
+pub(crate) mod forwarding;
+pub(crate) mod proxy_auth;
+pub(crate) mod proxy_failover;
+pub(crate) mod proxy_isolation;
+pub(crate) mod proxy_limits;
+pub(crate) mod proxy_moves;

@@ -1,12 +1,12 @@
 //! TLS and logins.
 
-pub mod certificates;
-pub mod chains;
-pub mod initial_auth;
-pub mod jwt;
-pub mod logins;
-pub mod member_certificates;
-pub mod peer_tls_files;
-pub mod rotation;
-pub mod strict_verification;
-pub mod tls;
+pub(crate) mod certificates;
+pub(crate) mod chains;
+pub(crate) mod initial_auth;
+pub(crate) mod jwt;
+pub(crate) mod logins;
+pub(crate) mod member_certificates;
+pub(crate) mod peer_tls_files;
+pub(crate) mod rotation;
+pub(crate) mod strict_verification;
+pub(crate) mod tls;

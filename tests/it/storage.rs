@@ -1,9 +1,9 @@
 //! The data directory and its disk.
 
-pub mod data_dir;
-pub mod disk_crashes;
-pub mod file_systems;
-pub mod restart;
-pub mod resumed_transfers;
-pub mod space_reuse;
-pub mod temporary_files;
+pub(crate) mod data_dir;
+pub(crate) mod disk_crashes;
+pub(crate) mod file_systems;
+pub(crate) mod restart;
+pub(crate) mod resumed_transfers;
+pub(crate) mod space_reuse;
+pub(crate) mod temporary_files;

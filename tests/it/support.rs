@@ -1,6 +1,6 @@
 //! What the tests of several topics share.
 
-pub mod disk_faults;
-pub mod load;
-pub mod peer_relay;
-pub mod skips;
+pub(crate) mod disk_faults;
+pub(crate) mod load;
+pub(crate) mod peer_relay;
+pub(crate) mod skips;

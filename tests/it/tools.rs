@@ -1,11 +1,11 @@
 //! `nornctl`, and etcd's own tools.
 
-pub mod clients;
-pub mod ctl_failover;
-pub mod ctl_interactive;
-pub mod diagnose;
-pub mod du;
-pub mod flag_placement;
-pub mod long_commands;
-pub mod ls;
-pub mod top;
+pub(crate) mod clients;
+pub(crate) mod ctl_failover;
+pub(crate) mod ctl_interactive;
+pub(crate) mod diagnose;
+pub(crate) mod du;
+pub(crate) mod flag_placement;
+pub(crate) mod long_commands;
+pub(crate) mod ls;
+pub(crate) mod top;

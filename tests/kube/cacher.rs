@@ -35,12 +35,12 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 const COMPACTED: &str = "mvcc: required revision has been compacted";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ObservedEvent {
+pub(crate) enum ObservedEvent {
     Put(String),
     Delete,
 }
 
-pub struct CacheLog {
+pub(crate) struct CacheLog {
     pub name: String,
     pub resource: &'static str,
     pub events: BTreeMap<(i64, String), ObservedEvent>,
@@ -56,7 +56,7 @@ pub struct CacheLog {
 }
 
 impl CacheLog {
-    pub fn is_covered_by_list(&self, revision: i64) -> bool {
+    pub(crate) fn is_covered_by_list(&self, revision: i64) -> bool {
         self.listed.iter().any(|range| range.contains(&revision))
     }
 }
@@ -90,7 +90,11 @@ struct WaitingReader {
     faults: u64,
 }
 
-pub async fn run(apiserver: usize, resource: &'static str, shared: Arc<RunState>) -> CacheLog {
+pub(crate) async fn run(
+    apiserver: usize,
+    resource: &'static str,
+    shared: Arc<RunState>,
+) -> CacheLog {
     let mut cacher = Cacher::new(apiserver, resource, shared);
     while !cacher.list().await {
         cacher.endpoint.fail_over().await;

@@ -14,7 +14,7 @@ const COMPACTION_INTERVAL: Duration = Duration::from_secs(20);
 const KEY: &str = "compact_rev_key";
 
 /// Runs the compactor. Returns the number of compactions.
-pub async fn run(shared: Arc<RunState>) -> usize {
+pub(crate) async fn run(shared: Arc<RunState>) -> usize {
     let mut endpoint = FailoverClient::new(&shared, 0);
     let mut version = 0;
     let mut revision = 0;

@@ -11,7 +11,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause before a client tries the next member.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-pub struct RunState {
+pub(crate) struct RunState {
     urls: Vec<String>,
     pub stop_writing: AtomicBool,
     /// Last revision of the run. 0: writes have not ended.
@@ -21,7 +21,7 @@ pub struct RunState {
 }
 
 impl RunState {
-    pub fn new(urls: Vec<String>) -> RunState {
+    pub(crate) fn new(urls: Vec<String>) -> RunState {
         RunState {
             urls,
             stop_writing: AtomicBool::new(false),
@@ -31,7 +31,7 @@ impl RunState {
     }
 
     /// Notes the last revision, now that all writes have ended.
-    pub async fn finish(&self, client: Client) {
+    pub(crate) async fn finish(&self, client: Client) {
         let limit = Duration::from_secs(60);
         let revision = poll::until_async("the last revision", limit, async || {
             let response = client.range(get("no such key")).await.ok()?;
@@ -43,25 +43,25 @@ impl RunState {
 }
 
 /// A client that stays with one member until a call fails.
-pub struct FailoverClient {
+pub(crate) struct FailoverClient {
     clients: Vec<Client>,
     at: usize,
 }
 
 impl FailoverClient {
-    pub fn new(shared: &RunState, first: usize) -> FailoverClient {
+    pub(crate) fn new(shared: &RunState, first: usize) -> FailoverClient {
         let clients: Vec<Client> =
             shared.urls.iter().map(|url| Client::with_timeout(url, CALL_TIMEOUT)).collect();
         FailoverClient { at: first % clients.len(), clients }
     }
 
-    pub fn client(&self) -> Client {
+    pub(crate) fn client(&self) -> Client {
         self.clients[self.at].clone()
     }
 
     /// Moves to the next member after a delay, which prevents a busy loop when all members are
     /// failing.
-    pub async fn fail_over(&mut self) {
+    pub(crate) async fn fail_over(&mut self) {
         self.at = (self.at + 1) % self.clients.len();
         tokio::time::sleep(RETRY_DELAY).await;
     }

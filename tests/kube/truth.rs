@@ -5,34 +5,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::cacher::{CacheLog, ObservedEvent};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Change {
+pub(crate) enum Change {
     Put(String),
     Delete,
 }
 
 /// Writes of one writer.
-pub struct WriterLog {
+pub(crate) struct WriterLog {
     resource: &'static str,
     done: Vec<(i64, String, Change)>,
     unknown: Vec<(String, Change)>,
 }
 
 impl WriterLog {
-    pub fn new(resource: &'static str) -> WriterLog {
+    pub(crate) fn new(resource: &'static str) -> WriterLog {
         WriterLog { resource, done: Vec::new(), unknown: Vec::new() }
     }
 
-    pub fn record_acknowledged(&mut self, revision: i64, key: &str, change: Change) {
+    pub(crate) fn record_acknowledged(&mut self, revision: i64, key: &str, change: Change) {
         self.done.push((revision, key.to_owned(), change));
     }
 
-    pub fn record_unknown(&mut self, key: &str, change: Change) {
+    pub(crate) fn record_unknown(&mut self, key: &str, change: Change) {
         self.unknown.push((key.to_owned(), change));
     }
 }
 
 #[derive(Default)]
-pub struct WriteHistory {
+pub(crate) struct WriteHistory {
     /// Acknowledged writes by resource and revision. Each write changes a single key.
     done: BTreeMap<&'static str, BTreeMap<i64, (String, Change)>>,
     values: BTreeSet<String>,
@@ -41,7 +41,7 @@ pub struct WriteHistory {
 }
 
 impl WriteHistory {
-    pub fn merge(&mut self, written: WriterLog) {
+    pub(crate) fn merge(&mut self, written: WriterLog) {
         let of_resource = self.done.entry(written.resource).or_default();
         for (revision, key, change) in written.done {
             if let Change::Put(value) = &change {
@@ -59,11 +59,11 @@ impl WriteHistory {
         }
     }
 
-    pub fn acknowledged_count(&self) -> usize {
+    pub(crate) fn acknowledged_count(&self) -> usize {
         self.done.values().map(BTreeMap::len).sum()
     }
 
-    pub fn check(&self, logs: &[CacheLog], problems: &mut Vec<String>) {
+    pub(crate) fn check(&self, logs: &[CacheLog], problems: &mut Vec<String>) {
         problems.extend(self.problems.iter().cloned());
         for log in logs {
             problems.extend(log.problems.iter().map(|problem| format!("{}: {problem}", log.name)));

@@ -38,7 +38,7 @@ struct Writer {
     written: WriterLog,
 }
 
-pub async fn run(
+pub(crate) async fn run(
     apiserver: usize,
     resource: &'static str,
     seed: u64,

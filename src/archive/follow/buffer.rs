@@ -49,7 +49,12 @@ pub(super) struct Buffer {
 }
 
 impl Buffer {
-    pub fn new(header: Header, is_header_new: bool, segment_bytes: usize, jumps: u64) -> Buffer {
+    pub(crate) fn new(
+        header: Header,
+        is_header_new: bool,
+        segment_bytes: usize,
+        jumps: u64,
+    ) -> Buffer {
         Buffer {
             first_revision: header.last_revision + 1,
             cut_confirmed_ms: header.confirmed_ms,
@@ -70,7 +75,7 @@ impl Buffer {
     }
 
     /// Compares the first reading of a session with the log. Returns whether the clock has jumped.
-    pub fn resume(&mut self, now: Reading) -> bool {
+    pub(crate) fn resume(&mut self, now: Reading) -> bool {
         let end_ms = self.header.end_ms;
         let has_jumped = now.jumps > self.jumps || now.time.0 + STEP_MS_MAX < end_ms;
         if has_jumped {
@@ -82,12 +87,12 @@ impl Buffer {
         has_jumped
     }
 
-    pub fn jumps(&self) -> u64 {
+    pub(crate) fn jumps(&self) -> u64 {
         self.jumps
     }
 
     /// Records a jump of the clock. A segment has the times of only one period.
-    pub fn begin_period(&mut self, now: Reading) {
+    pub(crate) fn begin_period(&mut self, now: Reading) {
         if !self.marks.is_empty() || self.header.confirmed_ms > self.cut_confirmed_ms {
             self.cut();
         }
@@ -102,29 +107,29 @@ impl Buffer {
         self.is_header_new = true;
     }
 
-    pub fn header(&self) -> &Header {
+    pub(crate) fn header(&self) -> &Header {
         &self.header
     }
 
     /// The highest revision that the cluster is known to have.
-    pub fn expected_revision(&self) -> i64 {
+    pub(crate) fn expected_revision(&self) -> i64 {
         self.confirmations.back().map_or(self.header.last_revision, |(revision, _)| *revision)
     }
 
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.cut_bytes + size(&self.changes, &self.marks)
     }
 
-    pub fn has_full_segment(&self) -> bool {
+    pub(crate) fn has_full_segment(&self) -> bool {
         !self.full.is_empty()
     }
 
-    pub fn has_segment(&self) -> bool {
+    pub(crate) fn has_segment(&self) -> bool {
         self.has_full_segment() || self.is_header_new || !self.marks.is_empty()
     }
 
     /// Adds the next revision, which arrived at `now`.
-    pub fn push(&mut self, transaction: &Transaction, now: Timestamp) {
+    pub(crate) fn push(&mut self, transaction: &Transaction, now: Timestamp) {
         let header = &mut self.header;
         let revision = transaction.revision;
         assert_eq!(revision, header.last_revision + 1, "revisions are consecutive");
@@ -158,7 +163,7 @@ impl Buffer {
     }
 
     /// Records that a linearizable read, begun at `began`, returned `revision`.
-    pub fn confirm(&mut self, revision: i64, began: Reading) {
+    pub(crate) fn confirm(&mut self, revision: i64, began: Reading) {
         if began.jumps == self.jumps {
             self.confirm_at(revision, began.time);
         }
@@ -174,7 +179,7 @@ impl Buffer {
     }
 
     /// Records a compaction. It is saved with the next change.
-    pub fn set_compacted(&mut self, revision: i64) {
+    pub(crate) fn set_compacted(&mut self, revision: i64) {
         self.header.compacted = revision;
     }
 
@@ -206,7 +211,7 @@ impl Buffer {
     }
 
     /// Queues the lookup of a lease that `revision` uses. Returns `false` if the queue is full.
-    pub fn look_up(&mut self, revision: i64, lease: i64) -> bool {
+    pub(crate) fn look_up(&mut self, revision: i64, lease: i64) -> bool {
         if self.lookups.len() >= LOOKUPS_MAX {
             return false;
         }
@@ -216,12 +221,12 @@ impl Buffer {
     }
 
     /// The leases that wait for a lookup, oldest first.
-    pub fn lookups(&self) -> impl Iterator<Item = i64> {
+    pub(crate) fn lookups(&self) -> impl Iterator<Item = i64> {
         self.lookups.iter().map(|(_, lease)| *lease)
     }
 
     /// Records the result of the oldest lookup. `None`: the lease has expired.
-    pub fn finish_lookup(&mut self, ttl: Option<i64>) {
+    pub(crate) fn finish_lookup(&mut self, ttl: Option<i64>) {
         let Some((revision, id)) = self.lookups.pop_front() else { return };
         if let Some(ttl) = ttl {
             self.leases.push(Lease { id, ttl, revision });
@@ -230,11 +235,11 @@ impl Buffer {
     }
 
     /// Makes the writer add a segment, even without changes.
-    pub fn force_segment(&mut self) {
+    pub(crate) fn force_segment(&mut self) {
         self.is_header_new = true;
     }
 
-    pub fn set_hash(&mut self, hash: RecordedHash) {
+    pub(crate) fn set_hash(&mut self, hash: RecordedHash) {
         if self.header.hash != Some(hash) {
             self.header.hash = Some(hash);
             self.is_header_new = true;
@@ -243,19 +248,19 @@ impl Buffer {
 
     /// Prepares the last segment of a session. Without it, an idle period before a disaster would
     /// look like an outage of the backup.
-    pub fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         self.is_header_new |= self.header.confirmed_ms - self.cut_confirmed_ms > IDLE_MS_MIN;
     }
 
     /// Removes the oldest segment. Its size counts until [`Buffer::release`].
-    pub fn take(&mut self) -> Option<Segment> {
+    pub(crate) fn take(&mut self) -> Option<Segment> {
         if !self.has_full_segment() && self.has_segment() {
             self.cut();
         }
         self.full.pop_front()
     }
 
-    pub fn release(&mut self, segment: &Segment) {
+    pub(crate) fn release(&mut self, segment: &Segment) {
         self.cut_bytes -= size(&segment.changes, &segment.marks);
     }
 

@@ -23,7 +23,7 @@ pub(super) struct Reading {
 impl Reading {
     /// An upper bound of the time since `earlier`. It takes both clocks, because the monotonic one
     /// stops while a machine is suspended.
-    pub fn at_most_since(self, earlier: Reading) -> Duration {
+    pub(crate) fn at_most_since(self, earlier: Reading) -> Duration {
         self.time.since(earlier.time).max(self.after.saturating_sub(earlier.before))
     }
 }
@@ -36,7 +36,7 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    pub fn read(&self, host: &dyn Host) -> Reading {
+    pub(crate) fn read(&self, host: &dyn Host) -> Reading {
         let before = host.monotonic();
         let time = host.now();
         let after = host.monotonic();
@@ -54,13 +54,13 @@ impl Clock {
         reading
     }
 
-    pub fn steady_ms(&self, host: &dyn Host) -> u64 {
+    pub(crate) fn steady_ms(&self, host: &dyn Host) -> u64 {
         let (origin, since) = self.steady.get();
         origin.saturating_add(host.monotonic().saturating_sub(since).as_millis() as u64)
     }
 
     /// Continues the steady clock of a log from a time that has passed on it.
-    pub fn set_steady(&self, host: &dyn Host, steady_ms: u64) {
+    pub(crate) fn set_steady(&self, host: &dyn Host, steady_ms: u64) {
         self.steady.set((steady_ms.max(1), host.monotonic()));
     }
 }

@@ -110,12 +110,12 @@ impl Followed {
 }
 
 impl Context {
-    pub fn host(&self) -> &dyn Host {
+    pub(crate) fn host(&self) -> &dyn Host {
         &*self.archive.host
     }
 
     /// Logs and counts a failure that will be retried.
-    pub fn report(&self, message: &str, error: &Error) {
+    pub(crate) fn report(&self, message: &str, error: &Error) {
         let mut status = self.status.borrow_mut();
         match error {
             Error::Cluster(_) | Error::Snapshot(_) => status.cluster_failures += 1,
@@ -125,23 +125,23 @@ impl Context {
         self.host().log(Level::Warning, message, &[("error", &error.to_string())]);
     }
 
-    pub fn source(&self) -> Source<'_> {
+    pub(crate) fn source(&self) -> Source<'_> {
         Source { cluster: &*self.cluster, host: self.host(), stall_timeout: &self.stall_timeout }
     }
 
-    pub fn now(&self) -> Reading {
+    pub(crate) fn now(&self) -> Reading {
         self.clock.read(self.host())
     }
 
     /// The time of a segment on the steady clock, which begins where the wall clock was.
-    pub fn steady_time_of(&self, header: &Header) -> u64 {
+    pub(crate) fn steady_time_of(&self, header: &Header) -> u64 {
         match header.steady_ms {
             0 => header.end_ms.min(self.host().now().0),
             steady_ms => steady_ms,
         }
     }
 
-    pub fn status(&self) -> FollowerStatus {
+    pub(crate) fn status(&self) -> FollowerStatus {
         let mut status = self.status.borrow().clone();
         let schedule = self.schedule.borrow();
         status.snapshot =
@@ -155,7 +155,7 @@ impl Context {
     }
 
     /// The time of a snapshot, as the wall clock would show it now.
-    pub fn time_of(&self, manifest: &Manifest) -> Timestamp {
+    pub(crate) fn time_of(&self, manifest: &Manifest) -> Timestamp {
         let now = self.host().now().0;
         let followed = &self.schedule.borrow().followed;
         let age = self.clock.steady_ms(self.host()).saturating_sub(manifest.steady_time());
@@ -168,7 +168,7 @@ impl Context {
     }
 
     /// Records the state of the log that follows `head`.
-    pub fn follow(&self, head: &Head, header: &Header) {
+    pub(crate) fn follow(&self, head: &Head, header: &Header) {
         let followed = Followed {
             timeline: head.timeline,
             timeline_id: header.timeline_id,
@@ -188,16 +188,16 @@ impl Context {
         schedule.followed = Some(followed);
     }
 
-    pub fn request_check(&self) {
+    pub(crate) fn request_check(&self) {
         self.is_check_due.update(|is_due| *is_due = true);
     }
 
-    pub fn set_snapshot(&self, snapshot: Option<Snapshot>) {
+    pub(crate) fn set_snapshot(&self, snapshot: Option<Snapshot>) {
         self.schedule.borrow_mut().snapshot = snapshot;
     }
 
     /// Relies on a snapshot that was found in the store, unless a gap has begun since.
-    pub fn adopt_snapshot(&self, snapshot: Snapshot) {
+    pub(crate) fn adopt_snapshot(&self, snapshot: Snapshot) {
         let mut schedule = self.schedule.borrow_mut();
         if schedule.followed.as_ref().is_some_and(|followed| followed.continues(&snapshot)) {
             schedule.snapshot = Some(snapshot);
@@ -205,7 +205,7 @@ impl Context {
     }
 
     /// Lets the buffer see the clock, and reports a jump.
-    pub fn observe_clock(&self, session: &Shared<Session>) -> Reading {
+    pub(crate) fn observe_clock(&self, session: &Shared<Session>) -> Reading {
         let now = self.now();
         if session.read().buffer.jumps() < now.jumps {
             session.update(|session| session.buffer.begin_period(now));
@@ -214,14 +214,14 @@ impl Context {
         now
     }
 
-    pub fn report_jump(&self, now: Reading) {
+    pub(crate) fn report_jump(&self, now: Reading) {
         self.status.borrow_mut().clock_jumps += 1;
         let message = "the clock has jumped: select the changes around now by revision";
         self.host().log(Level::Warning, message, &[("now", &now.time.to_string())]);
     }
 
     /// Updates the status from a session.
-    pub fn publish(&self, session: &Session) {
+    pub(crate) fn publish(&self, session: &Session) {
         let mut status = self.status.borrow_mut();
         status.buffered_bytes = session.buffer.bytes() as u64;
 
@@ -236,7 +236,7 @@ impl Context {
         }
     }
 
-    pub async fn position(&self) -> Result<Position, ClusterError> {
+    pub(crate) async fn position(&self) -> Result<Position, ClusterError> {
         let now = self.now();
         let header = self.source().read_at(0).await?;
         Ok(Position { cluster_id: header.cluster_id, revision: header.revision, now })
@@ -244,7 +244,7 @@ impl Context {
 
     /// One attempt to create an object. `Some(false)`: another writer has created it. `None`: the
     /// outcome is unknown.
-    pub async fn try_create(&self, name: Name, object: &Bytes) -> Option<bool> {
+    pub(crate) async fn try_create(&self, name: Name, object: &Bytes) -> Option<bool> {
         let attempt = async {
             if self.archive.create(name, object.clone()).await? {
                 return Ok(Some(true));
@@ -268,7 +268,7 @@ impl Context {
     }
 
     /// Retries until the object exists. Returns whether it is ours.
-    pub async fn create(&self, name: Name, object: &Bytes) -> bool {
+    pub(crate) async fn create(&self, name: Name, object: &Bytes) -> bool {
         let mut backoff = Backoff::up_to(BACKOFF_MAX);
         loop {
             match self.try_create(name, object).await {

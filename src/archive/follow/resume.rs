@@ -26,7 +26,7 @@ pub(super) struct LogEnd {
 
 impl LogEnd {
     /// A segment that has just been read.
-    pub fn found(cx: &Context, head: Head) -> LogEnd {
+    pub(crate) fn found(cx: &Context, head: Head) -> LogEnd {
         let seen = cx.now();
         LogEnd { head, seen, jumps: seen.jumps, is_blocked: false }
     }

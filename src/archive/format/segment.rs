@@ -90,12 +90,12 @@ pub(crate) struct Header {
 
 impl Header {
     /// Whether release 0.1.0 has written it, which recorded no predecessors.
-    pub fn is_of_first_release(&self) -> bool {
+    pub(crate) fn is_of_first_release(&self) -> bool {
         self.steady_ms == 0
     }
 
     /// The last revision whose leases need no lookup.
-    pub fn looked_up_revision(&self) -> i64 {
+    pub(crate) fn looked_up_revision(&self) -> i64 {
         match self.leases_revision {
             ..=0 => self.last_revision,
             revision => revision.min(self.last_revision),
@@ -229,7 +229,7 @@ pub(crate) struct Changes {
 }
 
 impl Changes {
-    pub fn new(first_revision: i64, encoded: Bytes) -> Changes {
+    pub(crate) fn new(first_revision: i64, encoded: Bytes) -> Changes {
         Changes { rest: encoded, revision: Revision::new(first_revision - 1, 0) }
     }
 }

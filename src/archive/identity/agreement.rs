@@ -31,7 +31,7 @@ pub(crate) struct Agreement {
 impl Agreement {
     /// A few identical keys are not enough: two installations of one application may begin with
     /// the same writes.
-    pub fn is_same_cluster(self) -> bool {
+    pub(crate) fn is_same_cluster(self) -> bool {
         self.contradicting == 0 && self.identical > self.changed
     }
 

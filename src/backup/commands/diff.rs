@@ -9,7 +9,7 @@ use super::print;
 use crate::arguments::{Arguments, failure};
 use crate::store::Access;
 
-pub async fn run(args: &Arguments) -> CommandResult {
+pub(crate) async fn run(args: &Arguments) -> CommandResult {
     let from = args.selection("from")?;
     let to = args.selection("to")?;
     let selected = args.selected_keys()?.map(|selected| selected.filter);

@@ -19,7 +19,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Interval of the segments that let `status` tell an idle cluster from a stopped follower.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
 
-pub async fn run(args: &Arguments) -> CommandResult {
+pub(crate) async fn run(args: &Arguments) -> CommandResult {
     let mut options = FollowOptions::default();
     options.retention = args.duration("retention")?;
     options.interval = args.duration("interval")?;

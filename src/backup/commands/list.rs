@@ -7,7 +7,7 @@ use super::print;
 use crate::arguments::{Arguments, failure};
 use crate::store::Access;
 
-pub async fn run(args: &Arguments) -> CommandResult {
+pub(crate) async fn run(args: &Arguments) -> CommandResult {
     let (archive, _) = args.archive(Access::Read)?;
     let catalog = Catalog::load(&archive).await.map_err(failure)?;
     print!("{}{}", print::findings(&catalog), print::ranges(&catalog));

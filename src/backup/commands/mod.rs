@@ -15,7 +15,7 @@ use norn_command::flags::{CliSpec, CommandLine};
 
 use crate::arguments::Arguments;
 
-pub async fn run(spec: &CliSpec, line: &CommandLine) -> CommandResult {
+pub(crate) async fn run(spec: &CliSpec, line: &CommandLine) -> CommandResult {
     let args = &Arguments::new(line)?;
     match line.path[..] {
         ["follow"] => return follow::run(args).await,

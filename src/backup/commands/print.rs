@@ -6,7 +6,7 @@ use norn_command::table;
 use norn_go as go;
 
 /// The point that a target selected.
-pub fn chosen(history: &History, target: Target) -> String {
+pub(crate) fn chosen(history: &History, target: Target) -> String {
     let Point { revision, time, .. } = history.point();
     let timeline = history.timeline();
     let mut text = match target {
@@ -39,7 +39,7 @@ pub fn chosen(history: &History, target: Target) -> String {
 }
 
 /// The restorable ranges as a table, with a row for each gap between them.
-pub fn ranges(catalog: &Catalog) -> String {
+pub(crate) fn ranges(catalog: &Catalog) -> String {
     let mut rows = Vec::new();
     let mut previous: Option<RestorableRange> = None;
     for range in catalog.ranges() {
@@ -66,7 +66,7 @@ pub fn ranges(catalog: &Catalog) -> String {
 
 /// One line for each object that is unusable, incomplete or unknown, and for each clock that
 /// jumped.
-pub fn findings(catalog: &Catalog) -> String {
+pub(crate) fn findings(catalog: &Catalog) -> String {
     let problems = catalog.problems().into_iter().map(|problem| format!("Unusable: {problem}\n"));
     let incomplete = catalog.missing_manifests().into_iter().map(|name| {
         format!("Note: {name} is missing: that snapshot is in progress, or was interrupted\n")
@@ -80,7 +80,7 @@ pub fn findings(catalog: &Catalog) -> String {
 }
 
 /// A difference on one line: `+` for a new key, `-` for a deleted one, `~` for a changed one.
-pub fn difference(difference: &Difference, with_values: bool) -> String {
+pub(crate) fn difference(difference: &Difference, with_values: bool) -> String {
     let Difference { key, before, after, .. } = difference;
     let sign = match (before, after) {
         (None, _) => '+',
@@ -104,7 +104,7 @@ pub fn difference(difference: &Difference, with_values: bool) -> String {
     }
 }
 
-pub fn counts(differences: &[Difference]) -> String {
+pub(crate) fn counts(differences: &[Difference]) -> String {
     let created = differences.iter().filter(|difference| difference.before.is_none()).count();
     let deleted = differences.iter().filter(|difference| difference.after.is_none()).count();
     let changed = differences.len() - created - deleted;
@@ -112,7 +112,7 @@ pub fn counts(differences: &[Difference]) -> String {
 }
 
 /// Quotes a word of a command that the user will paste into a shell.
-pub fn shell_word(word: &str) -> String {
+pub(crate) fn shell_word(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-:+=@".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.to_owned();

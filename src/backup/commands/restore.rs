@@ -19,7 +19,7 @@ use crate::store::Access;
 /// into a directory removes what a killed one left there.
 const PARTIAL: &str = "nornbackup.part";
 
-pub async fn run(args: &Arguments) -> CommandResult {
+pub(crate) async fn run(args: &Arguments) -> CommandResult {
     let selection = args.selection("to")?;
     let compact_revision = args.positive("compact-revision")?;
 

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::arguments::Arguments;
 use crate::store::Access;
 
-pub async fn run(args: &Arguments) -> CommandResult {
+pub(crate) async fn run(args: &Arguments) -> CommandResult {
     let is_json = match args.line.text("write-out") {
         "simple" => false,
         "json" => true,

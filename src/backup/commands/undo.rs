@@ -16,7 +16,7 @@ const SHOWN_MAX: usize = 50;
 /// which cannot be put back without freeing the ports of newer Services.
 const SERVICES: &[u8] = b"/registry/services/specs/";
 
-pub async fn run(args: &Arguments) -> CommandResult {
+pub(crate) async fn run(args: &Arguments) -> CommandResult {
     let selection = args.selection("to")?;
     let resume = args.positive("resume")?;
     let Some(keys) = args.selected_keys()? else {

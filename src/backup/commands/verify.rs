@@ -6,7 +6,7 @@ use super::print;
 use crate::arguments::{Arguments, failure};
 use crate::store::Access;
 
-pub async fn run(args: &Arguments) -> CommandResult {
+pub(crate) async fn run(args: &Arguments) -> CommandResult {
     let (archive, host) = args.archive(Access::Read)?;
     let found = archive.verify().await.map_err(failure)?;
     host.end_progress();

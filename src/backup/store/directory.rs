@@ -21,12 +21,12 @@ const UPLOAD_AGE_MAX: Duration = Duration::from_secs(3600);
 /// The depth of an object's name. Deeper files are not listed.
 const DEPTH_MAX: usize = 4;
 
-pub struct Directory {
+pub(crate) struct Directory {
     root: PathBuf,
 }
 
 impl Directory {
-    pub fn open(root: PathBuf, is_writable: bool) -> io::Result<Directory> {
+    pub(crate) fn open(root: PathBuf, is_writable: bool) -> io::Result<Directory> {
         if is_writable {
             entries::create_dir_durably(&root)?;
         }

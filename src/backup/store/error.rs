@@ -4,7 +4,7 @@ use std::io;
 
 /// The messages do not repeat the target, which the caller adds.
 #[derive(Debug, thiserror::Error)]
-pub enum OpenError {
+pub(crate) enum OpenError {
     #[error("expected a directory, or s3://BUCKET/PREFIX")]
     UnknownScheme,
     #[error("expected s3://BUCKET/PREFIX; AWS_ENDPOINT_URL names the server")]

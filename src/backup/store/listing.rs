@@ -13,7 +13,7 @@ const MARKER_PREFIX: &str = "nornbackup-marker:";
 
 /// An extension of a request for the page after a key, in the first version.
 #[derive(Clone)]
-pub struct Marker {
+pub(crate) struct Marker {
     pub encoded_key: String,
     /// `None`: requests are not signed.
     pub credential: Option<Arc<AwsCredential>>,
@@ -22,12 +22,12 @@ pub struct Marker {
 
 impl Marker {
     /// The key in a continuation token that [`adapt_page`] has made up.
-    pub fn key_in(token: &str) -> Option<&str> {
+    pub(crate) fn key_in(token: &str) -> Option<&str> {
         token.strip_prefix(MARKER_PREFIX)
     }
 
     /// Adds the parameter that the library cannot send, and signs the request again.
-    pub fn apply(&self, request: &mut HttpRequest) -> Result<(), HttpError> {
+    pub(crate) fn apply(&self, request: &mut HttpRequest) -> Result<(), HttpError> {
         let uri = format!("{}&marker={}", request.uri(), self.encoded_key).parse::<http::Uri>();
         *request.uri_mut() = uri.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
 
@@ -39,7 +39,7 @@ impl Marker {
 }
 
 /// The page as the library needs it.
-pub fn adapt_page(page: &str) -> String {
+pub(crate) fn adapt_page(page: &str) -> String {
     let mut adapted = escape_foreign_keys(page);
 
     let is_truncated = last_element(page, "IsTruncated").is_some_and(|text| text.trim() == "true");

@@ -15,13 +15,13 @@ use self::error::OpenError;
 
 /// Whether a command writes to the store.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Access {
+pub(crate) enum Access {
     Read,
     Write,
 }
 
 /// Opens a directory, or `s3://BUCKET/PREFIX`.
-pub fn open(target: &str, access: Access) -> Result<Rc<dyn ObjectStore>, OpenError> {
+pub(crate) fn open(target: &str, access: Access) -> Result<Rc<dyn ObjectStore>, OpenError> {
     let directory = |path: &str| -> Result<Rc<dyn ObjectStore>, OpenError> {
         let opened = directory::Directory::open(PathBuf::from(path), access == Access::Write);
         Ok(Rc::new(opened?))

@@ -31,7 +31,7 @@ const REJECTIONS: [&str; 4] =
 /// The library's default.
 const DEFAULT_REGION: &str = "us-east-1";
 
-pub struct Bucket {
+pub(crate) struct Bucket {
     client: AmazonS3,
     prefix: Path,
     /// The region for which requests are signed. `None`: they are not signed.
@@ -40,7 +40,7 @@ pub struct Bucket {
 
 impl Bucket {
     /// Opens `BUCKET/PREFIX`, without a request.
-    pub fn open(location: &str) -> Result<Bucket, OpenError> {
+    pub(crate) fn open(location: &str) -> Result<Bucket, OpenError> {
         let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || ".-_".contains(c);
         if bucket.is_empty() || !bucket.chars().all(is_allowed) {

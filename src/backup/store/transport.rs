@@ -36,7 +36,7 @@ const LISTING_BYTES_MAX: usize = 16 << 20;
 
 /// Creates the clients for the store, and for the services that issue credentials.
 #[derive(Debug)]
-pub struct Connector {
+pub(crate) struct Connector {
     pub trust_store: Arc<TrustStore>,
     /// `AWS_TIMEOUT`: a limit of the whole request.
     pub timeout: Option<Duration>,
@@ -88,7 +88,7 @@ impl Connector {
 }
 
 /// Whether the library takes the value of an option for true.
-pub fn is_on(value: &str) -> bool {
+pub(crate) fn is_on(value: &str) -> bool {
     matches!(value.to_lowercase().as_str(), "1" | "true" | "on" | "yes" | "y")
 }
 

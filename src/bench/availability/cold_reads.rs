@@ -22,7 +22,7 @@ const STRIDE: usize = 7;
 const KEYS: usize = 4_000;
 const VALUE_BYTES: usize = 4_000;
 
-pub fn scenario() -> Scenario {
+pub(crate) fn scenario() -> Scenario {
     let name = "every cold read takes 20 ms: puts to other keys";
     Scenario::with_one_row(name, "p99 at most 2 times the warm p99", measure)
 }

@@ -23,7 +23,7 @@ const LEASES: usize = 20;
 const LEASE_TTL: Duration = Duration::from_secs(5);
 const DEGRADED_GOAL: &str = "writes resume within 3 s; no renewed lease expires";
 
-pub fn scenarios() -> Vec<Scenario> {
+pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![
         Scenario::with_one_row(
             "leader killed: median time without writes",

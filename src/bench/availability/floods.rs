@@ -43,7 +43,7 @@ enum Flood {
     Connections,
 }
 
-pub fn scenarios() -> impl Iterator<Item = Scenario> {
+pub(crate) fn scenarios() -> impl Iterator<Item = Scenario> {
     let floods = [
         (Flood::Puts, "puts"),
         (Flood::Lists, "lists"),

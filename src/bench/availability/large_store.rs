@@ -30,7 +30,7 @@ const FILL_CONCURRENCY: usize = 8;
 /// A prime that scatters consecutive writes over the keys.
 const STRIDE: usize = 1_000_003;
 
-pub fn scenarios() -> Vec<Scenario> {
+pub(crate) fn scenarios() -> Vec<Scenario> {
     let groups = [
         replacement::scenarios(),
         interruption::scenarios(),

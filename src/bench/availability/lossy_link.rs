@@ -9,11 +9,13 @@ use super::traffic::address;
 
 /// The relays, each with the peer URL of its member.
 #[derive(Default)]
-pub struct LossyLinks(Arc<Mutex<Vec<(String, Relay)>>>);
+pub(crate) struct LossyLinks(Arc<Mutex<Vec<(String, Relay)>>>);
 
 impl LossyLinks {
     /// Returns a function that starts a proxy for a peer URL, and returns the proxy's URL.
-    pub fn proxy_starter(&self) -> impl Fn(&str) -> std::io::Result<String> + Send + 'static {
+    pub(crate) fn proxy_starter(
+        &self,
+    ) -> impl Fn(&str) -> std::io::Result<String> + Send + 'static {
         let relays = Arc::clone(&self.0);
         move |peer_url| {
             let relay = Relay::start(address(peer_url), Link::default())?;
@@ -26,7 +28,7 @@ impl LossyLinks {
         }
     }
 
-    pub fn lose_large_packets(&self, peer_url: &str, id: u64) {
+    pub(crate) fn lose_large_packets(&self, peer_url: &str, id: u64) {
         for (url, relay) in self.0.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             let is_own = url == peer_url;
             let header = format!("{SENDER_HEADER}{id:x}\r\n");
@@ -42,7 +44,7 @@ impl LossyLinks {
         }
     }
 
-    pub fn heal(&self) {
+    pub(crate) fn heal(&self) {
         for (_, relay) in self.0.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             relay.set_rule(|_| Verdict::Forward);
         }

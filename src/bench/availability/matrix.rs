@@ -8,9 +8,9 @@ mod measure;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-pub use self::cases::Selection;
+pub(crate) use self::cases::Selection;
 use self::cases::{Budget, Case};
-pub use self::load::ClientPrograms;
+pub(crate) use self::load::ClientPrograms;
 use self::measure::{Measurement, measure};
 use super::servers::Target;
 use super::{AvailabilityResults, Plan, Result};
@@ -35,7 +35,11 @@ const RESULT_COLUMNS: [&str; 7] = [
 
 /// Runs each case on the plan's first server, which is etcd, and on Norn. A missed goal counts as a
 /// failure.
-pub fn run(plan: &Plan, selection: &Selection, programs: &ClientPrograms) -> AvailabilityResults {
+pub(crate) fn run(
+    plan: &Plan,
+    selection: &Selection,
+    programs: &ClientPrograms,
+) -> AvailabilityResults {
     let target = |at: usize, is_norn| Target { plan, binary: &plan.binaries[at].1, is_norn };
     let etcd = target(0, false);
     let norn = target(plan.binaries.len() - 1, true);

@@ -26,15 +26,15 @@ const FILL_CONCURRENCY: usize = 16;
 const FILL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a scenario's clients on this thread.
-pub fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+pub(crate) fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)
 }
 
-pub fn address(endpoint: &str) -> &str {
+pub(crate) fn address(endpoint: &str) -> &str {
     endpoint.trim_start_matches("http://")
 }
 
-pub async fn connect_from(source: IpAddr, endpoint: &str) -> Result<TcpStream> {
+pub(crate) async fn connect_from(source: IpAddr, endpoint: &str) -> Result<TcpStream> {
     let target = address(endpoint).parse().map_err(|error| format!("{endpoint}: {error}"))?;
     let socket = TcpSocket::new_v4()?;
     socket.bind(SocketAddr::new(source, 0))?;
@@ -42,27 +42,32 @@ pub async fn connect_from(source: IpAddr, endpoint: &str) -> Result<TcpStream> {
     Ok(socket.connect(target).await?)
 }
 
-pub fn put_request(key: &str, value_bytes: usize) -> Vec<u8> {
+pub(crate) fn put_request(key: &str, value_bytes: usize) -> Vec<u8> {
     let mut request = Vec::new();
     encode_put(&mut request, key.as_bytes(), &vec![b'v'; value_bytes]);
     request
 }
 
-pub fn get_request(key: &str) -> Vec<u8> {
+pub(crate) fn get_request(key: &str) -> Vec<u8> {
     pb::RangeRequest { key: key.to_owned().into(), ..Default::default() }.encode_to_vec()
 }
 
 /// The keys that [`fill`] writes.
-pub fn data_range() -> pb::RangeRequest {
+pub(crate) fn data_range() -> pb::RangeRequest {
     pb::RangeRequest { key: "data/".into(), range_end: "data0".into(), ..Default::default() }
 }
 
-pub fn data_key(number: usize) -> String {
+pub(crate) fn data_key(number: usize) -> String {
     format!("data/{number:07}")
 }
 
 /// Writes `puts` values to `keys` keys in turn.
-pub async fn fill(endpoint: &str, puts: usize, keys: usize, value_bytes: usize) -> Result<()> {
+pub(crate) async fn fill(
+    endpoint: &str,
+    puts: usize,
+    keys: usize,
+    value_bytes: usize,
+) -> Result<()> {
     let client = Client::new(endpoint)?.with_timeout(FILL_TIMEOUT);
     let put = async |number| {
         let key = data_key(number % keys).into();
@@ -75,7 +80,10 @@ pub async fn fill(endpoint: &str, puts: usize, keys: usize, value_bytes: usize) 
 
 /// Sends what is queued, and waits at most `wait` for data. Returns the streams that have ended,
 /// and whether each has succeeded.
-pub async fn poll(connection: &mut GrpcConnection, wait: Duration) -> Result<Vec<(u32, bool)>> {
+pub(crate) async fn poll(
+    connection: &mut GrpcConnection,
+    wait: Duration,
+) -> Result<Vec<(u32, bool)>> {
     connection.flush().await?;
     let mut events = Vec::new();
     timeout(wait, connection.exchange(&mut events)).await.unwrap_or(Ok(()))?;
@@ -87,7 +95,7 @@ pub async fn poll(connection: &mut GrpcConnection, wait: Duration) -> Result<Vec
 }
 
 /// Keeps many copies of one call in flight on a connection.
-pub struct Pipeline {
+pub(crate) struct Pipeline {
     pub connection: GrpcConnection,
     path: &'static str,
     request: Vec<u8>,
@@ -97,12 +105,16 @@ pub struct Pipeline {
 }
 
 impl Pipeline {
-    pub fn new(connection: GrpcConnection, path: &'static str, request: Vec<u8>) -> Pipeline {
+    pub(crate) fn new(
+        connection: GrpcConnection,
+        path: &'static str,
+        request: Vec<u8>,
+    ) -> Pipeline {
         Pipeline { connection, path, request, sent: 0, ended: 0, errors: 0 }
     }
 
     /// Sends calls until `total` have been sent, as far as flow control allows, and reads once.
-    pub async fn advance(&mut self, total: usize) -> Result<()> {
+    pub(crate) async fn advance(&mut self, total: usize) -> Result<()> {
         let allowed = self.ended.saturating_add(self.connection.streams_max);
         let until = total.min(self.sent + BURST_MAX).min(allowed);
         while self.sent < until && self.connection.has_window(self.request.len() + 5) {
@@ -117,20 +129,20 @@ impl Pipeline {
 }
 
 #[derive(Default)]
-pub struct Latencies {
+pub(crate) struct Latencies {
     histogram: Histogram,
     pub errors: usize,
 }
 
 impl Latencies {
-    pub fn quantile(&self, quantile: f64) -> Duration {
+    pub(crate) fn quantile(&self, quantile: f64) -> Duration {
         Duration::from_secs_f64(self.histogram.quantile_micros(quantile) / 1e6)
     }
 }
 
 /// Makes one call at a time for `duration`, with a pause after each. A failed call counts with the
 /// time that it took.
-pub async fn call_in_turn(
+pub(crate) async fn call_in_turn(
     endpoint: &str,
     (duration, pause): (Duration, Duration),
     mut next: impl FnMut(usize) -> (&'static str, Vec<u8>),
@@ -162,7 +174,11 @@ pub async fn call_in_turn(
 }
 
 /// A client that writes a key of its own, and with `reads` reads it in between.
-pub async fn quiet_client(endpoint: &str, duration: Duration, reads: bool) -> Result<Latencies> {
+pub(crate) async fn quiet_client(
+    endpoint: &str,
+    duration: Duration,
+    reads: bool,
+) -> Result<Latencies> {
     call_in_turn(endpoint, (duration, QUIET_PAUSE), |number| match reads && number % 2 == 1 {
         true => (RANGE, get_request("quiet")),
         false => (PUT, put_request("quiet", 100)),

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-pub struct Pacer {
+pub(crate) struct Pacer {
     begin: Instant,
     per_second: f64,
     /// Number of requests so far.
@@ -12,14 +12,14 @@ pub struct Pacer {
 }
 
 impl Pacer {
-    pub fn new(begin: Instant, per_second: f64) -> Pacer {
+    pub(crate) fn new(begin: Instant, per_second: f64) -> Pacer {
         Pacer { begin, per_second, count: 0, is_backlogged: false }
     }
 
     /// Returns the next request if it is due: its number, and the time from which its latency
     /// counts. Normally that is now, because a late timer is not the server's fault. If it could
     /// not be sent on time, its latency counts from when it was due.
-    pub fn next(&mut self, now: Instant, can_send: bool) -> Option<(u64, Instant)> {
+    pub(crate) fn next(&mut self, now: Instant, can_send: bool) -> Option<(u64, Instant)> {
         let due =
             self.begin + Duration::from_secs_f64(self.count as f64 / self.per_second.max(1e-9));
         if due > now {

@@ -50,14 +50,14 @@ enum Step {
 }
 
 /// How often an apiserver switches to a new lease if it starts this many pods per second.
-pub fn lease_interval(pods_per_second: f64) -> Duration {
+pub(crate) fn lease_interval(pods_per_second: f64) -> Duration {
     let events = STEPS.iter().filter(|step| **step == Step::Event).count() as f64;
     let seconds = LEASE_EVENTS_MAX / (events * pods_per_second);
     Duration::from_secs_f64(seconds.min(LEASE_REUSE_DURATION.as_secs_f64()))
 }
 
 /// One pod being created and another being deleted.
-pub struct PodReplacement {
+pub(crate) struct PodReplacement {
     new: Object,
     old: Object,
     /// Number of steps that are done.
@@ -67,7 +67,7 @@ pub struct PodReplacement {
 
 impl PodReplacement {
     /// Handles the response to the current step, and advances to the next.
-    pub fn on_response(&mut self, response: &[u8]) -> Result<(), CallFailure> {
+    pub(crate) fn on_response(&mut self, response: &[u8]) -> Result<(), CallFailure> {
         let step = STEPS[self.done];
         self.done += 1;
         match step {
@@ -79,7 +79,7 @@ impl PodReplacement {
 }
 
 /// The pods of one apiserver, the oldest first.
-pub struct Pods {
+pub(crate) struct Pods {
     apiserver: usize,
     all: VecDeque<Object>,
     value: Vec<u8>,
@@ -90,7 +90,7 @@ pub struct Pods {
 }
 
 impl Pods {
-    pub fn new(apiserver: usize, count: u64, value: Vec<u8>) -> Pods {
+    pub(crate) fn new(apiserver: usize, count: u64, value: Vec<u8>) -> Pods {
         let mut pods =
             Pods { apiserver, all: VecDeque::new(), value, count: 0, events: 0, leases: 0 };
         for _ in 0..count {
@@ -106,13 +106,13 @@ impl Pods {
         Object { key, revision: 0 }
     }
 
-    pub fn all(&mut self) -> (&mut [Object], &[u8]) {
+    pub(crate) fn all(&mut self) -> (&mut [Object], &[u8]) {
         (self.all.make_contiguous(), &self.value)
     }
 
     /// The request for the next lease. It is sent well before the lease is used, because requests
     /// may be reordered.
-    pub fn next_lease(&mut self) -> pb::LeaseGrantRequest {
+    pub(crate) fn next_lease(&mut self) -> pb::LeaseGrantRequest {
         self.leases += 1;
         let id = self.lease() + 1;
         pb::LeaseGrantRequest {
@@ -126,7 +126,10 @@ impl Pods {
         FIRST_LEASE + ((self.apiserver as i64) << 24) + self.leases
     }
 
-    pub async fn grant_initial_leases(&mut self, wire: &mut GrpcConnection) -> io::Result<()> {
+    pub(crate) async fn grant_initial_leases(
+        &mut self,
+        wire: &mut GrpcConnection,
+    ) -> io::Result<()> {
         for _ in 0..2 {
             let grant = self.next_lease().encode_to_vec();
             // The lease may exist from an earlier run. Then it can be used as it is.
@@ -135,7 +138,7 @@ impl Pods {
         Ok(())
     }
 
-    pub fn begin_replacement(&mut self) -> PodReplacement {
+    pub(crate) fn begin_replacement(&mut self) -> PodReplacement {
         let new = self.new_pod();
         // There is nearly always an old pod: initially there is one for each pod created within an
         // hour.
@@ -145,7 +148,7 @@ impl Pods {
     }
 
     /// The request for the current step. `None`: all steps are done.
-    pub fn request(&self, change: &PodReplacement) -> Option<(&'static str, Vec<u8>)> {
+    pub(crate) fn request(&self, change: &PodReplacement) -> Option<(&'static str, Vec<u8>)> {
         let PodReplacement { new, old, done, event } = change;
         Some(match STEPS.get(*done)? {
             Step::Create | Step::Update => (TXN, update_txn(new, &self.value, 0)),
@@ -172,7 +175,7 @@ impl Pods {
         })
     }
 
-    pub fn finish_replacement(&mut self, change: PodReplacement) {
+    pub(crate) fn finish_replacement(&mut self, change: PodReplacement) {
         self.all.push_back(change.new);
     }
 }

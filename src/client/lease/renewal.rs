@@ -40,7 +40,7 @@ pub(crate) struct Confirmation {
 impl Confirmation {
     /// Counts the TTL from the send time. The member receives the request later, so the lease lasts
     /// at least that long.
-    pub fn valid_until(self) -> Duration {
+    pub(crate) fn valid_until(self) -> Duration {
         self.sent + (self.ttl - self.ttl / CLOCK_DRIFT_DIVISOR)
     }
 

@@ -13,7 +13,7 @@ pub(super) struct Entry<'a> {
 
 impl<'a> Entry<'a> {
     /// The entry that holds `key`, at most `depth` levels below its first `prefix_len` bytes.
-    pub fn of(key: &'a [u8], prefix_len: usize, depth: usize) -> Entry<'a> {
+    pub(crate) fn of(key: &'a [u8], prefix_len: usize, depth: usize) -> Entry<'a> {
         // A separator right after the prefix starts a name, and does not end one.
         match (prefix_len + 1..key.len()).filter(|at| key[*at] == b'/').nth(depth - 1) {
             Some(at) => Entry { name: &key[..=at], is_directory: true },
@@ -22,7 +22,7 @@ impl<'a> Entry<'a> {
     }
 
     /// The first possible key after all keys of this entry.
-    pub fn successor(self) -> Vec<u8> {
+    pub(crate) fn successor(self) -> Vec<u8> {
         if self.is_directory { prefix_end(self.name) } else { [self.name, &[0]].concat() }
     }
 }

@@ -32,12 +32,12 @@ impl Series {
         Some(Series { name: name.to_owned(), labels, value })
     }
 
-    pub fn label(&self, name: &str) -> Option<&str> {
+    pub(crate) fn label(&self, name: &str) -> Option<&str> {
         self.labels.iter().find(|(label, _)| label == name).map(|(_, value)| value.as_str())
     }
 
     /// The value of a label that is a member ID.
-    pub fn id(&self, label: &str) -> Option<u64> {
+    pub(crate) fn id(&self, label: &str) -> Option<u64> {
         u64::from_str_radix(self.label(label)?, 16).ok()
     }
 }
@@ -52,21 +52,21 @@ pub(super) struct Build {
 
 impl Metrics {
     /// Ignores the lines that are not samples.
-    pub fn parse(page: &str) -> Metrics {
+    pub(crate) fn parse(page: &str) -> Metrics {
         let samples = page.lines().filter(|line| !line.starts_with('#'));
         Metrics(samples.filter_map(Series::parse).collect())
     }
 
-    pub fn series<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Series> {
+    pub(crate) fn series<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Series> {
         self.0.iter().filter(move |series| series.name == name)
     }
 
     /// The value of a metric without labels.
-    pub fn value(&self, name: &str) -> Option<f64> {
+    pub(crate) fn value(&self, name: &str) -> Option<f64> {
         self.series(name).next().map(|series| series.value)
     }
 
-    pub fn build(&self) -> Option<Build> {
+    pub(crate) fn build(&self) -> Option<Build> {
         let label = |metric, name| Some(self.series(metric).next()?.label(name)?.to_owned());
         if let Some(version) = label("norn_build_info", "version") {
             let commit = label("norn_build_info", "commit").unwrap_or_default();
@@ -77,7 +77,7 @@ impl Metrics {
     }
 
     /// The IDs of the peers that the member is connected to.
-    pub fn active_peers(&self) -> impl Iterator<Item = u64> {
+    pub(crate) fn active_peers(&self) -> impl Iterator<Item = u64> {
         let active = self.series("etcd_network_active_peers").filter(|peer| peer.value > 0.0);
         active.filter_map(|peer| peer.id("Remote"))
     }

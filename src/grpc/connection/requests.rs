@@ -16,7 +16,7 @@ use crate::window::{RecvWindow, SendWindow};
 
 /// An incomplete header block that spans several frames.
 #[derive(Debug)]
-pub struct PartialHeaderBlock {
+pub(crate) struct PartialHeaderBlock {
     stream: u32,
     ends_stream: bool,
     depends_on_itself: bool,
@@ -42,7 +42,7 @@ pub enum Inbound {
 }
 
 /// Whether a stream would depend on itself (RFC 7540, section 5.3.1).
-pub fn is_self_dependency(stream: u32, dependency: [u8; 4]) -> bool {
+pub(crate) fn is_self_dependency(stream: u32, dependency: [u8; 4]) -> bool {
     u32::from_be_bytes(dependency) & !(1 << 31) == stream
 }
 

@@ -114,7 +114,7 @@ pub(crate) mod tests {
     use super::*;
 
     /// The code of a byte: its length in bits, and its value.
-    pub fn code(byte: u8) -> (u32, u32) {
+    pub(crate) fn code(byte: u8) -> (u32, u32) {
         let found = BYTES.iter().zip(FIRST).find_map(|((length, bytes), first)| {
             let which = bytes.iter().position(|other| *other == byte)?;
             Some((*length, (first >> (32 - length)) + which as u32))

@@ -47,7 +47,7 @@ pub(crate) enum DiscoveryError {
 ///
 /// # Errors
 /// Discovery failed. The message is etcd's.
-pub async fn resolve_initial_cluster(
+pub(crate) async fn resolve_initial_cluster(
     config: &MemberConfig,
     log: &Rc<Log>,
 ) -> Result<MemberConfig, DiscoveryError> {

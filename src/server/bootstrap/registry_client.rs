@@ -13,12 +13,12 @@ use crate::connections::client_runtime::LocalClientRuntime;
 use crate::connections::grpc_client::client_tls;
 use crate::platform::runtime;
 
-pub struct RegistryClient(Client);
+pub(crate) struct RegistryClient(Client);
 
 impl RegistryClient {
     /// # Errors
     /// A TLS file cannot be used, or the user and password are refused.
-    pub async fn new(registry: &Registry) -> Result<RegistryClient, Error> {
+    pub(crate) async fn new(registry: &Registry) -> Result<RegistryClient, Error> {
         let mut options = Options::new(registry.endpoints.as_slice())
             .runtime(Arc::new(LocalClientRuntime::new(runtime::seed())))
             .tls(client_tls(&registry.tls))
@@ -37,7 +37,7 @@ impl RegistryClient {
     ///
     /// # Errors
     /// No endpoint responded, or the call failed.
-    pub async fn call<Q: Message, R: Message + Default>(
+    pub(crate) async fn call<Q: Message, R: Message + Default>(
         &self,
         method: &Method<Q, R>,
         request: &Q,
@@ -47,4 +47,4 @@ impl RegistryClient {
 }
 
 /// Polling interval while waiting for other members to register.
-pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);

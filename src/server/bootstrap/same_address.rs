@@ -8,7 +8,7 @@ use norn_go::urls::{address, host, socket_path};
 use crate::platform::runtime::net::resolve;
 
 /// Whether two lists have the same URLs in any order, or URLs with the same addresses.
-pub async fn urls_match(some: &[String], others: &[String]) -> bool {
+pub(crate) async fn urls_match(some: &[String], others: &[String]) -> bool {
     if some.len() != others.len() {
         return false;
     }
@@ -51,7 +51,7 @@ async fn resolve_url(url: &str) -> String {
 }
 
 /// The address that Go picks from several: the first IPv4 address, or else the first of all.
-pub fn preferred_address(addresses: Vec<IpAddr>) -> Option<IpAddr> {
+pub(crate) fn preferred_address(addresses: Vec<IpAddr>) -> Option<IpAddr> {
     addresses.iter().find(|ip| ip.is_ipv4()).or(addresses.first()).copied()
 }
 

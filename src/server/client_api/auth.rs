@@ -1,7 +1,7 @@
 //! Authentication: identifies the user of a call and verifies passwords.
 
 mod caller;
-pub mod passwords;
+pub(crate) mod passwords;
 mod rpc;
 mod user_from_certificate;
 

@@ -3,15 +3,15 @@
 
 mod counted;
 mod extensions;
-pub mod framing;
+pub(crate) mod framing;
 mod generator;
 pub(crate) mod health;
 pub(crate) mod leader_calls;
-pub mod locks_and_elections;
+pub(crate) mod locks_and_elections;
 mod request_stream;
 mod root_check;
 mod scrub;
-pub mod streams;
+pub(crate) mod streams;
 mod top;
 
 use std::future::poll_fn;

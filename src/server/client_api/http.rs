@@ -1,13 +1,13 @@
 //! HTTP requests of clients, browsers and other members.
 
 mod abortable_body;
-pub mod debug;
-pub mod gateway;
+pub(crate) mod debug;
+pub(crate) mod gateway;
 mod json_converter;
 mod json_requests;
 mod json_responses;
 pub(crate) mod own_chunks;
-pub mod paths;
-pub mod profiles;
+pub(crate) mod paths;
+pub(crate) mod profiles;
 pub mod routes;
-pub mod websocket;
+pub(crate) mod websocket;

@@ -33,14 +33,14 @@ const FORWARDED_HEADERS: [&str; 6] =
 
 /// The path and headers of a call to the cluster.
 #[derive(Clone, Debug)]
-pub struct UpstreamCall {
+pub(crate) struct UpstreamCall {
     path: String,
     headers: HeaderMap,
 }
 
 impl UpstreamCall {
     /// A call on behalf of the client that sent `headers`.
-    pub fn for_client(path: &str, headers: &HeaderMap) -> UpstreamCall {
+    pub(crate) fn for_client(path: &str, headers: &HeaderMap) -> UpstreamCall {
         let forwarded = FORWARDED_HEADERS
             .iter()
             .filter_map(|name| Some((HeaderName::from_static(name), headers.get(*name)?.clone())));
@@ -48,7 +48,7 @@ impl UpstreamCall {
     }
 
     /// A call of the server itself.
-    pub fn internal(path: &str) -> UpstreamCall {
+    pub(crate) fn internal(path: &str) -> UpstreamCall {
         UpstreamCall { path: path.to_owned(), headers: HeaderMap::new() }
     }
 
@@ -69,7 +69,7 @@ impl UpstreamCall {
 
 /// Keepalive settings for connections to members.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct UpstreamKeepalive {
+pub(crate) struct UpstreamKeepalive {
     /// Time between two pings. Zero: never.
     pub every: Duration,
     pub timeout: Duration,
@@ -78,7 +78,7 @@ pub struct UpstreamKeepalive {
 }
 
 /// A gRPC client for the members of a cluster.
-pub struct GrpcClient {
+pub(crate) struct GrpcClient {
     client: RefCell<Client>,
     /// Excludes the endpoints that cannot serve while another one can.
     filter: EndpointFilter,
@@ -92,7 +92,7 @@ pub struct GrpcClient {
 impl GrpcClient {
     /// # Errors
     /// There is no endpoint, or a file for TLS cannot be used.
-    pub fn new(
+    pub(crate) fn new(
         tls: &tls::Options,
         urls: &[String],
         keepalive: UpstreamKeepalive,
@@ -124,7 +124,7 @@ impl GrpcClient {
     }
 
     /// Sets the members that new calls go to. Open calls stay where they are.
-    pub fn set_endpoints(&self, urls: &[String]) {
+    pub(crate) fn set_endpoints(&self, urls: &[String]) {
         let client = self.client();
         if client.endpoints() != urls
             && let Ok(client) = client.with_endpoints(urls)
@@ -135,12 +135,12 @@ impl GrpcClient {
         }
     }
 
-    pub fn endpoints(&self) -> Vec<String> {
+    pub(crate) fn endpoints(&self) -> Vec<String> {
         self.client.borrow().endpoints().to_vec()
     }
 
     /// A client with a connection of its own to one member. `None` if a TLS file cannot be used.
-    pub fn for_endpoint(&self, url: &str) -> Option<GrpcClient> {
+    pub(crate) fn for_endpoint(&self, url: &str) -> Option<GrpcClient> {
         Some(GrpcClient {
             client: RefCell::new(self.client().with_endpoints(url).ok()?),
             filter: EndpointFilter::default(),
@@ -152,7 +152,7 @@ impl GrpcClient {
 
     /// Sends new calls to other members than those at `urls`. Calls in flight at these members are
     /// retried if that is safe. Their other calls, and their streams, end with `Unavailable`.
-    pub fn avoid(&self, urls: &[String]) {
+    pub(crate) fn avoid(&self, urls: &[String]) {
         let mut allowed = self.endpoints();
         allowed.retain(|url| !urls.contains(url));
         // The filter is dropped if it would exclude all members: without a quorum, any member still
@@ -166,12 +166,12 @@ impl GrpcClient {
         }
     }
 
-    pub fn endpoint_count(&self) -> usize {
+    pub(crate) fn endpoint_count(&self) -> usize {
         self.client.borrow().endpoints().len()
     }
 
     /// The URL of the member for the next HTTP request, chosen round-robin.
-    pub fn next_url(&self) -> String {
+    pub(crate) fn next_url(&self) -> String {
         let client = self.client.borrow();
 
         let next = self.next_endpoint.get().wrapping_add(1);
@@ -182,7 +182,7 @@ impl GrpcClient {
     }
 
     /// Sends the next call to another member.
-    pub fn switch_endpoint(&self) {
+    pub(crate) fn switch_endpoint(&self) {
         self.client.borrow().switch_endpoint();
     }
 
@@ -190,7 +190,7 @@ impl GrpcClient {
     ///
     /// # Errors
     /// The status to return to the client.
-    pub async fn call_unary(
+    pub(crate) async fn call_unary(
         &self,
         call: &UpstreamCall,
         message: &Bytes,
@@ -205,7 +205,7 @@ impl GrpcClient {
     ///
     /// # Errors
     /// The path of the call is malformed.
-    pub fn open(self: &Rc<Self>, call: &UpstreamCall) -> Result<UpstreamStream, Status> {
+    pub(crate) fn open(self: &Rc<Self>, call: &UpstreamCall) -> Result<UpstreamStream, Status> {
         let stream = self.client().relay_stream(call.to_relayed(Idempotency::Read)?);
         Ok(UpstreamStream { stream, upstream: Rc::clone(self) })
     }
@@ -239,7 +239,7 @@ impl GrpcClient {
 }
 
 /// Converts our TLS options into those of the client library.
-pub fn client_tls(options: &tls::Options) -> Tls {
+pub(crate) fn client_tls(options: &tls::Options) -> Tls {
     let key_pair = if options.dialling.is_empty() { &options.own } else { &options.dialling };
     let tls =
         Tls::new().ca_file(&options.trusted_ca_file).certificate(&key_pair.cert, &key_pair.key);
@@ -247,13 +247,13 @@ pub fn client_tls(options: &tls::Options) -> Tls {
 }
 
 /// One open call to a member. Dropping it cancels the call.
-pub struct UpstreamStream {
+pub(crate) struct UpstreamStream {
     stream: RelayedStream,
     upstream: Rc<GrpcClient>,
 }
 
 impl UpstreamStream {
-    pub fn send(&mut self, message: &[u8], is_last: bool) {
+    pub(crate) fn send(&mut self, message: &[u8], is_last: bool) {
         self.stream.send(message, is_last);
     }
 
@@ -261,7 +261,7 @@ impl UpstreamStream {
     ///
     /// # Errors
     /// The status with which the call ended. `Unavailable` if its member is now avoided.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         // Until the first response, the client library applies the filter.
         let Some(url) = self.stream.endpoint().map(str::to_owned) else {
             return self.next_even_if_avoided().await;

@@ -16,15 +16,15 @@ use crate::platform::runtime::time::{self, Instant};
 
 /// The deadline of a call. `None`: it has none.
 #[derive(Clone, Copy, Debug)]
-pub struct Deadline(Option<Instant>);
+pub(crate) struct Deadline(Option<Instant>);
 
 impl Deadline {
     /// The deadline of a call that starts now.
-    pub fn after(timeout: Option<Duration>) -> Deadline {
+    pub(crate) fn after(timeout: Option<Duration>) -> Deadline {
         Deadline(timeout.and_then(|timeout| Instant::now().checked_add(timeout)))
     }
 
-    pub fn remaining(self) -> Option<Duration> {
+    pub(crate) fn remaining(self) -> Option<Duration> {
         self.0.map(|at| at - Instant::now())
     }
 
@@ -36,7 +36,10 @@ impl Deadline {
     }
 
     /// Cancels `work` at the deadline.
-    pub async fn run<T>(self, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    pub(crate) async fn run<T>(
+        self,
+        work: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
         select! {
             result = work => result,
             () = self.exceeded_by(DEADLINE_GRACE) => Err(Error::DeadlineExceeded.into()),
@@ -44,7 +47,7 @@ impl Deadline {
     }
 
     /// Ends a response stream with `DeadlineExceeded` at the deadline.
-    pub fn limit(self, body: Body) -> Body {
+    pub(crate) fn limit(self, body: Body) -> Body {
         if self.0.is_none() {
             return body;
         }
@@ -65,7 +68,7 @@ impl Deadline {
 
     /// Sends a response stream that [`limit`](Self::limit) has wrapped. A client that does not read
     /// cannot be sent the status, so its stream is reset a little later.
-    pub async fn send(self, respond: Responder, body: Body) {
+    pub(crate) async fn send(self, respond: Responder, body: Body) {
         select! {
             () = http2_stream::send(respond, grpc_response(body)) => {}
             () = self.exceeded_by(2 * DEADLINE_GRACE) => {}

@@ -10,24 +10,24 @@ use super::reply::Status;
 
 /// Why a request is not a gRPC call.
 #[derive(Debug)]
-pub struct InvalidHead {
+pub(crate) struct InvalidHead {
     http_status: StatusCode,
     status: Status,
 }
 
 impl InvalidHead {
     /// The rejection of a header that cannot be parsed.
-    pub fn malformed(status: Status) -> InvalidHead {
+    pub(crate) fn malformed(status: Status) -> InvalidHead {
         InvalidHead { http_status: StatusCode::BAD_REQUEST, status }
     }
 
-    pub fn send(&self, respond: Responder) {
+    pub(crate) fn send(&self, respond: Responder) {
         send_http_status(respond, self.http_status, &self.status);
     }
 }
 
 /// Accepts a POST of `application/grpc`, with or without a subtype or parameters.
-pub fn check(head: &RequestHead) -> Result<(), InvalidHead> {
+pub(crate) fn check(head: &RequestHead) -> Result<(), InvalidHead> {
     let content_type = head.get(b"content-type").unwrap_or_default();
     if !matches!(content_type.strip_prefix(b"application/grpc"), Some([] | [b'+' | b';', ..])) {
         let text = format!("invalid gRPC request content-type {}", quote(content_type));

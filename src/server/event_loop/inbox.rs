@@ -16,7 +16,7 @@ use crate::admission::fair_queue::{Client, FairQueue};
 const CONTENDED_DRAINS_MAX: Knob<usize> = Knob::new(128, 1..=3);
 
 #[derive(Default)]
-pub struct Inbox {
+pub(crate) struct Inbox {
     /// Inputs that the next turn takes, however many they are.
     urgent: Vec<NodeInput>,
     /// Watch streams with the numbers of responses that their connections have consumed.

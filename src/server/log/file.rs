@@ -13,7 +13,7 @@ use crate::platform::runtime::time;
 /// The options of `--log-rotation-config-json`.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 #[serde(default)]
-pub struct Rotation {
+pub(crate) struct Rotation {
     /// Size of a full file, in megabytes. 0: 100.
     maxsize: u64,
     /// Days for which old files are kept. 0: for ever.
@@ -33,12 +33,12 @@ impl Default for Rotation {
 
 #[derive(Debug, thiserror::Error)]
 #[error("invalid log rotation config: {0}")]
-pub struct RotationError(#[from] serde_json::Error);
+pub(crate) struct RotationError(#[from] serde_json::Error);
 
 impl Rotation {
     /// # Errors
     /// The text is not valid JSON, or a field has the wrong type.
-    pub fn read(json: &str) -> Result<Rotation, RotationError> {
+    pub(crate) fn read(json: &str) -> Result<Rotation, RotationError> {
         // As in Go, a null leaves the default, and the last of two equal keys counts.
         let mut fields: serde_json::Map<_, _> = serde_json::from_str(json)?;
         fields.retain(|_, value| !value.is_null());
@@ -48,7 +48,7 @@ impl Rotation {
 }
 
 #[derive(Debug)]
-pub struct LogFile {
+pub(crate) struct LogFile {
     path: PathBuf,
     file: File,
     bytes: u64,
@@ -60,7 +60,7 @@ pub struct LogFile {
 impl LogFile {
     /// As in etcd, the directory is created only for a file that is rotated. Such a file is
     /// private, unless it exists with other permissions, which its successors then inherit.
-    pub fn open(path: &Path, rotation: Option<Rotation>) -> io::Result<LogFile> {
+    pub(crate) fn open(path: &Path, rotation: Option<Rotation>) -> io::Result<LogFile> {
         if rotation.is_none() {
             return LogFile::open_with_mode(path, None, 0o666);
         }
@@ -72,7 +72,7 @@ impl LogFile {
 
     /// Opens a file that only its owner can read. A link, device or pipe, such as `/dev/stdout`,
     /// is not rotated, because that would rename it.
-    pub fn open_private(path: &Path, rotation: Rotation) -> io::Result<LogFile> {
+    pub(crate) fn open_private(path: &Path, rotation: Rotation) -> io::Result<LogFile> {
         let is_special = path.symlink_metadata().is_ok_and(|metadata| !metadata.is_file());
         LogFile::open_with_mode(path, (!is_special).then_some(rotation), 0o600)
     }
@@ -83,12 +83,12 @@ impl LogFile {
         Ok(LogFile { path: path.to_owned(), file, bytes, rotation, mode })
     }
 
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
     /// Follows another program that has renamed, deleted or truncated the file.
-    pub fn reopen_if_moved(&mut self) -> io::Result<()> {
+    pub(crate) fn reopen_if_moved(&mut self) -> io::Result<()> {
         let open = self.file.metadata()?;
         self.bytes = open.len();
         let is_same =
@@ -100,7 +100,7 @@ impl LogFile {
     }
 
     /// Like [`write`](Self::write), but a write that fails leaves no partial line behind.
-    pub fn write_whole(&mut self, lines: &[u8]) -> io::Result<()> {
+    pub(crate) fn write_whole(&mut self, lines: &[u8]) -> io::Result<()> {
         self.rotate_if_full(lines.len())?;
         let before = self.bytes;
         self.write(lines).inspect_err(|_| {
@@ -109,7 +109,7 @@ impl LogFile {
         })
     }
 
-    pub fn write(&mut self, line: &[u8]) -> io::Result<()> {
+    pub(crate) fn write(&mut self, line: &[u8]) -> io::Result<()> {
         self.rotate_if_full(line.len())?;
         self.bytes += line.len() as u64;
         self.file.write_all(line)

@@ -18,10 +18,10 @@ use crate::platform::runtime;
 
 /// Target of the events that become log lines. Events of other crates that use `tracing` have other
 /// targets; they are switched off and cost nothing.
-pub const TARGET: &str = "norn";
+pub(crate) const TARGET: &str = "norn";
 
 #[derive(Debug)]
-pub enum Output {
+pub(crate) enum Output {
     Stderr,
     /// Stderr that systemd's journal reads. Each line begins with its priority.
     Journal,
@@ -30,14 +30,14 @@ pub enum Output {
 }
 
 #[derive(Debug)]
-pub struct LogLayer {
+pub(crate) struct LogLayer {
     pub threshold: tracing::Level,
     pub writer: Arc<LineWriter>,
 }
 
 /// Formats lines and writes them to the outputs.
 #[derive(Debug)]
-pub struct LineWriter {
+pub(crate) struct LineWriter {
     is_console: bool,
     outputs: Vec<Output>,
     /// Set once a thread of its own writes the lines.
@@ -45,7 +45,7 @@ pub struct LineWriter {
 }
 
 impl LineWriter {
-    pub fn new(is_console: bool, outputs: Vec<Output>) -> LineWriter {
+    pub(crate) fn new(is_console: bool, outputs: Vec<Output>) -> LineWriter {
         LineWriter { is_console, outputs, queue: OnceLock::new() }
     }
 
@@ -192,6 +192,6 @@ pub(super) fn caller(location: &Location<'_>) -> String {
     format!("{}:{}", &file[start..], location.line())
 }
 
-pub fn quoted(text: &str) -> String {
+pub(crate) fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }

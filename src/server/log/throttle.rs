@@ -15,7 +15,7 @@ const KINDS_MAX: usize = 1_000;
 
 /// Error counts by source and cause. A source is a member or a client address.
 #[derive(Debug, Default)]
-pub struct LogThrottle(RefCell<BTreeMap<(String, String), ErrorCount>>);
+pub(crate) struct LogThrottle(RefCell<BTreeMap<(String, String), ErrorCount>>);
 
 #[derive(Debug)]
 struct ErrorCount {
@@ -27,7 +27,7 @@ struct ErrorCount {
 impl LogThrottle {
     /// Counts an error. If it should be logged, returns the number of suppressed occurrences before
     /// it.
-    pub fn count(&self, source: &str, cause: &str) -> Option<u64> {
+    pub(crate) fn count(&self, source: &str, cause: &str) -> Option<u64> {
         self.count_at(source, cause, Instant::now())
     }
 
@@ -56,7 +56,7 @@ impl LogThrottle {
 
     /// Clears the errors of a source that has recovered. If there were any, returns how many were
     /// suppressed.
-    pub fn clear(&self, source: &str) -> Option<u64> {
+    pub(crate) fn clear(&self, source: &str) -> Option<u64> {
         let mut kinds = self.0.borrow_mut();
         let before = kinds.len();
         let mut suppressed = 0;

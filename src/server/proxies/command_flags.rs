@@ -17,7 +17,7 @@ const LISTS: [&str; 2] = ["endpoints", "listen-cipher-suites"];
 
 /// A command's flag values, with defaults for those not given.
 #[derive(Debug)]
-pub struct CommandFlags {
+pub(crate) struct CommandFlags {
     table: &'static [Flag],
     values: Vec<String>,
 }
@@ -27,7 +27,10 @@ impl CommandFlags {
     ///
     /// # Errors
     /// An unknown flag, or a missing or invalid value.
-    pub fn parse(table: &'static [Flag], args: &[String]) -> Result<CommandFlags, FlagError> {
+    pub(crate) fn parse(
+        table: &'static [Flag],
+        args: &[String],
+    ) -> Result<CommandFlags, FlagError> {
         let mut values: Vec<String> = table.iter().map(|flag| flag.default.to_owned()).collect();
         let mut given = BTreeSet::new();
 
@@ -56,33 +59,33 @@ impl CommandFlags {
         Ok(CommandFlags { table, values })
     }
 
-    pub fn str(&self, name: &str) -> &str {
+    pub(crate) fn str(&self, name: &str) -> &str {
         let index = self.table.iter().position(|flag| flag.name == name);
         &self.values[index.expect("flag is in the table")]
     }
 
-    pub fn string(&self, name: &str) -> String {
+    pub(crate) fn string(&self, name: &str) -> String {
         self.str(name).to_owned()
     }
 
     /// The items of a list, without whitespace around them and without empty ones.
-    pub fn list(&self, name: &str) -> Vec<String> {
+    pub(crate) fn list(&self, name: &str) -> Vec<String> {
         let items = parse_list(self.str(name)).unwrap_or_default();
         let parts = items.iter().flat_map(|item| item.split(',')).map(str::trim);
         parts.filter(|part| !part.is_empty()).map(str::to_owned).collect()
     }
 
-    pub fn bool(&self, name: &str) -> bool {
+    pub(crate) fn bool(&self, name: &str) -> bool {
         parse_boolean(self.str(name)).unwrap_or(false)
     }
 
     /// A negative number counts as zero.
-    pub fn uint(&self, name: &str) -> u64 {
+    pub(crate) fn uint(&self, name: &str) -> u64 {
         parse_uint(self.str(name)).unwrap_or(0)
     }
 
     /// A negative duration counts as zero.
-    pub fn duration(&self, name: &str) -> Duration {
+    pub(crate) fn duration(&self, name: &str) -> Duration {
         parse_unsigned_duration(self.str(name)).unwrap_or_default()
     }
 }
@@ -139,7 +142,7 @@ fn split_subcommand<'a>(table: &[Flag], args: &'a [String]) -> (Option<&'a str>,
 }
 
 /// Runs `nornd COMMAND start`. `args` are the arguments after `COMMAND`. Returns the exit code.
-pub fn run(
+pub(crate) fn run(
     (command, about): (&str, &str),
     table: &'static [Flag],
     args: &[String],

@@ -7,7 +7,7 @@ use crate::log::Log;
 
 /// The domain, and which of its endpoints are accepted.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct SrvDiscovery {
+pub(crate) struct SrvDiscovery {
     pub name: String,
     /// Suffix of the service names `etcd-client` and `etcd-client-ssl`.
     pub service_name: String,
@@ -22,7 +22,7 @@ pub struct SrvDiscovery {
 ///
 /// # Errors
 /// The DNS query fails, or no endpoint is left.
-pub async fn discover(domain: &SrvDiscovery, log: &Log) -> Result<Vec<String>, ErrorKind> {
+pub(crate) async fn discover(domain: &SrvDiscovery, log: &Log) -> Result<Vec<String>, ErrorKind> {
     let targets = norn_dns::discover("etcd-client", &domain.service_name, &domain.name)?;
     let tls = tls::Options {
         trusted_ca_file: domain.trusted_ca_file.clone(),

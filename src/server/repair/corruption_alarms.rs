@@ -30,7 +30,7 @@ pub(crate) enum InitialCheckError {
 ///
 /// # Errors
 /// This member's data differs from its peers', so it must not start.
-pub async fn check_before_serving(core: &Rc<Core>) -> Result<(), InitialCheckError> {
+pub(crate) async fn check_before_serving(core: &Rc<Core>) -> Result<(), InitialCheckError> {
     let id = hex(core.transport.id());
     let fields = [("local-member-id", Value::Text(&id))];
     core.log.info("starting initial corruption check", &fields);
@@ -83,7 +83,7 @@ pub async fn check_before_serving(core: &Rc<Core>) -> Result<(), InitialCheckErr
 
 /// Runs the check of `--corrupt-check-time` for the life of the server: while this member leads, it
 /// compares the newest data.
-pub async fn run_periodic_check(core: Rc<Core>, every: Duration) {
+pub(crate) async fn run_periodic_check(core: Rc<Core>, every: Duration) {
     let interval = norn_go::format_duration(every);
     let fields = [("interval", (&interval).into())];
     core.log.info("enabled corruption checking", &fields);
@@ -171,7 +171,7 @@ async fn raise_corrupt_alarm(core: &Core, member_id: u64) -> Result<(), CallErro
 /// Runs the check of `--feature-gates=CompactHashCheck=true` for the life of the server: while this
 /// member leads, it compares the hashes stored by the last compactions. Every member already has
 /// them, so the check is cheap.
-pub async fn run_compact_hash_check(core: Rc<Core>, every: Duration) {
+pub(crate) async fn run_compact_hash_check(core: Rc<Core>, every: Duration) {
     let interval = norn_go::format_duration(every);
     let fields = [("interval", (&interval).into())];
     core.log.info("enabled compact hash checking", &fields);

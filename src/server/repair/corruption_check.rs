@@ -48,7 +48,7 @@ struct Compaction {
 }
 
 /// Runs the check for the lifetime of the server, whenever this member is the leader.
-pub async fn run(core: Rc<Core>) {
+pub(crate) async fn run(core: Rc<Core>) {
     let mut compared = BTreeMap::<u64, LastComparison>::new();
     let mut compaction = Compaction { revision: 0, seen_at: core.now() };
     loop {

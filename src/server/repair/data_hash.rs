@@ -11,7 +11,7 @@ use crate::event_loop::Core;
 
 /// A member's response to a hash request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DataHash {
+pub(crate) struct DataHash {
     pub hash: u32,
     /// Revision up to which data was hashed.
     pub revision: i64,
@@ -25,7 +25,7 @@ pub struct DataHash {
 
 impl DataHash {
     /// Whether two members hold different data, although both hashed the same revisions.
-    pub fn conflicts_with(&self, other: &DataHash) -> bool {
+    pub(crate) fn conflicts_with(&self, other: &DataHash) -> bool {
         self.revision == other.revision
             && self.compacted == other.compacted
             && self.hash != other.hash
@@ -63,7 +63,7 @@ pub(crate) enum FetchHashError {
 ///
 /// # Errors
 /// The revision is compacted, or does not exist yet.
-pub async fn local_hash(core: &Core, revision: i64) -> Result<DataHash, CallError> {
+pub(crate) async fn local_hash(core: &Core, revision: i64) -> Result<DataHash, CallError> {
     let body = pb::HashKvRequest { revision }.encode_to_vec().into();
     let reply = core.call(Method::HashKv, body).await?;
     let reply = pb::HashKvResponse::decode(reply)?;
@@ -78,7 +78,7 @@ pub async fn local_hash(core: &Core, revision: i64) -> Result<DataHash, CallErro
 }
 
 /// Whether the hash at `revision` depends on whether a member has compacted there yet.
-pub fn is_ambiguous(core: &Core, revision: i64, compacted: i64) -> bool {
+pub(crate) fn is_ambiguous(core: &Core, revision: i64, compacted: i64) -> bool {
     core.with_node(|node| node.store().is_hash_ambiguous(revision, compacted))
 }
 
@@ -86,7 +86,7 @@ pub fn is_ambiguous(core: &Core, revision: i64, compacted: i64) -> bool {
 ///
 /// # Errors
 /// The member is down, is lagging, or has compacted the revision.
-pub async fn fetch_from_member(
+pub(crate) async fn fetch_from_member(
     core: &Rc<Core>,
     urls: &[String],
     revision: i64,
@@ -130,7 +130,7 @@ async fn fetch_from_url(
 }
 
 /// The IDs and peer URLs of all other members.
-pub fn other_members(core: &Core) -> Vec<(u64, Vec<String>)> {
+pub(crate) fn other_members(core: &Core) -> Vec<(u64, Vec<String>)> {
     core.with_node(|node| {
         let others = node.members().iter().filter(|member| member.id != node.id());
         others.map(|member| (member.id, member.peer_urls.clone())).collect()

@@ -15,7 +15,7 @@ use crate::platform::runtime::time::{self, Instant};
 ///
 /// # Errors
 /// The recording cannot be written, for another reason than a full disk.
-pub fn start_recorder(
+pub(crate) fn start_recorder(
     config: &MemberConfig,
     node: &Config,
     now: Time,

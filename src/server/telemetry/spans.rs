@@ -37,7 +37,7 @@ use crate::platform::runtime::{self, task};
 const TRACED_MAX: usize = 10_000;
 const MILLION: u64 = 1_000_000;
 
-pub struct RequestTracer {
+pub(crate) struct RequestTracer {
     spans: Dispatch,
     export: Rc<export::Exporter>,
     rate: u64,
@@ -72,7 +72,7 @@ impl TraceParent {
 
 /// A request that was sampled for tracing.
 #[derive(Clone, Copy, Debug)]
-pub struct SampledRequest {
+pub(crate) struct SampledRequest {
     trace: u128,
     /// The ID of the RPC's span.
     id: u64,
@@ -112,7 +112,7 @@ struct RequestTrace {
 impl RequestTracer {
     /// # Errors
     /// A TLS file cannot be used.
-    pub fn start(
+    pub(crate) fn start(
         options: &TracingConfig,
         log: &Rc<Log>,
     ) -> Result<Rc<RequestTracer>, tls::SetupError> {
@@ -130,7 +130,7 @@ impl RequestTracer {
 
     /// Decides whether to trace a request. The client's `traceparent` header decides if present,
     /// and otherwise the sampling rate.
-    pub fn sample(
+    pub(crate) fn sample(
         &self,
         headers: &impl Metadata,
         (service, method): (&'static str, &'static str),
@@ -154,7 +154,7 @@ impl RequestTracer {
     }
 
     /// Starts tracing a request that is submitted to the node.
-    pub fn track(&self, call_id: CallId, request: SampledRequest) {
+    pub(crate) fn track(&self, call_id: CallId, request: SampledRequest) {
         let traced = RequestTrace {
             request,
             dequeued_at: None,
@@ -167,7 +167,12 @@ impl RequestTracer {
 
     /// Updates all traced requests after a turn. `began` is the start of the turn, and `disk_done`
     /// is when the disk finished its last work for it.
-    pub fn record_turn<R: Reader>(&self, began: Instant, disk_done: Instant, node: &Node<R>) {
+    pub(crate) fn record_turn<R: Reader>(
+        &self,
+        began: Instant,
+        disk_done: Instant,
+        node: &Node<R>,
+    ) {
         let raft = node.raft();
         let has_grown = self.log_end.replace(raft.last_index()) < raft.last_index();
         for traced in self.traced.borrow_mut().values_mut() {
@@ -191,7 +196,7 @@ impl RequestTracer {
 
     /// Finishes a request's trace. `began` is the start of the turn that completed it, `applied` is
     /// when that turn had applied it, and `code` is the gRPC status.
-    pub fn finish(
+    pub(crate) fn finish(
         &self,
         call_id: CallId,
         message: &Bytes,
@@ -254,7 +259,7 @@ impl RequestTracer {
     }
 
     /// Sends the remaining spans.
-    pub async fn close(&self) {
+    pub(crate) async fn close(&self) {
         self.export.flush().await;
     }
 }

@@ -5,7 +5,6 @@ mod compat;
 mod file_operations;
 mod string_errors;
 mod style;
-mod visibility;
 
 use std::path::{Path, PathBuf};
 

@@ -32,7 +32,7 @@ const UNSHARE_OPTIONS: [&[&str]; 2] = [&["--mount"], &["--mount", "--map-root-us
 
 /// The disk faults that this machine allows.
 #[derive(Clone, Copy, Debug)]
-pub struct Capabilities {
+pub(crate) struct Capabilities {
     pub can_mount: bool,
     can_trace: bool,
 }
@@ -40,7 +40,7 @@ pub struct Capabilities {
 impl Capabilities {
     /// If possible, executes this program again in a private mount namespace, so that no mount
     /// outlives it. Reports each kind of fault that is not possible as skipped.
-    pub fn acquire() -> Capabilities {
+    pub(crate) fn acquire() -> Capabilities {
         let can_mount = std::env::var_os(IN_NAMESPACE).is_some();
         if !can_mount {
             let error = enter_namespace();
@@ -53,7 +53,7 @@ impl Capabilities {
         Capabilities { can_mount, can_trace: traced.is_ok() }
     }
 
-    pub fn allows(self, state: DiskState) -> bool {
+    pub(crate) fn allows(self, state: DiskState) -> bool {
         if state == DiskState::Full { self.can_mount } else { self.can_trace }
     }
 }
@@ -81,10 +81,10 @@ fn enter_namespace() -> io::Error {
 }
 
 /// A mounted tmpfs. It also keeps other users of the machine's disk out of the measurements.
-pub struct Tmpfs(PathBuf);
+pub(crate) struct Tmpfs(PathBuf);
 
 impl Tmpfs {
-    pub fn mount(dir: &Path) -> Result<Tmpfs, Problem> {
+    pub(crate) fn mount(dir: &Path) -> Result<Tmpfs, Problem> {
         let options = ["-t", "tmpfs", "-o", TMPFS_OPTIONS, "tmpfs"];
         tool::run(Command::new("mount").args(options).arg(dir)).map(|()| Tmpfs(dir.to_owned()))
     }
@@ -98,14 +98,14 @@ impl Drop for Tmpfs {
 }
 
 /// A disk fault, which lasts until this is dropped.
-pub enum ActiveFault {
+pub(crate) enum ActiveFault {
     Full { _filler: Filler },
     Delayed { _fault: DiskFault },
 }
 
 impl ActiveFault {
     /// `dir` is the member's tmpfs, and `pid` its process.
-    pub fn inject(state: DiskState, dir: &Path, pid: u32) -> io::Result<ActiveFault> {
+    pub(crate) fn inject(state: DiskState, dir: &Path, pid: u32) -> io::Result<ActiveFault> {
         let delay = match state {
             DiskState::Full => return Ok(ActiveFault::Full { _filler: Filler::start(dir)? }),
             DiskState::Slow(delay) | DiskState::Hiccup(delay) => delay,
@@ -117,7 +117,7 @@ impl ActiveFault {
 }
 
 /// A thread with an unlinked file that takes all free space.
-pub struct Filler(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
+pub(crate) struct Filler(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
 
 impl Filler {
     fn start(dir: &Path) -> io::Result<Filler> {

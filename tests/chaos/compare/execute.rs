@@ -11,7 +11,7 @@ use super::schedule::{Action, Episode, Schedule};
 use super::verdict::Step;
 use super::{faults, overlap, procedures};
 
-pub struct Outcome {
+pub(crate) struct Outcome {
     pub steps: Vec<Step>,
     pub violations: Vec<Problem>,
     /// The episode in which the run could not continue, and why.
@@ -22,7 +22,7 @@ pub struct Outcome {
 
 /// The calling thread drives the schedule and may block. The load and the proxies run on one other
 /// thread.
-pub fn execute(schedule: &Schedule, system: &System, can_mount: bool) -> Outcome {
+pub(crate) fn execute(schedule: &Schedule, system: &System, can_mount: bool) -> Outcome {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     let runtime = builder.worker_threads(1).enable_all().build().expect("a runtime");
     let members = Members::new(system.clone(), schedule.settings, can_mount);

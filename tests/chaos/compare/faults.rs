@@ -28,7 +28,7 @@ fn loses_quorum(run: &Run, targets: Targets) -> bool {
 }
 
 /// The impact of stopping the targets.
-pub fn stop_impact(run: &Run, targets: Targets) -> Impact {
+pub(crate) fn stop_impact(run: &Run, targets: Targets) -> Impact {
     match (loses_quorum(run, targets), targets.leader) {
         (true, _) => Impact::QuorumLoss,
         (false, true) => Impact::LeaderFault,
@@ -46,7 +46,7 @@ fn silence_impact(run: &Run, targets: Targets, length: Duration) -> Impact {
 }
 
 /// Kills a minority, and waits until the others serve. Returns the killed members.
-pub async fn kill_minority(run: &mut Run, targets: Targets) -> Result<Vec<usize>, Problem> {
+pub(crate) async fn kill_minority(run: &mut Run, targets: Targets) -> Result<Vec<usize>, Problem> {
     run.down = run.resolve(targets);
     let start = Instant::now();
     run.members.kill(&run.down).await;
@@ -63,7 +63,7 @@ pub async fn kill_minority(run: &mut Run, targets: Targets) -> Result<Vec<usize>
     Ok(run.down.clone())
 }
 
-pub async fn kill(
+pub(crate) async fn kill(
     run: &mut Run,
     targets: Targets,
     down: Duration,
@@ -90,7 +90,11 @@ pub async fn kill(
     run.end_step("start", impact).await.map(drop)
 }
 
-pub async fn pause(run: &mut Run, targets: Targets, length: Duration) -> Result<(), Problem> {
+pub(crate) async fn pause(
+    run: &mut Run,
+    targets: Targets,
+    length: Duration,
+) -> Result<(), Problem> {
     let members = run.resolve(targets);
     let start = Instant::now();
     run.members.signal(&members, Signal::STOP);
@@ -99,7 +103,11 @@ pub async fn pause(run: &mut Run, targets: Targets, length: Duration) -> Result<
     run.end_step("pause", silence_impact(run, targets, start.elapsed())).await.map(drop)
 }
 
-pub async fn partition(run: &mut Run, targets: Targets, length: Duration) -> Result<(), Problem> {
+pub(crate) async fn partition(
+    run: &mut Run,
+    targets: Targets,
+    length: Duration,
+) -> Result<(), Problem> {
     let start = Instant::now();
     run.members.isolate(&run.resolve(targets));
     sleep(length).await;
@@ -108,7 +116,7 @@ pub async fn partition(run: &mut Run, targets: Targets, length: Duration) -> Res
 }
 
 /// The members keep running, and the connections that they have dialled stay open.
-pub async fn restart_proxies(
+pub(crate) async fn restart_proxies(
     run: &mut Run,
     targets: Targets,
     down: Duration,
@@ -127,7 +135,7 @@ pub async fn restart_proxies(
 }
 
 /// Injects a disk fault, and waits for its length. It lasts until [`end_disk_fault`].
-pub async fn begin_disk_fault(run: &mut Run, fault: DiskFault) -> Result<BadDisks, Problem> {
+pub(crate) async fn begin_disk_fault(run: &mut Run, fault: DiskFault) -> Result<BadDisks, Problem> {
     let disks = inject_disk_fault(run, fault, run.resolve(fault.targets)).await?;
     if !matches!(fault.state, DiskState::Hiccup(_)) {
         run.end_step("disk fault", Impact::None).await?;
@@ -136,7 +144,7 @@ pub async fn begin_disk_fault(run: &mut Run, fault: DiskFault) -> Result<BadDisk
 }
 
 /// Like [`begin_disk_fault`], but does not wait for the cluster to serve.
-pub async fn inject_disk_fault(
+pub(crate) async fn inject_disk_fault(
     run: &mut Run,
     fault: DiskFault,
     members: Vec<usize>,
@@ -160,13 +168,13 @@ pub async fn inject_disk_fault(
     Ok(disks)
 }
 
-pub struct BadDisks {
+pub(crate) struct BadDisks {
     fault: DiskFault,
     start: Instant,
     active: Vec<ActiveFault>,
 }
 
-pub async fn end_disk_fault(run: &mut Run, disks: BadDisks) -> Result<(), Problem> {
+pub(crate) async fn end_disk_fault(run: &mut Run, disks: BadDisks) -> Result<(), Problem> {
     let BadDisks { fault, start, active } = disks;
     drop(active);
     let impaired = std::mem::take(&mut run.impaired);

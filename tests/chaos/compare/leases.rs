@@ -26,7 +26,7 @@ const RENEW_TIMEOUT: Duration = Duration::from_millis(400);
 const EXPIRY_SLACK: Duration = Duration::from_millis(1_500);
 
 #[derive(Clone, Default)]
-pub struct Leases {
+pub(crate) struct Leases {
     by_key: Arc<Mutex<BTreeMap<String, Lease>>>,
     attempts: Arc<AtomicUsize>,
 }
@@ -46,7 +46,11 @@ impl Leases {
     }
 
     /// Returns the new lease's key and ID.
-    pub async fn grant(&self, client: &Client, is_renewed: bool) -> Result<(String, i64), Status> {
+    pub(crate) async fn grant(
+        &self,
+        client: &Client,
+        is_renewed: bool,
+    ) -> Result<(String, i64), Status> {
         let key = format!("lease/{}", self.attempts.fetch_add(1, Relaxed));
         let valid_until = Instant::now() + TTL;
         let id = client.lease_grant(0, TTL.as_secs() as i64).await?.id;
@@ -56,7 +60,7 @@ impl Leases {
     }
 
     /// Renews a lease through each member in turn, until it no longer exists.
-    pub async fn renew(self, clients: Vec<Client>, (key, id): (String, i64)) {
+    pub(crate) async fn renew(self, clients: Vec<Client>, (key, id): (String, i64)) {
         for client in clients.iter().cycle() {
             let sent = Instant::now();
             if let Ok(Ok(reply)) = tokio::time::timeout(RENEW_TIMEOUT, client.keep_alive(id)).await
@@ -74,13 +78,17 @@ impl Leases {
     }
 
     /// Notes that the renewals have stopped.
-    pub fn abandon_all(&self) {
+    pub(crate) fn abandon_all(&self) {
         self.by_key().values_mut().for_each(|lease| lease.is_renewed = false);
     }
 
     /// Waits for the abandoned leases to expire. The cluster must have a leader, which may just
     /// have restarted them with an additional election timeout.
-    pub async fn wait_for_expiry(&self, watches: &Watches, stalls: &Stalls) -> Result<(), Problem> {
+    pub(crate) async fn wait_for_expiry(
+        &self,
+        watches: &Watches,
+        stalls: &Stalls,
+    ) -> Result<(), Problem> {
         let start = Instant::now();
         let stalled_before = stalls.total();
         loop {
@@ -98,7 +106,7 @@ impl Leases {
     }
 
     /// Delays can only make an expiry seem later, so a slow machine causes no finding here.
-    pub fn expired_early(&self, watches: &Watches) -> Vec<Problem> {
+    pub(crate) fn expired_early(&self, watches: &Watches) -> Vec<Problem> {
         let check = |(key, lease): (&String, &Lease)| {
             let gone_at = watches.deleted_at(key).into_iter().chain(lease.refused_at).min()?;
             let by = lease.valid_until.checked_duration_since(gone_at)?;

@@ -12,7 +12,7 @@ const GRACE: Duration = Duration::from_secs(5);
 /// A WAL keeps a preallocated segment and a recycled one, named `<number>.tmp`.
 const SPARE_SEGMENTS_MAX: usize = 2;
 
-pub fn check(server: &Server) -> Result<(), Problem> {
+pub(crate) fn check(server: &Server) -> Result<(), Problem> {
     let mut files = Vec::new();
     let is_clean = poll::within(GRACE, || {
         files = temporary(files::list(&server.data_dir()));

@@ -20,7 +20,7 @@ const ELECTED_LINE: &str = "became leader at term";
 
 /// A server program, with the tools in its directory.
 #[derive(Clone, Debug)]
-pub struct System {
+pub(crate) struct System {
     pub binary: PathBuf,
     /// The program that the members run until the first rolling restart.
     pub first_binary: PathBuf,
@@ -28,12 +28,12 @@ pub struct System {
 }
 
 impl System {
-    pub fn is_etcd(&self) -> bool {
+    pub(crate) fn is_etcd(&self) -> bool {
         self.binary.file_name().is_some_and(|name| name.to_string_lossy().starts_with("etcd"))
     }
 
     /// `suffix` is `ctl` or `utl`.
-    pub fn tool(&self, suffix: &str) -> PathBuf {
+    pub(crate) fn tool(&self, suffix: &str) -> PathBuf {
         let family = if self.is_etcd() { "etcd" } else { "norn" };
         self.binary.with_file_name(format!("{family}{suffix}"))
     }
@@ -41,13 +41,13 @@ impl System {
 
 /// What the members agree on.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Leadership {
+pub(crate) struct Leadership {
     pub leader: usize,
     pub term: u64,
 }
 
 /// All vectors are indexed by member.
-pub struct Members {
+pub(crate) struct Members {
     /// Before `cluster`, because a directory must be unmounted before it is removed.
     disks: Vec<Tmpfs>,
     pub cluster: Cluster,
@@ -64,7 +64,7 @@ pub struct Members {
 }
 
 impl Members {
-    pub fn new(system: System, settings: Settings, can_mount: bool) -> Members {
+    pub(crate) fn new(system: System, settings: Settings, can_mount: bool) -> Members {
         Members {
             disks: Vec::new(),
             cluster: Cluster { servers: Vec::new() },
@@ -79,16 +79,16 @@ impl Members {
         }
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.cluster.servers.len()
     }
 
-    pub fn server(&mut self, member: usize) -> &mut Server {
+    pub(crate) fn server(&mut self, member: usize) -> &mut Server {
         &mut self.cluster.servers[member]
     }
 
     /// Provides the ports and the disk of another member, and returns its index.
-    pub fn provision(&mut self) -> Result<usize, Problem> {
+    pub(crate) fn provision(&mut self) -> Result<usize, Problem> {
         let member = self.count();
         let server = Server::prepare(ServerSetup {
             name: member_name(member),
@@ -107,12 +107,12 @@ impl Members {
         Ok(member)
     }
 
-    pub fn peer_url(&self, member: usize) -> String {
+    pub(crate) fn peer_url(&self, member: usize) -> String {
         self.proxies[member].port.url()
     }
 
     /// The flags that a start and a restore have in common.
-    pub fn identity_flags(&self, member: usize) -> [String; 3] {
+    pub(crate) fn identity_flags(&self, member: usize) -> [String; 3] {
         let entry = |member| format!("{}={}", member_name(member), self.peer_url(member));
         let entries: Vec<String> = (0..self.count()).map(entry).collect();
         [
@@ -123,7 +123,7 @@ impl Members {
     }
 
     /// Starts a member that is not running, without waiting for it.
-    pub async fn start(&mut self, member: usize) -> Result<(), Problem> {
+    pub(crate) async fn start(&mut self, member: usize) -> Result<(), Problem> {
         self.proxies[member].relay.listen().map_err(Problem::io("start a proxy"))?;
         let identity = self.identity_flags(member).to_vec();
         let server = &mut self.cluster.servers[member];
@@ -137,14 +137,14 @@ impl Members {
 
     /// Sends SIGKILL without waiting for the exit. The peer URLs refuse connections from now on, as
     /// they would without a proxy.
-    pub async fn kill(&mut self, members: &[usize]) {
+    pub(crate) async fn kill(&mut self, members: &[usize]) {
         for member in members {
             self.proxies[*member].relay.stop_listening();
         }
         self.signal(members, Signal::KILL);
     }
 
-    pub fn signal(&mut self, members: &[usize], signal: Signal) {
+    pub(crate) fn signal(&mut self, members: &[usize], signal: Signal) {
         for member in members {
             if self.server(*member).is_running() {
                 self.server(*member).signal(signal);
@@ -153,13 +153,13 @@ impl Members {
     }
 
     /// Separates these members from the others. With none, heals the partition.
-    pub fn isolate(&self, members: &[usize]) {
+    pub(crate) fn isolate(&self, members: &[usize]) {
         let side = self.proxy_ports(members.iter().copied());
         self.isolated.send_replace(Partition { side, bridges: Vec::new() });
     }
 
     /// Separates two members from each other. Both still reach the others.
-    pub fn cut_link(&self, one: usize, other: usize) {
+    pub(crate) fn cut_link(&self, one: usize, other: usize) {
         let bridges = self.proxy_ports((0..self.count()).filter(|m| ![one, other].contains(m)));
         self.isolated.send_replace(Partition { side: self.proxy_ports([one]), bridges });
     }
@@ -169,11 +169,11 @@ impl Members {
     }
 
     /// The number of elections that any member has won so far.
-    pub fn elections_won(&self) -> usize {
+    pub(crate) fn elections_won(&self) -> usize {
         self.cluster.servers.iter().map(|server| server.count_lines(ELECTED_LINE)).sum()
     }
 
-    pub async fn status(&mut self, member: usize) -> Result<StatusResponse, String> {
+    pub(crate) async fn status(&mut self, member: usize) -> Result<StatusResponse, String> {
         let name = member_name(member);
         if !self.server(member).is_running() {
             return Err(format!("{name} has exited: {}", self.server(member).exit_reason()));
@@ -186,7 +186,7 @@ impl Members {
 
     /// Waits until all members but `faulty` follow one leader, and have applied what it had
     /// committed. The leader may be faulty if it responds. This sends nothing through Raft.
-    pub async fn settle(&mut self, faulty: &[usize]) -> Result<Leadership, Problem> {
+    pub(crate) async fn settle(&mut self, faulty: &[usize]) -> Result<Leadership, Problem> {
         let (healthy, faulty): (Vec<usize>, Vec<usize>) =
             (0..self.count()).partition(|member| !faulty.contains(member));
         let mut committed = None;
@@ -222,7 +222,7 @@ impl Members {
     }
 
     /// Checks that each member, by its own records, has exactly these members as voters.
-    pub async fn check_membership(&self) -> Result<(), Problem> {
+    pub(crate) async fn check_membership(&self) -> Result<(), Problem> {
         let mut expected: Vec<String> = (0..self.count()).map(|m| self.peer_url(m)).collect();
         expected.sort();
         for (member, client) in self.clients.iter().enumerate() {

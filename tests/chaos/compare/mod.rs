@@ -39,7 +39,7 @@ use verdict::Step;
 /// The members mostly wait, so two cores carry this many schedules.
 const DEFAULT_JOBS: usize = 4;
 
-pub struct Options {
+pub(crate) struct Options {
     subject: System,
     reference: System,
     is_upgrade: bool,
@@ -51,7 +51,7 @@ pub struct Options {
 
 impl Options {
     /// `flags` are for the server under test only.
-    pub fn parse(
+    pub(crate) fn parse(
         args: &mut CommandLine,
         etcd: PathBuf,
         flags: Vec<String>,
@@ -92,7 +92,7 @@ struct SeedResult {
     steps: Vec<(Step, Step)>,
 }
 
-pub fn main(options: &Options) -> ExitCode {
+pub(crate) fn main(options: &Options) -> ExitCode {
     let capabilities = Capabilities::acquire();
     let server = options.subject.binary.display();
     let etcd = options.reference.binary.display();

@@ -15,7 +15,11 @@ use super::verdict::Impact;
 /// snapshot.
 const MISSED_WRITES: usize = 120;
 
-pub async fn run(run: &mut Run, fault: DiskFault, handicap: Handicap) -> Result<(), Problem> {
+pub(crate) async fn run(
+    run: &mut Run,
+    fault: DiskFault,
+    handicap: Handicap,
+) -> Result<(), Problem> {
     let faulty = run.resolve(fault.targets);
     let leader = run.leadership.leader;
     let count = run.members.count();

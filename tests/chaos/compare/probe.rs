@@ -26,7 +26,7 @@ const FAILOVER_RESOLUTION: Duration = Duration::from_millis(10);
 const FAILOVER_RESOLUTION_DIVISOR: u32 = 10;
 
 #[derive(Clone, Default)]
-pub struct AvailabilityProber(Arc<Mutex<Record>>);
+pub(crate) struct AvailabilityProber(Arc<Mutex<Record>>);
 
 #[derive(Default)]
 struct Record {
@@ -47,7 +47,7 @@ impl AvailabilityProber {
 
     /// Sends a request to each member in turn. The rate stays the same during an outage, because
     /// more requests would prolong one that an overloaded machine has caused.
-    pub async fn run(self, clients: Vec<Client>, load: Load) {
+    pub(crate) async fn run(self, clients: Vec<Client>, load: Load) {
         let mut ticks = tokio::time::interval(INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         for turn in 0.. {
@@ -71,7 +71,7 @@ impl AvailabilityProber {
     }
 
     /// Returns the write's revision.
-    pub async fn write(&self, client: &Client) -> Result<i64, Status> {
+    pub(crate) async fn write(&self, client: &Client) -> Result<i64, Status> {
         let key = {
             let writes = &mut self.record().log.writes;
             let key = format!("{PREFIX}-probe/{}", writes.len());
@@ -108,7 +108,7 @@ impl AvailabilityProber {
     }
 
     /// The time from `start` until a write that is sent from now on is acknowledged.
-    pub async fn time_failover(self, client: Client, start: Instant) -> Duration {
+    pub(crate) async fn time_failover(self, client: Client, start: Instant) -> Duration {
         let mut writes = JoinSet::new();
         while start.elapsed() < TIMEOUT {
             let probe = self.clone();
@@ -125,7 +125,7 @@ impl AvailabilityProber {
     }
 
     /// Whether a request has succeeded after `time`. If not, returns the last error.
-    pub fn served_after(&self, time: Instant) -> Result<(), String> {
+    pub(crate) fn served_after(&self, time: Instant) -> Result<(), String> {
         let record = self.record();
         let is_served = record.responses.last().is_some_and(|last| *last > time);
         is_served.then_some(()).ok_or_else(|| record.last_error.clone())
@@ -135,15 +135,15 @@ impl AvailabilityProber {
         status.message().clone_into(&mut self.record().last_error);
     }
 
-    pub fn outage(&self, start: Instant, end: Instant) -> Duration {
+    pub(crate) fn outage(&self, start: Instant, end: Instant) -> Duration {
         verdict::outage(start, end, &self.record().responses)
     }
 
-    pub fn take_log(&self) -> ClientLog {
+    pub(crate) fn take_log(&self) -> ClientLog {
         std::mem::take(&mut self.record().log)
     }
 
-    pub fn take_problems(&self) -> Vec<Problem> {
+    pub(crate) fn take_problems(&self) -> Vec<Problem> {
         std::mem::take(&mut self.record().problems)
     }
 }

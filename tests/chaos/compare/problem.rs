@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 /// Deadline of each wait for the cluster. It leaves a wide margin above the longest expected one:
 /// the replacement of an etcd member takes up to twelve seconds.
-pub const TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 /// Polling faster would cost the servers processor time.
-pub const POLL: Duration = Duration::from_millis(50);
+pub(crate) const POLL: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
-pub enum Problem {
+pub(crate) enum Problem {
     /// `last` is why the last attempt failed.
     Timeout {
         what: &'static str,
@@ -73,13 +73,13 @@ pub enum Problem {
 }
 
 impl Problem {
-    pub fn io(what: &'static str) -> impl FnOnce(io::Error) -> Problem {
+    pub(crate) fn io(what: &'static str) -> impl FnOnce(io::Error) -> Problem {
         move |error| Problem::Io { what, error }
     }
 }
 
 /// Calls `attempt` until it succeeds, for at most [`TIMEOUT`].
-pub async fn eventually<T, E: Display>(
+pub(crate) async fn eventually<T, E: Display>(
     what: &'static str,
     mut attempt: impl AsyncFnMut() -> Result<T, E>,
 ) -> Result<T, Problem> {
@@ -96,7 +96,7 @@ pub async fn eventually<T, E: Display>(
 }
 
 /// The name of the member with this index.
-pub fn member_name(index: usize) -> String {
+pub(crate) fn member_name(index: usize) -> String {
     format!("n{}", index + 1)
 }
 

@@ -19,7 +19,7 @@ use crate::damage;
 /// A member that finds damage may exit once, and repair it at the next start.
 const STARTS_AFTER_DAMAGE: usize = 2;
 
-pub async fn restart(run: &mut Run, target: Targets) -> Result<(), Problem> {
+pub(crate) async fn restart(run: &mut Run, target: Targets) -> Result<(), Problem> {
     restart_member(run, run.resolve(target)[0], "restart", stop_impact(run, target)).await
 }
 
@@ -39,7 +39,7 @@ async fn restart_member(
 }
 
 /// Restarts the followers, and then the leader.
-pub async fn rolling_restart(run: &mut Run, settings: Settings) -> Result<(), Problem> {
+pub(crate) async fn rolling_restart(run: &mut Run, settings: Settings) -> Result<(), Problem> {
     run.members.settings = settings;
     run.members.binary = run.members.system.binary.clone();
     let mut order: Vec<usize> = (0..run.members.count()).collect();
@@ -52,7 +52,7 @@ pub async fn rolling_restart(run: &mut Run, settings: Settings) -> Result<(), Pr
     Ok(())
 }
 
-pub async fn grow(run: &mut Run, learners: usize) -> Result<(), Problem> {
+pub(crate) async fn grow(run: &mut Run, learners: usize) -> Result<(), Problem> {
     let mut ids = Vec::new();
     for _ in 0..learners {
         let member = run.members.provision()?;
@@ -64,7 +64,7 @@ pub async fn grow(run: &mut Run, learners: usize) -> Result<(), Problem> {
     run.end_step("grow", Impact::None).await.map(drop)
 }
 
-pub async fn replace(run: &mut Run, target: Targets) -> Result<(), Problem> {
+pub(crate) async fn replace(run: &mut Run, target: Targets) -> Result<(), Problem> {
     let member = kill_minority(run, target).await?[0];
     replace_stopped(run, member).await?;
     run.end_step("replace", Impact::None).await.map(drop)
@@ -123,7 +123,7 @@ async fn promote(run: &Run, id: u64) -> Result<(), Problem> {
 
 /// etcd's database has no checksums, so its operator replaces a member with a damaged file. Norn
 /// must repair everything but its WAL.
-pub async fn damage(run: &mut Run, target: Targets, seed: u64) -> Result<(), Problem> {
+pub(crate) async fn damage(run: &mut Run, target: Targets, seed: u64) -> Result<(), Problem> {
     let member = kill_minority(run, target).await?[0];
     let dir = run.members.server(member).data_dir().join("member");
     let damage = damage::inflict(&dir, &mut Rng::new(seed), None);
@@ -170,7 +170,7 @@ async fn repair(run: &mut Run, member: usize) -> Result<bool, Problem> {
 }
 
 /// Replaces the whole cluster by a new one, from a snapshot of its leader.
-pub async fn restore(run: &mut Run) -> Result<(), Problem> {
+pub(crate) async fn restore(run: &mut Run) -> Result<(), Problem> {
     let client = run.members.clients[run.leadership.leader].clone();
     let (revision, chunks) = eventually("a snapshot", async || {
         let revision = client.range(get("any")).await?.header.unwrap_or_default().revision;

@@ -15,11 +15,11 @@ const RESET_BYTES: usize = 8 << 10;
 /// The header in which every Raft request names its sender, up to the port.
 const SENDER_HEADER: &str = "x-peerurls: http://127.0.0.1:";
 
-pub type Isolated = watch::Sender<Partition>;
+pub(crate) type Isolated = watch::Sender<Partition>;
 
 /// Members are named by the ports of their proxies.
 #[derive(Default)]
-pub struct Partition {
+pub(crate) struct Partition {
     /// The smaller side.
     pub side: Vec<u16>,
     /// Members that reach both sides.
@@ -36,7 +36,7 @@ impl Partition {
     }
 }
 
-pub struct PeerProxy {
+pub(crate) struct PeerProxy {
     pub relay: Relay,
     pub port: Port,
     resets_large_requests: Arc<AtomicBool>,
@@ -44,7 +44,7 @@ pub struct PeerProxy {
 
 impl PeerProxy {
     /// A proxy for `target`, which is `host:port`. It does not listen yet.
-    pub fn new(target: &str, isolated: Isolated) -> io::Result<PeerProxy> {
+    pub(crate) fn new(target: &str, isolated: Isolated) -> io::Result<PeerProxy> {
         let port = Port::reserve()?;
         let resets_large_requests = Arc::new(AtomicBool::new(false));
         let number = port.number;
@@ -62,7 +62,7 @@ impl PeerProxy {
         Ok(PeerProxy { relay, port, resets_large_requests })
     }
 
-    pub fn reset_large_requests(&self, is_on: bool) {
+    pub(crate) fn reset_large_requests(&self, is_on: bool) {
         self.resets_large_requests.store(is_on, Relaxed);
     }
 }

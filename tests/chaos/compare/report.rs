@@ -9,7 +9,7 @@ use super::verdict::{self, Step};
 const VIOLATIONS_PRINTED_MAX: usize = 10;
 
 /// Why the schedule fails. Empty if it passes.
-pub fn failures(subject: &Outcome, reference: &Outcome) -> Vec<String> {
+pub(crate) fn failures(subject: &Outcome, reference: &Outcome) -> Vec<String> {
     let mut lines = violations(subject);
     lines.extend(subject.abort.iter().map(|(episode, why)| format!("episode {episode}: {why}")));
     let differences = verdict::differences(&subject.steps, &reference.steps);
@@ -20,12 +20,12 @@ pub fn failures(subject: &Outcome, reference: &Outcome) -> Vec<String> {
     lines
 }
 
-pub fn violations(outcome: &Outcome) -> Vec<String> {
+pub(crate) fn violations(outcome: &Outcome) -> Vec<String> {
     outcome.violations.iter().take(VIOLATIONS_PRINTED_MAX).map(ToString::to_string).collect()
 }
 
 /// A row for each step that both runs have finished.
-pub fn step_table(subject: &[Step], reference: &[Step]) -> Vec<String> {
+pub(crate) fn step_table(subject: &[Step], reference: &[Step]) -> Vec<String> {
     let cells = |step: &Step| {
         let outage = step.outage.as_secs_f64();
         let stall = step.stall.as_secs_f64();
@@ -40,7 +40,7 @@ pub fn step_table(subject: &[Step], reference: &[Step]) -> Vec<String> {
 }
 
 /// Sums over the steps that both runs have finished.
-pub fn comparison(pairs: &[(Step, Step)]) -> String {
+pub(crate) fn comparison(pairs: &[(Step, Step)]) -> String {
     let (ours, theirs): (Vec<&Step>, Vec<&Step>) = pairs.iter().map(|(a, b)| (a, b)).unzip();
     let both = |sum: &dyn Fn(&[&Step]) -> String| format!("{} (etcd {})", sum(&ours), sum(&theirs));
     format!(
@@ -59,7 +59,7 @@ pub fn comparison(pairs: &[(Step, Step)]) -> String {
 }
 
 /// The median failover times, if a leader was killed under a load of writes.
-pub fn failover(pairs: &[(Step, Step)]) -> Option<String> {
+pub(crate) fn failover(pairs: &[(Step, Step)]) -> Option<String> {
     let (mut ours, mut theirs): (Vec<Duration>, Vec<Duration>) =
         pairs.iter().filter_map(|(a, b)| a.failover.zip(b.failover)).unzip();
     ours.sort();

@@ -24,7 +24,7 @@ use crate::clients::{self, ClientLog};
 /// the machine.
 const CLIENT_PAUSE: Duration = Duration::from_millis(400);
 
-pub struct Run {
+pub(crate) struct Run {
     pub members: Members,
     pub probe: AvailabilityProber,
     pub watches: Watches,
@@ -54,7 +54,7 @@ struct Mark {
 }
 
 impl Run {
-    pub fn new(members: Members) -> Run {
+    pub(crate) fn new(members: Members) -> Run {
         Run {
             members,
             probe: AvailabilityProber::default(),
@@ -74,7 +74,7 @@ impl Run {
         }
     }
 
-    pub async fn bootstrap(&mut self, count: usize) -> Result<(), Problem> {
+    pub(crate) async fn bootstrap(&mut self, count: usize) -> Result<(), Problem> {
         for _ in 0..count {
             self.members.provision()?;
         }
@@ -88,24 +88,24 @@ impl Run {
     }
 
     /// Starts a member, and its watch.
-    pub async fn start(&mut self, member: usize) -> Result<(), Problem> {
+    pub(crate) async fn start(&mut self, member: usize) -> Result<(), Problem> {
         self.down.retain(|other| *other != member);
         self.watches.start(member, &self.members.clients[member]);
         self.members.start(member).await
     }
 
-    pub fn resolve(&self, targets: Targets) -> Vec<usize> {
+    pub(crate) fn resolve(&self, targets: Targets) -> Vec<usize> {
         targets.resolve(self.members.count(), self.leadership.leader, &self.impaired)
     }
 
     /// A client of a member without a fault.
-    pub fn healthy_client(&self) -> Client {
+    pub(crate) fn healthy_client(&self) -> Client {
         let is_healthy = |m: &usize| !self.down.contains(m) && !self.impaired.contains(m);
         let member = (0..self.members.count()).find(is_healthy).expect("a healthy member");
         self.members.clients[member].clone()
     }
 
-    pub async fn begin_episode(&mut self, load: Load) -> Result<(), Problem> {
+    pub(crate) async fn begin_episode(&mut self, load: Load) -> Result<(), Problem> {
         self.episode += 1;
         self.load = load;
         let clients = self.members.clients.clone();
@@ -124,14 +124,18 @@ impl Run {
         Ok(())
     }
 
-    pub async fn grant_lease(&self, is_renewed: bool) -> Result<(String, i64), Problem> {
+    pub(crate) async fn grant_lease(&self, is_renewed: bool) -> Result<(String, i64), Problem> {
         let client = self.healthy_client();
         eventually("a lease", async || self.leases.grant(&client, is_renewed).await).await
     }
 
     /// Waits until the healthy members have a leader and serve, and records the step that has led
     /// there. The next step begins at once, so that no election and no outage is missed.
-    pub async fn end_step(&mut self, name: &str, impact: Impact) -> Result<&mut Step, Problem> {
+    pub(crate) async fn end_step(
+        &mut self,
+        name: &str,
+        impact: Impact,
+    ) -> Result<&mut Step, Problem> {
         let before = self.leadership;
         let faulty = [&self.down[..], &self.impaired].concat();
         self.leadership = self.members.settle(&faulty).await?;
@@ -174,7 +178,7 @@ impl Run {
 
     /// Checks the cluster after all faults have ended. The leases come first, because any write
     /// would end the idle time.
-    pub async fn end_episode(&mut self) -> Result<(), Problem> {
+    pub(crate) async fn end_episode(&mut self) -> Result<(), Problem> {
         self.leases.wait_for_expiry(&self.watches, &self.stalls).await?;
         let slowest = self.write_through_all().await?.saturating_sub(RESOLUTION);
         let step = self.end_step("afterwards", Impact::None).await?;
@@ -204,7 +208,7 @@ impl Run {
     }
 
     /// The checks at the end of a schedule. Returns the violations.
-    pub async fn check_final_state(&mut self) -> Result<Vec<Problem>, Problem> {
+    pub(crate) async fn check_final_state(&mut self) -> Result<Vec<Problem>, Problem> {
         self.leases.wait_for_expiry(&self.watches, &self.stalls).await?;
         self.write_through_all().await?;
         self.logs.push(self.probe.take_log());
@@ -221,7 +225,7 @@ impl Run {
     }
 
     /// The violations that were observed along the way, also if the run has ended early.
-    pub fn take_violations(&self) -> Vec<Problem> {
+    pub(crate) fn take_violations(&self) -> Vec<Problem> {
         let mut problems = self.probe.take_problems();
         problems.extend(self.watches.take_problems());
         problems.extend(self.leases.expired_early(&self.watches));

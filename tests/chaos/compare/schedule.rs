@@ -8,7 +8,7 @@ use std::time::Duration;
 use norn_tests::rng::Rng;
 
 /// The default of both servers. A shorter one would make a loaded machine cause elections.
-pub const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// An episode takes about six seconds, and a schedule should take about half a minute.
 const EPISODES: usize = 4;
 
@@ -30,7 +30,7 @@ const HICCUP_MS: RangeInclusive<i64> = 800..=1_000;
 const LEAD_IN_MS: RangeInclusive<i64> = 200..=600;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Schedule {
+pub(crate) struct Schedule {
     pub members: usize,
     pub settings: Settings,
     pub episodes: Vec<Episode>,
@@ -38,7 +38,7 @@ pub struct Schedule {
 
 /// The flags that a rolling restart changes. The load reaches none of the size limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Settings {
+pub(crate) struct Settings {
     max_learners: usize,
     quota_mib: u64,
     snapshot_count: u64,
@@ -48,7 +48,7 @@ pub struct Settings {
 
 /// Begins and ends with a healthy cluster. The action happens while the disk fault lasts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Episode {
+pub(crate) struct Episode {
     pub load: Load,
     pub lead_in: Duration,
     pub disk: Option<DiskFault>,
@@ -56,7 +56,7 @@ pub struct Episode {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Load {
+pub(crate) enum Load {
     Writes,
     /// Linearizable reads and lease renewals.
     Reads,
@@ -65,7 +65,7 @@ pub enum Load {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Targets {
+pub(crate) struct Targets {
     pub leader: bool,
     pub followers: usize,
     /// Which of the followers, in the order of their names, is the first target.
@@ -73,7 +73,7 @@ pub struct Targets {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DiskFault {
+pub(crate) struct DiskFault {
     pub state: DiskState,
     pub targets: Targets,
     /// Time until the action, or without one until the end of the fault.
@@ -81,7 +81,7 @@ pub struct DiskFault {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DiskState {
+pub(crate) enum DiskState {
     Full,
     /// Each fsync is delayed by this.
     Slow(Duration),
@@ -92,7 +92,7 @@ pub enum DiskState {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Action {
+pub(crate) enum Action {
     /// SIGKILL. With `resets`, the members' proxies break large transfers while they catch up.
     Kill {
         targets: Targets,
@@ -121,7 +121,7 @@ pub enum Action {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Handicap {
+pub(crate) enum Handicap {
     /// It returns after a downtime.
     Lags,
     /// The same, and Norn has to fetch its store from a peer.
@@ -131,13 +131,13 @@ pub enum Handicap {
 }
 
 /// The largest number of members that a cluster can lose.
-pub fn minority(members: usize) -> usize {
+pub(crate) fn minority(members: usize) -> usize {
     (members - 1) / 2
 }
 
 impl Schedule {
     /// With `is_upgrade`, a rolling restart under load precedes the seed's episodes.
-    pub fn draw(seed: u64, is_upgrade: bool) -> Schedule {
+    pub(crate) fn draw(seed: u64, is_upgrade: bool) -> Schedule {
         let mut rng = Rng::new(seed);
         let members = *rng.pick(&[3, 3, 5]);
         let settings = Settings::draw(&mut rng);
@@ -153,7 +153,7 @@ impl Schedule {
     }
 
     /// Drops the disk faults that this machine cannot inject.
-    pub fn retain_disk_faults(&mut self, is_possible: impl Fn(DiskState) -> bool) {
+    pub(crate) fn retain_disk_faults(&mut self, is_possible: impl Fn(DiskState) -> bool) {
         for episode in &mut self.episodes {
             episode.disk = episode.disk.filter(|fault| is_possible(fault.state));
             episode
@@ -284,7 +284,7 @@ impl Settings {
         }
     }
 
-    pub fn flags(&self) -> Vec<String> {
+    pub(crate) fn flags(&self) -> Vec<String> {
         vec![
             format!("--max-learners={}", self.max_learners),
             format!("--quota-backend-bytes={}", self.quota_mib << 20),
@@ -296,12 +296,12 @@ impl Settings {
 }
 
 impl Targets {
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         usize::from(self.leader) + self.followers
     }
 
     /// The targets' indexes. Followers in `impaired` are chosen last.
-    pub fn resolve(&self, members: usize, leader: usize, impaired: &[usize]) -> Vec<usize> {
+    pub(crate) fn resolve(&self, members: usize, leader: usize, impaired: &[usize]) -> Vec<usize> {
         let mut followers: Vec<usize> = (0..members).filter(|member| *member != leader).collect();
         followers.rotate_left(self.first);
         followers.sort_by_key(|member| impaired.contains(member));

@@ -9,13 +9,13 @@ const INTERVAL: Duration = Duration::from_millis(25);
 /// A timer that is late by less than a heartbeat interval affects no measurement.
 const STALL_MIN: Duration = Duration::from_millis(100);
 
-pub struct Stalls {
+pub(crate) struct Stalls {
     total_ms: Arc<AtomicU64>,
 }
 
 impl Stalls {
     /// Measures until the runtime ends.
-    pub fn start() -> Stalls {
+    pub(crate) fn start() -> Stalls {
         let total_ms = Arc::<AtomicU64>::default();
         let stalls = Stalls { total_ms: total_ms.clone() };
         tokio::spawn(async move {
@@ -31,7 +31,7 @@ impl Stalls {
         stalls
     }
 
-    pub fn total(&self) -> Duration {
+    pub(crate) fn total(&self) -> Duration {
         Duration::from_millis(self.total_ms.load(Relaxed))
     }
 }

@@ -6,7 +6,7 @@ use norn_tests::command::try_finish;
 
 use super::problem::{Problem, TIMEOUT};
 
-pub fn run(command: &mut Command) -> Result<(), Problem> {
+pub(crate) fn run(command: &mut Command) -> Result<(), Problem> {
     let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let output = match child.map(|child| try_finish(child, TIMEOUT)) {
         Ok(Ok(output)) if output.status.success() => return Ok(()),

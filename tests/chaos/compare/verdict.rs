@@ -12,7 +12,7 @@ use super::schedule::ELECTION_TIMEOUT;
 
 /// The longest time between two responses while a cluster serves: some of the probe's requests go
 /// to faulty members.
-pub const RESOLUTION: Duration = Duration::from_millis(300);
+pub(crate) const RESOLUTION: Duration = Duration::from_millis(300);
 /// The shortest silence of a leader after which an election timer may expire: the timeout, less a
 /// heartbeat interval since the last heartbeat, and one for the phase of the follower's clock.
 const SILENCE_MIN: Duration = Duration::from_millis(800);
@@ -21,7 +21,7 @@ const SPLIT_VOTES_MAX: u32 = 2;
 
 /// What a step did to the leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Impact {
+pub(crate) enum Impact {
     #[default]
     None,
     /// It was cut off from a quorum for this time, as measured.
@@ -34,7 +34,7 @@ pub enum Impact {
 
 /// The measurements of one step. It ends when the cluster has a leader and serves.
 #[derive(Clone, Debug, Default)]
-pub struct Step {
+pub(crate) struct Step {
     pub name: String,
     pub impact: Impact,
     pub length: Duration,
@@ -51,7 +51,7 @@ pub struct Step {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum Difference {
+pub(crate) enum Difference {
     Outage { step: String, subject: Duration, reference: Duration, limit: Duration },
     Elections { step: String, subject: u32, reference: u32 },
 }
@@ -79,7 +79,7 @@ impl Step {
 }
 
 /// The steps in which `subject` did worse than `reference`.
-pub fn differences(subject: &[Step], reference: &[Step]) -> Vec<Difference> {
+pub(crate) fn differences(subject: &[Step], reference: &[Step]) -> Vec<Difference> {
     let mut found = Vec::new();
     // A leader may resign for its slow disk just as that step ends.
     let mut is_election_due = false;
@@ -107,7 +107,7 @@ pub fn differences(subject: &[Step], reference: &[Step]) -> Vec<Difference> {
 
 /// The time without service from `start` to `end`, given the times of all successful responses in
 /// ascending order.
-pub fn outage(start: Instant, end: Instant, responses: &[Instant]) -> Duration {
+pub(crate) fn outage(start: Instant, end: Instant, responses: &[Instant]) -> Duration {
     let within = responses.iter().copied().filter(|at| (start..end).contains(at));
     let times: Vec<Instant> = [start].into_iter().chain(within).chain([end]).collect();
     times.windows(2).map(|pair| (pair[1] - pair[0]).saturating_sub(RESOLUTION)).sum()

@@ -23,7 +23,7 @@ const FIRST_REVISION: i64 = 2;
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
-pub struct Watches {
+pub(crate) struct Watches {
     record: Arc<Mutex<Record>>,
     tasks: BTreeMap<usize, JoinHandle<()>>,
 }
@@ -65,7 +65,7 @@ fn lock(record: &Mutex<Record>) -> MutexGuard<'_, Record> {
 
 impl Watches {
     /// Starts the watch of a member, or resumes it after [`Watches::stop`].
-    pub fn start(&mut self, member: usize, client: &Client) {
+    pub(crate) fn start(&mut self, member: usize, client: &Client) {
         let record = self.record.clone();
         let client = client.clone();
         self.tasks.entry(member).or_insert_with(|| {
@@ -78,7 +78,7 @@ impl Watches {
         });
     }
 
-    pub async fn stop(&mut self, member: usize) {
+    pub(crate) async fn stop(&mut self, member: usize) {
         if let Some(task) = self.tasks.remove(&member) {
             task.abort();
             drop(task.await);
@@ -86,14 +86,14 @@ impl Watches {
     }
 
     /// Forgets what a restore may have undone. All watches must be stopped.
-    pub fn rewind(&self, revision: i64) {
+    pub(crate) fn rewind(&self, revision: i64) {
         let mut record = lock(&self.record);
         record.events.retain(|at, _| *at <= revision);
         record.deletions.retain(|_, (at, _)| *at <= revision);
         record.next.values_mut().for_each(|next| *next = (*next).min(revision + 1));
     }
 
-    pub async fn wait_for(&self, revision: i64) -> Result<(), Problem> {
+    pub(crate) async fn wait_for(&self, revision: i64) -> Result<(), Problem> {
         eventually("all watches to report the last write", async || {
             let record = lock(&self.record);
             match self.tasks.keys().find(|member| record.next(**member) <= revision) {
@@ -104,15 +104,15 @@ impl Watches {
         .await
     }
 
-    pub fn deleted_at(&self, key: &str) -> Option<Instant> {
+    pub(crate) fn deleted_at(&self, key: &str) -> Option<Instant> {
         lock(&self.record).deletions.get(key).map(|(_, at)| *at)
     }
 
-    pub fn events(&self) -> Events {
+    pub(crate) fn events(&self) -> Events {
         lock(&self.record).events.clone()
     }
 
-    pub fn take_problems(&self) -> Vec<Problem> {
+    pub(crate) fn take_problems(&self) -> Vec<Problem> {
         std::mem::take(&mut lock(&self.record).problems)
     }
 }

@@ -18,7 +18,7 @@ use tonic::{Code, Request, Status};
 use crate::assert_refused;
 
 /// Adds the users root and alice, who may read and write `a`, and enables authentication.
-pub async fn enable_auth(client: &Client) {
+pub(crate) async fn enable_auth(client: &Client) {
     let mut auth = client.auth.clone();
     for (name, password) in [("root", "secret"), ("alice", "wonder")] {
         let name = name.to_owned();
@@ -38,13 +38,17 @@ pub async fn enable_auth(client: &Client) {
     auth.auth_enable(AuthEnableRequest {}).await.expect("authentication");
 }
 
-pub async fn authenticate(client: &Client, name: &str, password: &str) -> Result<String, Status> {
+pub(crate) async fn authenticate(
+    client: &Client,
+    name: &str,
+    password: &str,
+) -> Result<String, Status> {
     let request = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
     Ok(client.auth.clone().authenticate(request).await?.into_inner().token)
 }
 
 /// A request with the token in its metadata, under this name.
-pub fn with_metadata<T>(name: &'static str, token: &str, message: T) -> Request<T> {
+pub(crate) fn with_metadata<T>(name: &'static str, token: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert(name, token.parse().expect("a token is ASCII"));
     request

@@ -52,7 +52,7 @@ async fn watch_survives_cancellation_of_other_calls() {
     }
 }
 
-pub fn gzip(message: &[u8]) -> Vec<u8> {
+pub(crate) fn gzip(message: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
     encoder.write_all(message).expect("a buffer takes everything");
     encoder.finish().expect("a buffer takes everything")

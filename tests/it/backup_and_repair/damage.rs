@@ -33,13 +33,13 @@ fn flip_bit(file: &Path, text: &[u8]) -> u64 {
 }
 
 /// Settings with frequent checkpoints, so that the first one has an index image after [`fill`].
-pub fn frequent_checkpoints() -> ServerSetup {
+pub(crate) fn frequent_checkpoints() -> ServerSetup {
     ServerSetup::single_member().flag("--snapshot-count=60")
 }
 
 /// Writes about forty megabytes to a few keys, some of them with leases, and waits for an index
 /// image.
-pub async fn fill(server: &Server) {
+pub(crate) async fn fill(server: &Server) {
     let client = server.client();
     client.lease_grant(7, 3600).await.unwrap();
     let large = "v".repeat(700_000);
@@ -119,7 +119,7 @@ fn assert_exits_reporting_corruption(server: &mut Server, file: &Path, at: u64) 
 
 /// Makes the data look as if it had been taken over from etcd. The WAL then cannot be used to
 /// rebuild the store.
-pub fn pretend_takeover(server: &Server) {
+pub(crate) fn pretend_takeover(server: &Server) {
     std::fs::write(server.data_dir().join("member/snap/old-etcd-db-at-entry-1"), "db").unwrap();
 }
 

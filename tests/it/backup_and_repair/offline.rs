@@ -14,17 +14,17 @@ use crate::support::load::BackgroundWriter;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-pub fn nornutl(args: &[&str]) -> Output {
+pub(crate) fn nornutl(args: &[&str]) -> Output {
     run(Command::new(nornutl_path()).args(args), TIMEOUT)
 }
 
-pub async fn fill(client: &Client, count: usize) {
+pub(crate) async fn fill(client: &Client, count: usize) {
     for i in 0..count {
         client.put(put(&format!("k{i:03}"), &format!("value {i}"))).await.expect("a put");
     }
 }
 
-pub async fn assert_has_keys(client: &Client, count: usize) {
+pub(crate) async fn assert_has_keys(client: &Client, count: usize) {
     let read = until_async("a read", TIMEOUT, async || client.range(prefix("k")).await.ok()).await;
     let values: Vec<&[u8]> = read.kvs.iter().map(|kv| &kv.value[..]).collect();
     let expected: Vec<String> = (0..count).map(|i| format!("value {i}")).collect();

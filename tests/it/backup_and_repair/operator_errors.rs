@@ -49,7 +49,7 @@ const REMEDIES: [&str; 7] = [
 
 /// Everything that clients have stored. The hash covers the values and the history.
 #[derive(Debug, PartialEq)]
-pub struct StoreContents {
+pub(crate) struct StoreContents {
     keys: Vec<mvccpb::KeyValue>,
     revision: i64,
     hash: u32,
@@ -71,14 +71,14 @@ impl StoreContents {
         })
     }
 
-    pub async fn from_server(server: &Server) -> StoreContents {
+    pub(crate) async fn from_server(server: &Server) -> StoreContents {
         StoreContents::read(&server.client()).await.expect("a member that is ready serves")
     }
 }
 
 /// Writes keys, a lease and a user, with a compaction and a checkpoint in between. Values of
 /// equal length give two clusters files of equal sizes, so that only the content tells them apart.
-pub async fn fill(server: &Server, round: i64, value: &str) {
+pub(crate) async fn fill(server: &Server, round: i64, value: &str) {
     let client = server.client();
     client.lease_grant(round, 3600).await.unwrap();
     let options = Some(UserAddOptions { no_password: true });
@@ -588,7 +588,7 @@ async fn fill_three_members(cluster: &mut Cluster) -> (DirImage, DirImage, Store
     (older, other, contents)
 }
 
-pub fn setup_of_three() -> ServerSetup {
+pub(crate) fn setup_of_three() -> ServerSetup {
     ServerSetup::default().flag("--heartbeat-interval=25").flag("--election-timeout=500")
 }
 

@@ -18,12 +18,12 @@ use norn_tests::{Client, Server, ServerSetup};
 use crate::api::auth::{authenticate, enable_auth};
 use crate::backup_and_repair::offline::{assert_has_keys, fill, nornutl};
 
-pub fn path_str(path: &Path) -> &str {
+pub(crate) fn path_str(path: &Path) -> &str {
     path.to_str().expect("a path in UTF-8")
 }
 
 /// All files below `dir`, with their contents.
-pub fn read_tree(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+pub(crate) fn read_tree(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut files = BTreeMap::new();
     for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
         if path.is_dir() {

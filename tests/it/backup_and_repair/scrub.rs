@@ -19,14 +19,14 @@ use crate::backup_and_repair::operator_errors::{StoreContents, fill};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-pub fn scrub(server: &Server, args: &[&str]) -> Output {
+pub(crate) fn scrub(server: &Server, args: &[&str]) -> Output {
     let mut command = Command::new(nornctl_path());
     command.arg(format!("--endpoints={}", server.client_url())).args(args).arg("scrub");
     run(&mut command, TIMEOUT)
 }
 
 /// Changes the first byte of `text` in a file.
-pub fn corrupt_text(file: &Path, text: &str) {
+pub(crate) fn corrupt_text(file: &Path, text: &str) {
     let at = SparseFile::read(file).unwrap().find(text).expect("the text is in the file");
     OpenOptions::new().write(true).open(file).unwrap().write_all_at(b"#", at).unwrap();
 }

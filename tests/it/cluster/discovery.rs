@@ -181,11 +181,11 @@ fn serve_dns(socket: &UdpSocket, ports: &[u16]) {
     }
 }
 
-pub fn port_number(port: &Port) -> u16 {
+pub(crate) fn port_number(port: &Port) -> u16 {
     port.address().rsplit(':').next().and_then(|number| number.parse().ok()).expect("a number")
 }
 
-pub fn start_dns_server(ports: Vec<u16>) -> String {
+pub(crate) fn start_dns_server(ports: Vec<u16>) -> String {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     let address = socket.local_addr().unwrap().to_string();
     std::thread::spawn(move || serve_dns(&socket, &ports));

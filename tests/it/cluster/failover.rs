@@ -14,22 +14,22 @@ use crate::support::peer_relay::start_with_relays;
 const TIMEOUT: Duration = Duration::from_secs(30);
 const PRE_VOTE_LINE: &str = "starting a pre-vote";
 
-pub async fn id_of(server: &Server) -> u64 {
+pub(crate) async fn id_of(server: &Server) -> u64 {
     server.client().status().await.unwrap().header.unwrap().member_id
 }
 
-pub async fn term_of(server: &Server) -> u64 {
+pub(crate) async fn term_of(server: &Server) -> u64 {
     server.client().status().await.unwrap().raft_term
 }
 
 /// The value of a metric, whose name includes its labels.
-pub fn metric(server: &Server, name: &str) -> f64 {
+pub(crate) fn metric(server: &Server, name: &str) -> f64 {
     let page = http::get(&server.client_address(), "/metrics").text();
     page.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap_or(0.0)
 }
 
 /// Waits until the streams that the member reads are open.
-pub fn wait_for_streams(server: &Server) {
+pub(crate) fn wait_for_streams(server: &Server) {
     until("two streams from each peer", TIMEOUT, || {
         let is_open =
             |line: &&String| line.contains("established") && line.contains("stream-reader");

@@ -35,7 +35,7 @@ async fn grow_cluster() -> Cluster {
     Cluster { servers }
 }
 
-pub async fn save_snapshot(server: &Server) -> PathBuf {
+pub(crate) async fn save_snapshot(server: &Server) -> PathBuf {
     let parts = server.client().snapshot().await.unwrap();
     let backup = server.dir().join("backup.db");
     std::fs::write(&backup, parts.into_iter().flat_map(|part| part.blob).collect::<Vec<_>>())
@@ -43,11 +43,11 @@ pub async fn save_snapshot(server: &Server) -> PathBuf {
     backup
 }
 
-pub fn restore(server: &mut Server, backup: &Path, members: &str) {
+pub(crate) fn restore(server: &mut Server, backup: &Path, members: &str) {
     restore_with(nornutl_path(), server, backup, members);
 }
 
-pub fn restore_with(tool: &Path, server: &mut Server, backup: &Path, members: &str) {
+pub(crate) fn restore_with(tool: &Path, server: &mut Server, backup: &Path, members: &str) {
     server.wipe();
     let mut restore = Command::new(tool);
     restore.args(["snapshot", "restore"]).arg(backup);

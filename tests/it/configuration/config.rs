@@ -9,7 +9,7 @@ use norn_tests::{Server, ServerSetup};
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A server's flags as a configuration file. Numbers and booleans are not quoted.
-pub fn flags_to_yaml(arguments: &[String]) -> String {
+pub(crate) fn flags_to_yaml(arguments: &[String]) -> String {
     let mut yaml = String::new();
     for argument in arguments {
         let (key, value) = argument.trim_start_matches('-').split_once('=').unwrap();

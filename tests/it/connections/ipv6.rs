@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const IN_NAMESPACE: &str = "NORN_TEST_IN_NAMESPACE";
 
 /// Whether this machine has `::1`. If not, the current test is reported as skipped.
-pub fn has_ipv6() -> bool {
+pub(crate) fn has_ipv6() -> bool {
     let works = TcpListener::bind("[::1]:0").is_ok();
     if !works {
         skip::skip("this machine has no IPv6 loopback address");

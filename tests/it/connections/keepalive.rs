@@ -30,10 +30,10 @@ struct Frame {
 
 /// A raw HTTP/2 connection, driven frame by frame.
 #[derive(Debug)]
-pub struct RawH2Connection<S>(S);
+pub(crate) struct RawH2Connection<S>(S);
 
 impl RawH2Connection<TcpStream> {
-    pub fn connect(server: &Server) -> Self {
+    pub(crate) fn connect(server: &Server) -> Self {
         let stream = TcpStream::connect(server.client_address()).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         stream.set_nodelay(true).unwrap();
@@ -42,7 +42,7 @@ impl RawH2Connection<TcpStream> {
 }
 
 impl<S: Read + Write> RawH2Connection<S> {
-    pub fn handshake(stream: S) -> Self {
+    pub(crate) fn handshake(stream: S) -> Self {
         let mut wire = Self(stream);
         wire.0.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
         wire.send(SETTINGS, 0, 0, &[]);
@@ -60,19 +60,19 @@ impl<S: Read + Write> RawH2Connection<S> {
 
     /// Opens a stream. If `ends` is set, the client sends nothing more on it. Otherwise the call
     /// waits for the client.
-    pub fn open_stream(&mut self, stream: u32, path: &str, ends: bool) {
+    pub(crate) fn open_stream(&mut self, stream: u32, path: &str, ends: bool) {
         let block = Self::header_block(path, "norn");
         let flags = END_HEADERS | if ends { END_STREAM } else { 0 };
         self.send(HEADERS, flags, stream, &block);
     }
 
     /// Opens a stream with this `:authority`, and sends nothing more on it.
-    pub fn open_stream_with_authority(&mut self, stream: u32, path: &str, authority: &str) {
+    pub(crate) fn open_stream_with_authority(&mut self, stream: u32, path: &str, authority: &str) {
         self.send(HEADERS, END_HEADERS | END_STREAM, stream, &Self::header_block(path, authority));
     }
 
     /// Sends `GET /version` with `count` different header names.
-    pub fn get_with_header_names(&mut self, stream: u32, count: usize) {
+    pub(crate) fn get_with_header_names(&mut self, stream: u32, count: usize) {
         let fixed = [(":method", "GET"), (":scheme", "http"), (":path", "/version")];
         let fixed = fixed.map(|(name, value)| (name.to_owned(), value));
         let mut block = Vec::new();
@@ -91,7 +91,7 @@ impl<S: Read + Write> RawH2Connection<S> {
     }
 
     /// Begins a JSON request with `count` copies of a header of 4,000 bytes. Each takes one byte.
-    pub fn open_with_repeated_header(&mut self, stream: u32, count: usize) {
+    pub(crate) fn open_with_repeated_header(&mut self, stream: u32, count: usize) {
         let mut block = Self::header_block_of("application/json", "/v3/kv/range", "norn");
         // A literal that enters the dynamic table, and then references to it (RFC 7541, 6.1).
         block.extend([0x40, 1, b'a', 0x7f, 0xa1, 0x1e]);
@@ -123,7 +123,7 @@ impl<S: Read + Write> RawH2Connection<S> {
     }
 
     /// Whether the next frame on this stream is a response rather than a reset.
-    pub fn gets_response(&mut self, stream: u32) -> bool {
+    pub(crate) fn gets_response(&mut self, stream: u32) -> bool {
         loop {
             let frame = self.read_frame().expect("the server keeps the connection");
             match frame.kind {
@@ -135,7 +135,7 @@ impl<S: Read + Write> RawH2Connection<S> {
     }
 
     /// Sends many empty data frames at once.
-    pub fn send_empty_frames(&mut self, stream: u32, count: usize) {
+    pub(crate) fn send_empty_frames(&mut self, stream: u32, count: usize) {
         let mut all = RawH2Connection(Cursor::new(Vec::new()));
         (0..count).for_each(|_| all.send(DATA, 0, stream, &[]));
         self.0.write_all(all.0.get_ref()).expect("the server reads");
@@ -175,7 +175,7 @@ impl<S: Read + Write> RawH2Connection<S> {
     }
 
     /// Opens and cancels `count` streams, and sends all of that at once.
-    pub fn open_and_cancel_streams(&mut self, first: u32, count: u32, path: &str) {
+    pub(crate) fn open_and_cancel_streams(&mut self, first: u32, count: u32, path: &str) {
         let mut all = RawH2Connection(Cursor::new(Vec::new()));
         for stream in (first..).step_by(2).take(count as usize) {
             all.open_stream(stream, path, false);
@@ -185,13 +185,13 @@ impl<S: Read + Write> RawH2Connection<S> {
     }
 
     /// Sends a ping, and checks that its ack comes next.
-    pub fn assert_ping_acked(&mut self) {
+    pub(crate) fn assert_ping_acked(&mut self) {
         self.ping();
         assert_eq!(self.next_relevant_frame(), Some((PING, b"12345678".to_vec())));
     }
 
     /// Sends a ping and waits for its ack. Responses may arrive first.
-    pub fn assert_still_serving(&mut self) {
+    pub(crate) fn assert_still_serving(&mut self) {
         self.ping();
         loop {
             match self.next_relevant_frame() {

@@ -41,7 +41,7 @@ impl Drop for ReadLoad {
 }
 
 /// Whether a connection thread has been started.
-pub fn has_connection_thread(server: &Server) -> bool {
+pub(crate) fn has_connection_thread(server: &Server) -> bool {
     let threads =
         std::fs::read_dir(format!("/proc/{}/task", server.pid())).expect("the server runs");
     threads.flatten().any(|thread| {

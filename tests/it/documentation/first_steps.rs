@@ -11,12 +11,12 @@ use norn_tests::command::run;
 /// Timeout for a program. Java takes seconds to start on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-pub fn repository_root() -> PathBuf {
+pub(crate) fn repository_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
 /// Directory with a language's libraries, or `None` if they were not downloaded.
-pub fn libraries_dir(language: &str) -> Option<PathBuf> {
+pub(crate) fn libraries_dir(language: &str) -> Option<PathBuf> {
     let client_dir = repository_root().join("target/clients").join(language);
     if !client_dir.exists() {
         norn_tests::skip::skip(&format!("the {language} client is missing: run .ci/clients"));

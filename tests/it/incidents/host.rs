@@ -14,7 +14,7 @@ use super::poll::{TIMEOUT, until, within};
 
 const PRODUCTION: &str = include_str!("../../../deploy/systemd/nornd.yml");
 
-pub struct Host {
+pub(crate) struct Host {
     pub server: Server,
     metrics_port: Port,
     /// The network in front of the peer port, if it has a delay.
@@ -26,7 +26,7 @@ pub struct Host {
 }
 
 impl Host {
-    pub fn new(name: &str, etc: &Path, delay: Duration) -> Host {
+    pub(crate) fn new(name: &str, etc: &Path, delay: Duration) -> Host {
         let mut server = Server::prepare(ServerSetup { name: name.into(), ..Default::default() });
         let config_file = server.dir().join("nornd.yml");
         server.setup.flags.push(format!("--config-file={}", config_file.display()));
@@ -51,22 +51,22 @@ impl Host {
     }
 
     /// Sets the URLs that `auto` and `join` derive from the list.
-    pub fn set_urls(&mut self) {
+    pub(crate) fn set_urls(&mut self) {
         self.set("advertise-client-urls", self.client_url());
         self.set("initial-advertise-peer-urls", self.peer_url());
         self.set("listen-peer-urls", format!("https://{}", self.server.peer_address()));
     }
 
-    pub fn set(&mut self, key: &str, value: impl ToString) {
+    pub(crate) fn set(&mut self, key: &str, value: impl ToString) {
         self.settings.insert(key.to_owned(), value.to_string());
     }
 
-    pub fn unset(&mut self, key: &str) {
+    pub(crate) fn unset(&mut self, key: &str) {
         self.settings.remove(key);
     }
 
     /// Sets every `--key=value` of a printed text.
-    pub fn set_flags(&mut self, text: &str) {
+    pub(crate) fn set_flags(&mut self, text: &str) {
         let flags = text.split_whitespace().filter_map(|word| word.strip_prefix("--"));
 
         for (key, value) in flags.filter_map(|flag| flag.split_once('=')) {
@@ -74,38 +74,38 @@ impl Host {
         }
     }
 
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.server.setup.name
     }
 
-    pub fn data_dir(&self) -> PathBuf {
+    pub(crate) fn data_dir(&self) -> PathBuf {
         self.server.data_dir()
     }
 
-    pub fn client_url(&self) -> String {
+    pub(crate) fn client_url(&self) -> String {
         format!("https://{}", self.server.client_address())
     }
 
-    pub fn peer_url(&self) -> String {
+    pub(crate) fn peer_url(&self) -> String {
         let address = self.relay.as_ref().map_or(self.server.peer_address(), Relay::address);
         format!("https://{address}")
     }
 
-    pub fn metrics_address(&self) -> String {
+    pub(crate) fn metrics_address(&self) -> String {
         self.metrics_port.address()
     }
 
     /// Its entry in `--initial-cluster`.
-    pub fn entry(&self) -> String {
+    pub(crate) fn entry(&self) -> String {
         format!("{}={}", self.name(), self.peer_url())
     }
 
-    pub fn launch(&mut self) {
+    pub(crate) fn launch(&mut self) {
         self.write_config();
         self.server.launch();
     }
 
-    pub fn start(&mut self) {
+    pub(crate) fn start(&mut self) {
         self.launch();
         self.server.wait_ready();
     }
@@ -113,14 +113,14 @@ impl Host {
     /// Starts a member that must exit, and returns its error. If its peers are slow to respond, the
     /// error says to start it again.
     #[track_caller]
-    pub fn start_until_refused_with(&mut self, text: &str) -> String {
+    pub(crate) fn start_until_refused_with(&mut self, text: &str) -> String {
         until(text, || {
             self.launch();
             Some(self.wait_for_fatal_error()).filter(|error| error.contains(text))
         })
     }
 
-    pub fn wait_for_fatal_error(&mut self) -> String {
+    pub(crate) fn wait_for_fatal_error(&mut self) -> String {
         let line = self.server.wait_log("\"level\":\"fatal\"");
         assert!(!self.server.wait_exit(TIMEOUT).success());
 
@@ -145,7 +145,7 @@ impl Host {
     }
 
     /// Stops the member, if it runs.
-    pub fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         if self.server.is_running() {
             self.server.terminate();
         }
@@ -153,7 +153,7 @@ impl Host {
     }
 
     /// Kills the member, and takes its volume away. Returns where that is kept.
-    pub fn unmount(&mut self, label: &str) -> PathBuf {
+    pub(crate) fn unmount(&mut self, label: &str) -> PathBuf {
         self.server.kill();
 
         let volume = self.server.dir().join(label);
@@ -162,7 +162,7 @@ impl Host {
     }
 
     /// Puts a volume in place of the data directory. Returns where the hidden directory is kept.
-    pub fn mount(&self, volume: &Path) -> PathBuf {
+    pub(crate) fn mount(&self, volume: &Path) -> PathBuf {
         let hidden = PathBuf::from(format!("{}-hides", volume.display()));
 
         if self.data_dir().exists() {
@@ -174,13 +174,13 @@ impl Host {
     }
 
     /// The body of a page on the metrics port. `None`: the member does not respond.
-    pub fn get(&self, path: &str) -> Option<String> {
+    pub(crate) fn get(&self, path: &str) -> Option<String> {
         let response = http::try_exchange(&self.metrics_address(), "GET", path, &[], TIMEOUT);
         Some(response.ok()?.text())
     }
 
     /// The value of a metric without labels.
-    pub fn metric(&self, name: &str) -> Option<f64> {
+    pub(crate) fn metric(&self, name: &str) -> Option<f64> {
         let page = self.get("/metrics")?;
         let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
 
@@ -188,23 +188,23 @@ impl Host {
     }
 
     #[track_caller]
-    pub fn wait_for_metric(&self, name: &str, value: f64) {
+    pub(crate) fn wait_for_metric(&self, name: &str, value: f64) {
         let what = format!("{name} of {} to be {value}", self.name());
         until(&what, || self.metric(name).filter(|found| *found == value));
     }
 
-    pub fn advice(&self) -> Option<Advice> {
+    pub(crate) fn advice(&self) -> Option<Advice> {
         serde_json::from_str(&self.get("/norn/advice")?).ok()?
     }
 
     #[track_caller]
-    pub fn wait_for_advice(&self, remedy: Remedy) -> Advice {
+    pub(crate) fn wait_for_advice(&self, remedy: Remedy) -> Advice {
         self.wait_for_advice_with(remedy, "")
     }
 
     /// Waits for advice of this kind whose text contains `text`.
     #[track_caller]
-    pub fn wait_for_advice_with(&self, remedy: Remedy, text: &str) -> Advice {
+    pub(crate) fn wait_for_advice_with(&self, remedy: Remedy, text: &str) -> Advice {
         let matches =
             |advice: &Advice| advice.remedy == remedy && advice.to_string().contains(text);
         let found = within(|| self.advice().filter(matches));

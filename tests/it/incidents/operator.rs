@@ -5,20 +5,20 @@ use norn_advice::AUTOMATIC_REJOIN;
 use super::site::{Mode, Site};
 
 /// The commands in a text, which stand in backticks.
-pub fn commands(text: &str) -> Vec<&str> {
+pub(crate) fn commands(text: &str) -> Vec<&str> {
     text.split('`').skip(1).step_by(2).collect()
 }
 
 /// The part of a text that begins with `start`.
 #[track_caller]
-pub fn from<'a>(text: &'a str, start: &str) -> &'a str {
+pub(crate) fn from<'a>(text: &'a str, start: &str) -> &'a str {
     let position = text.find(start).unwrap_or_else(|| panic!("no {start:?} in: {text}"));
     &text[position..]
 }
 
 /// Follows the steps "stop NAME, and run ..." with which a member gives up its data and joins.
 #[track_caller]
-pub fn replace(site: &mut Site, host: usize, text: &str) {
+pub(crate) fn replace(site: &mut Site, host: usize, text: &str) {
     let steps = from(text, &format!("stop {}, and run `", site.hosts[host].name()));
     let commands = commands(steps);
 
@@ -35,7 +35,7 @@ pub fn replace(site: &mut Site, host: usize, text: &str) {
 }
 
 /// Runs `nornctl member replace`, and starts the empty host with the flags that it prints.
-pub fn run_member_replace(site: &mut Site, host: usize, command: &str) {
+pub(crate) fn run_member_replace(site: &mut Site, host: usize, command: &str) {
     let terminal = site.shell.spawn(command);
     let output = terminal.wait_for("--initial-cluster-state=existing");
 
@@ -47,7 +47,7 @@ pub fn run_member_replace(site: &mut Site, host: usize, command: &str) {
 /// Follows the steps "stop NAME, run ... on its host, and start it" that make a member a cluster.
 /// Returns what the command has printed.
 #[track_caller]
-pub fn recover(site: &mut Site, host: usize, text: &str) -> String {
+pub(crate) fn recover(site: &mut Site, host: usize, text: &str) -> String {
     let steps = from(text, &format!("stop {}, run `", site.hosts[host].name()));
 
     site.hosts[host].stop();
@@ -61,7 +61,7 @@ pub fn recover(site: &mut Site, host: usize, text: &str) -> String {
 }
 
 /// Starts the other members on empty directories, as `nornutl recover` has printed.
-pub fn rejoin(site: &mut Site, recovered: usize, output: &str) {
+pub(crate) fn rejoin(site: &mut Site, recovered: usize, output: &str) {
     assert!(output.contains(AUTOMATIC_REJOIN), "{output}");
     site.point_clients_at([recovered]);
 
@@ -76,7 +76,7 @@ pub fn rejoin(site: &mut Site, recovered: usize, output: &str) {
 
 /// Runs each `member add` that `nornutl recover` has printed, and starts that member. With `auto`
 /// and `join`, the configuration stays as it is.
-pub fn add_by_hand(site: &mut Site, output: &str) {
+pub(crate) fn add_by_hand(site: &mut Site, output: &str) {
     for step in output.split("\n\n").filter(|step| step.contains("nornctl member add")) {
         let (add, flags) = step.trim().split_once('\n').unwrap();
         let host = site.index_of(add.split(' ').nth(3).unwrap());

@@ -5,11 +5,11 @@ use std::time::Duration;
 use norn_tests::poll;
 
 /// Timeout for anything that the members do by themselves, on a busy machine.
-pub const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 const INTERVAL: Duration = Duration::from_millis(100);
 
 /// Calls `check` until it returns `Some`. Returns `None` after [`TIMEOUT`].
-pub fn within<T>(mut check: impl FnMut() -> Option<T>) -> Option<T> {
+pub(crate) fn within<T>(mut check: impl FnMut() -> Option<T>) -> Option<T> {
     poll::within(TIMEOUT, || {
         let found = check();
         if found.is_none() {
@@ -21,7 +21,7 @@ pub fn within<T>(mut check: impl FnMut() -> Option<T>) -> Option<T> {
 
 /// Like [`within`], but panics with `what`.
 #[track_caller]
-pub fn until<T>(what: &str, check: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn until<T>(what: &str, check: impl FnMut() -> Option<T>) -> T {
     match within(check) {
         Some(found) => found,
         None => panic!("gave up waiting for: {what}"),

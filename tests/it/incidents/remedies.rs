@@ -66,7 +66,7 @@ fn needless_force(site: &mut Site) {
     host.server.wait_log("ignoring --force-new-cluster");
 }
 
-pub fn two_members_down(site: &mut Site) {
+pub(crate) fn two_members_down(site: &mut Site) {
     site.kill_hosts([1, 2]);
 
     let advice = site.hosts[0].wait_for_advice_with(Remedy::StartMembers, "Start n2 and n3,");
@@ -227,7 +227,7 @@ fn only_damaged_copy(site: &mut Site) {
 }
 
 /// A snapshot is restored on one host, and serves beside the cluster.
-pub fn second_cluster(site: &mut Site) {
+pub(crate) fn second_cluster(site: &mut Site) {
     site.point_clients_at([0, 1]);
     super::two_clusters::restore_alone(site, 2);
     site.hosts[2].set("skip-cluster-check", site.mode != Mode::New);

@@ -18,13 +18,13 @@ const PASSWORD: &str = "secret";
 
 /// The `--initial-cluster-state` of the running cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
+pub(crate) enum Mode {
     Auto,
     Join,
     New,
 }
 
-pub struct Site {
+pub(crate) struct Site {
     pub mode: Mode,
     pub writer: Writer,
     pub hosts: Vec<Host>,
@@ -38,14 +38,14 @@ pub struct Site {
 
 impl Site {
     /// Starts `n1`, `n2` and `n3`, and the writer.
-    pub fn start(mode: Mode) -> Site {
+    pub(crate) fn start(mode: Mode) -> Site {
         let mut site = Site::prepare(mode, 3, Duration::ZERO);
         site.bootstrap();
         site
     }
 
     /// Creates hosts that list each other, without starting them.
-    pub fn prepare(mode: Mode, count: usize, delay: Duration) -> Site {
+    pub(crate) fn prepare(mode: Mode, count: usize, delay: Duration) -> Site {
         let mut shell = Page::open("operating/runbooks.md");
         shell.install("nornbackup", nornbackup_path());
 
@@ -66,7 +66,7 @@ impl Site {
     }
 
     /// Creates a host that has no list yet, and returns its index.
-    pub fn add_host(&mut self, name: &str) -> usize {
+    pub(crate) fn add_host(&mut self, name: &str) -> usize {
         let mut host = Host::new(name, self.shell.dir(), self.delay);
         if self.mode == Mode::New {
             host.set("initial-cluster-state", "new");
@@ -78,7 +78,7 @@ impl Site {
     }
 
     /// Starts all hosts for the first time, and the writer.
-    pub fn bootstrap(&mut self) {
+    pub(crate) fn bootstrap(&mut self) {
         self.start_hosts(self.all());
 
         // As the manual says, the state changes in the files, and applies at the next start.
@@ -90,29 +90,29 @@ impl Site {
         self.writer.wait_for_writes();
     }
 
-    pub fn all(&self) -> Range<usize> {
+    pub(crate) fn all(&self) -> Range<usize> {
         0..self.hosts.len()
     }
 
-    pub fn set_all(&mut self, key: &str, value: impl ToString) {
+    pub(crate) fn set_all(&mut self, key: &str, value: impl ToString) {
         for host in &mut self.hosts {
             host.set(key, value.to_string());
         }
     }
 
     /// The `--initial-cluster` with these hosts.
-    pub fn list(&self, hosts: impl IntoIterator<Item = usize>) -> String {
+    pub(crate) fn list(&self, hosts: impl IntoIterator<Item = usize>) -> String {
         let entries: Vec<String> = hosts.into_iter().map(|host| self.hosts[host].entry()).collect();
         entries.join(",")
     }
 
     #[track_caller]
-    pub fn index_of(&self, name: &str) -> usize {
+    pub(crate) fn index_of(&self, name: &str) -> usize {
         self.hosts.iter().position(|host| host.name() == name).expect(name)
     }
 
     /// Starts these hosts together, and waits until all serve.
-    pub fn start_hosts(&mut self, hosts: impl IntoIterator<Item = usize> + Clone) {
+    pub(crate) fn start_hosts(&mut self, hosts: impl IntoIterator<Item = usize> + Clone) {
         for host in hosts.clone() {
             self.hosts[host].launch();
         }
@@ -121,14 +121,14 @@ impl Site {
         }
     }
 
-    pub fn kill_hosts(&mut self, hosts: impl IntoIterator<Item = usize>) {
+    pub(crate) fn kill_hosts(&mut self, hosts: impl IntoIterator<Item = usize>) {
         for host in hosts {
             self.hosts[host].server.kill();
         }
     }
 
     /// Gives the writer and the shell these endpoints.
-    pub fn point_clients_at(&mut self, hosts: impl IntoIterator<Item = usize>) {
+    pub(crate) fn point_clients_at(&mut self, hosts: impl IntoIterator<Item = usize>) {
         let urls: Vec<String> =
             hosts.into_iter().map(|host| self.hosts[host].client_url()).collect();
         self.shell.sh(&format!("export ETCDCTL_ENDPOINTS={}", urls.join(",")));
@@ -138,18 +138,18 @@ impl Site {
     }
 
     /// Runs commands that may fail.
-    pub fn run(&self, commands: &str) -> Output {
+    pub(crate) fn run(&self, commands: &str) -> Output {
         run(&mut self.shell.command(commands), TIMEOUT)
     }
 
     /// Runs commands with one host as the endpoint. They may fail.
-    pub fn run_at(&self, host: usize, commands: &str) -> Output {
+    pub(crate) fn run_at(&self, host: usize, commands: &str) -> Output {
         self.run(&format!("export ETCDCTL_ENDPOINTS={}\n{commands}", self.hosts[host].client_url()))
     }
 
     /// Repeats `diagnose` at one host until its report contains `text`, and returns that report.
     #[track_caller]
-    pub fn wait_for_diagnosis(&self, host: usize, text: &str) -> String {
+    pub(crate) fn wait_for_diagnosis(&self, host: usize, text: &str) -> String {
         let diagnose = || self.run_at(host, "nornctl diagnose --command-timeout=2s").stdout;
         let found = within(|| Some(diagnose()).filter(|report| report.contains(text)));
 
@@ -159,12 +159,12 @@ impl Site {
     /// Repeats commands that the cluster refuses for a while after a change, and returns their
     /// output.
     #[track_caller]
-    pub fn run_until_accepted(&self, commands: &str) -> String {
+    pub(crate) fn run_until_accepted(&self, commands: &str) -> String {
         let accepted = within(|| Some(self.run(commands)).filter(|output| output.status.success()));
         accepted.unwrap_or_else(|| self.run(commands)).ok()
     }
 
-    pub fn leader(&self) -> usize {
+    pub(crate) fn leader(&self) -> usize {
         let leads = |host: &Host| host.metric("etcd_server_is_leader") == Some(1.0);
         until("a leader", || self.hosts.iter().position(leads))
     }
@@ -181,7 +181,7 @@ impl Site {
 
     /// Causes a disaster that ends all writes, and of which only `survivor` keeps its data. Excuses
     /// the loss of the last writes, which it may not have received.
-    pub fn survive_on(&mut self, survivor: usize, disaster: impl FnOnce(&mut Site)) {
+    pub(crate) fn survive_on(&mut self, survivor: usize, disaster: impl FnOnce(&mut Site)) {
         self.writer.wait_for_writes();
         let held = self.keys_at(survivor);
 
@@ -193,13 +193,13 @@ impl Site {
 
     /// Checks that all hosts are the voters of one cluster, which takes writes and has lost none.
     #[track_caller]
-    pub fn assert_whole(&mut self) {
+    pub(crate) fn assert_whole(&mut self) {
         self.assert_cluster_of(self.all());
     }
 
     /// Like [`Site::assert_whole`], for some hosts.
     #[track_caller]
-    pub fn assert_cluster_of(&mut self, hosts: Range<usize>) {
+    pub(crate) fn assert_cluster_of(&mut self, hosts: Range<usize>) {
         for host in hosts.clone() {
             self.hosts[host].server.wait_ready();
         }

@@ -14,7 +14,7 @@ use super::site::{Mode, Site};
 const SECOND_CLUSTER: &str = "would start a second cluster";
 
 /// Stops a member, and restores a fresh snapshot in its place, as a cluster of its own.
-pub fn restore_alone(site: &mut Site, host: usize) {
+pub(crate) fn restore_alone(site: &mut Site, host: usize) {
     site.run_at(host, "nornctl snapshot save backup.db").ok();
     site.hosts[host].stop();
     site.hosts[host].unmount("before-restore");

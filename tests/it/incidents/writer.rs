@@ -15,10 +15,10 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// A write is given up after this time, so that the writer soon notices a new cluster.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub const PREFIX: &str = "load/";
+pub(crate) const PREFIX: &str = "load/";
 
 #[derive(Default)]
-pub struct Ledger {
+pub(crate) struct Ledger {
     /// The number of the next key.
     pub next: u64,
     /// The numbers of the keys that every member must have.
@@ -26,14 +26,14 @@ pub struct Ledger {
 }
 
 #[derive(Default)]
-pub struct Writer {
+pub(crate) struct Writer {
     ledger: Arc<Mutex<Ledger>>,
     running: Option<(Arc<AtomicBool>, JoinHandle<()>)>,
 }
 
 impl Writer {
     /// Goes on with another client.
-    pub fn start(&mut self, options: Options) {
+    pub(crate) fn start(&mut self, options: Options) {
         self.stop();
 
         let is_stopped = Arc::new(AtomicBool::new(false));
@@ -46,20 +46,20 @@ impl Writer {
         self.running = Some((is_stopped, thread));
     }
 
-    pub fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         if let Some((is_stopped, thread)) = self.running.take() {
             is_stopped.store(true, Ordering::SeqCst);
             thread.join().expect("the writer does not panic");
         }
     }
 
-    pub fn ledger(&self) -> MutexGuard<'_, Ledger> {
+    pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
         self.ledger.lock().unwrap()
     }
 
     /// Waits until a few writes that have not been sent yet are acknowledged.
     #[track_caller]
-    pub fn wait_for_writes(&self) {
+    pub(crate) fn wait_for_writes(&self) {
         let first = self.ledger().next;
         let has_enough = || self.ledger().acknowledged.range(first..).count() >= 3;
 

@@ -85,7 +85,7 @@ async fn snapshot_database(client: &Client) -> Vec<u8> {
 }
 
 /// Copies a directory with everything in it.
-pub fn copy_dir(from: &Path, to: &Path) {
+pub(crate) fn copy_dir(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use norn_tests::command::{run, server_is_etcd, server_path};
-pub use norn_tests::forwarder::Forwarder;
+pub(crate) use norn_tests::forwarder::Forwarder;
 use norn_tests::forwarder::endpoints;
 use norn_tests::pb::{DeleteRangeRequest, RangeRequest, WatchCreateRequest};
 use norn_tests::poll::until_async;

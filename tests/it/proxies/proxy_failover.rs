@@ -18,7 +18,7 @@ use tonic::Code;
 const TIMEOUT: Duration = Duration::from_secs(30);
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
-pub async fn start_with_proxy() -> (Cluster, Forwarder) {
+pub(crate) async fn start_with_proxy() -> (Cluster, Forwarder) {
     let mut cluster = Cluster::start(3).expect("a cluster");
     cluster.wait_for("a leader", async |cluster| cluster.leader().await).await;
     let mut command = Command::new(server_path());
@@ -27,7 +27,7 @@ pub async fn start_with_proxy() -> (Cluster, Forwarder) {
 }
 
 /// The index of the member to which the proxy sends calls.
-pub async fn member_behind(proxy: &Client, cluster: &Cluster) -> usize {
+pub(crate) async fn member_behind(proxy: &Client, cluster: &Cluster) -> usize {
     let id = async |client: &Client| client.status().await.unwrap().header.unwrap().member_id;
     for (at, url) in cluster.endpoints().iter().enumerate() {
         if id(&Client::new(url)).await == id(proxy).await {

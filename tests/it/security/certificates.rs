@@ -18,7 +18,7 @@ use crate::security::tls::{cert_flags, prepare_tls_peers, prepare_tls_server, ru
 const HOSTS: &str = "subjectAltName=DNS:localhost,IP:127.0.0.1";
 
 /// Servers under test: Norn's, and etcd's if it is installed. Both must pass the same checks.
-pub fn server_binaries() -> Vec<PathBuf> {
+pub(crate) fn server_binaries() -> Vec<PathBuf> {
     [Some(server_path().to_owned()), find_tool("NORN_TEST_ETCD", "etcd")]
         .into_iter()
         .flatten()

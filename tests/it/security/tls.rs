@@ -26,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const REJECTED: &str = "rejected connection on client endpoint";
 
 /// A member that serves clients over TLS. It is not started yet.
-pub fn prepare_tls_server(flags: impl IntoIterator<Item = String>) -> Server {
+pub(crate) fn prepare_tls_server(flags: impl IntoIterator<Item = String>) -> Server {
     let mut server = Server::prepare(ServerSetup::single_member());
     let url = format!("https://{}", server.client_address());
     server.setup.flags.push(format!("--listen-client-urls={url}"));
@@ -36,7 +36,7 @@ pub fn prepare_tls_server(flags: impl IntoIterator<Item = String>) -> Server {
 }
 
 /// Starts a member that requires client certificates from `ca`. Authentication is off.
-pub fn start_with_client_certificates(ca: &TestCa, flag: String) -> Server {
+pub(crate) fn start_with_client_certificates(ca: &TestCa, flag: String) -> Server {
     let own = [format!("--trusted-ca-file={}", ca.file), "--client-cert-auth".to_owned(), flag];
     let mut server = prepare_tls_server(cert_flags(&ca.issue("server")).into_iter().chain(own));
     server.launch();
@@ -44,12 +44,12 @@ pub fn start_with_client_certificates(ca: &TestCa, flag: String) -> Server {
     server
 }
 
-pub fn cert_flags(pair: &CertAndKey) -> [String; 2] {
+pub(crate) fn cert_flags(pair: &CertAndKey) -> [String; 2] {
     [format!("--cert-file={}", pair.cert), format!("--key-file={}", pair.key)]
 }
 
 /// Runs nornctl or etcdctl with a trusted CA, and with the client certificate in `own`, if any.
-pub fn run_ctl(
+pub(crate) fn run_ctl(
     program: &Path,
     server: &Server,
     ca: &str,
@@ -66,7 +66,7 @@ pub fn run_ctl(
     run(command.args(args), TIMEOUT)
 }
 
-pub fn can_get(server: &Server, ca: &str, own: Option<&CertAndKey>) -> bool {
+pub(crate) fn can_get(server: &Server, ca: &str, own: Option<&CertAndKey>) -> bool {
     run_ctl(nornctl_path(), server, ca, own, &["get", "a"]).status.success()
 }
 
@@ -99,7 +99,7 @@ fn connect(
 
 /// Fetches a page over HTTP/1.1 and TLS. Fails if one side rejected the other's certificate, or the
 /// response was truncated.
-pub fn https_get(
+pub(crate) fn https_get(
     address: &str,
     ca: &str,
     own: Option<&CertAndKey>,
@@ -114,13 +114,13 @@ pub fn https_get(
 }
 
 /// Puts the key `web` through the JSON gateway, with a client certificate.
-pub fn put_as_json(server: &Server, ca: &TestCa, own: &CertAndKey) {
+pub(crate) fn put_as_json(server: &Server, ca: &TestCa, own: &CertAndKey) {
     let head = "POST /v3/kv/put HTTP/1.1\r\nHost: norn\r\nContent-Length: 14\r\n\r\n";
     send_to_gateway(server, ca, own, &[head.as_bytes(), br#"{"key":"d2Vi"}"#]);
 }
 
 /// Creates a watch over a WebSocket, with a client certificate.
-pub fn watch_over_websocket(server: &Server, ca: &TestCa, own: &CertAndKey) {
+pub(crate) fn watch_over_websocket(server: &Server, ca: &TestCa, own: &CertAndKey) {
     let head = "GET /v3/watch HTTP/1.1\r\nHost: norn\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
                 Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
     let message = br#"{"create_request":{"key":"d2Vi"}}"#;
@@ -381,7 +381,7 @@ fn the_peer_port_checks_the_names_and_the_serial_of_a_certificate() {
 }
 
 /// Members that use TLS between each other, but not for their clients. They are not started yet.
-pub fn prepare_tls_peers(count: usize, setup: &ServerSetup) -> Cluster {
+pub(crate) fn prepare_tls_peers(count: usize, setup: &ServerSetup) -> Cluster {
     let mut servers: Vec<Server> = (1..=count)
         .map(|i| Server::prepare(ServerSetup { name: format!("n{i}"), ..setup.clone() }))
         .collect();
@@ -399,7 +399,7 @@ fn initial_cluster_entry(server: &Server) -> String {
     format!("{}=https://{}", server.setup.name, server.peer_address())
 }
 
-pub fn start_all(cluster: &mut Cluster) {
+pub(crate) fn start_all(cluster: &mut Cluster) {
     cluster.servers.iter_mut().for_each(Server::launch);
     cluster.servers.iter_mut().for_each(Server::wait_ready);
 }

@@ -3,15 +3,15 @@
 use norn_faults::disk::DiskFault;
 use norn_tests::{Server, skip};
 
-pub fn has_strace() -> bool {
+pub(crate) fn has_strace() -> bool {
     let skip = |error: &_| skip::skip(&format!("strace is missing, or may not trace: {error}"));
     DiskFault::check_possible().inspect_err(skip).is_ok()
 }
 
-pub fn inject(server: &Server, calls: &str, effect: &str) -> DiskFault {
+pub(crate) fn inject(server: &Server, calls: &str, effect: &str) -> DiskFault {
     DiskFault::inject(server.pid(), calls, effect).unwrap()
 }
 
-pub fn hang_disk(server: &Server, calls: &str) -> DiskFault {
+pub(crate) fn hang_disk(server: &Server, calls: &str) -> DiskFault {
     inject(server, calls, "delay_enter=600s")
 }

@@ -13,7 +13,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// A client that writes one key after another to one server, and retries each write until it is
 /// acknowledged.
-pub struct BackgroundWriter {
+pub(crate) struct BackgroundWriter {
     acknowledged: Arc<AtomicU64>,
     task: JoinHandle<()>,
 }
@@ -32,14 +32,14 @@ async fn write_forever(client: Client, acknowledged: Arc<AtomicU64>) {
 }
 
 impl BackgroundWriter {
-    pub fn start(server: &Server) -> BackgroundWriter {
+    pub(crate) fn start(server: &Server) -> BackgroundWriter {
         let acknowledged = Arc::new(AtomicU64::new(0));
         let task = tokio::spawn(write_forever(server.client(), Arc::clone(&acknowledged)));
         BackgroundWriter { acknowledged, task }
     }
 
     /// Waits until `count` more writes are acknowledged.
-    pub async fn wait_for_writes(&self, count: u64) {
+    pub(crate) async fn wait_for_writes(&self, count: u64) {
         let wanted = self.acknowledged.load(Ordering::SeqCst) + count;
         norn_tests::poll::until_async("acknowledged writes", Duration::from_secs(60), async || {
             (self.acknowledged.load(Ordering::SeqCst) >= wanted).then_some(())
@@ -49,7 +49,7 @@ impl BackgroundWriter {
 
     /// Stops the writer, and checks that the server has every acknowledged write, and at most one
     /// more.
-    pub async fn assert_no_write_lost(self, server: &Server) {
+    pub(crate) async fn assert_no_write_lost(self, server: &Server) {
         self.task.abort();
         let _ = self.task.await;
         let keys = server.client().range(prefix("load/")).await.expect("a read").kvs;

@@ -3,12 +3,12 @@
 use norn_faults::relay::{Link, Relay, SENDER_HEADER, SMALL_PACKET_BYTES, Verdict};
 use norn_tests::{Cluster, Server, ServerSetup};
 
-pub struct PeerRelay(Relay);
+pub(crate) struct PeerRelay(Relay);
 
 impl PeerRelay {
     /// Closes the connections that the member `id` has opened, and its new ones. `None`: those of
     /// all members.
-    pub fn reject(&self, id: Option<u64>) {
+    pub(crate) fn reject(&self, id: Option<u64>) {
         let header =
             format!("{SENDER_HEADER}{}", id.map(|id| format!("{id:x}")).unwrap_or_default());
         let rejected = header.clone();
@@ -19,7 +19,7 @@ impl PeerRelay {
     }
 
     /// From now on, a connection is stuck once the member sends a large packet on it.
-    pub fn lose_large_packets(&self) {
+    pub(crate) fn lose_large_packets(&self) {
         self.0.set_rule(|chunk| {
             if !chunk.is_from_dialer && chunk.len > SMALL_PACKET_BYTES {
                 Verdict::Hold
@@ -31,7 +31,10 @@ impl PeerRelay {
 }
 
 /// Starts three members that reach each other at the addresses that `front` returns.
-pub fn start_behind(setup: &ServerSetup, mut front: impl FnMut(String) -> String) -> Cluster {
+pub(crate) fn start_behind(
+    setup: &ServerSetup,
+    mut front: impl FnMut(String) -> String,
+) -> Cluster {
     let prepare = |i| Server::prepare(ServerSetup { name: format!("n{i}"), ..setup.clone() });
     let mut servers: Vec<Server> = (1..=3).map(prepare).collect();
     let mut members = Vec::new();
@@ -48,7 +51,7 @@ pub fn start_behind(setup: &ServerSetup, mut front: impl FnMut(String) -> String
     Cluster { servers }
 }
 
-pub fn start_with_relays(setup: &ServerSetup) -> (Cluster, Vec<PeerRelay>) {
+pub(crate) fn start_with_relays(setup: &ServerSetup) -> (Cluster, Vec<PeerRelay>) {
     let mut relays = Vec::new();
     let cluster = start_behind(setup, |target| {
         let relay = Relay::start(&target, Link::default()).unwrap();

@@ -13,7 +13,7 @@ use norn_proto::{etcdserverpb as pb, mvccpb};
 use crate::database::Database;
 use crate::executor::Sim;
 
-pub struct Members {
+pub(crate) struct Members {
     sim: Rc<Sim>,
     pub database: RefCell<Database>,
     pub down_until: Cell<u64>,
@@ -43,7 +43,7 @@ pub struct Members {
 }
 
 #[derive(Clone)]
-pub struct SimCluster(pub Rc<Members>);
+pub(crate) struct SimCluster(pub Rc<Members>);
 
 impl std::ops::Deref for SimCluster {
     type Target = Members;
@@ -54,7 +54,7 @@ impl std::ops::Deref for SimCluster {
 }
 
 impl SimCluster {
-    pub fn new(sim: &Rc<Sim>, database: Database) -> SimCluster {
+    pub(crate) fn new(sim: &Rc<Sim>, database: Database) -> SimCluster {
         SimCluster(Rc::new(Members {
             sim: sim.clone(),
             database: RefCell::new(database),
@@ -75,19 +75,19 @@ impl SimCluster {
         }))
     }
 
-    pub fn is_down(&self) -> bool {
+    pub(crate) fn is_down(&self) -> bool {
         self.sim.now_ms() < self.down_until.get()
     }
 
     /// The longest time for which an open watch has not been read.
-    pub fn unread_ms(&self) -> u64 {
+    pub(crate) fn unread_ms(&self) -> u64 {
         let read_ms =
             self.watches.borrow().iter().filter_map(Weak::upgrade).map(|at| at.get()).min();
         read_ms.map_or(0, |read_ms| self.sim.now_ms() - read_ms)
     }
 
     /// Breaks all streams, and refuses requests for `ms`.
-    pub fn fail(&self, ms: u64) {
+    pub(crate) fn fail(&self, ms: u64) {
         self.connection.set(self.connection.get() + 1);
         self.down_until.set(self.sim.now_ms() + ms);
     }

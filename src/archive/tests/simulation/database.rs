@@ -17,11 +17,11 @@ use crate::executor::Sim;
 
 /// Records by revision: whether each is a tombstone, and its bytes.
 #[derive(Clone, Default, PartialEq)]
-pub struct Records(pub BTreeMap<Revision, (bool, Bytes)>);
+pub(crate) struct Records(pub BTreeMap<Revision, (bool, Bytes)>);
 
 impl Records {
     /// The live keys at a revision.
-    pub fn keys_at(&self, main: i64) -> BTreeMap<Bytes, KeyValue> {
+    pub(crate) fn keys_at(&self, main: i64) -> BTreeMap<Bytes, KeyValue> {
         let mut keys = BTreeMap::new();
         for (_, (is_tombstone, record)) in self.0.range(..Revision::new(main + 1, 0)) {
             let kv = KeyValue::decode(record).unwrap();
@@ -32,7 +32,7 @@ impl Records {
     }
 
     /// A key space with these records.
-    pub fn store(&self, current: i64, compacted: i64) -> Store {
+    pub(crate) fn store(&self, current: i64, compacted: i64) -> Store {
         let mut index = KeyIndex::new();
         for (revision, (is_tombstone, record)) in &self.0 {
             let kv = KeyValue::decode(record).unwrap();
@@ -41,7 +41,11 @@ impl Records {
         Store::restore(index, current, compacted, compacted)
     }
 
-    pub fn hash(&self, store: &Store, main: i64) -> Result<KvHash, norn_mvcc::Error<Infallible>> {
+    pub(crate) fn hash(
+        &self,
+        store: &Store,
+        main: i64,
+    ) -> Result<KvHash, norn_mvcc::Error<Infallible>> {
         store.hash(main)?.or_else(|scan| scan.run(store.index(), self))
     }
 }
@@ -67,7 +71,7 @@ impl Values for Records {
 }
 
 #[derive(Clone, Default)]
-pub struct Database {
+pub(crate) struct Database {
     pub cluster_id: u64,
     /// Equal for a cluster and all that were restored from it.
     pub family: u64,
@@ -86,7 +90,7 @@ pub struct Database {
 
 impl Database {
     /// Commits a random transaction, grant or revocation.
-    pub fn write(&mut self, sim: &Sim) {
+    pub(crate) fn write(&mut self, sim: &Sim) {
         let key = || Bytes::from(format!("key/{:02}", sim.draw(0..24)));
         let lease = self.leases.keys().nth(sim.draw(0..8) as usize).copied();
         let mut txn = self.store.write();
@@ -120,12 +124,12 @@ impl Database {
     }
 
     /// Writes a value that no other write has.
-    pub fn put(&mut self, sim: &Sim, key: String) {
+    pub(crate) fn put(&mut self, sim: &Sim, key: String) {
         self.apply(sim, key.into(), Some((sim.id().to_string().into(), 0)));
     }
 
     /// Puts a value with its lease, or deletes the key.
-    pub fn apply(&mut self, sim: &Sim, key: Bytes, value: Option<(Bytes, i64)>) {
+    pub(crate) fn apply(&mut self, sim: &Sim, key: Bytes, value: Option<(Bytes, i64)>) {
         let mut txn = self.store.write();
         match value {
             Some((value, lease)) => drop(txn.put(key, value, lease)),
@@ -144,7 +148,7 @@ impl Database {
         self.raft_index += 1;
     }
 
-    pub fn compact(&mut self, main: i64) {
+    pub(crate) fn compact(&mut self, main: i64) {
         if main > 1 && self.store.compact(main).is_ok() {
             self.finish_compaction();
         }
@@ -158,7 +162,7 @@ impl Database {
     }
 
     /// The cluster that `snapshot restore` makes from a snapshot at `main`.
-    pub fn restored(&self, main: i64, bump: i64) -> Database {
+    pub(crate) fn restored(&self, main: i64, bump: i64) -> Database {
         let mut restored = Database { raft_index: 1, ..self.clone() };
         restored.all.0.retain(|revision, _| revision.main <= main);
         restored.times.retain(|revision, _| *revision <= main);
@@ -172,7 +176,7 @@ impl Database {
     }
 
     /// etcd's snapshot file.
-    pub fn snapshot(&self) -> Bytes {
+    pub(crate) fn snapshot(&self) -> Bytes {
         let mut writer = BoltWriter::new(Vec::new(), 1024, 1);
         writer.bucket(b"key").unwrap();
         for (revision, (is_tombstone, record)) in &self.kept.0 {
@@ -204,6 +208,6 @@ impl Database {
 }
 
 /// The TTL that a lease is granted with. It is never the one that a restore makes up.
-pub fn ttl_of(lease: i64) -> i64 {
+pub(crate) fn ttl_of(lease: i64) -> i64 {
     1000 + lease.rem_euclid(1000)
 }

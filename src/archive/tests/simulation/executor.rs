@@ -33,7 +33,7 @@ struct Task {
 }
 
 #[derive(Default)]
-pub struct Sim {
+pub(crate) struct Sim {
     now_ms: Cell<u64>,
     state: Cell<u64>,
     next_id: Cell<u64>,
@@ -43,34 +43,34 @@ pub struct Sim {
 }
 
 impl Sim {
-    pub fn new(seed: u64) -> Rc<Sim> {
+    pub(crate) fn new(seed: u64) -> Rc<Sim> {
         Rc::new(Sim { state: Cell::new(norn_words::mix64(seed)), ..Sim::default() })
     }
 
-    pub fn draw(&self, range: Range<u64>) -> u64 {
+    pub(crate) fn draw(&self, range: Range<u64>) -> u64 {
         let mut state = self.state.get();
         let number = norn_words::splitmix64(&mut state);
         self.state.set(state);
         range.start + number % (range.end - range.start)
     }
 
-    pub fn chance(&self, percent: u64) -> bool {
+    pub(crate) fn chance(&self, percent: u64) -> bool {
         self.draw(0..100) < percent
     }
 
-    pub fn id(&self) -> u64 {
+    pub(crate) fn id(&self) -> u64 {
         self.next_id.replace(self.next_id.get() + 1)
     }
 
-    pub fn now_ms(&self) -> u64 {
+    pub(crate) fn now_ms(&self) -> u64 {
         self.now_ms.get()
     }
 
-    pub async fn delay(&self, ms: Range<u64>) {
+    pub(crate) async fn delay(&self, ms: Range<u64>) {
         self.sleep(Duration::from_millis(self.draw(ms))).await;
     }
 
-    pub fn spawn(&self, future: impl Future<Output = ()> + 'static) -> u64 {
+    pub(crate) fn spawn(&self, future: impl Future<Output = ()> + 'static) -> u64 {
         let id = self.id();
         let woken = Arc::new(Woken(true.into()));
         self.tasks
@@ -79,20 +79,20 @@ impl Sim {
         id
     }
 
-    pub fn kill(&self, task: u64) {
+    pub(crate) fn kill(&self, task: u64) {
         let killed = self.tasks.borrow_mut().remove(&task);
         drop(killed);
     }
 
     /// Stops a task for a while, as SIGSTOP does.
-    pub fn pause(&self, task: u64, ms: u64) {
+    pub(crate) fn pause(&self, task: u64, ms: u64) {
         let until = self.now_ms() + ms;
         self.tasks.borrow_mut().entry(task).and_modify(|task| task.paused_until = until);
         self.timers.borrow_mut().insert((until, self.id()), Waker::noop().clone());
     }
 
     /// Runs all tasks for `ms` of virtual time.
-    pub fn run(&self, ms: u64) {
+    pub(crate) fn run(&self, ms: u64) {
         let end = self.now_ms() + ms;
         loop {
             while self.poll_one() {}
@@ -119,7 +119,7 @@ impl Sim {
     }
 
     /// Drops all tasks, which refer to this executor.
-    pub fn shut_down(&self) {
+    pub(crate) fn shut_down(&self) {
         drop(self.tasks.take());
     }
 }
@@ -162,7 +162,7 @@ impl Host for Sim {
 }
 
 /// The machine of the followers, whose wall clock may be wrong.
-pub struct Machine {
+pub(crate) struct Machine {
     pub sim: Rc<Sim>,
     pub skew_ms: Cell<i64>,
 }
@@ -198,7 +198,7 @@ impl Host for Machine {
 }
 
 #[derive(Default)]
-pub struct MemoryFile(pub RefCell<Vec<u8>>);
+pub(crate) struct MemoryFile(pub RefCell<Vec<u8>>);
 
 impl RandomAccessFile for MemoryFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {

@@ -10,7 +10,7 @@ use crate::database::Database;
 use crate::scenarios::{followed, with_short_retention};
 use crate::world::World;
 
-pub const BUMP: i64 = 1_000_000_000;
+pub(crate) const BUMP: i64 = 1_000_000_000;
 
 #[test]
 fn twin_cluster_gets_no_undo_and_displaces_nothing() {

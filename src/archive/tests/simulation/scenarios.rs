@@ -14,7 +14,7 @@ use crate::store::Conditions;
 use crate::world::{Process, Restored, World};
 
 /// A follower that has caught up with a few seconds of writes.
-pub fn followed(configure: impl FnOnce(&mut World)) -> (World, Process) {
+pub(crate) fn followed(configure: impl FnOnce(&mut World)) -> (World, Process) {
     let mut world = World::new(1);
     configure(&mut world);
     let process = world.follow();
@@ -23,7 +23,7 @@ pub fn followed(configure: impl FnOnce(&mut World)) -> (World, Process) {
     (world, process)
 }
 
-pub fn with_short_retention(world: &mut World) {
+pub(crate) fn with_short_retention(world: &mut World) {
     world.options.retention = Duration::from_secs(10);
     world.options.snapshot_interval = Duration::from_secs(10);
 }

@@ -11,7 +11,7 @@ use crate::database::Database;
 use crate::store::Conditions;
 use crate::world::{Process, World, instantly};
 
-pub fn seeds() -> Range<u64> {
+pub(crate) fn seeds() -> Range<u64> {
     let Some(text) = std::env::var_os("NORN_BACKUP_SEEDS") else { return 0..200 };
     let (first, end) = text.to_str().and_then(|text| text.split_once("..")).expect("A..B");
     first.parse().expect("a number")..end.parse().expect("a number")

@@ -10,11 +10,11 @@ use norn_archive::ports::{ObjectStore, StoreFuture};
 
 use crate::executor::Sim;
 
-pub type Objects = Rc<RefCell<BTreeMap<String, Bytes>>>;
+pub(crate) type Objects = Rc<RefCell<BTreeMap<String, Bytes>>>;
 
 /// What a store does with `If-None-Match`.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub enum Conditions {
+pub(crate) enum Conditions {
     #[default]
     Honoured,
     Ignored,
@@ -22,7 +22,7 @@ pub enum Conditions {
 }
 
 #[derive(Default)]
-pub struct SimStore {
+pub(crate) struct SimStore {
     /// `None`: operations complete at once, and never fail.
     sim: Option<Rc<Sim>>,
     pub objects: Objects,
@@ -52,15 +52,15 @@ pub struct SimStore {
 }
 
 impl SimStore {
-    pub fn new(sim: &Rc<Sim>) -> SimStore {
+    pub(crate) fn new(sim: &Rc<Sim>) -> SimStore {
         SimStore { sim: Some(sim.clone()), ..SimStore::default() }
     }
 
-    pub fn instant(objects: Objects) -> SimStore {
+    pub(crate) fn instant(objects: Objects) -> SimStore {
         SimStore { objects, ..SimStore::default() }
     }
 
-    pub fn used_bytes(&self) -> usize {
+    pub(crate) fn used_bytes(&self) -> usize {
         self.objects.borrow().values().map(Bytes::len).sum()
     }
 

@@ -24,7 +24,7 @@ use crate::database::{Database, Records, ttl_of};
 use crate::executor::{Machine, MemoryFile, Sim};
 use crate::store::SimStore;
 
-pub struct World {
+pub(crate) struct World {
     pub seed: u64,
     pub sim: Rc<Sim>,
     pub machine: Rc<Machine>,
@@ -39,13 +39,13 @@ pub struct World {
     pub has_wrong_clock: bool,
 }
 
-pub struct Process {
+pub(crate) struct Process {
     pub task: u64,
     pub follower: Rc<Follower>,
 }
 
 /// The content of a restored snapshot.
-pub struct Restored {
+pub(crate) struct Restored {
     pub revision: i64,
     pub summary: RestoreSummary,
     pub records: Records,
@@ -53,13 +53,13 @@ pub struct Restored {
 }
 
 /// Completes a future that never waits.
-pub fn instantly<T>(future: impl Future<Output = T>) -> T {
+pub(crate) fn instantly<T>(future: impl Future<Output = T>) -> T {
     future.now_or_never().expect("an instant store never waits")
 }
 
 impl World {
     /// Sizes are tiny, so that a short run has full segments, full buffers and many chunks.
-    pub fn new(seed: u64) -> World {
+    pub(crate) fn new(seed: u64) -> World {
         let sim = Sim::new(seed);
         let mut options = FollowOptions::default();
         options.segment_bytes = sim.draw(2000..8000) as usize;
@@ -90,19 +90,19 @@ impl World {
     }
 
     /// A view of the backup without latency or faults.
-    pub fn archive(&self) -> Archive {
+    pub(crate) fn archive(&self) -> Archive {
         self.archive_on(Rc::new(SimStore::instant(self.store.objects.clone())), self.sim.clone())
     }
 
-    pub fn slow_archive(&self) -> Archive {
+    pub(crate) fn slow_archive(&self) -> Archive {
         self.archive_on(self.store.clone(), self.sim.clone())
     }
 
-    pub fn follow(&self) -> Process {
+    pub(crate) fn follow(&self) -> Process {
         self.follow_cluster(&self.cluster)
     }
 
-    pub fn follow_cluster(&self, cluster: &SimCluster) -> Process {
+    pub(crate) fn follow_cluster(&self, cluster: &SimCluster) -> Process {
         let cluster = Rc::new(cluster.clone());
         let archive = self.archive_on(self.store.clone(), self.machine.clone());
         let follower = Rc::new(Follower::new(archive, cluster, self.options.clone()));
@@ -111,7 +111,7 @@ impl World {
     }
 
     /// Starts a client that pauses for `pause_ms` between writes. Returns its task.
-    pub fn load(&self, pause_ms: Range<u64>) -> u64 {
+    pub(crate) fn load(&self, pause_ms: Range<u64>) -> u64 {
         let sim = self.sim.clone();
         let cluster = self.cluster.clone();
         self.sim.spawn(async move {
@@ -125,23 +125,23 @@ impl World {
     }
 
     /// Writes for `ms`, and then lets the followers catch up.
-    pub fn write_for(&self, ms: u64) {
+    pub(crate) fn write_for(&self, ms: u64) {
         let load = self.load(20..200);
         self.sim.run(ms);
         self.sim.kill(load);
         self.sim.run(3000);
     }
 
-    pub fn revision(&self) -> i64 {
+    pub(crate) fn revision(&self) -> i64 {
         self.cluster.database.borrow().store.current()
     }
 
-    pub fn compact(&self, revision: i64) {
+    pub(crate) fn compact(&self, revision: i64) {
         self.cluster.database.borrow_mut().compact(revision);
     }
 
     /// Replaces the cluster with one that was restored to `revision`.
-    pub fn restore_cluster(&mut self, revision: i64, bump: i64, has_new_id: bool) {
+    pub(crate) fn restore_cluster(&mut self, revision: i64, bump: i64, has_new_id: bool) {
         let mut restored = self.cluster.database.borrow().restored(revision, bump);
         restored.cluster_id += u64::from(has_new_id);
         self.former.push(self.cluster.database.replace(restored));
@@ -149,13 +149,13 @@ impl World {
     }
 
     /// Adds keys that the load never changes, by which the cluster can be recognised after a gap.
-    pub fn add_stable_keys(&mut self) {
+    pub(crate) fn add_stable_keys(&mut self) {
         let mut database = self.cluster.database.borrow_mut();
         (0..30).for_each(|n| database.put(&self.sim, format!("fixed/{n}")));
     }
 
     /// Replaces the cluster with an unrelated one that has the same ID.
-    pub fn replace_with_twin(&mut self, writes: u64, is_compacted: bool) {
+    pub(crate) fn replace_with_twin(&mut self, writes: u64, is_compacted: bool) {
         let cluster_id = self.cluster.database.borrow().cluster_id;
         let twin = Database { cluster_id, family: self.sim.id() + 1, ..Database::default() };
         self.former.push(self.cluster.database.replace(twin));
@@ -168,7 +168,7 @@ impl World {
     }
 
     /// Runs the world until a future completes.
-    pub fn block_on<T: 'static>(&self, future: impl Future<Output = T> + 'static) -> T {
+    pub(crate) fn block_on<T: 'static>(&self, future: impl Future<Output = T> + 'static) -> T {
         let result = Rc::new(RefCell::new(None));
         let slot = result.clone();
         self.sim.spawn(async move {
@@ -185,7 +185,7 @@ impl World {
 
     /// Puts keys back in a cluster without writers, and checks the result. Returns `false` if the
     /// cluster is refused.
-    pub fn undo(&self, history: History, filter: KeyFilter) -> bool {
+    pub(crate) fn undo(&self, history: History, filter: KeyFilter) -> bool {
         self.sim.run(self.cluster.down_until.get().saturating_sub(self.sim.now_ms()));
         let keys = || self.cluster.database.borrow().all.keys_at(self.revision());
         let restored = Restored::from(&history);
@@ -217,12 +217,12 @@ impl World {
     }
 
     /// Whether the present cluster or a former one meets a condition.
-    pub fn any_cluster(&self, condition: impl Fn(&Database) -> bool) -> bool {
+    pub(crate) fn any_cluster(&self, condition: impl Fn(&Database) -> bool) -> bool {
         condition(&self.cluster.database.borrow()) || self.former.iter().any(condition)
     }
 
     /// Checks that a history has no change from after `time`, and all but those just before it.
-    pub fn assert_state_at(&self, history: &History, time: Timestamp) {
+    pub(crate) fn assert_state_at(&self, history: &History, time: Timestamp) {
         let restored = Restored::from(history);
         let had_it_then = |cluster: &Database| {
             let committed = |revision| cluster.times.get(&revision);
@@ -234,33 +234,33 @@ impl World {
         assert!(self.any_cluster(had_it_then), "{time} is not revision {}", restored.revision);
     }
 
-    pub fn ranges(&self) -> Vec<RestorableRange> {
+    pub(crate) fn ranges(&self) -> Vec<RestorableRange> {
         instantly(Catalog::load(&self.archive())).unwrap().ranges()
     }
 
-    pub fn verify(&self) -> Verification {
+    pub(crate) fn verify(&self) -> Verification {
         instantly(self.archive().verify()).unwrap()
     }
 
-    pub fn names(&self) -> Vec<String> {
+    pub(crate) fn names(&self) -> Vec<String> {
         self.store.objects.borrow().keys().cloned().collect()
     }
 
-    pub fn has_logged(&self, text: &str) -> bool {
+    pub(crate) fn has_logged(&self, text: &str) -> bool {
         self.sim.log.borrow().iter().any(|line| line.contains(text))
     }
 
-    pub fn history(&self, target: Target, timeline: Option<u32>) -> Result<History, Error> {
+    pub(crate) fn history(&self, target: Target, timeline: Option<u32>) -> Result<History, Error> {
         instantly(History::load(&self.archive(), Selection::new(target, timeline)))
     }
 
-    pub fn restore(&self, target: Target, timeline: Option<u32>) -> Result<Restored, Error> {
+    pub(crate) fn restore(&self, target: Target, timeline: Option<u32>) -> Result<Restored, Error> {
         self.history(target, timeline).map(|history| Restored::from(&history))
     }
 
     /// Checks that the latest restore is the present cluster.
     #[track_caller]
-    pub fn assert_caught_up(&self, timeline: Option<u32>) {
+    pub(crate) fn assert_caught_up(&self, timeline: Option<u32>) {
         let restored = self.restore(Target::Latest, timeline).unwrap_or_else(|e| panic!("{e}"));
         assert_eq!(restored.revision, self.revision());
         assert!(restored.matches(&self.cluster.database.borrow()), "the latest restore differs");
@@ -268,7 +268,7 @@ impl World {
 
     /// Restores the ends of a range, and a random revision in it. All must be states of one
     /// cluster. A random time must be exact, unless the follower or its clock was disturbed.
-    pub fn check_range(&self, range: RestorableRange) {
+    pub(crate) fn check_range(&self, range: RestorableRange) {
         let first = range.first;
         let last = range.last;
         let revision = self.sim.draw(first.revision as u64..last.revision as u64 + 1) as i64;
@@ -360,7 +360,7 @@ impl From<&History> for Restored {
 impl Restored {
     /// Whether this has exactly the records that `cluster` had at the revision, after the same
     /// compaction, and the lease of every key. Equal records give an equal HashKV.
-    pub fn matches(&self, cluster: &Database) -> bool {
+    pub(crate) fn matches(&self, cluster: &Database) -> bool {
         if self.revision > cluster.store.current() {
             return false;
         }

@@ -9,7 +9,7 @@ use crate::support::{Backup, Kv, start};
 const SEGMENT: &str = "timeline-1/log/00000000/000000000003";
 
 /// A copy of a fixture, with its key in `key`.
-pub fn fixture(name: &str) -> Backup {
+pub(crate) fn fixture(name: &str) -> Backup {
     let backup = Backup::new("");
     let data = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/format-1");
     let source = format!("{data}/{name}");

@@ -14,17 +14,17 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-pub const PROGRAM: &str = env!("CARGO_BIN_EXE_nornbackup");
-pub const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_nornbackup");
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A blocking client.
-pub struct Kv {
+pub(crate) struct Kv {
     runtime: Runtime,
     pub client: Client,
 }
 
 impl Kv {
-    pub fn new(endpoints: &str) -> Kv {
+    pub(crate) fn new(endpoints: &str) -> Kv {
         let runtime = norn_tests::program::runtime();
         // A request fails soon if its server is gone, but not if it is slow.
         let options = Options::new(endpoints).wait_for_ready_timeout(Duration::from_secs(1));
@@ -32,45 +32,45 @@ impl Kv {
         Kv { runtime, client: client.with_timeout(TIMEOUT) }
     }
 
-    pub fn wait<T>(&self, request: impl IntoFuture<Output = T>) -> T {
+    pub(crate) fn wait<T>(&self, request: impl IntoFuture<Output = T>) -> T {
         self.runtime.block_on(request.into_future())
     }
 
     /// Returns the revision.
-    pub fn put(&self, key: &str, value: &str) -> i64 {
+    pub(crate) fn put(&self, key: &str, value: &str) -> i64 {
         self.put_with_lease(key, value, 0)
     }
 
-    pub fn put_with_lease(&self, key: &str, value: &str, lease: i64) -> i64 {
+    pub(crate) fn put_with_lease(&self, key: &str, value: &str, lease: i64) -> i64 {
         let request = pb::PutRequest { lease, ..norn_tests::req::put(key, value) };
         self.wait(self.client.call(&method::PUT, &request)).unwrap().header.unwrap().revision
     }
 
-    pub fn delete_prefix(&self, prefix: &str) -> i64 {
+    pub(crate) fn delete_prefix(&self, prefix: &str) -> i64 {
         let request = norn_tests::req::del_prefix(prefix);
         self.wait(self.client.call(&method::DELETE, &request)).unwrap().header.unwrap().revision
     }
 
-    pub fn grant(&self, id: i64, ttl: i64) {
+    pub(crate) fn grant(&self, id: i64, ttl: i64) {
         self.wait(self.client.call(&method::LEASE_GRANT, &pb::LeaseGrantRequest { id, ttl }))
             .unwrap();
     }
 
-    pub fn revoke(&self, id: i64) {
+    pub(crate) fn revoke(&self, id: i64) {
         self.wait(self.client.call(&method::LEASE_REVOKE, &pb::LeaseRevokeRequest { id })).unwrap();
     }
 
-    pub fn compact(&self, revision: i64) {
+    pub(crate) fn compact(&self, revision: i64) {
         let request = pb::CompactionRequest { revision, physical: true };
         self.wait(self.client.call(&method::COMPACT, &request)).unwrap();
     }
 
-    pub fn hash(&self, revision: i64) -> u32 {
+    pub(crate) fn hash(&self, revision: i64) -> u32 {
         self.wait(self.client.call(&method::HASH_KV, &pb::HashKvRequest { revision })).unwrap().hash
     }
 
     /// The current revision, and `key=value@lease` for all keys.
-    pub fn state(&self) -> (i64, Vec<String>) {
+    pub(crate) fn state(&self) -> (i64, Vec<String>) {
         let all = self.wait(self.client.call(&method::RANGE, &norn_tests::req::all())).unwrap();
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let keys =
@@ -80,7 +80,7 @@ impl Kv {
 }
 
 /// A target, and a working directory for the commands on it.
-pub struct Backup {
+pub(crate) struct Backup {
     pub dir: TempDir,
     pub target: String,
     /// The whole environment. Nothing is inherited, so no command can find credentials of a cloud.
@@ -90,18 +90,18 @@ pub struct Backup {
 }
 
 impl Backup {
-    pub fn new(endpoints: &str) -> Backup {
+    pub(crate) fn new(endpoints: &str) -> Backup {
         let dir = tempfile::Builder::new().prefix("norn-test-").tempdir().unwrap();
         let env = vec![("ETCDCTL_ENDPOINTS", endpoints.to_owned())];
         Backup { dir, target: "backup".to_owned(), env, wrapper: Vec::new() }
     }
 
-    pub fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
     /// `line` is the command and its flags, separated by spaces.
-    pub fn command(&self, line: &str) -> Command {
+    pub(crate) fn command(&self, line: &str) -> Command {
         let mut words = self.wrapper.iter().map(String::as_str).chain([PROGRAM]);
         let mut command = Command::new(words.next().unwrap());
         command.args(words).args(line.split(' ')).arg(&self.target).current_dir(self.dir.path());
@@ -109,13 +109,13 @@ impl Backup {
         command
     }
 
-    pub fn run(&self, line: &str) -> Output {
+    pub(crate) fn run(&self, line: &str) -> Output {
         run(&mut self.command(line), TIMEOUT)
     }
 
     /// Checks that a command fails, and that its output has all of `texts`.
     #[track_caller]
-    pub fn assert_fails(&self, line: &str, texts: &[&str]) {
+    pub(crate) fn assert_fails(&self, line: &str, texts: &[&str]) {
         let output = self.run(line);
         let all = format!("{}{}", output.stdout, output.stderr);
         assert!(matches!(output.status.code(), Some(1 | 128)), "{line}: {output:#?}");
@@ -123,7 +123,7 @@ impl Backup {
     }
 
     /// Restores into a new file, and returns its path. `flags` select the point.
-    pub fn restore(&self, flags: &str) -> PathBuf {
+    pub(crate) fn restore(&self, flags: &str) -> PathBuf {
         let file = self.path("restored.db");
         drop(std::fs::remove_file(&file));
         self.run(&format!("restore --output restored.db {flags}")).ok();
@@ -131,14 +131,14 @@ impl Backup {
     }
 
     /// The HashKV of a restore.
-    pub fn hash(&self, flags: &str) -> u32 {
+    pub(crate) fn hash(&self, flags: &str) -> u32 {
         let output =
             run(Command::new(nornutl_path()).arg("hashkv").arg(self.restore(flags)), TIMEOUT);
         output.ok().split(',').next().unwrap().parse().unwrap()
     }
 
     /// Starts `follow`, with short intervals unless `flags` name others.
-    pub fn follow(&self, flags: &str) -> Follower {
+    pub(crate) fn follow(&self, flags: &str) -> Follower {
         let port = Port::reserve().unwrap();
         let (file, log) = tempfile::NamedTempFile::new_in(self.dir.path()).unwrap().keep().unwrap();
         let line = format!("follow --interval=50ms --listen-metrics={} {flags}", port.address());
@@ -151,44 +151,44 @@ impl Backup {
 }
 
 /// A process of `nornbackup follow`, which is killed when this is dropped.
-pub struct Follower {
+pub(crate) struct Follower {
     child: Child,
     port: Port,
     log: PathBuf,
 }
 
 impl Follower {
-    pub fn log(&self) -> String {
+    pub(crate) fn log(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    pub fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         norn_tests::http::get(&self.port.address(), "/readyz").text() == "ok\n"
     }
 
-    pub fn metric(&self, name: &str) -> f64 {
+    pub(crate) fn metric(&self, name: &str) -> f64 {
         let page = norn_tests::http::get(&self.port.address(), "/metrics").text();
         let prefix = format!("norn_backup_{name} ");
         page.lines().find_map(|line| line.strip_prefix(&prefix)).unwrap().parse().unwrap()
     }
 
     #[track_caller]
-    pub fn wait_for(&self, name: &str, at_least: f64) {
+    pub(crate) fn wait_for(&self, name: &str, at_least: f64) {
         poll::until(name, TIMEOUT, || (self.metric(name) >= at_least).then_some(()));
     }
 
     /// Waits until this revision can be restored.
     #[track_caller]
-    pub fn wait_saved(&self, revision: i64) {
+    pub(crate) fn wait_saved(&self, revision: i64) {
         self.wait_for("revision", revision as f64);
         self.wait_for("snapshot_timestamp_seconds", 1.0);
     }
 
-    pub fn signal(&self, signal: Signal) {
+    pub(crate) fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
-    pub fn stop(mut self) {
+    pub(crate) fn stop(mut self) {
         self.signal(Signal::TERM);
         let status = poll::exit_within(TIMEOUT, &mut self.child);
         assert!(status.is_some_and(|status| status.success()), "{status:?}");
@@ -206,12 +206,12 @@ impl Drop for Follower {
 }
 
 /// A single member of this program.
-pub fn start(server: &Path) -> Server {
+pub(crate) fn start(server: &Path) -> Server {
     Server::start_with(ServerSetup::with_binary(server).with_short_timeouts())
 }
 
 /// Replaces the data of a member with a snapshot, under its old name, addresses and token.
-pub fn restore_server(server: &mut Server, tool: &Path, snapshot: &Path) {
+pub(crate) fn restore_server(server: &mut Server, tool: &Path, snapshot: &Path) {
     server.kill();
     server.wipe();
     let url = server.peer_port.url();

@@ -8,7 +8,7 @@ use norn_faults::relay;
 type Names<T> = &'static [(&'static str, T)];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Workload {
+pub(crate) enum Workload {
     Bulk,
     Lists,
     /// Many watchers on one stream.
@@ -19,20 +19,20 @@ pub enum Workload {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Library {
+pub(crate) enum Library {
     Go,
     Grpcio,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Link {
+pub(crate) enum Link {
     Loopback,
     HighLatency,
     LowBandwidth,
 }
 
 impl Link {
-    pub fn shape(self) -> relay::Link {
+    pub(crate) fn shape(self) -> relay::Link {
         let (delay, bytes_per_second) = match self {
             Link::Loopback => (Duration::ZERO, None),
             Link::LowBandwidth => (Duration::ZERO, Some(1_500_000)),
@@ -43,13 +43,13 @@ impl Link {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Budget {
+pub(crate) enum Budget {
     Default,
     /// The default in a container of 256 MB.
     Small,
 }
 
-pub const SMALL_BUDGET: &str = "64MiB";
+pub(crate) const SMALL_BUDGET: &str = "64MiB";
 
 const WORKLOADS: Names<Workload> = &[
     ("bulk", Workload::Bulk),
@@ -66,12 +66,12 @@ const SWITCH: Names<bool> = &[("off", false), ("on", true)];
 const IS_DIAGONAL: Names<bool> = &[("all", false), ("diagonal", true)];
 
 impl Workload {
-    pub fn has_watchers(self) -> bool {
+    pub(crate) fn has_watchers(self) -> bool {
         matches!(self, Workload::Watchers | Workload::Streams)
     }
 
     /// What its throughput counts.
-    pub fn unit(self) -> &'static str {
+    pub(crate) fn unit(self) -> &'static str {
         match self {
             Workload::Bulk | Workload::Bursts => "puts",
             Workload::Lists => "lists",
@@ -82,7 +82,7 @@ impl Workload {
 
 /// One cell of the matrix.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Case {
+pub(crate) struct Case {
     pub workload: Workload,
     pub link: Link,
     pub library: Library,
@@ -92,11 +92,11 @@ pub struct Case {
 }
 
 impl Case {
-    pub const COLUMNS: [&str; 6] =
+    pub(crate) const COLUMNS: [&str; 6] =
         ["workload", "link", "library", "budget", "compaction", "quiet client"];
 
     /// Its values in the order of [`COLUMNS`](Self::COLUMNS).
-    pub fn names(&self) -> [&'static str; 6] {
+    pub(crate) fn names(&self) -> [&'static str; 6] {
         fn name<T: PartialEq>(names: Names<T>, value: &T) -> &'static str {
             names.iter().find(|named| named.1 == *value).expect("every value has a name").0
         }
@@ -113,14 +113,14 @@ impl Case {
 
 #[derive(Debug, thiserror::Error)]
 #[error("--{flag}: {value:?} is not one of {}", known.join(", "))]
-pub struct UnknownValue {
+pub(crate) struct UnknownValue {
     flag: &'static str,
     value: String,
     known: Vec<&'static str>,
 }
 
 /// The selected values of each dimension. No list is empty.
-pub struct Selection {
+pub(crate) struct Selection {
     is_diagonal: bool,
     workloads: Vec<Workload>,
     links: Vec<Link>,
@@ -132,7 +132,7 @@ pub struct Selection {
 
 impl Selection {
     /// `values` returns the elements of a list flag. An empty list selects the whole dimension.
-    pub fn parse(
+    pub(crate) fn parse(
         matrix: &str,
         values: impl Fn(&str) -> Vec<String>,
     ) -> Result<Selection, UnknownValue> {
@@ -148,7 +148,7 @@ impl Selection {
     }
 
     /// Every combination, or in a diagonal each workload once on each link.
-    pub fn cases(&self) -> Vec<Case> {
+    pub(crate) fn cases(&self) -> Vec<Case> {
         let mut cases = Vec::new();
         let mut pairs = 0;
         for &workload in &self.workloads {

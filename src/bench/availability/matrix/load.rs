@@ -26,13 +26,13 @@ const BULK_CALLS: usize = 1_000;
 const BULK_VALUE_BYTES: usize = 4_000;
 /// Together, the lists in flight exceed the small budget.
 const LIST_CALLS: usize = 50;
-pub const LISTED_KEYS: usize = 1_500;
-pub const LISTED_VALUE_BYTES: usize = 1_000;
+pub(crate) const LISTED_KEYS: usize = 1_500;
+pub(crate) const LISTED_VALUE_BYTES: usize = 1_000;
 const WATCHERS: usize = 2_000;
 const STREAMS: usize = 1_000;
 /// The writes that every watcher sees.
-pub const WRITES_PER_SECOND: u32 = 100;
-pub const WATCHED_VALUE_BYTES: usize = 100;
+pub(crate) const WRITES_PER_SECOND: u32 = 100;
+pub(crate) const WATCHED_VALUE_BYTES: usize = 100;
 /// Approximate size of a watch response with one event.
 const EVENT_BYTES: f64 = 150.0;
 const BURST_CALLS: usize = 500;
@@ -40,14 +40,14 @@ const BURST_LARGE_VALUE_BYTES: usize = 1_000_000;
 /// One in this many values of a burst is large.
 const BURST_LARGE_EVERY: usize = 5;
 
-pub struct ClientPrograms {
+pub(crate) struct ClientPrograms {
     /// The binary of `tests/golang`.
     pub go: PathBuf,
     /// A Python interpreter that has grpcio.
     pub python: PathBuf,
 }
 
-pub struct LoadResults {
+pub(crate) struct LoadResults {
     /// Successful calls, or events, per second.
     pub per_second: f64,
     pub errors: BTreeMap<String, u64>,
@@ -56,7 +56,7 @@ pub struct LoadResults {
 }
 
 /// A running workload. Dropping it kills its process.
-pub struct Load {
+pub(crate) struct Load {
     _process: Child,
     output: Lines<BufReader<ChildStdout>>,
     /// Time for the process to print a line.
@@ -65,7 +65,7 @@ pub struct Load {
 
 impl Load {
     /// Returns when the measured part of the workload begins.
-    pub async fn start(
+    pub(crate) async fn start(
         plan: &Plan,
         case: &Case,
         programs: &ClientPrograms,
@@ -89,7 +89,7 @@ impl Load {
         }
     }
 
-    pub async fn finish(mut self) -> Result<LoadResults> {
+    pub(crate) async fn finish(mut self) -> Result<LoadResults> {
         let line = self.next_line().await?;
         Ok(parse_results(&line).ok_or_else(|| format!("the client printed {line:?}"))?)
     }

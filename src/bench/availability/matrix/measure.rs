@@ -24,7 +24,7 @@ use crate::local_cluster::Launch;
 /// Longest interval between compactions. Each keeps the history of one interval.
 const COMPACTION_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-pub struct Measurement {
+pub(crate) struct Measurement {
     pub per_second: f64,
     /// How often each error occurred, for any of the clients.
     pub errors: BTreeMap<String, u64>,
@@ -37,7 +37,11 @@ pub struct Measurement {
     pub peak_memory: u64,
 }
 
-pub fn measure(target: &Target<'_>, case: &Case, programs: &ClientPrograms) -> Result<Measurement> {
+pub(crate) fn measure(
+    target: &Target<'_>,
+    case: &Case,
+    programs: &ClientPrograms,
+) -> Result<Measurement> {
     let has_flag = target.is_norn && case.budget == Budget::Small;
     let flags: Vec<_> =
         has_flag.then(|| format!("{BUDGET_FLAG}={SMALL_BUDGET}")).into_iter().collect();

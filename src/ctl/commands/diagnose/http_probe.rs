@@ -23,7 +23,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub async fn open(config: &Config, endpoint: &str) -> io::Result<Connection> {
+    pub(crate) async fn open(config: &Config, endpoint: &str) -> io::Result<Connection> {
         let (socket, address): (Box<dyn Socket>, _) = match urls::socket_path(endpoint) {
             Some(path) => (Box::new(UnixStream::connect(path).await?), "localhost".to_owned()),
             None => {
@@ -50,7 +50,7 @@ impl Connection {
     }
 
     /// The readiness checks that fail.
-    pub async fn failed_checks(mut self) -> Observed<Vec<String>> {
+    pub(crate) async fn failed_checks(mut self) -> Observed<Vec<String>> {
         // With HTTP/1.0, the server closes the connection after the response.
         let request = format!("GET /readyz?verbose HTTP/1.0\r\nHost: {}\r\n\r\n", self.authority);
         let failed = |error| Unavailable(format!("cannot read /readyz: {error}"));

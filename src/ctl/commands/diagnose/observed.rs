@@ -14,7 +14,7 @@ use crate::commands::metrics::Metrics;
 pub(super) struct Unavailable(pub String);
 
 impl Unavailable {
-    pub fn new(reason: impl ToString) -> Unavailable {
+    pub(crate) fn new(reason: impl ToString) -> Unavailable {
         Unavailable(reason.to_string())
     }
 }
@@ -74,7 +74,7 @@ pub(super) struct Prefixes {
 
 impl Prefixes {
     /// The estimated size of all current values. `None`: the survey is incomplete.
-    pub fn bytes(&self) -> Option<u64> {
+    pub(crate) fn bytes(&self) -> Option<u64> {
         let sum = self.groups.iter().fold(0, |sum: u64, group| sum.saturating_add(group.bytes));
         (self.unexamined == 0).then_some(sum)
     }
@@ -89,23 +89,23 @@ pub(super) struct Prefix {
 }
 
 impl Sample {
-    pub fn unavailable(reason: &Unavailable) -> Sample {
+    pub(crate) fn unavailable(reason: &Unavailable) -> Sample {
         Sample { status: Err(reason.clone()), metrics: Err(reason.clone()) }
     }
 
-    pub fn responds(&self) -> bool {
+    pub(crate) fn responds(&self) -> bool {
         self.status.is_ok() || self.metrics.is_ok()
     }
 
-    pub fn status(&self) -> Observed<&pb::StatusResponse> {
+    pub(crate) fn status(&self) -> Observed<&pb::StatusResponse> {
         borrow(&self.status)
     }
 
-    pub fn metrics(&self) -> Observed<&Metrics> {
+    pub(crate) fn metrics(&self) -> Observed<&Metrics> {
         borrow(&self.metrics)
     }
 
-    pub fn metric(&self, name: &str) -> Observed<f64> {
+    pub(crate) fn metric(&self, name: &str) -> Observed<f64> {
         self.metrics()?.value(name).ok_or_else(|| Unavailable(format!("its metrics lack {name}")))
     }
 
@@ -113,11 +113,11 @@ impl Sample {
         self.status().map(field).or_else(|_| Ok(self.metric(metric)? as u64))
     }
 
-    pub fn header(&self) -> Option<pb::ResponseHeader> {
+    pub(crate) fn header(&self) -> Option<pb::ResponseHeader> {
         self.status.as_ref().ok()?.header
     }
 
-    pub fn id(&self) -> Option<u64> {
+    pub(crate) fn id(&self) -> Option<u64> {
         self.header().map(|header| header.member_id).or_else(|| self.id_in_metrics())
     }
 
@@ -126,41 +126,41 @@ impl Sample {
     }
 
     /// Whether the status and the metrics come from different members.
-    pub fn mixes_members(&self) -> bool {
+    pub(crate) fn mixes_members(&self) -> bool {
         self.id_in_metrics().is_some_and(|id| Some(id) != self.id())
     }
 
-    pub fn has_leader(&self) -> Observed<bool> {
+    pub(crate) fn has_leader(&self) -> Observed<bool> {
         Ok(self.figure(|status| status.leader, "etcd_server_has_leader")? != 0)
     }
 
-    pub fn is_leader(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         let leads = |status: &pb::StatusResponse| {
             status.header.is_some_and(|header| header.member_id == status.leader).into()
         };
         self.figure(leads, "etcd_server_is_leader") == Ok(1)
     }
 
-    pub fn committed(&self) -> Observed<u64> {
+    pub(crate) fn committed(&self) -> Observed<u64> {
         self.figure(|status| status.raft_index, "etcd_server_proposals_committed_total")
     }
 
-    pub fn applied(&self) -> Observed<u64> {
+    pub(crate) fn applied(&self) -> Observed<u64> {
         self.figure(|status| status.raft_applied_index, "etcd_server_proposals_applied_total")
     }
 
-    pub fn size(&self) -> Observed<u64> {
+    pub(crate) fn size(&self) -> Observed<u64> {
         self.figure(|status| status.db_size as u64, "etcd_mvcc_db_total_size_in_bytes")
     }
 
-    pub fn size_in_use(&self) -> Observed<u64> {
+    pub(crate) fn size_in_use(&self) -> Observed<u64> {
         self.figure(
             |status| status.db_size_in_use as u64,
             "etcd_mvcc_db_total_size_in_use_in_bytes",
         )
     }
 
-    pub fn quota(&self) -> Observed<u64> {
+    pub(crate) fn quota(&self) -> Observed<u64> {
         // The status of etcd 3.5 has no quota.
         let quota = match self.status().map(|status| status.db_size_quota) {
             Ok(quota) if quota != 0 => quota,
@@ -171,7 +171,7 @@ impl Sample {
     }
 
     /// The WAL's fsyncs since the start: upper bounds in seconds, with cumulative counts.
-    pub fn fsyncs(&self) -> Observed<Vec<(f64, f64)>> {
+    pub(crate) fn fsyncs(&self) -> Observed<Vec<(f64, f64)>> {
         let buckets = self.metrics()?.series("etcd_disk_wal_fsync_duration_seconds_bucket");
         let buckets = buckets.filter_map(|b| Some((b.label("le")?.parse().ok()?, b.value)));
         let buckets =
@@ -180,7 +180,7 @@ impl Sample {
     }
 
     /// The server and its version, such as `etcd 3.5.21`.
-    pub fn build(&self) -> Observed<String> {
+    pub(crate) fn build(&self) -> Observed<String> {
         let build = self.metrics()?.build();
         let build = build.ok_or_else(|| Unavailable::new("its metrics name no version"))?;
         Ok(format!("{} {} {}", build.server, build.version, build.commit).trim_end().to_owned())
@@ -189,7 +189,7 @@ impl Sample {
 
 impl Member {
     /// A member of which nothing has been observed, for this reason.
-    pub fn unobserved(endpoint: &str, reason: &Unavailable) -> Member {
+    pub(crate) fn unobserved(endpoint: &str, reason: &Unavailable) -> Member {
         Member {
             listed: None,
             endpoint: endpoint.to_owned(),
@@ -203,12 +203,12 @@ impl Member {
         }
     }
 
-    pub fn id(&self) -> Option<u64> {
+    pub(crate) fn id(&self) -> Option<u64> {
         self.listed.as_ref().map(|listed| listed.id).or_else(|| self.first.id())
     }
 
     /// Its name, or else its ID if it is listed, or else its endpoint.
-    pub fn label(&self) -> String {
+    pub(crate) fn label(&self) -> String {
         match &self.listed {
             Some(listed) if listed.name.is_empty() => format!("{:x}", listed.id),
             Some(listed) => listed.name.clone(),
@@ -216,25 +216,25 @@ impl Member {
         }
     }
 
-    pub fn is_voter(&self) -> bool {
+    pub(crate) fn is_voter(&self) -> bool {
         self.listed.as_ref().is_some_and(|listed| !listed.is_learner)
     }
 
-    pub fn responds(&self) -> bool {
+    pub(crate) fn responds(&self) -> bool {
         self.second.responds() || self.waits_for().is_some()
     }
 
     /// Why a member with automatic membership serves no clients.
-    pub fn waits_for(&self) -> Option<&str> {
+    pub(crate) fn waits_for(&self) -> Option<&str> {
         self.unready.iter().flatten().find_map(|line| line.strip_prefix("membership failed: "))
     }
 
     /// The member's advice, if it asks anything of the operator.
-    pub fn instruction(&self) -> Option<&Advice> {
+    pub(crate) fn instruction(&self) -> Option<&Advice> {
         self.advice.as_ref().filter(|advice| advice.remedy != Remedy::Wait)
     }
 
-    pub fn role(&self) -> &'static str {
+    pub(crate) fn role(&self) -> &'static str {
         match &self.listed {
             _ if self.endpoint.is_empty() => "unstarted",
             _ if self.waits_for().is_some() => "waiting",
@@ -247,25 +247,25 @@ impl Member {
         }
     }
 
-    pub fn is_connected_to(&self, peer: &Member) -> Observed<bool> {
+    pub(crate) fn is_connected_to(&self, peer: &Member) -> Observed<bool> {
         Ok(self.second.metrics()?.active_peers().any(|id| Some(id) == peer.id()))
     }
 }
 
 impl Cluster {
-    pub fn id(&self) -> Option<u64> {
+    pub(crate) fn id(&self) -> Option<u64> {
         Some(self.listing.as_ref().ok()?.header?.cluster_id)
     }
 
     /// The ID of the member's cluster, if that is not this one.
-    pub fn foreign_id(&self, member: &Member) -> Option<u64> {
+    pub(crate) fn foreign_id(&self, member: &Member) -> Option<u64> {
         let theirs = member.first.header()?.cluster_id;
         let ours = self.id()?;
         (theirs != ours).then_some(theirs)
     }
 
     /// Fails unless the figures of this member describe this cluster.
-    pub fn ensure_serving(&self, member: &Member) -> Observed<()> {
+    pub(crate) fn ensure_serving(&self, member: &Member) -> Observed<()> {
         let reason = match member {
             _ if member.endpoint.is_empty() => "it has never started",
             _ if member.waits_for().is_some() => "it waits to serve",
@@ -276,13 +276,13 @@ impl Cluster {
         Err(Unavailable::new(reason))
     }
 
-    pub fn serving(&self) -> impl Iterator<Item = &Member> {
+    pub(crate) fn serving(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().filter(|member| self.ensure_serving(member).is_ok())
     }
 
     /// The number of entries that were committed at the first sample, and that the member had not
     /// applied at the second. Writes between the samples therefore never count as lag.
-    pub fn lag(&self, member: &Member) -> Observed<u64> {
+    pub(crate) fn lag(&self, member: &Member) -> Observed<u64> {
         self.ensure_serving(member)?;
         let committed = self.serving().filter_map(|other| other.first.committed().ok()).max();
         Ok(committed.unwrap_or(0).saturating_sub(member.second.applied()?))

@@ -10,7 +10,7 @@ pub(super) enum Severity {
 }
 
 impl Severity {
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Severity::Warning => "warning",
             Severity::Critical => "critical",
@@ -42,12 +42,12 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
-    pub fn find(&mut self, severity: Severity, problem: &'static Problem, summary: String) {
+    pub(crate) fn find(&mut self, severity: Severity, problem: &'static Problem, summary: String) {
         self.advise(severity, problem, &summary, problem.remedy);
     }
 
     /// Like [`Outcome::find`], with a remedy that fits this cluster.
-    pub fn advise(
+    pub(crate) fn advise(
         &mut self,
         severity: Severity,
         problem: &'static Problem,
@@ -59,7 +59,7 @@ impl Outcome {
         self.findings.push(Finding { severity, problem, summary, remedy });
     }
 
-    pub fn skip(&mut self, member: Option<&Member>, reason: &Unavailable) {
+    pub(crate) fn skip(&mut self, member: Option<&Member>, reason: &Unavailable) {
         let reason = printable(&reason.0);
         let label = member.map(|member| printable(&member.label()));
         match self.skips.iter_mut().find(|skip| skip.reason == reason) {
@@ -69,7 +69,7 @@ impl Outcome {
     }
 
     /// A check has passed only if all of it ran.
-    pub fn status(&self) -> &'static str {
+    pub(crate) fn status(&self) -> &'static str {
         match self.findings.iter().map(|finding| finding.severity).max() {
             Some(severity) => severity.name(),
             None if self.skips.is_empty() => "passed",
@@ -82,19 +82,19 @@ pub(super) struct Report(pub Vec<Outcome>);
 
 impl Report {
     /// The findings with their checks, the most severe first.
-    pub fn findings(&self) -> Vec<(&'static str, &Finding)> {
+    pub(crate) fn findings(&self) -> Vec<(&'static str, &Finding)> {
         let each = self.0.iter().flat_map(|o| o.findings.iter().map(|finding| (o.check, finding)));
         let mut findings: Vec<_> = each.into_iter().collect();
         findings.sort_by_key(|(_, finding)| std::cmp::Reverse(finding.severity));
         findings
     }
 
-    pub fn severity(&self) -> Option<Severity> {
+    pub(crate) fn severity(&self) -> Option<Severity> {
         self.findings().first().map(|(_, finding)| finding.severity)
     }
 
     /// The result in one line.
-    pub fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         let findings = self.findings();
         let critical = findings.iter().filter(|(_, f)| f.severity == Severity::Critical).count();
         let count = |status| self.0.iter().filter(|outcome| outcome.status() == status).count();
@@ -111,7 +111,7 @@ impl Report {
 
 impl Skip {
     /// The members and the reason.
-    pub fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         if self.members.is_empty() {
             self.reason.clone()
         } else {

@@ -207,7 +207,7 @@ fn database_received_before_a_crash_is_removed_when_it_cannot_be_sent_again() {
 }
 
 /// Adds a learner and starts it.
-pub fn add_learner(world: &mut TestCluster, leader: u64) -> u64 {
+pub(crate) fn add_learner(world: &mut TestCluster, leader: u64) -> u64 {
     world.run(6_000);
     for from in followers(world, leader) {
         world.input(leader, NodeInput::PeerActive { peer: from, is_active: true });

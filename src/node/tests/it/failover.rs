@@ -6,10 +6,10 @@ use norn_storage::DiskQueue;
 
 use crate::world::{TestCluster, put_request};
 
-pub const ELECTION_MS: u64 = 1_000;
+pub(crate) const ELECTION_MS: u64 = 1_000;
 
 /// Returns a cluster, its leader, and the followers by ascending ID.
-pub fn cluster(count: u64, tune: impl Fn(&mut Config)) -> (TestCluster, u64, Vec<u64>) {
+pub(crate) fn cluster(count: u64, tune: impl Fn(&mut Config)) -> (TestCluster, u64, Vec<u64>) {
     let mut world = TestCluster::new(count, tune);
     let leader = world.run_until_serving();
     world.run(ELECTION_MS);
@@ -17,11 +17,11 @@ pub fn cluster(count: u64, tune: impl Fn(&mut Config)) -> (TestCluster, u64, Vec
     (world, leader, followers)
 }
 
-pub fn term(world: &TestCluster, id: u64) -> u64 {
+pub(crate) fn term(world: &TestCluster, id: u64) -> u64 {
     world.node(id).raft().term().0
 }
 
-pub fn changes(world: &TestCluster, id: u64, reason: &str) -> u64 {
+pub(crate) fn changes(world: &TestCluster, id: u64, reason: &str) -> u64 {
     world.node(id).leader_changes_by_reason().find(|(name, _)| *name == reason).unwrap().1
 }
 

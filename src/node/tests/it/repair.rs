@@ -36,7 +36,7 @@ fn inspect(world: &TestCluster, id: u64) -> Result<Inspection<MemDisk>, String> 
     Inspection::new(world.disks[&id].clone(), &world.configs[&id]).map_err(|error| error.0)
 }
 
-pub fn damage_checkpoint(world: &TestCluster, id: u64) {
+pub(crate) fn damage_checkpoint(world: &TestCluster, id: u64) {
     assert!(world.disks[&id].flip_bit(&FileName::new("member/rev/checkpoint"), 30, 1));
 }
 

@@ -13,7 +13,7 @@ use norn_raft::{Message, MessageKind};
 use norn_storage::{DiskRead, FileName, MemDisk};
 use prost::Message as _;
 
-pub struct TestCluster {
+pub(crate) struct TestCluster {
     pub now: Time,
     pub nodes: BTreeMap<u64, RunningNode>,
     pub disks: BTreeMap<u64, MemDisk>,
@@ -42,14 +42,14 @@ pub struct TestCluster {
     next_call_id: u64,
 }
 
-pub struct RunningNode {
+pub(crate) struct RunningNode {
     pub host: Host<MemDisk, MemDisk>,
     pub outputs: NodeOutputs,
 }
 
 /// Everything that a node has output.
 #[derive(Default)]
-pub struct NodeOutputs {
+pub(crate) struct NodeOutputs {
     sent: Vec<Message>,
     pub replies: BTreeMap<CallId, Result<Bytes, Error>>,
     /// Large ranges, which are read when a test finishes the call.
@@ -104,7 +104,7 @@ impl Ports for NodeOutputs {
 
 impl TestCluster {
     /// Starts a cluster of `count` initial members.
-    pub fn new(count: u64, tune: impl Fn(&mut Config)) -> TestCluster {
+    pub(crate) fn new(count: u64, tune: impl Fn(&mut Config)) -> TestCluster {
         let members: Vec<Member> = (1..=count)
             .map(|i| Member::new(&format!("n{i}"), vec![format!("http://n{i}:2380")], "t", None))
             .collect();
@@ -140,13 +140,13 @@ impl TestCluster {
         world
     }
 
-    pub fn add(&mut self, id: u64, config: Config) {
+    pub(crate) fn add(&mut self, id: u64, config: Config) {
         self.disks.insert(id, MemDisk::new());
         self.configs.insert(id, config);
         self.start(id);
     }
 
-    pub fn start(&mut self, id: u64) {
+    pub(crate) fn start(&mut self, id: u64) {
         let mut disk = self.disks[&id].clone();
         let config = self.configs.get_mut(&id).unwrap();
         config.seed += 1 << 32;
@@ -162,16 +162,16 @@ impl TestCluster {
     }
 
     /// Simulates a power loss. `seed` decides how much unsynced data survives.
-    pub fn crash(&mut self, id: u64, seed: u64) {
+    pub(crate) fn crash(&mut self, id: u64, seed: u64) {
         self.nodes.remove(&id);
         self.disks.get_mut(&id).unwrap().crash(seed);
     }
 
-    pub fn node(&self, id: u64) -> &Node<MemDisk> {
+    pub(crate) fn node(&self, id: u64) -> &Node<MemDisk> {
         self.nodes[&id].host.node()
     }
 
-    pub fn input(&mut self, id: u64, input: NodeInput) {
+    pub(crate) fn input(&mut self, id: u64, input: NodeInput) {
         let running = self.nodes.get_mut(&id).unwrap();
         running.host.run_turn(self.now, [input], &mut running.outputs);
         self.collect_outputs(id);
@@ -209,7 +209,7 @@ impl TestCluster {
         }
     }
 
-    pub fn finish_transfers(&mut self) {
+    pub(crate) fn finish_transfers(&mut self) {
         self.delays_snapshots = false;
 
         for (from, message, file) in std::mem::take(&mut self.delayed_snapshots) {
@@ -250,12 +250,12 @@ impl TestCluster {
     }
 
     /// Delivers messages until there are none.
-    pub fn deliver_all(&mut self) {
+    pub(crate) fn deliver_all(&mut self) {
         while self.deliver() {}
     }
 
     /// Delivers one message, or drops it if its link is blocked. Returns `false` if there is none.
-    pub fn deliver(&mut self) -> bool {
+    pub(crate) fn deliver(&mut self) -> bool {
         let Some(message) = self.network.pop_front() else { return false };
         let from = message.from.0;
         let to = message.to.0;
@@ -274,7 +274,7 @@ impl TestCluster {
     }
 
     /// Advances time in steps of ten milliseconds.
-    pub fn run(&mut self, ms: u64) {
+    pub(crate) fn run(&mut self, ms: u64) {
         let until = self.now + ms;
         while self.now < until {
             self.now = self.now + 10;
@@ -287,7 +287,7 @@ impl TestCluster {
     }
 
     /// Runs until `done`, for at most a minute.
-    pub fn run_until(&mut self, what: &str, done: impl Fn(&TestCluster) -> bool) {
+    pub(crate) fn run_until(&mut self, what: &str, done: impl Fn(&TestCluster) -> bool) {
         for _ in 0..6_000 {
             if done(self) {
                 return;
@@ -298,7 +298,7 @@ impl TestCluster {
     }
 
     /// The fields of each line with this text that a member has logged since its start.
-    pub fn logged(&self, id: u64, text: &str) -> Vec<BTreeMap<&'static str, String>> {
+    pub(crate) fn logged(&self, id: u64, text: &str) -> Vec<BTreeMap<&'static str, String>> {
         let lines = self.nodes[&id].outputs.events.iter().filter_map(|event| match event {
             NodeEvent::Log { text: logged, fields, .. } if logged.starts_with(text) => Some(fields),
             _ => None,
@@ -307,12 +307,12 @@ impl TestCluster {
         lines.map(|fields| fields.iter().cloned().collect()).collect()
     }
 
-    pub fn leader(&self) -> Option<u64> {
+    pub(crate) fn leader(&self) -> Option<u64> {
         self.nodes.keys().copied().find(|id| self.node(*id).is_leader())
     }
 
     /// Runs until every node has published itself and a leader is ready. Returns the leader.
-    pub fn run_until_serving(&mut self) -> u64 {
+    pub(crate) fn run_until_serving(&mut self) -> u64 {
         self.run_until("all nodes serve", |world| {
             let is_started =
                 |id: &u64| world.node(*id).members().member(*id).is_some_and(Member::is_started);
@@ -322,11 +322,16 @@ impl TestCluster {
         self.leader().unwrap()
     }
 
-    pub fn start_call(&mut self, id: u64, method: Method, request: &impl prost::Message) -> CallId {
+    pub(crate) fn start_call(
+        &mut self,
+        id: u64,
+        method: Method,
+        request: &impl prost::Message,
+    ) -> CallId {
         self.start_call_bytes(id, method, request.encode_to_vec().into())
     }
 
-    pub fn start_call_bytes(&mut self, id: u64, method: Method, body: Bytes) -> CallId {
+    pub(crate) fn start_call_bytes(&mut self, id: u64, method: Method, body: Bytes) -> CallId {
         self.next_call_id += 1;
         let call_id = CallId(self.next_call_id);
         self.input(
@@ -337,15 +342,15 @@ impl TestCluster {
     }
 
     /// Whether the response is a large range.
-    pub fn is_large(&self, id: u64, call_id: CallId) -> bool {
+    pub(crate) fn is_large(&self, id: u64, call_id: CallId) -> bool {
         self.nodes[&id].outputs.ranges.contains_key(&call_id)
     }
 
-    pub fn has_response(&self, id: u64, call_id: CallId) -> bool {
+    pub(crate) fn has_response(&self, id: u64, call_id: CallId) -> bool {
         self.is_large(id, call_id) || self.nodes[&id].outputs.replies.contains_key(&call_id)
     }
 
-    pub fn wait_for_response<M: prost::Message + Default>(
+    pub(crate) fn wait_for_response<M: prost::Message + Default>(
         &mut self,
         id: u64,
         call_id: CallId,
@@ -360,7 +365,7 @@ impl TestCluster {
         reply.map(|bytes| M::decode(bytes).unwrap())
     }
 
-    pub fn call<M: prost::Message + Default>(
+    pub(crate) fn call<M: prost::Message + Default>(
         &mut self,
         id: u64,
         method: Method,
@@ -370,12 +375,12 @@ impl TestCluster {
         self.wait_for_response(id, call_id)
     }
 
-    pub fn put(&mut self, id: u64, key: &str, value: &str) -> i64 {
+    pub(crate) fn put(&mut self, id: u64, key: &str, value: &str) -> i64 {
         let reply: pb::PutResponse = self.call(id, Method::Put, &put_request(key, value)).unwrap();
         reply.header.unwrap().revision
     }
 
-    pub fn get(&mut self, id: u64, key: &str) -> Option<String> {
+    pub(crate) fn get(&mut self, id: u64, key: &str) -> Option<String> {
         let request = pb::RangeRequest { key: bytes(key), ..Default::default() };
         let reply: pb::RangeResponse = self.call(id, Method::Range, &request).unwrap();
         reply.kvs.first().map(|kv| String::from_utf8_lossy(&kv.value).into_owned())
@@ -383,28 +388,28 @@ impl TestCluster {
 
     /// Hashes the current keys. The request names the current revision, because a compaction at
     /// revision 0 leaves a hash that would be returned for revision 0.
-    pub fn hash(&mut self, id: u64) -> (u32, i64) {
+    pub(crate) fn hash(&mut self, id: u64) -> (u32, i64) {
         let revision = self.nodes[&id].host.node().store().current();
         let request = pb::HashKvRequest { revision };
         let reply: pb::HashKvResponse = self.call(id, Method::HashKv, &request).unwrap();
         (reply.hash, reply.hash_revision)
     }
 
-    pub fn take_watch_responses(&mut self, id: u64) -> Vec<pb::WatchResponse> {
+    pub(crate) fn take_watch_responses(&mut self, id: u64) -> Vec<pb::WatchResponse> {
         let outputs = &mut self.nodes.get_mut(&id).unwrap().outputs;
         std::mem::take(&mut outputs.watch).into_iter().map(|(_, response)| response).collect()
     }
 }
 
-pub fn bytes(text: &str) -> Bytes {
+pub(crate) fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-pub fn put_request(key: &str, value: &str) -> pb::PutRequest {
+pub(crate) fn put_request(key: &str, value: &str) -> pb::PutRequest {
     pb::PutRequest { key: bytes(key), value: bytes(value), ..Default::default() }
 }
 
-pub fn watch_request(key: &str, end: &str, start: i64) -> Bytes {
+pub(crate) fn watch_request(key: &str, end: &str, start: i64) -> Bytes {
     let create = pb::WatchCreateRequest {
         key: bytes(key),
         range_end: bytes(end),

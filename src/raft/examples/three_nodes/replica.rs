@@ -14,9 +14,9 @@ use norn_raft::{
 use norn_storage::wal::{Save, Wal, WalEntry, WalHardState, WalOptions, WalPosition};
 use norn_storage::{Disk, DiskError, FileName};
 
-pub const VOTERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+pub(crate) const VOTERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
-pub struct Replica {
+pub(crate) struct Replica {
     pub raft: RawNode,
     /// The state machine. A restart rebuilds it from the committed log.
     pub values: BTreeMap<String, String>,
@@ -25,14 +25,18 @@ pub struct Replica {
 
 /// The results of [`Replica::handle_ready`]. The state that they depend on is durable.
 #[derive(Default)]
-pub struct Output {
+pub(crate) struct Output {
     pub messages: Vec<Message>,
     pub applied: Vec<Entry>,
 }
 
 impl Replica {
     /// Starts from the WAL on `disk`, or creates one. `seed` randomizes the election timeout.
-    pub fn open(id: NodeId, seed: u64, disk: &mut impl Disk) -> Result<Replica, Box<dyn Error>> {
+    pub(crate) fn open(
+        id: NodeId,
+        seed: u64,
+        disk: &mut impl Disk,
+    ) -> Result<Replica, Box<dyn Error>> {
         let dir = FileName::new("wal");
         // Tiny segments, so that crashes also hit the switch from one segment to the next.
         let options = WalOptions { segment_bytes: 4096, ..WalOptions::default() };
@@ -60,7 +64,7 @@ impl Replica {
 
     /// Does the work that ticks, messages and proposals have caused. After an error the replica
     /// must be dropped and opened again: the state of a failed write is unknown.
-    pub fn handle_ready(&mut self, disk: &mut impl Disk) -> Result<Output, DiskError> {
+    pub(crate) fn handle_ready(&mut self, disk: &mut impl Disk) -> Result<Output, DiskError> {
         let mut output = Output::default();
         while self.raft.has_ready() {
             let ready = self.raft.ready();

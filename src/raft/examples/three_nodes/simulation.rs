@@ -16,13 +16,13 @@ const RECOVERY_STEPS: u64 = 300;
 const STEPS_PER_FAULT: u64 = 150;
 
 #[derive(Debug, PartialEq)]
-pub struct Report {
+pub(crate) struct Report {
     pub acknowledged: usize,
     pub crashes: u64,
     pub values: BTreeMap<String, String>,
 }
 
-pub struct Simulation {
+pub(crate) struct Simulation {
     rng: u64,
     nodes: Vec<Node>,
     in_flight: Vec<Message>,
@@ -37,7 +37,7 @@ struct Node {
 }
 
 impl Simulation {
-    pub fn new(seed: u64) -> Result<Simulation, Box<dyn Error>> {
+    pub(crate) fn new(seed: u64) -> Result<Simulation, Box<dyn Error>> {
         let mut nodes = Vec::new();
         let mut rng = seed;
         for id in VOTERS {
@@ -50,7 +50,7 @@ impl Simulation {
     }
 
     /// Fails if two nodes apply different entries at one index, or an applied entry is lost.
-    pub fn run(mut self) -> Result<Report, Box<dyn Error>> {
+    pub(crate) fn run(mut self) -> Result<Report, Box<dyn Error>> {
         for step in 0..FAULT_STEPS {
             self.inject_faults()?;
 

@@ -10,20 +10,20 @@ use serde::{Deserialize, Serialize};
 /// Commands are stored in the log, and a restart applies them again. A new version of the program
 /// must therefore decode the commands of older versions, and give them the same effect.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Command {
+pub(crate) enum Command {
     Deposit { account: String, amount: u64 },
     Transfer { from: String, to: String, amount: u64 },
 }
 
 /// A request that changes nothing, and so needs no entry in the log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Query {
+pub(crate) enum Query {
     Balance { account: String },
 }
 
 /// Why a command was refused. A refused command has changed nothing.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum LedgerError {
+pub(crate) enum LedgerError {
     InsufficientFunds {
         balance: u64,
     },
@@ -32,7 +32,7 @@ pub enum LedgerError {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Accounts {
+pub(crate) struct Accounts {
     /// A `HashMap` would be iterated in a different order on each member. A command that depended
     /// on that order would make the members diverge.
     balances: BTreeMap<String, u64>,
@@ -41,7 +41,7 @@ pub struct Accounts {
 }
 
 impl Accounts {
-    pub fn query(&self, query: &Query) -> u64 {
+    pub(crate) fn query(&self, query: &Query) -> u64 {
         match query {
             Query::Balance { account } => self.balance(account),
         }
@@ -53,7 +53,7 @@ impl Accounts {
     ///   random number, put that value into the command before you propose it.
     /// - Validate here, and not before you propose: other commands may be committed in between.
     /// - Never panic. The command is in the log, so every member would panic at every start.
-    pub fn execute(&mut self, command: Command) -> Result<(), LedgerError> {
+    pub(crate) fn execute(&mut self, command: Command) -> Result<(), LedgerError> {
         match command {
             Command::Deposit { account, amount } => self.deposit(account, amount),
             Command::Transfer { from, to, amount } => self.transfer(from, to, amount),
@@ -91,7 +91,7 @@ impl Accounts {
     }
 
     /// Checks that no money was created or lost. The simulation calls this after every command.
-    pub fn check_invariant(&self) -> Result<(), String> {
+    pub(crate) fn check_invariant(&self) -> Result<(), String> {
         let sum: u64 = self.balances.values().sum();
         if sum != self.total {
             return Err(format!("the balances add up to {sum}: {self:?}"));

@@ -14,13 +14,13 @@ const RESPONSES_MAX: usize = 10_000;
 
 /// The content of a log entry.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Proposal {
+pub(crate) struct Proposal {
     pub id: RequestId,
     pub command: Command,
 }
 
 /// A proposal that was applied, with the response for its client.
-pub struct Outcome {
+pub(crate) struct Outcome {
     pub proposal: Proposal,
     pub response: Response,
 }
@@ -28,14 +28,14 @@ pub struct Outcome {
 /// Every field that affects a later command must be part of a snapshot. Otherwise a member that
 /// starts from a snapshot diverges from a member that has applied the whole log.
 #[derive(Default, Serialize, Deserialize)]
-pub struct Ledger {
+pub(crate) struct Ledger {
     pub accounts: Accounts,
     /// The latest commands' IDs and responses, oldest first.
     responses: VecDeque<(RequestId, Response)>,
 }
 
 impl Proposal {
-    pub fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         serde_json::to_vec(self).expect("a proposal is plain data").into()
     }
 }

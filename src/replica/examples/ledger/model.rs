@@ -9,7 +9,7 @@ use crate::accounts::Accounts;
 use crate::ledger::Proposal;
 use crate::protocol::{Operation, Request, RequestId, Response};
 
-pub struct Model {
+pub(crate) struct Model {
     /// The accounts at the start and after each command, by the index of its log entry.
     history: BTreeMap<Index, Accounts>,
     /// The response to each command that was executed.
@@ -17,26 +17,26 @@ pub struct Model {
 }
 
 impl Model {
-    pub fn new() -> Model {
+    pub(crate) fn new() -> Model {
         let history = BTreeMap::from([(Index::ZERO, Accounts::default())]);
         Model { history, responses: BTreeMap::new() }
     }
 
     /// The index of the last command that was executed.
-    pub fn last_index(&self) -> Index {
+    pub(crate) fn last_index(&self) -> Index {
         let (index, _) = self.history.last_key_value().expect("the history has index 0");
         *index
     }
 
     /// The accounts that a member must have once it has applied the log up to `index`.
-    pub fn accounts_at(&self, index: Index) -> &Accounts {
+    pub(crate) fn accounts_at(&self, index: Index) -> &Accounts {
         let (_, accounts) =
             self.history.range(..=index).next_back().expect("the history has index 0");
         accounts
     }
 
     /// Executes a proposal that a member has applied at `index`, unless the model has seen it.
-    pub fn apply(&mut self, index: Index, proposal: &Proposal) -> Result<()> {
+    pub(crate) fn apply(&mut self, index: Index, proposal: &Proposal) -> Result<()> {
         let is_new_entry = index > self.last_index();
         let is_retry = self.responses.contains_key(&proposal.id);
         if !is_new_entry || is_retry {
@@ -56,7 +56,7 @@ impl Model {
 
     /// The correct responses to a request that was first sent when [`Model::last_index`] was
     /// `sent_at`.
-    pub fn allowed_responses(&self, request: &Request, sent_at: Index) -> Vec<Response> {
+    pub(crate) fn allowed_responses(&self, request: &Request, sent_at: Index) -> Vec<Response> {
         match &request.operation {
             // A command must have been executed before it gets a response.
             Operation::Command(_) => match self.responses.get(&request.id) {

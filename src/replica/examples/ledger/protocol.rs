@@ -8,16 +8,16 @@ use crate::accounts::{Command, LedgerError, Query};
 
 /// Identifies a request. A client draws the ID at random, and keeps it when it retries. With a new
 /// ID, the retry would be a second command.
-pub type RequestId = u64;
+pub(crate) type RequestId = u64;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Request {
+pub(crate) struct Request {
     pub id: RequestId,
     pub operation: Operation,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Operation {
+pub(crate) enum Operation {
     Command(Command),
     Query(Query),
     /// Adds a member to the voters, or removes it. Raft reserves the ID 0.
@@ -30,7 +30,7 @@ pub enum Operation {
 /// The outcome of a request. There is no variant for a lost proposal, because a member cannot know
 /// that a proposal is lost: it may still be committed later. The client times out and retries.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Response {
+pub(crate) enum Response {
     Done,
     Refused(LedgerError),
     /// The result of a query.

@@ -11,14 +11,14 @@ use crate::protocol::{Operation, Request, RequestId, Response};
 
 /// The voters with which the group began. Every member gets this list at every start, even after
 /// the membership has changed: the changes are in the log.
-pub const INITIAL_VOTERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+pub(crate) const INITIAL_VOTERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
 /// The number of requests that may wait for a response. Raft does not report a lost proposal or
 /// read, so without a limit their requests would pile up.
 const PENDING_MAX: usize = 1_000;
 
 /// A member of the ledger. `C` is whatever the caller needs to send a response to a client.
-pub struct Service<C> {
+pub(crate) struct Service<C> {
     pub replica: Replica<Ledger>,
     /// The requests that wait for a response, by their sequence number.
     pending: BTreeMap<u64, Pending<C>>,
@@ -31,7 +31,7 @@ struct Pending<C> {
 }
 
 /// The work that [`Service::poll`] leaves to its caller.
-pub struct Output<C> {
+pub(crate) struct Output<C> {
     pub messages: Vec<Message>,
     pub responses: Vec<(C, Response)>,
     /// The proposals that were applied. Only the simulation needs them, for its model.
@@ -39,13 +39,13 @@ pub struct Output<C> {
 }
 
 impl<C> Service<C> {
-    pub fn open(disk: &mut impl Disk, options: &Options) -> Result<Service<C>, Error> {
+    pub(crate) fn open(disk: &mut impl Disk, options: &Options) -> Result<Service<C>, Error> {
         let replica = Replica::open(disk, options)?;
         Ok(Service { replica, pending: BTreeMap::new(), next_sequence: 0 })
     }
 
     /// Begins a request. Any member can do this, because a follower forwards to the leader.
-    pub fn request(&mut self, request: Request, client: C) {
+    pub(crate) fn request(&mut self, request: Request, client: C) {
         // A read needs an ID that is used only once, and a retry repeats the request's ID.
         let sequence = self.next_sequence;
         self.next_sequence += 1;
@@ -78,7 +78,7 @@ impl<C> Service<C> {
 
     /// Does the work that requests, messages and ticks have caused. After an error, the state on
     /// the disk is unknown: drop the service and open it again, and do not retry the call.
-    pub fn poll(&mut self, disk: &mut impl Disk) -> crate::Result<Output<C>> {
+    pub(crate) fn poll(&mut self, disk: &mut impl Disk) -> crate::Result<Output<C>> {
         let mut output =
             Output { messages: Vec::new(), responses: Vec::new(), applied: Vec::new() };
 

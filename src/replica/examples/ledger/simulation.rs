@@ -21,7 +21,7 @@ const FAULT_STEPS: u64 = 600;
 const RECOVERY_STEPS: u64 = 400;
 
 /// Runs one seed. Returns the number of responses that were checked.
-pub fn run(seed: u64) -> Result<usize> {
+pub(crate) fn run(seed: u64) -> Result<usize> {
     let mut simulation = Simulation::new(seed)?;
 
     for step in 0..FAULT_STEPS + RECOVERY_STEPS {

@@ -49,7 +49,12 @@ enum Input {
 // ---- the member ----
 
 /// Runs the member `id` until it fails.
-pub fn serve(listener: TcpListener, addresses: &[&str], id: NodeId, dir: &Path) -> Result<()> {
+pub(crate) fn serve(
+    listener: TcpListener,
+    addresses: &[&str],
+    id: NodeId,
+    dir: &Path,
+) -> Result<()> {
     // Two processes in one directory would corrupt the log, and could vote twice in a term.
     norn_files::entries::create_dir_durably(dir)?;
     let lock = File::create(dir.join("lock"))?;
@@ -186,7 +191,7 @@ fn connect_and_send(address: &str, first: &Message, later: &Receiver<Message>) -
 // ---- the client ----
 
 /// Sends a request to one member after another, until a member responds.
-pub fn call(addresses: &[&str], operation: Operation) -> Result<Response> {
+pub(crate) fn call(addresses: &[&str], operation: Operation) -> Result<Response> {
     // All attempts have the same ID, so a command takes effect only once.
     let request = Request { id: rand::random(), operation };
     let deadline = Instant::now() + CALL_TIMEOUT;

@@ -37,7 +37,7 @@ impl Drop for CancelOnDrop<'_> {
 }
 
 /// A response stream that records metrics for its messages and its end.
-pub struct MeteredStream {
+pub(crate) struct MeteredStream {
     core: Rc<Core>,
     /// `None`: the stream has ended.
     call: Option<StartedCall>,
@@ -65,7 +65,12 @@ impl Stream for MeteredStream {
 }
 
 impl MeteredStream {
-    pub fn body(core: Rc<Core>, call: StartedCall, body: Body, span: Option<CallSpan>) -> Body {
+    pub(crate) fn body(
+        core: Rc<Core>,
+        call: StartedCall,
+        body: Body,
+        span: Option<CallSpan>,
+    ) -> Body {
         Body::from_stream(MeteredStream { core, call: Some(call), body, span })
     }
 

@@ -12,7 +12,7 @@ use futures_util::Stream;
 use crate::connections::reply::{BodyPart, Status};
 
 /// Creates a stream of the parts that `make` yields. The status that it returns ends the stream.
-pub fn generate<F: Future<Output = Status>>(
+pub(crate) fn generate<F: Future<Output = Status>>(
     make: impl FnOnce(Yielder) -> F,
 ) -> impl Stream<Item = BodyPart> {
     let yielded = Rc::default();
@@ -21,12 +21,12 @@ pub fn generate<F: Future<Output = Status>>(
 }
 
 /// The handle through which the future yields its next part.
-pub struct Yielder(Rc<Cell<Option<BodyPart>>>);
+pub(crate) struct Yielder(Rc<Cell<Option<BodyPart>>>);
 
 impl Yielder {
     /// Yields a part, and resolves when the connection wants another. No waker is needed, because
     /// the connection polls this future when it does.
-    pub async fn send(&self, part: BodyPart) {
+    pub(crate) async fn send(&self, part: BodyPart) {
         self.0.set(Some(part));
         // The first poll suspends the generator, so that the stream returns the part.
         let mut has_yielded = false;

@@ -24,7 +24,7 @@ const SERVING: &[u8] = &[0x08, 1];
 const SERVICE_UNKNOWN: &[u8] = &[0x08, 3];
 /// An encoded `HealthListResponse` with one entry. Its key is empty and therefore left out; its
 /// value is the response above.
-pub const LIST: &[u8] = &[0x0a, 4, 0x12, 2, 0x08, 1];
+pub(crate) const LIST: &[u8] = &[0x0a, 4, 0x12, 2, 0x08, 1];
 
 /// Whether the request is for the whole server. Some libraries encode the empty name explicitly.
 fn is_known(message: Bytes) -> Result<bool, Status> {
@@ -35,7 +35,7 @@ fn is_known(message: Bytes) -> Result<bool, Status> {
 ///
 /// # Errors
 /// `NotFound`: the message names another service.
-pub fn check(message: Bytes) -> Result<Bytes, Status> {
+pub(crate) fn check(message: Bytes) -> Result<Bytes, Status> {
     if !is_known(message)? {
         return Err(Status::new(Code::NotFound, "unknown service"));
     }
@@ -46,7 +46,7 @@ pub fn check(message: Bytes) -> Result<Bytes, Status> {
 ///
 /// # Errors
 /// The message is malformed.
-pub fn watch(core: &Rc<Core>, message: Bytes) -> Result<Body, Status> {
+pub(crate) fn watch(core: &Rc<Core>, message: Bytes) -> Result<Body, Status> {
     let (sender, parts) = mpsc::channel(1);
     let first = framed(if is_known(message)? { SERVING } else { SERVICE_UNKNOWN });
     let mut phase = core.phase();

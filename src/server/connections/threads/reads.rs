@@ -61,7 +61,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(50);
 type LocalResponse = Option<Result<Bytes, Error>>;
 
 /// A fully received call.
-pub struct ReceivedCall {
+pub(crate) struct ReceivedCall {
     pub from: Rc<dyn ReadResponder>,
     pub stream: u32,
     pub head: Arc<RequestHead>,
@@ -69,7 +69,7 @@ pub struct ReceivedCall {
 }
 
 /// The connection of a call. Exactly one method is called for each call that was accepted.
-pub trait ReadResponder {
+pub(crate) trait ReadResponder {
     fn id(&self) -> ConnectionId;
 
     fn account(&self) -> Option<&Arc<Account>>;
@@ -86,7 +86,7 @@ pub trait ReadResponder {
 }
 
 /// Serves the reads of one I/O thread.
-pub struct LocalReads {
+pub(crate) struct LocalReads {
     node: Arc<SharedNode>,
     sender: Rc<BatchSender<(ConnectionId, ConnectionEvent)>>,
     /// Reads that wait for their barrier, by round, oldest first.
@@ -159,7 +159,7 @@ impl ReadyReads {
 }
 
 impl LocalReads {
-    pub fn new(
+    pub(crate) fn new(
         node: Arc<SharedNode>,
         sender: Rc<BatchSender<(ConnectionId, ConnectionEvent)>>,
     ) -> Rc<LocalReads> {
@@ -179,7 +179,7 @@ impl LocalReads {
     }
 
     /// Accepts a call that this thread can serve, or returns it.
-    pub fn try_accept(&self, call: ReceivedCall) -> Option<ReceivedCall> {
+    pub(crate) fn try_accept(&self, call: ReceivedCall) -> Option<ReceivedCall> {
         if self.waiting.get() >= WAITING_MAX {
             return Some(call);
         }
@@ -227,7 +227,7 @@ impl LocalReads {
 
     /// Handles the result of a read barrier: serves the round's reads, fails them, or forwards them
     /// to the node thread.
-    pub fn handle_barrier_result(&self, round: u64, allowed: BarrierResult) {
+    pub(crate) fn handle_barrier_result(&self, round: u64, allowed: BarrierResult) {
         let mut rounds = self.rounds.borrow_mut();
         let Some(at) = rounds.iter().position(|waiting| waiting.number == round) else { return };
         let reads = rounds.remove(at).map(|round| round.reads).unwrap_or_default();

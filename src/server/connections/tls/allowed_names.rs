@@ -8,7 +8,7 @@ use super::Options;
 
 /// The values of `--…-allowed-cn`, `--…-allowed-hostname` and `--…-crl-file`.
 #[derive(Clone, Debug)]
-pub struct PeerCertPolicy {
+pub(crate) struct PeerCertPolicy {
     common_names: Vec<String>,
     hostnames: Vec<String>,
     /// Path of the CRL. It applies to incoming connections, not to members that we dial.
@@ -18,14 +18,14 @@ pub struct PeerCertPolicy {
 }
 
 impl PeerCertPolicy {
-    pub fn for_incoming(options: &Options) -> PeerCertPolicy {
+    pub(crate) fn for_incoming(options: &Options) -> PeerCertPolicy {
         PeerCertPolicy {
             crl_file: options.crl_file.clone(),
             ..PeerCertPolicy::for_outgoing(options)
         }
     }
 
-    pub fn for_outgoing(options: &Options) -> PeerCertPolicy {
+    pub(crate) fn for_outgoing(options: &Options) -> PeerCertPolicy {
         PeerCertPolicy {
             common_names: options.allowed_cns.clone(),
             hostnames: options.allowed_hostnames.clone(),

@@ -8,7 +8,7 @@ use crate::platform::runtime::net::{resolve, reverse_lookup};
 
 /// Why a certificate is not valid for the address that a member connects from.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AddressError {
+pub(crate) enum AddressError {
     #[error("x509: certificate is valid for {}, not {from}", join(.valid))]
     OtherAddresses { valid: Vec<IpAddr>, from: IpAddr },
     #[error("tls: \"{from}\" does not match any of DNSNames [{}]", quoted(.valid))]
@@ -25,7 +25,7 @@ fn join(addresses: &[IpAddr]) -> String {
 ///
 /// # Errors
 /// The address does not match. The message is for the log.
-pub async fn check(names: &CertNames, from: IpAddr) -> Result<(), AddressError> {
+pub(crate) async fn check(names: &CertNames, from: IpAddr) -> Result<(), AddressError> {
     let CertNames { ip_addresses, dns_names, .. } = names;
     let from = from.to_canonical();
     if ip_addresses.contains(&from) || (ip_addresses.is_empty() && dns_names.is_empty()) {

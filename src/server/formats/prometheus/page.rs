@@ -13,7 +13,7 @@ pub struct MetricsPage {
 }
 
 /// Names and values of labels, in alphabetical order of the names.
-pub type Labels<'a> = &'a [(&'a str, &'a str)];
+pub(crate) type Labels<'a> = &'a [(&'a str, &'a str)];
 
 impl MetricsPage {
     pub fn counter(&mut self, name: &'static str, help: &str, value: u64) {
@@ -114,7 +114,7 @@ fn escaped(value: &str) -> String {
 
 /// Formats a number like Go's `%g` with as many digits as needed. Numbers from a million on, and
 /// below a ten-thousandth, have an exponent.
-pub fn format_number(value: f64) -> String {
+pub(crate) fn format_number(value: f64) -> String {
     if value == 0.0 {
         return "0".to_owned();
     }

@@ -11,13 +11,13 @@ use prost::Message;
 use crate::connections::grpc_client::{GrpcClient, UpstreamCall};
 
 /// The call's auth token. Responses are shared only among clients with the same token.
-pub fn auth_token(headers: &HeaderMap) -> Option<HeaderValue> {
+pub(crate) fn auth_token(headers: &HeaderMap) -> Option<HeaderValue> {
     headers.get("token").or_else(|| headers.get("authorization")).cloned()
 }
 
 /// Whether a member confirms that the client that sent `headers` may read the range now. If not,
 /// the caller forwards the client's request, so that the client gets the member's own response.
-pub async fn may_read(
+pub(crate) async fn may_read(
     upstream: &GrpcClient,
     headers: &HeaderMap,
     key: &Bytes,

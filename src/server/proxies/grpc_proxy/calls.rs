@@ -37,7 +37,7 @@ const RETRYABLE_METHODS: &[&str] = &[
 
 const LEADER: &str = "/v3electionpb.Election/Leader";
 
-pub struct UnaryProxy {
+pub(crate) struct UnaryProxy {
     pub upstream: Rc<GrpcClient>,
     pub namespace: Namespace,
     pub cache: RefCell<RangeCache>,
@@ -74,7 +74,7 @@ impl Drop for Invalidation<'_> {
 impl UnaryProxy {
     /// # Errors
     /// The status for the client.
-    pub async fn handle(
+    pub(crate) async fn handle(
         &self,
         path: &str,
         headers: &HeaderMap,

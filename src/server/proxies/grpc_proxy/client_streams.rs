@@ -13,20 +13,20 @@ use crate::connections::http2_stream::RequestBody;
 use crate::connections::reply::{Body, BodyPart, Status, framed};
 
 /// The request messages of a client's call.
-pub struct RequestMessages {
+pub(crate) struct RequestMessages {
     pub frames: MessageReader,
     pub body: RequestBody,
 }
 
 impl RequestMessages {
-    pub async fn next(&mut self) -> Option<Result<Bytes, Status>> {
+    pub(crate) async fn next(&mut self) -> Option<Result<Bytes, Status>> {
         poll_fn(|cx| self.frames.poll_message(&mut self.body, cx)).await
     }
 }
 
 /// Forwards a server-streaming call at the client's pace, applying `transform` to each response.
 /// `norn-client` keeps an unread stream from delaying other calls.
-pub fn forward_stream(
+pub(crate) fn forward_stream(
     upstream: &Rc<GrpcClient>,
     call: &UpstreamCall,
     message: &[u8],
@@ -47,6 +47,6 @@ pub fn forward_stream(
 }
 
 /// The error that etcd's proxy returns for an unimplemented method.
-pub fn unimplemented_status(method: &str) -> Status {
+pub(crate) fn unimplemented_status(method: &str) -> Status {
     Status::new(Code::Unimplemented, format!("method {method} not implemented"))
 }

@@ -42,7 +42,11 @@ use crate::platform::runtime::write_buffer::WriteBuffer;
 use crate::platform::runtime::{select, task, time};
 
 /// Accepts connections until the process ends.
-pub async fn accept(proxy: Rc<Proxy>, context: ListenerContext, limiter: Rc<ConnectionLimiter>) {
+pub(crate) async fn accept(
+    proxy: Rc<Proxy>,
+    context: ListenerContext,
+    limiter: Rc<ConnectionLimiter>,
+) {
     let context = Rc::new(context);
     // `stop` never becomes true: a signal ends the process.
     let (_running, stop) = watch::channel(false);

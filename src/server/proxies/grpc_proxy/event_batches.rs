@@ -12,18 +12,18 @@ use prost::Message;
 const BATCH_BYTES: Knob<usize> = Knob::new(1 << 20, 50..=1_000);
 
 /// The events of one response.
-pub struct EventBatch {
+pub(crate) struct EventBatch {
     pub events: Vec<Event>,
     /// Whether the next batch continues the last revision.
     pub is_fragment: bool,
 }
 
-pub fn event_revision(event: &Event) -> i64 {
+pub(crate) fn event_revision(event: &Event) -> i64 {
     event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }
 
 /// Splits between revisions. With `may_fragment`, it also splits a revision that is too large.
-pub fn split(events: Vec<Event>, may_fragment: bool) -> Vec<EventBatch> {
+pub(crate) fn split(events: Vec<Event>, may_fragment: bool) -> Vec<EventBatch> {
     let together = |one: &Event, next: &Event| event_revision(one) == event_revision(next);
     let size = |events: &[Event]| events.iter().map(Event::encoded_len).sum::<usize>();
 

@@ -20,7 +20,7 @@ const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Key that health checks read. etcd's proxy reads the same.
 const HEALTH_KEY: &str = "a";
 
-pub async fn serve<B>(proxy: &Rc<Proxy>, request: &Request<B>) -> Response<Body> {
+pub(crate) async fn serve<B>(proxy: &Rc<Proxy>, request: &Request<B>) -> Response<Body> {
     if request.method() != Method::GET {
         return page(405, PLAIN, "Method Not Allowed\n");
     }

@@ -22,7 +22,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Probes all endpoints until the process ends.
-pub async fn monitor(upstream: Rc<GrpcClient>) {
+pub(crate) async fn monitor(upstream: Rc<GrpcClient>) {
     let mut members = BTreeMap::new();
     loop {
         time::sleep(PROBE_INTERVAL).await;

@@ -18,7 +18,7 @@ use crate::platform::runtime::time;
 
 const PATH: &str = "/etcdserverpb.Watch/Watch";
 /// Delay before another attempt to open a watch.
-pub const RETRY_DELAY: Duration = Duration::from_millis(100);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// How long an existing watch that requires a leader waits for any member to have one. An election
 /// with the default timeouts takes less.
@@ -26,7 +26,7 @@ const LEADER_WAIT: Duration = Duration::from_secs(3);
 
 /// What is watched, and by whom. Only watches with equal keys are shared.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct WatchKey {
+pub(crate) struct WatchKey {
     pub key: Bytes,
     pub end: Bytes,
     pub token: Option<HeaderValue>,
@@ -48,7 +48,7 @@ impl WatchKey {
 }
 
 /// Why a watch was not opened.
-pub enum OpenError {
+pub(crate) enum OpenError {
     /// The member refused it with this response.
     Refused(Box<WatchResponse>),
     /// The stream ended with this status.
@@ -59,7 +59,7 @@ impl OpenError {
     /// The status for a client whose existing watch cannot continue, usually because its token has
     /// expired since. `Unavailable` makes it reconnect and resume, as if its member had failed. A
     /// cancellation would end the watch for good.
-    pub fn into_interruption(self) -> Status {
+    pub(crate) fn into_interruption(self) -> Status {
         match self {
             OpenError::Refused(response) => {
                 let reason = response.cancel_reason;
@@ -72,7 +72,7 @@ impl OpenError {
 }
 
 /// A watch that a member has accepted. Dropping it cancels the watch.
-pub struct MemberWatch {
+pub(crate) struct MemberWatch {
     stream: UpstreamStream,
     /// The header of the member's `created` response.
     pub header: pb::ResponseHeader,
@@ -83,7 +83,7 @@ pub struct MemberWatch {
 impl MemberWatch {
     /// Opens a watch at revision `start`, or after the current revision if it is 0. Retries while
     /// no member is reachable.
-    pub async fn open(
+    pub(crate) async fn open(
         upstream: &Rc<GrpcClient>,
         watch_key: &WatchKey,
         start: i64,
@@ -100,7 +100,7 @@ impl MemberWatch {
 
     /// Like [`open`](Self::open), for a watch that a client already has. The member that it left
     /// may have been the leader, so the others get time for an election.
-    pub async fn reopen(
+    pub(crate) async fn reopen(
         upstream: &Rc<GrpcClient>,
         watch_key: &WatchKey,
         start: i64,
@@ -145,12 +145,12 @@ impl MemberWatch {
     }
 
     /// Whether the watch begins with events from the member's history.
-    pub fn starts_in_history(&self) -> bool {
+    pub(crate) fn starts_in_history(&self) -> bool {
         self.start <= self.header.revision
     }
 
     /// The member responds only if the watch has no events left in the history.
-    pub fn request_progress(&mut self) {
+    pub(crate) fn request_progress(&mut self) {
         self.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
     }
 
@@ -159,12 +159,12 @@ impl MemberWatch {
     }
 
     /// Waits for the next response. Cancel safe.
-    pub async fn next(&mut self) -> Result<WatchResponse, Status> {
+    pub(crate) async fn next(&mut self) -> Result<WatchResponse, Status> {
         decode_response(self.stream.next().await?)
     }
 
     /// Like [`next`](Self::next), but stays with a member that is avoided.
-    pub async fn next_even_if_avoided(&mut self) -> Result<WatchResponse, Status> {
+    pub(crate) async fn next_even_if_avoided(&mut self) -> Result<WatchResponse, Status> {
         decode_response(self.stream.next_even_if_avoided().await?)
     }
 }

@@ -9,26 +9,26 @@ use norn_proto::{mvccpb, v3electionpb};
 const OPEN_END: &[u8] = b"\0";
 
 #[derive(Clone, Debug, Default)]
-pub struct Namespace(Bytes);
+pub(crate) struct Namespace(Bytes);
 
 impl Namespace {
-    pub fn new(prefix: &str) -> Namespace {
+    pub(crate) fn new(prefix: &str) -> Namespace {
         Namespace(Bytes::copy_from_slice(prefix.as_bytes()))
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Adds the prefix to a key. An empty key stays empty, so that the member rejects it.
-    pub fn prefix_key(&self, key: &mut Bytes) {
+    pub(crate) fn prefix_key(&self, key: &mut Bytes) {
         if !key.is_empty() {
             self.prefix_name(key);
         }
     }
 
     /// Adds the prefix to the name of a lock or an election, which may be empty.
-    pub fn prefix_name(&self, key: &mut Bytes) {
+    pub(crate) fn prefix_name(&self, key: &mut Bytes) {
         if !self.is_empty() {
             let mut whole = BytesMut::with_capacity(self.0.len() + key.len());
             whole.put_slice(&self.0);
@@ -38,14 +38,14 @@ impl Namespace {
     }
 
     /// Removes the prefix from a key.
-    pub fn strip_key(&self, key: &mut Bytes) {
+    pub(crate) fn strip_key(&self, key: &mut Bytes) {
         if key.starts_with(&self.0) {
             *key = key.slice(self.0.len()..);
         }
     }
 
     /// Removes the keys that are outside the namespace, and the prefix from the others.
-    pub fn filter_keys(&self, keys: &mut Vec<Bytes>) {
+    pub(crate) fn filter_keys(&self, keys: &mut Vec<Bytes>) {
         keys.retain(|key| key.len() > self.0.len() && key.starts_with(&self.0));
         for key in keys {
             self.strip_key(key);
@@ -53,7 +53,7 @@ impl Namespace {
     }
 
     /// Adds the prefix to a key, and to the end of its range if there is one.
-    pub fn prefix_range(&self, key: &mut Bytes, end: &mut Bytes) {
+    pub(crate) fn prefix_range(&self, key: &mut Bytes, end: &mut Bytes) {
         self.prefix_key(key);
         if self.is_empty() || end.is_empty() {
             return;
@@ -77,7 +77,7 @@ impl Namespace {
         Bytes::from_static(OPEN_END)
     }
 
-    pub fn prefix_txn(&self, txn: &mut pb::TxnRequest) {
+    pub(crate) fn prefix_txn(&self, txn: &mut pb::TxnRequest) {
         for compare in &mut txn.compare {
             self.prefix_range(&mut compare.key, &mut compare.range_end);
         }
@@ -96,7 +96,7 @@ impl Namespace {
         }
     }
 
-    pub fn strip_kvs<'a>(&self, pairs: impl IntoIterator<Item = &'a mut mvccpb::KeyValue>) {
+    pub(crate) fn strip_kvs<'a>(&self, pairs: impl IntoIterator<Item = &'a mut mvccpb::KeyValue>) {
         if !self.is_empty() {
             for pair in pairs {
                 self.strip_key(&mut pair.key);
@@ -104,7 +104,7 @@ impl Namespace {
         }
     }
 
-    pub fn strip_txn(&self, txn: &mut pb::TxnResponse) {
+    pub(crate) fn strip_txn(&self, txn: &mut pb::TxnResponse) {
         for op in &mut txn.responses {
             match &mut op.response {
                 Some(Response::ResponseRange(range)) => self.strip_kvs(&mut range.kvs),
@@ -118,14 +118,14 @@ impl Namespace {
         }
     }
 
-    pub fn prefix_leader_key(&self, leader: &mut Option<v3electionpb::LeaderKey>) {
+    pub(crate) fn prefix_leader_key(&self, leader: &mut Option<v3electionpb::LeaderKey>) {
         if let Some(leader) = leader {
             self.prefix_name(&mut leader.name);
             self.prefix_key(&mut leader.key);
         }
     }
 
-    pub fn strip_leader_key(&self, leader: &mut Option<v3electionpb::LeaderKey>) {
+    pub(crate) fn strip_leader_key(&self, leader: &mut Option<v3electionpb::LeaderKey>) {
         if let Some(leader) = leader {
             self.strip_key(&mut leader.name);
             self.strip_key(&mut leader.key);

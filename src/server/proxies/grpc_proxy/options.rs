@@ -19,7 +19,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2 * 3600);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[rustfmt::skip]
-pub const FLAGS: &[Flag] = &[
+pub(crate) const FLAGS: &[Flag] = &[
     flag("listen-addr", FlagKind::Text, "127.0.0.1:23790", "address to listen on for clients"),
     flag("discovery-srv", FlagKind::Text, "", "domain to query for SRV records of the members"),
     flag("discovery-srv-name", FlagKind::Text, "", "suffix of the SRV service name"),
@@ -63,13 +63,13 @@ pub const FLAGS: &[Flag] = &[
 
 /// Where the proxies of a cluster register so that they can find each other.
 #[derive(Debug)]
-pub struct ResolverOptions {
+pub(crate) struct ResolverOptions {
     pub prefix: String,
     pub ttl_s: i64,
 }
 
 #[derive(Debug)]
-pub struct Options {
+pub(crate) struct Options {
     pub listen: String,
     pub metrics: String,
     pub endpoints: Vec<String>,
@@ -95,7 +95,7 @@ pub struct Options {
 impl Options {
     /// # Errors
     /// Flags contradict each other, or a certificate file cannot be used.
-    pub fn from_flags(flags: &CommandFlags) -> Result<Options, FlagError> {
+    pub(crate) fn from_flags(flags: &CommandFlags) -> Result<Options, FlagError> {
         let resolver = resolver_options(flags)?;
         let upstream_tls = upstream_tls_options(flags)?;
 

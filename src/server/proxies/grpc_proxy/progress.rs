@@ -12,10 +12,10 @@ use crate::platform::runtime::sync::Notify;
 /// Maximum number of rounds per request. A round fails if a watch starts during it or an event
 /// overtakes a progress report. The limit keeps a busy stream from polling forever. Past it the
 /// client gets no response and retries, as it would with a member whose watches are unsynced.
-pub const ROUNDS_MAX: u32 = 16;
+pub(crate) const ROUNDS_MAX: u32 = 16;
 
 /// One progress request to each watch of a stream. A newer client request replaces it.
-pub struct ProgressRound {
+pub(crate) struct ProgressRound {
     /// Number of this round within its request, from 1.
     pub number: u32,
     /// Number of watches that have neither reported nor ended.
@@ -24,19 +24,19 @@ pub struct ProgressRound {
 }
 
 impl ProgressRound {
-    pub fn new(number: u32, watches: usize) -> ProgressRound {
+    pub(crate) fn new(number: u32, watches: usize) -> ProgressRound {
         ProgressRound { number, remaining: Cell::new(watches), last_report: Notify::new() }
     }
 
     /// Records that one more watch has reported or ended.
-    pub fn count_down(&self) {
+    pub(crate) fn count_down(&self) {
         self.remaining.set(self.remaining.get() - 1);
         if self.remaining.get() == 0 {
             self.last_report.notify_one();
         }
     }
 
-    pub async fn wait(&self) {
+    pub(crate) async fn wait(&self) {
         if self.remaining.get() > 0 {
             self.last_report.notified().await;
         }
@@ -44,7 +44,7 @@ impl ProgressRound {
 }
 
 /// The range of revisions after which a watch can resume.
-pub struct ResumeBounds {
+pub(crate) struct ResumeBounds {
     /// The highest revision that the client has seen, or the one before the watch's start.
     pub passed: i64,
     /// The revision up to which all events were delivered. `None` until the watch has reported.
@@ -52,7 +52,7 @@ pub struct ResumeBounds {
 }
 
 /// The highest revision after which all watches can resume, if there is one.
-pub fn common_revision(positions: impl Iterator<Item = ResumeBounds>) -> Option<i64> {
+pub(crate) fn common_revision(positions: impl Iterator<Item = ResumeBounds>) -> Option<i64> {
     let mut passed = 0;
     let mut complete = None;
     for position in positions {

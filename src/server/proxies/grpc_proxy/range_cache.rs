@@ -13,7 +13,7 @@ const BYTES_MAX: usize = 64 << 20;
 
 /// The key of a cached response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct CacheKey {
+pub(crate) struct CacheKey {
     /// The client's auth token. Only clients with the same token may see the response.
     pub token: Option<HeaderValue>,
     pub request: Bytes,
@@ -27,7 +27,7 @@ struct Entry {
 }
 
 #[derive(Debug, Default)]
-pub struct RangeCache {
+pub(crate) struct RangeCache {
     entries: HashMap<CacheKey, Entry>,
     bytes: usize,
     clock: u64,
@@ -41,21 +41,21 @@ pub struct RangeCache {
 }
 
 impl RangeCache {
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
 
-    pub fn contains(&self, cache_key: &CacheKey) -> bool {
+    pub(crate) fn contains(&self, cache_key: &CacheKey) -> bool {
         self.entries.contains_key(cache_key)
     }
 
-    pub fn remove(&mut self, cache_key: &CacheKey) {
+    pub(crate) fn remove(&mut self, cache_key: &CacheKey) {
         if let Some(old) = self.entries.remove(cache_key) {
             self.bytes -= old.response.len();
         }
     }
 
-    pub fn get(&mut self, cache_key: &CacheKey) -> Option<Bytes> {
+    pub(crate) fn get(&mut self, cache_key: &CacheKey) -> Option<Bytes> {
         self.clock += 1;
         let Some(entry) = self.entries.get_mut(cache_key) else {
             self.misses += 1;
@@ -67,7 +67,7 @@ impl RangeCache {
         Some(entry.response.clone())
     }
 
-    pub fn put(
+    pub(crate) fn put(
         &mut self,
         cache_key: CacheKey,
         keys: (Bytes, Bytes),
@@ -93,7 +93,7 @@ impl RangeCache {
     }
 
     /// Invalidates the responses that cover these keys, which may have changed by `revision`.
-    pub fn invalidate(&mut self, keys: &[(Bytes, Bytes)], revision: i64) {
+    pub(crate) fn invalidate(&mut self, keys: &[(Bytes, Bytes)], revision: i64) {
         self.written = self.written.max(revision);
         let bytes = &mut self.bytes;
         self.entries.retain(|_, entry| {
@@ -105,13 +105,13 @@ impl RangeCache {
         });
     }
 
-    pub fn set_compacted(&mut self, revision: i64) {
+    pub(crate) fn set_compacted(&mut self, revision: i64) {
         self.compacted = self.compacted.max(revision);
     }
 
     /// Whether a read at this revision fails, because history was compacted. 0 stands for the
     /// newest revision.
-    pub fn is_compacted(&self, revision: i64) -> bool {
+    pub(crate) fn is_compacted(&self, revision: i64) -> bool {
         revision > 0 && revision < self.compacted
     }
 }

@@ -34,11 +34,11 @@ struct Metadata {
     name: String,
 }
 
-pub fn host_name() -> String {
+pub(crate) fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-pub fn member(address: &str, name: &str) -> pb::Member {
+pub(crate) fn member(address: &str, name: &str) -> pb::Member {
     pb::Member {
         name: name.to_owned(),
         client_ur_ls: vec![address.to_owned()],
@@ -47,7 +47,7 @@ pub fn member(address: &str, name: &str) -> pb::Member {
 }
 
 /// Returns all registered proxies.
-pub async fn list_proxies(
+pub(crate) async fn list_proxies(
     upstream: &GrpcClient,
     namespace: &Namespace,
     prefix: &str,
@@ -72,7 +72,7 @@ pub async fn list_proxies(
 }
 
 /// Registers this proxy, and renews its lease until the process ends.
-pub async fn keep_registered(
+pub(crate) async fn keep_registered(
     upstream: Rc<GrpcClient>,
     namespace: Namespace,
     resolver: ResolverOptions,

@@ -27,7 +27,11 @@ const PREFIX_BYTES: usize = 5;
 const ATTEMPTS_MAX: usize = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-pub fn serve(upstream: Rc<GrpcClient>, call: UpstreamCall, requests: RequestMessages) -> Body {
+pub(crate) fn serve(
+    upstream: Rc<GrpcClient>,
+    call: UpstreamCall,
+    requests: RequestMessages,
+) -> Body {
     let renewals =
         Renewals { upstream, call, stream: None, in_flight: VecDeque::new(), in_flight_bytes: 0 };
     ResponseQueue::serve(|out| renewals.run(requests, out))

@@ -28,7 +28,7 @@ fn drained_bytes() -> usize {
 
 /// The producers' handle to a queue.
 #[derive(Clone)]
-pub struct ResponseQueue {
+pub(crate) struct ResponseQueue {
     parts: mpsc::UnboundedSender<BodyPart>,
     state: Rc<QueueState>,
 }
@@ -44,7 +44,7 @@ struct QueueState {
 impl ResponseQueue {
     /// Runs the producer of a response stream in a task, until it returns the stream's status or
     /// the client goes away.
-    pub fn serve<F>(producer: impl FnOnce(ResponseQueue) -> F) -> Body
+    pub(crate) fn serve<F>(producer: impl FnOnce(ResponseQueue) -> F) -> Body
     where
         F: Future<Output = Result<(), Status>> + 'static,
     {
@@ -74,7 +74,7 @@ impl ResponseQueue {
     }
 
     /// Adds an encoded response, even if the queue is full.
-    pub fn push(&self, message: &[u8]) {
+    pub(crate) fn push(&self, message: &[u8]) {
         if !self.state.is_ended.get() {
             let frame = framed(message);
             self.state.bytes.set(self.state.bytes.get() + frame.len() + OVERHEAD_BYTES);
@@ -84,23 +84,23 @@ impl ResponseQueue {
     }
 
     /// Ends the stream after the queued responses, and cancels its producer.
-    pub fn end(&self, status: Status) {
+    pub(crate) fn end(&self, status: Status) {
         if !self.state.is_ended.replace(true) {
             let _ = self.parts.send(BodyPart::End(status));
             self.state.ended.notify_one();
         }
     }
 
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.state.bytes.get() >= FULL_BYTES.get()
     }
 
-    pub fn is_drained(&self) -> bool {
+    pub(crate) fn is_drained(&self) -> bool {
         self.state.bytes.get() <= drained_bytes()
     }
 
     /// Waits until [`is_drained`](Self::is_drained) holds. Only the producer's task may wait.
-    pub async fn drained(&self) {
+    pub(crate) async fn drained(&self) {
         while !self.is_drained() {
             self.state.drained.notified().await;
         }

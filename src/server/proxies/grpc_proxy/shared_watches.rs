@@ -52,7 +52,7 @@ impl SharedWatch {
     }
 }
 
-pub struct SharedWatches {
+pub(crate) struct SharedWatches {
     pub upstream: Rc<GrpcClient>,
     pub namespace: Namespace,
     /// The watch of each attached receiver, by the receiver's serial number.
@@ -67,7 +67,7 @@ pub struct SharedWatches {
 }
 
 impl SharedWatches {
-    pub fn new(upstream: Rc<GrpcClient>, namespace: Namespace) -> SharedWatches {
+    pub(crate) fn new(upstream: Rc<GrpcClient>, namespace: Namespace) -> SharedWatches {
         SharedWatches {
             upstream,
             namespace,
@@ -80,18 +80,18 @@ impl SharedWatches {
     }
 
     /// Number of receivers that do not need a watch of their own.
-    pub fn watches_saved(&self) -> usize {
+    pub(crate) fn watches_saved(&self) -> usize {
         self.watch_of.borrow().len() - self.watch_count.get()
     }
 
     /// The serial number for a new receiver.
-    pub fn next_serial(&self) -> u64 {
+    pub(crate) fn next_serial(&self) -> u64 {
         self.last_serial.set(self.last_serial.get() + 1);
         self.last_serial.get()
     }
 
     /// Starts to deliver events to a receiver, from a watch that was opened at its next revision.
-    pub fn attach(self: &Rc<Self>, receiver: Rc<WatchReceiver>, watch: MemberWatch) {
+    pub(crate) fn attach(self: &Rc<Self>, receiver: Rc<WatchReceiver>, watch: MemberWatch) {
         let shared = Rc::new(SharedWatch {
             watch_key: receiver.watch_key.clone(),
             next: Cell::new(watch.start),
@@ -129,7 +129,7 @@ impl SharedWatches {
     }
 
     /// Removes a receiver from its watch, if it has one. A watch ends with its last receiver.
-    pub fn detach(&self, receiver: &WatchReceiver) {
+    pub(crate) fn detach(&self, receiver: &WatchReceiver) {
         let Some(shared) = self.watch_of.borrow_mut().remove(&receiver.serial) else { return };
         let mut receivers = shared.receivers.borrow_mut();
         receivers.remove(&receiver.serial);
@@ -145,7 +145,7 @@ impl SharedWatches {
     }
 
     /// Requests progress from a receiver's watch. A paused receiver gets it when it is attached.
-    pub fn request_progress(&self, receiver: &WatchReceiver) {
+    pub(crate) fn request_progress(&self, receiver: &WatchReceiver) {
         if let Some(shared) = self.watch_of.borrow().get(&receiver.serial) {
             shared.progress_requested.notify_one();
         }

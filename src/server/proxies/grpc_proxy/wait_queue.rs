@@ -19,7 +19,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Deletes the key of `lease` unless it is the oldest: an earlier call may have acquired that one.
 /// If this fails, the key is deleted with its lease.
-pub async fn leave(upstream: &GrpcClient, call: &UpstreamCall, name: &Bytes, lease: i64) {
+pub(crate) async fn leave(upstream: &GrpcClient, call: &UpstreamCall, name: &Bytes, lease: i64) {
     let prefix = queue_prefix(name);
     let key = queue_key(&prefix, lease);
     let send = async |path, request: Vec<u8>| {

@@ -18,17 +18,17 @@ use crate::connections::reply::Status;
 use crate::platform::runtime::sync::mpsc;
 
 /// The watch ID of responses that are not about one watch: progress responses and refusals.
-pub const NO_WATCH_ID: i64 = -1;
+pub(crate) const NO_WATCH_ID: i64 = -1;
 
 /// The client stream of a receiver.
 #[derive(Clone)]
-pub struct ReceiverOutput {
+pub(crate) struct ReceiverOutput {
     pub responses: ResponseQueue,
     /// Takes the IDs of paused receivers, so it holds at most one for each watch.
     pub paused: mpsc::UnboundedSender<i64>,
 }
 
-pub struct WatchReceiver {
+pub(crate) struct WatchReceiver {
     /// Identifies the receiver among those of all streams.
     pub serial: u64,
     id: i64,
@@ -52,7 +52,7 @@ pub struct WatchReceiver {
 
 impl WatchReceiver {
     /// Creates a receiver that starts where `watch` does, and sends its `created` response.
-    pub fn create(
+    pub(crate) fn create(
         serial: u64,
         id: i64,
         watch_key: WatchKey,
@@ -80,13 +80,13 @@ impl WatchReceiver {
         receiver
     }
 
-    pub fn next_revision(&self) -> i64 {
+    pub(crate) fn next_revision(&self) -> i64 {
         self.next.get()
     }
 
     /// Sends the part of a response that the client needs. If its queue is full, pauses the
     /// receiver instead and returns `false`.
-    pub fn deliver(&self, response: &WatchResponse) -> bool {
+    pub(crate) fn deliver(&self, response: &WatchResponse) -> bool {
         let header = response.header;
         let Some(last) = response.events.last() else {
             self.deliver_progress(response);
@@ -120,7 +120,7 @@ impl WatchReceiver {
     }
 
     /// Clears the paused state, and returns whether it was set.
-    pub fn take_paused(&self) -> bool {
+    pub(crate) fn take_paused(&self) -> bool {
         self.is_paused.take()
     }
 
@@ -167,7 +167,7 @@ impl WatchReceiver {
     }
 
     /// Ends the watch with this response.
-    pub fn cancel(&self, response: &WatchResponse) {
+    pub(crate) fn cancel(&self, response: &WatchResponse) {
         let header = response.header.or(Some(self.last_header.get()));
         let response = WatchResponse { header, watch_id: self.id, ..response.clone() };
         self.out.responses.push(&response.encode_to_vec());
@@ -175,7 +175,7 @@ impl WatchReceiver {
     }
 
     /// Marks the watch as ended, so that no progress request waits for it.
-    pub fn end(&self) {
+    pub(crate) fn end(&self) {
         self.is_ended.set(true);
         if let Some(round) = self.round.take() {
             round.count_down();
@@ -183,31 +183,31 @@ impl WatchReceiver {
     }
 
     /// Ends the client's whole stream.
-    pub fn fail(&self, status: Status) {
+    pub(crate) fn fail(&self, status: Status) {
         self.out.responses.end(status);
     }
 
-    pub fn is_ended(&self) -> bool {
+    pub(crate) fn is_ended(&self) -> bool {
         self.is_ended.get()
     }
 
     /// Makes `round` wait for this watch's next progress report.
-    pub fn join_round(&self, round: &Rc<ProgressRound>) {
+    pub(crate) fn join_round(&self, round: &Rc<ProgressRound>) {
         self.round.replace(Some(Rc::clone(round)));
     }
 
-    pub fn awaits_progress(&self) -> bool {
+    pub(crate) fn awaits_progress(&self) -> bool {
         self.round.borrow().is_some()
     }
 
-    pub fn resume_bounds(&self) -> ResumeBounds {
+    pub(crate) fn resume_bounds(&self) -> ResumeBounds {
         let last = self.next.get().saturating_sub(1);
         let complete = self.reported.get().map(|reported| reported.max(last));
         ResumeBounds { passed: last.max(self.last_header.get().revision), complete }
     }
 
     /// Records a progress response for the whole stream, and returns a header for it.
-    pub fn advance_header(&self, revision: i64) -> ResponseHeader {
+    pub(crate) fn advance_header(&self, revision: i64) -> ResponseHeader {
         self.last_header.set(ResponseHeader { revision, ..self.last_header.get() });
         self.last_header.get()
     }

@@ -43,7 +43,11 @@ const STEPS_MAX: Knob<usize> = Knob::new(64, 2..=4);
 /// that arrive meanwhile are served together, because each costs a request for every watch.
 const PROGRESS_DELAY: Duration = Duration::from_millis(500);
 
-pub fn serve(watches: Rc<SharedWatches>, headers: &HeaderMap, requests: RequestMessages) -> Body {
+pub(crate) fn serve(
+    watches: Rc<SharedWatches>,
+    headers: &HeaderMap,
+    requests: RequestMessages,
+) -> Body {
     let (paused_sender, paused) = mpsc::unbounded_channel();
     ResponseQueue::serve(|responses| {
         let stream = WatchStream {

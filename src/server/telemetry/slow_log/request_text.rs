@@ -13,7 +13,7 @@ use crate::telemetry::summary::{command, decode, key_range, txn_operation};
 const TEXT_MAX: usize = 1_000;
 
 /// Describes a request. Returns an empty string for methods with nothing to show.
-pub fn describe_request(method: Method, body: &Bytes) -> String {
+pub(crate) fn describe_request(method: Method, body: &Bytes) -> String {
     let mut text = command(method, body).map(describe_operation).unwrap_or_default();
     if let Some((end, _)) = text.char_indices().nth(TEXT_MAX) {
         text.truncate(end);
@@ -23,7 +23,7 @@ pub fn describe_request(method: Method, body: &Bytes) -> String {
 }
 
 /// etcd's `request count`: 1 for a put, and for a transaction the length of the branch that ran.
-pub fn count_operations(method: Method, body: &Bytes, succeeded: bool) -> i64 {
+pub(crate) fn count_operations(method: Method, body: &Bytes, succeeded: bool) -> i64 {
     match method {
         Method::Put => 1,
         Method::Txn => {

@@ -22,7 +22,7 @@ const PATH: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export"
 
 /// Why spans did not reach the collector.
 #[derive(Debug, thiserror::Error)]
-pub enum ExportError {
+pub(crate) enum ExportError {
     #[error(transparent)]
     Dial(DialError),
     #[error(transparent)]
@@ -37,7 +37,7 @@ pub enum ExportError {
     Timeout,
 }
 
-pub struct CollectorClient {
+pub(crate) struct CollectorClient {
     pub url: String,
     dialer: Dialer,
     headers: HeaderMap,
@@ -49,7 +49,7 @@ pub struct CollectorClient {
 impl CollectorClient {
     /// # Errors
     /// A TLS file cannot be used.
-    pub fn new(options: &TracingConfig) -> Result<CollectorClient, tls::SetupError> {
+    pub(crate) fn new(options: &TracingConfig) -> Result<CollectorClient, tls::SetupError> {
         let exporter = &options.exporter;
         let dialer = Dialer::from_options(&tls::Options {
             own: exporter.own.clone(),
@@ -73,7 +73,7 @@ impl CollectorClient {
 
     /// # Errors
     /// The collector cannot be reached, or refuses the message.
-    pub async fn send(&self, message: &[u8]) -> Result<(), ExportError> {
+    pub(crate) async fn send(&self, message: &[u8]) -> Result<(), ExportError> {
         let mut connection = self.connect().await?;
         let scheme = if tls::is_tls_url(&self.url) { "https" } else { "http" };
         let mut request = Request::post(format!("{scheme}://{}{PATH}", urls::address(&self.url)))

@@ -23,7 +23,7 @@ use crate::log::Log;
 use crate::platform::runtime::time;
 
 /// The `tracing` target of the exported spans.
-pub const SPAN_TARGET: &str = "norn::request";
+pub(crate) const SPAN_TARGET: &str = "norn::request";
 /// Maximum number of spans queued for the collector, which is a few megabytes. Further ones are
 /// dropped, and their number is logged.
 const QUEUED_SPANS_MAX: usize = 20_000;
@@ -33,7 +33,7 @@ const EXPORT_SPANS_MAX: usize = 512;
 
 /// The IDs and times of a span. A `parent` of 0 means none.
 #[derive(Clone, Copy, Debug)]
-pub struct SpanPosition {
+pub(crate) struct SpanPosition {
     pub trace: u128,
     pub id: u64,
     pub parent: u64,
@@ -90,10 +90,10 @@ impl Visit for SpanBuilder {
 }
 
 #[derive(Debug)]
-pub struct SpanExportLayer(Arc<Mutex<SpanQueue>>);
+pub(crate) struct SpanExportLayer(Arc<Mutex<SpanQueue>>);
 
 impl SpanExportLayer {
-    pub fn with_exporter(
+    pub(crate) fn with_exporter(
         options: &TracingConfig,
         log: &Rc<Log>,
     ) -> Result<(SpanExportLayer, Exporter), tls::SetupError> {
@@ -148,7 +148,7 @@ impl<S: Subscriber> Layer<S> for SpanExportLayer {
 }
 
 /// Sends what the layer has collected.
-pub struct Exporter {
+pub(crate) struct Exporter {
     waiting: Arc<Mutex<SpanQueue>>,
     collector: CollectorClient,
     interval: Duration,
@@ -158,14 +158,14 @@ pub struct Exporter {
 }
 
 impl Exporter {
-    pub async fn run(self: Rc<Self>) {
+    pub(crate) async fn run(self: Rc<Self>) {
         loop {
             time::sleep(self.interval).await;
             self.flush().await;
         }
     }
 
-    pub async fn flush(&self) {
+    pub(crate) async fn flush(&self) {
         let SpanQueue { spans, dropped } =
             std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
         let mut error =

@@ -3,13 +3,13 @@
 use prost::Message;
 
 #[derive(Clone, PartialEq, Message)]
-pub struct ExportRequest {
+pub(crate) struct ExportRequest {
     #[prost(message, repeated, tag = "1")]
     pub resource_spans: Vec<ResourceSpans>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub struct ResourceSpans {
+pub(crate) struct ResourceSpans {
     #[prost(message, optional, tag = "1")]
     pub resource: Option<Resource>,
     #[prost(message, repeated, tag = "2")]
@@ -17,13 +17,13 @@ pub struct ResourceSpans {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub struct Resource {
+pub(crate) struct Resource {
     #[prost(message, repeated, tag = "1")]
     pub attributes: Vec<KeyValue>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub struct ScopeSpans {
+pub(crate) struct ScopeSpans {
     #[prost(message, optional, tag = "1")]
     pub scope: Option<Scope>,
     #[prost(message, repeated, tag = "2")]
@@ -31,7 +31,7 @@ pub struct ScopeSpans {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub struct Scope {
+pub(crate) struct Scope {
     #[prost(string, tag = "1")]
     pub name: String,
     #[prost(string, tag = "2")]
@@ -39,11 +39,11 @@ pub struct Scope {
 }
 
 /// Kinds of spans.
-pub const INTERNAL: i32 = 1;
-pub const SERVER: i32 = 2;
+pub(crate) const INTERNAL: i32 = 1;
+pub(crate) const SERVER: i32 = 2;
 
 #[derive(Clone, PartialEq, Message)]
-pub struct Span {
+pub(crate) struct Span {
     #[prost(bytes = "vec", tag = "1")]
     pub trace_id: Vec<u8>,
     #[prost(bytes = "vec", tag = "2")]
@@ -65,14 +65,14 @@ pub struct Span {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub struct SpanStatus {
+pub(crate) struct SpanStatus {
     /// 2: the request failed.
     #[prost(int32, tag = "3")]
     pub code: i32,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub struct KeyValue {
+pub(crate) struct KeyValue {
     #[prost(string, tag = "1")]
     pub key: String,
     #[prost(message, optional, tag = "2")]
@@ -80,7 +80,7 @@ pub struct KeyValue {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub struct AnyValue {
+pub(crate) struct AnyValue {
     #[prost(string, optional, tag = "1")]
     pub text: Option<String>,
     #[prost(bool, optional, tag = "2")]
@@ -89,19 +89,19 @@ pub struct AnyValue {
     pub number: Option<i64>,
 }
 
-pub fn string_attribute(key: &str, value: &str) -> KeyValue {
+pub(crate) fn string_attribute(key: &str, value: &str) -> KeyValue {
     let value = AnyValue { text: Some(value.to_owned()), ..AnyValue::default() };
     KeyValue { key: key.to_owned(), value: Some(value) }
 }
 
-pub fn int_attribute(key: &str, value: i64) -> KeyValue {
+pub(crate) fn int_attribute(key: &str, value: i64) -> KeyValue {
     KeyValue {
         key: key.to_owned(),
         value: Some(AnyValue { number: Some(value), ..AnyValue::default() }),
     }
 }
 
-pub fn bool_attribute(key: &str, value: bool) -> KeyValue {
+pub(crate) fn bool_attribute(key: &str, value: bool) -> KeyValue {
     let value = AnyValue { boolean: Some(value), ..AnyValue::default() };
     KeyValue { key: key.to_owned(), value: Some(value) }
 }

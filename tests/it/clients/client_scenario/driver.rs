@@ -13,14 +13,14 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::TIMEOUT;
 
-pub struct Driver {
+pub(crate) struct Driver {
     send: Box<dyn FnMut(&str)>,
     lines: mpsc::Receiver<String>,
     process: Option<Child>,
 }
 
 impl Driver {
-    pub fn spawn(command: &mut Command, endpoint: &str) -> Driver {
+    pub(crate) fn spawn(command: &mut Command, endpoint: &str) -> Driver {
         command.env("ENDPOINT", endpoint).process_group(0);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut process = command.spawn().unwrap();
@@ -41,7 +41,7 @@ impl Driver {
     }
 
     /// A thread that uses `norn-client`.
-    pub fn norn_client(endpoint: &str) -> Driver {
+    pub(crate) fn norn_client(endpoint: &str) -> Driver {
         let (commands, received) = unbounded_channel();
         let (sender, lines) = mpsc::channel();
         let endpoint = endpoint.to_owned();
@@ -50,12 +50,12 @@ impl Driver {
         Driver { send, lines, process: None }
     }
 
-    pub fn send(&mut self, command: &str) {
+    pub(crate) fn send(&mut self, command: &str) {
         (self.send)(command);
     }
 
     #[track_caller]
-    pub fn call(
+    pub(crate) fn call(
         &mut self,
         command: &str,
         response: &str,
@@ -66,7 +66,7 @@ impl Driver {
     }
 
     #[track_caller]
-    pub fn expect(&self, events: impl IntoIterator<Item = String>) {
+    pub(crate) fn expect(&self, events: impl IntoIterator<Item = String>) {
         for event in events {
             assert_eq!(self.lines.recv_timeout(TIMEOUT), Ok(event));
         }
@@ -74,7 +74,7 @@ impl Driver {
 
     /// Expects the events in order, and the response anywhere among them.
     #[track_caller]
-    pub fn expect_with(&self, response: &str, events: impl IntoIterator<Item = String>) {
+    pub(crate) fn expect_with(&self, response: &str, events: impl IntoIterator<Item = String>) {
         let mut events = events.into_iter().peekable();
         let mut response = Some(response);
         while response.is_some() || events.peek().is_some() {

@@ -20,7 +20,7 @@ pub(super) struct Probes {
 impl Probes {
     /// Probes all members at once. One that is down is retried for the whole command timeout, so a
     /// quick restart does not count as a failure.
-    pub async fn run(client: &Client, members: &[Member], dial_timeout: Duration) -> Probes {
+    pub(crate) async fn run(client: &Client, members: &[Member], dial_timeout: Duration) -> Probes {
         // The command line may reach a member whose advertised URLs cannot be reached from here.
         let advertised = members.iter().flat_map(|member| &member.client_urls);
         let endpoints: BTreeSet<&String> = advertised.chain(client.endpoints()).collect();
@@ -69,7 +69,7 @@ impl Probes {
         probes
     }
 
-    pub fn endpoints_of(&self, id: u64) -> Vec<String> {
+    pub(crate) fn endpoints_of(&self, id: u64) -> Vec<String> {
         let own = self.endpoints.iter().filter(|(member, _)| *member == id);
         own.map(|(_, url)| url.clone()).collect()
     }
