@@ -12,9 +12,9 @@ pub use crate::compat::in_password_prompt::*;
 pub fn read_password(prompt: &str) -> std::io::Result<String> {
     print!("{prompt}");
     std::io::stdout().flush()?;
-    let quiet = NoEcho::new();
+    let no_echo = NoEcho::new();
     let line = norn_text::read_stdin_line();
-    if quiet.is_some() {
+    if no_echo.is_some() {
         println!();
     }
 
@@ -26,11 +26,11 @@ struct NoEcho(termios::Termios);
 
 impl NoEcho {
     fn new() -> Option<Self> {
-        let now = termios::tcgetattr(std::io::stdin()).ok()?;
-        let mut quiet = now.clone();
+        let original = termios::tcgetattr(std::io::stdin()).ok()?;
+        let mut quiet = original.clone();
         quiet.local_modes.remove(termios::LocalModes::ECHO);
         termios::tcsetattr(std::io::stdin(), termios::OptionalActions::Now, &quiet).ok()?;
-        Some(Self(now))
+        Some(Self(original))
     }
 }
 

@@ -17,7 +17,7 @@ pub fn decode_to_utf8(input: &mut dyn BufRead) -> io::Result<Box<dyn BufRead + '
 /// bare. Only ASCII whitespace separates words: a key may contain a no-break space.
 /// [`norn_go::unescape_bytes`] returns the bytes of a word. `None`: a quote is not closed.
 pub fn split_words(line: &str) -> Option<Vec<String>> {
-    let mut out = Vec::new();
+    let mut words = Vec::new();
     let mut rest = line.trim_ascii_start();
     while let Some(first) = rest.chars().next() {
         let word = match first {
@@ -38,10 +38,10 @@ pub fn split_words(line: &str) -> Option<Vec<String>> {
                 go::escape_bytes(word.as_bytes())
             }
         };
-        out.push(word);
+        words.push(word);
         rest = rest.trim_ascii_start();
     }
-    Some(out)
+    Some(words)
 }
 
 /// Reads a quoted string at the start of `text`. Returns its bytes and the rest of the text.

@@ -69,7 +69,9 @@ impl PageSource for DatabaseFile {
     fn read_at(&self, offset: u64, len: usize) -> Result<Bytes, BoltError> {
         let available = usize::try_from(self.length.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut buffer = vec![0; len.min(available)];
-        self.file.read_exact_at(&mut buffer, offset).map_err(|e| BoltError::Sink(e.to_string()))?;
+        self.file
+            .read_exact_at(&mut buffer, offset)
+            .map_err(|error| BoltError::Sink(error.to_string()))?;
         Ok(Bytes::from(buffer))
     }
 }
@@ -91,15 +93,17 @@ impl Database {
             path: path.to_owned(),
             source,
         })?;
-        let io = FileError::during("read", path);
-        let mut length = file.metadata().map_err(io)?.len();
+        let read_error = FileError::during("read", path);
+        let mut length = file.metadata().map_err(read_error)?.len();
+
         let mut checksum = None;
         if length % 512 == CHECKSUM_BYTES {
             length -= CHECKSUM_BYTES;
             let mut bytes = [0; CHECKSUM_BYTES as usize];
-            file.read_exact_at(&mut bytes, length).map_err(io)?;
+            file.read_exact_at(&mut bytes, length).map_err(read_error)?;
             checksum = Some(bytes);
         }
+
         let reader = BoltReader::open(DatabaseFile { file, length })
             .map_err(|source| DatabaseError::Format { path: path.to_owned(), source })?;
         Ok(Database { reader, checksum, bytes: length })
@@ -113,6 +117,7 @@ impl Database {
         let Some(expected) = self.checksum else {
             return Err(DatabaseError::MissingChecksum);
         };
+
         let found = File::open(path)
             .and_then(|file| sha256(&file, self.bytes))
             .map_err(FileError::during("read", path))?;
@@ -296,11 +301,14 @@ pub fn copy(
             let edit = std::str::from_utf8(&name).ok().and_then(|name| edits.remove(name));
             let BucketEdit { clears, deletes, mut puts } = edit.unwrap_or_default();
             writer.bucket(&name)?;
+
             let mut failed = None;
             if !clears {
                 from.scan(&bucket, &[], &mut |key, value| {
                     let mut write = || -> Result<(), BoltError> {
-                        while let Some(first) = puts.first_entry().filter(|e| e.key() <= key) {
+                        while let Some(first) =
+                            puts.first_entry().filter(|entry| entry.key() <= key)
+                        {
                             let (new, value) = first.remove_entry();
                             writer.put(&new, &value)?;
                             if new == key {
@@ -324,10 +332,12 @@ pub fn copy(
             if let Some(error) = failed {
                 return Err(error);
             }
+
             for (key, value) in puts {
                 writer.put(&key, &value)?;
             }
         }
+
         for (name, edit) in std::mem::take(&mut edits) {
             writer.bucket(name.as_bytes())?;
             for (key, value) in edit.puts {
@@ -359,10 +369,12 @@ fn write_file(
         .mode(0o600)
         .open(to)
         .map_err(FileError::at(to))?;
+
     let mut writer =
         BoltWriter::new(FileSink { file, at: 0, buffer: Vec::new() }, page_bytes, txid);
     let failed = |source| DatabaseError::Format { path: to.to_owned(), source };
     fill(&mut writer).map_err(failed)?;
+
     let (mut sink, length) = writer.finish().map_err(failed)?;
     sink.flush().map_err(failed)?;
     sink.file.set_len(length).and_then(|()| sink.file.sync_all()).map_err(FileError::at(to))?;

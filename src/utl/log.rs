@@ -8,6 +8,7 @@ pub fn line(level: &str, text: &str, fields: &[(&str, &str)]) {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let time = norn_go::timestamp(now);
     let time = format!("{}Z", time.split('.').next().unwrap_or_default());
+
     let fields: Vec<String> = fields
         .iter()
         .map(|(name, value)| format!("\"{name}\": {}", norn_command::log::json_string(value)))

@@ -1,4 +1,4 @@
-//! alarm list and disarm.
+//! `alarm list` and `alarm disarm`.
 
 use norn_command::exit::{CommandResult, bad_args};
 use norn_proto::etcdserverpb as pb;
@@ -16,31 +16,33 @@ async fn call_alarm(
     client.call(&method::ALARM, &request).await
 }
 
-pub async fn list(c: &Context) -> CommandResult {
-    if !c.line.args.is_empty() {
+pub async fn list(context: &Context) -> CommandResult {
+    if !context.line.args.is_empty() {
         return bad_args("alarm list command accepts no arguments");
     }
-    let client = c.client().await?;
+
+    let client = context.client().await?;
     let reply = call_alarm(&client, pb::AlarmRequest::default()).await?;
-    c.printer.print(&Reply::Alarm(&reply))
+    context.printer.print(&Reply::Alarm(&reply))
 }
 
-pub async fn disarm(c: &Context) -> CommandResult {
-    if !c.line.args.is_empty() {
+pub async fn disarm(context: &Context) -> CommandResult {
+    if !context.line.args.is_empty() {
         return bad_args("alarm disarm command accepts no arguments");
     }
-    let client = c.client().await?;
+
+    let client = context.client().await?;
     let raised = call_alarm(&client, pb::AlarmRequest::default()).await?;
-    let mut all = pb::AlarmResponse { header: raised.header, alarms: Vec::new() };
-    for a in raised.alarms {
+    let mut disarmed = pb::AlarmResponse { header: raised.header, alarms: Vec::new() };
+    for alarm in raised.alarms {
         let request = pb::AlarmRequest {
             action: AlarmAction::Deactivate as i32,
-            member_id: a.member_id,
-            alarm: a.alarm,
+            member_id: alarm.member_id,
+            alarm: alarm.alarm,
         };
         let reply = call_alarm(&client, request).await?;
-        all.header = reply.header;
-        all.alarms.extend(reply.alarms);
+        disarmed.header = reply.header;
+        disarmed.alarms.extend(reply.alarms);
     }
-    c.printer.print(&Reply::Alarm(&all))
+    context.printer.print(&Reply::Alarm(&disarmed))
 }

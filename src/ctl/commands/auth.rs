@@ -1,4 +1,4 @@
-//! auth, user and role commands.
+//! The `auth`, `user` and `role` commands.
 
 use bytes::Bytes;
 use norn_command::exit::{CommandResult, bad_args};
@@ -14,15 +14,16 @@ use norn_client::{EtcdError, method};
 #[doc(hidden)]
 pub use crate::compat::in_password_prompt::*;
 
-pub async fn auth(c: &Context, action: &str) -> CommandResult {
-    if !c.line.args.is_empty() {
+pub async fn auth(context: &Context, action: &str) -> CommandResult {
+    if !context.line.args.is_empty() {
         return bad_args(format!("auth {action} command does not accept any arguments"));
     }
-    let client = c.client().await?;
+
+    let client = context.client().await?;
     match action {
         "status" => {
             let reply = client.call(&method::AUTH_STATUS, &pb::AuthStatusRequest {}).await?;
-            c.printer.print(&Reply::AuthStatus(&reply))?;
+            context.printer.print(&Reply::AuthStatus(&reply))?;
         }
         "enable" => {
             let enable = pb::AuthEnableRequest {};
@@ -30,15 +31,16 @@ pub async fn auth(c: &Context, action: &str) -> CommandResult {
                 let result = client.call(&method::AUTH_ENABLE, &enable).await;
                 match result {
                     Ok(_) => break,
-                    Err(e) if e.0.etcd_error() == Some(EtcdError::RootRoleNotGranted) => {
+                    Err(error) if error.0.etcd_error() == Some(EtcdError::RootRoleNotGranted) => {
                         let role = pb::AuthRoleAddRequest { name: "root".into() };
                         let added: Result<pb::AuthRoleAddResponse, _> =
                             client.call(&method::ROLE_ADD, &role).await;
-                        if let Err(e) = added
-                            && e.0.etcd_error() != Some(EtcdError::RoleAlreadyExists)
+                        if let Err(error) = added
+                            && error.0.etcd_error() != Some(EtcdError::RoleAlreadyExists)
                         {
-                            return Err(e.into());
+                            return Err(error.into());
                         }
+
                         let grant = pb::AuthUserGrantRoleRequest {
                             user: "root".into(),
                             role: "root".into(),
@@ -46,7 +48,7 @@ pub async fn auth(c: &Context, action: &str) -> CommandResult {
                         let _: pb::AuthUserGrantRoleResponse =
                             client.call(&method::USER_GRANT_ROLE, &grant).await?;
                     }
-                    Err(e) => return Err(e.into()),
+                    Err(error) => return Err(error.into()),
                 }
             }
             println!("Authentication Enabled");
@@ -60,45 +62,45 @@ pub async fn auth(c: &Context, action: &str) -> CommandResult {
     Ok(())
 }
 
-pub async fn user(c: &Context, action: &str) -> CommandResult {
-    let args = &c.line.args[..];
+pub async fn user(context: &Context, action: &str) -> CommandResult {
+    let args = &context.line.args[..];
     match (action, args) {
         ("list", []) => {
-            let client = c.client().await?;
+            let client = context.client().await?;
             let reply = client.call(&method::USER_LIST, &pb::AuthUserListRequest {}).await?;
-            c.printer.print(&Reply::UserList(&reply))
+            context.printer.print(&Reply::UserList(&reply))
         }
         ("list", _) => bad_args("user list command requires no arguments"),
-        ("add", [arg]) => user_add(c, arg).await,
+        ("add", [arg]) => user_add(context, arg).await,
         ("delete", [name]) => {
-            let client = c.client().await?;
+            let client = context.client().await?;
             let request = pb::AuthUserDeleteRequest { name: name.clone() };
             let reply = client.call(&method::USER_DELETE, &request).await?;
-            c.printer.print(&Reply::UserDelete(name, &reply))
+            context.printer.print(&Reply::UserDelete(name, &reply))
         }
-        ("get", [name]) => user_get(c, name).await,
+        ("get", [name]) => user_get(context, name).await,
         ("passwd", [name]) => {
-            let password = new_password(c, name)?;
-            let client = c.client().await?;
+            let password = new_password(context, name)?;
+            let client = context.client().await?;
             let request = pb::AuthUserChangePasswordRequest {
                 name: name.clone(),
                 password,
                 hashed_password: String::new(),
             };
             let reply = client.call(&method::USER_CHANGE_PASSWORD, &request).await?;
-            c.printer.print(&Reply::UserPassword(&reply))
+            context.printer.print(&Reply::UserPassword(&reply))
         }
         ("grant-role", [user, role]) => {
-            let client = c.client().await?;
+            let client = context.client().await?;
             let request = pb::AuthUserGrantRoleRequest { user: user.clone(), role: role.clone() };
             let reply = client.call(&method::USER_GRANT_ROLE, &request).await?;
-            c.printer.print(&Reply::UserGrant(user, role, &reply))
+            context.printer.print(&Reply::UserGrant(user, role, &reply))
         }
         ("revoke-role", [name, role]) => {
-            let client = c.client().await?;
+            let client = context.client().await?;
             let request = pb::AuthUserRevokeRoleRequest { name: name.clone(), role: role.clone() };
             let reply = client.call(&method::USER_REVOKE_ROLE, &request).await?;
-            c.printer.print(&Reply::UserRevoke(name, role, &reply))
+            context.printer.print(&Reply::UserRevoke(name, role, &reply))
         }
         ("grant-role", _) => {
             bad_args("user grant command requires user name and role name as its argument")
@@ -110,8 +112,8 @@ pub async fn user(c: &Context, action: &str) -> CommandResult {
     }
 }
 
-fn new_password(c: &Context, name: &str) -> CommandResult<String> {
-    if !c.line.bool("interactive") {
+fn new_password(context: &Context, name: &str) -> CommandResult<String> {
+    if !context.line.bool("interactive") {
         let line = norn_text::read_stdin_line().or_else(bad_args)?;
         let word = norn_text::trim(&line).split_whitespace().next();
         return Ok(word.unwrap_or_default().to_owned());
@@ -131,19 +133,20 @@ fn new_password(c: &Context, name: &str) -> CommandResult<String> {
     Ok(first)
 }
 
-async fn user_add(c: &Context, arg: &str) -> CommandResult {
-    let no_password = c.line.bool("no-password");
-    let given = c.line.text("new-user-password");
+async fn user_add(context: &Context, arg: &str) -> CommandResult {
+    let no_password = context.line.bool("no-password");
+    let given = context.line.text("new-user-password");
     let (name, password) = match arg.split_once(':') {
         _ if no_password => (arg, String::new()),
         _ if !given.is_empty() => (arg, given.to_owned()),
         Some((name, password)) => (name, password.to_owned()),
-        None => (arg, new_password(c, arg)?),
+        None => (arg, new_password(context, arg)?),
     };
     if name.is_empty() {
         return bad_args("empty user name is not allowed");
     }
-    let client = c.client().await?;
+
+    let client = context.client().await?;
     let request = pb::AuthUserAddRequest {
         name: name.into(),
         password,
@@ -151,52 +154,53 @@ async fn user_add(c: &Context, arg: &str) -> CommandResult {
         hashed_password: String::new(),
     };
     let reply = client.call(&method::USER_ADD, &request).await?;
-    c.printer.print(&Reply::UserAdd(name, &reply))
+    context.printer.print(&Reply::UserAdd(name, &reply))
 }
 
-async fn user_get(c: &Context, name: &str) -> CommandResult {
-    let client = c.client().await?;
+async fn user_get(context: &Context, name: &str) -> CommandResult {
+    let client = context.client().await?;
     let request = pb::AuthUserGetRequest { name: name.into() };
     let reply: pb::AuthUserGetResponse = client.call(&method::USER_GET, &request).await?;
-    if !c.line.bool("detail") {
-        return c.printer.print(&Reply::UserGet(name, &reply));
+    if !context.line.bool("detail") {
+        return context.printer.print(&Reply::UserGet(name, &reply));
     }
+
     println!("User: {name}");
     for role in &reply.roles {
         println!();
         let request = pb::AuthRoleGetRequest { role: role.clone() };
         let reply = client.call(&method::ROLE_GET, &request).await?;
-        c.printer.print(&Reply::RoleGet(role, &reply))?;
+        context.printer.print(&Reply::RoleGet(role, &reply))?;
     }
     Ok(())
 }
 
-pub async fn role(c: &Context, action: &str) -> CommandResult {
-    let args = &c.line.args[..];
+pub async fn role(context: &Context, action: &str) -> CommandResult {
+    let args = &context.line.args[..];
     match (action, args) {
         ("list", []) => {
-            let client = c.client().await?;
+            let client = context.client().await?;
             let reply = client.call(&method::ROLE_LIST, &pb::AuthRoleListRequest {}).await?;
-            c.printer.print(&Reply::RoleList(&reply))
+            context.printer.print(&Reply::RoleList(&reply))
         }
         ("list", _) => bad_args("role list command requires no arguments"),
         ("add", [name]) => {
-            let client = c.client().await?;
+            let client = context.client().await?;
             let request = pb::AuthRoleAddRequest { name: name.clone() };
             let reply = client.call(&method::ROLE_ADD, &request).await?;
-            c.printer.print(&Reply::RoleAdd(name, &reply))
+            context.printer.print(&Reply::RoleAdd(name, &reply))
         }
         ("delete", [name]) => {
-            let client = c.client().await?;
+            let client = context.client().await?;
             let request = pb::AuthRoleDeleteRequest { role: name.clone() };
             let reply = client.call(&method::ROLE_DELETE, &request).await?;
-            c.printer.print(&Reply::RoleDelete(name, &reply))
+            context.printer.print(&Reply::RoleDelete(name, &reply))
         }
         ("get", [name]) => {
-            let client = c.client().await?;
+            let client = context.client().await?;
             let request = pb::AuthRoleGetRequest { role: name.clone() };
             let reply: pb::AuthRoleGetResponse = client.call(&method::ROLE_GET, &request).await?;
-            c.printer.print(&Reply::RoleGet(name, &reply))
+            context.printer.print(&Reply::RoleGet(name, &reply))
         }
         ("grant-permission", [name, kind, rest @ ..]) if !rest.is_empty() => {
             let perm_type = match kind.to_lowercase().as_str() {
@@ -205,28 +209,29 @@ pub async fn role(c: &Context, action: &str) -> CommandResult {
                 "readwrite" => authpb::permission::Type::Readwrite,
                 _ => return bad_args(format!("invalid permission type: {kind}")),
             };
-            let (key, range_end) = permission_range(c, rest)?;
-            let client = c.client().await?;
+
+            let (key, range_end) = permission_range(context, rest)?;
+            let client = context.client().await?;
             let request = pb::AuthRoleGrantPermissionRequest {
                 name: name.clone(),
                 perm: Some(authpb::Permission { perm_type: perm_type as i32, key, range_end }),
             };
             let reply = client.call(&method::ROLE_GRANT_PERMISSION, &request).await?;
-            c.printer.print(&Reply::RoleGrant(name, &reply))
+            context.printer.print(&Reply::RoleGrant(name, &reply))
         }
         ("grant-permission", _) => bad_args(
             "role grant command requires role name, permission type, and key [endkey] as its argument",
         ),
         ("revoke-permission", [name, rest @ ..]) if !rest.is_empty() => {
-            let (key, range_end) = permission_range(c, rest)?;
-            let client = c.client().await?;
+            let (key, range_end) = permission_range(context, rest)?;
+            let client = context.client().await?;
             let request = pb::AuthRoleRevokePermissionRequest {
                 role: name.clone(),
                 key,
                 range_end: range_end.clone(),
             };
             let reply = client.call(&method::ROLE_REVOKE_PERMISSION, &request).await?;
-            c.printer.print(&Reply::RoleRevoke(
+            context.printer.print(&Reply::RoleRevoke(
                 name,
                 &go::unescape_bytes(&rest[0]),
                 &range_end,
@@ -240,9 +245,9 @@ pub async fn role(c: &Context, action: &str) -> CommandResult {
     }
 }
 
-fn permission_range(c: &Context, rest: &[String]) -> CommandResult<(Bytes, Bytes)> {
-    let prefix = c.line.bool("prefix");
-    let from_key = c.line.bool("from-key");
+fn permission_range(context: &Context, rest: &[String]) -> CommandResult<(Bytes, Bytes)> {
+    let prefix = context.line.bool("prefix");
+    let from_key = context.line.bool("from-key");
     if prefix && from_key {
         return bad_args("--from-key and --prefix flags are mutually exclusive");
     }
@@ -250,6 +255,7 @@ fn permission_range(c: &Context, rest: &[String]) -> CommandResult<(Bytes, Bytes
         let flag = if prefix { "prefix" } else { "from-key" };
         return bad_args(format!("unexpected endkey argument with --{flag} flag"));
     }
+
     let mut key = go::unescape_bytes(&rest[0]);
     let end = match rest.get(1) {
         Some(end) => go::unescape_bytes(end),

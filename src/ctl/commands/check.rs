@@ -46,8 +46,8 @@ const RATE_SHARE: f64 = 0.9;
 const SLOWEST_MAX: Duration = Duration::from_millis(500);
 const DEVIATION_MAX: Duration = Duration::from_millis(100);
 
-fn load_preset(c: &Context) -> CommandResult<&'static LoadPreset> {
-    let name = c.line.text("load");
+fn load_preset(context: &Context) -> CommandResult<&'static LoadPreset> {
+    let name = context.line.text("load");
     LOADS
         .iter()
         .find(|load| !name.is_empty() && load.names.contains(&name))
@@ -77,17 +77,20 @@ impl WriteLoad<'_> {
         let start = Instant::now();
         let progress = RefCell::new(Progress::new(what));
         let value = Bytes::from(vec![b'x'; VALUE_BYTES]);
-        let one = async |client: &Client| {
+
+        let run_client = async |client: &Client| {
             loop {
                 let number = next.get();
                 if number >= self.keys {
                     return;
                 }
                 next.set(number + 1);
+
                 if let Some(rate) = self.rate {
                     let due = start + Duration::from_secs_f64(number as f64 / f64::from(rate));
                     tokio::time::sleep_until(due.into()).await;
                 }
+
                 let key = format!("{}{number:016x}", self.prefix).into();
                 let request = pb::PutRequest { key, value: value.clone(), ..Default::default() };
                 let sent = Instant::now();
@@ -101,17 +104,19 @@ impl WriteLoad<'_> {
                 progress.borrow_mut().update(number, self.keys);
             }
         };
-        let all = (0..self.clients).map(|n| one(&connections[n % connections.len()]));
-        futures_util::future::join_all(all).await;
+
+        let clients =
+            (0..self.clients).map(|number| run_client(&connections[number % connections.len()]));
+        futures_util::future::join_all(clients).await;
         drop(progress);
         results
     }
 }
 
-async fn connect(c: &Context, clients: usize) -> CommandResult<Vec<Client>> {
+async fn connect(context: &Context, clients: usize) -> CommandResult<Vec<Client>> {
     let mut connections = Vec::new();
     for _ in 0..clients.min(CONNECTIONS_MAX) {
-        connections.push(c.client().await?);
+        connections.push(context.client().await?);
     }
     Ok(connections)
 }
@@ -135,7 +140,7 @@ async fn check_prefix_unused(client: &Client, prefix: &str) -> CommandResult {
 }
 
 /// Deletes the check's keys, then compacts and defragments if the flags request it.
-async fn clean_up(c: &Context, client: &Client, prefix: &str) -> CommandResult {
+async fn clean_up(context: &Context, client: &Client, prefix: &str) -> CommandResult {
     let request = pb::DeleteRangeRequest {
         key: prefix.to_owned().into(),
         range_end: prefix_end(prefix.as_bytes()).into(),
@@ -143,17 +148,19 @@ async fn clean_up(c: &Context, client: &Client, prefix: &str) -> CommandResult {
     };
     let reply: pb::DeleteRangeResponse =
         client.call(&method::DELETE.with_idempotency(Idempotency::Harmless), &request).await?;
-    if c.line.bool("auto-compact") {
+
+    if context.line.bool("auto-compact") {
         let revision = reply.header.map_or(0, |header| header.revision);
         println!("Compacting with revision {revision}");
         let request = pb::CompactionRequest { revision, physical: true };
         client.call(&method::COMPACT, &request).await?;
         println!("Compacted with revision {revision}");
     }
-    if c.line.bool("auto-defrag") {
-        for endpoint in endpoints(c).await? {
+
+    if context.line.bool("auto-defrag") {
+        for endpoint in endpoints(context).await? {
             println!("Defragmenting {endpoint:?}");
-            let client = Client::with_endpoints(&c.config, vec![endpoint.clone()]).await?;
+            let client = Client::with_endpoints(&context.config, vec![endpoint.clone()]).await?;
             client.call(&method::DEFRAGMENT, &pb::DefragmentRequest {}).await?;
             println!("Defragmented {endpoint:?}");
         }
@@ -161,20 +168,23 @@ async fn clean_up(c: &Context, client: &Client, prefix: &str) -> CommandResult {
     Ok(())
 }
 
-pub async fn perf(c: &Context) -> CommandResult {
-    if !c.line.args.is_empty() {
+pub async fn perf(context: &Context) -> CommandResult {
+    if !context.line.args.is_empty() {
         return bad_args("check perf command accepts no arguments");
     }
-    let load = load_preset(c)?;
-    let prefix = c.line.text("prefix");
-    let connections = connect(c, load.clients).await?;
+
+    let load = load_preset(context)?;
+    let prefix = context.line.text("prefix");
+    let connections = connect(context, load.clients).await?;
     check_prefix_unused(&connections[0], prefix).await?;
+
     let keys = u64::from(load.rate) * PERF_TIME.as_secs();
     let writing = WriteLoad { prefix, clients: load.clients, keys, rate: Some(load.rate) };
     let start = Instant::now();
     let results = writing.run(&connections, "writing").await;
-    let judged = evaluate_perf(&results.took.borrow(), start.elapsed(), load.rate);
-    clean_up(c, &connections[0], prefix).await?;
+    let verdict = evaluate_perf(&results.took.borrow(), start.elapsed(), load.rate);
+    clean_up(context, &connections[0], prefix).await?;
+
     let has_failures = results.failures.get() > 0;
     if has_failures {
         println!("FAIL: too many errors");
@@ -182,8 +192,8 @@ pub async fn perf(c: &Context) -> CommandResult {
             println!("FAIL: ERROR({failure}) -> {}", results.failures.get());
         }
     }
-    print!("{}", judged.lines);
-    if has_failures || !judged.passed {
+    print!("{}", verdict.lines);
+    if has_failures || !verdict.passed {
         println!("FAIL");
         return failed("");
     }
@@ -197,12 +207,14 @@ struct PerfVerdict {
 }
 
 /// Evaluates a run of `perf`. `took` holds the duration of each write in seconds.
-fn evaluate_perf(took: &[f64], all: Duration, rate: u32) -> PerfVerdict {
+fn evaluate_perf(took: &[f64], elapsed: Duration, rate: u32) -> PerfVerdict {
     let count = took.len().max(1) as f64;
-    let throughput = took.len() as f64 / all.as_secs_f64().max(f64::MIN_POSITIVE);
+    let throughput = took.len() as f64 / elapsed.as_secs_f64().max(f64::MIN_POSITIVE);
     let mean = took.iter().sum::<f64>() / count;
-    let deviation = (took.iter().map(|t| (t - mean).powi(2)).sum::<f64>() / count).sqrt();
+    let deviation =
+        (took.iter().map(|seconds| (seconds - mean).powi(2)).sum::<f64>() / count).sqrt();
     let slowest = took.iter().copied().fold(0.0, f64::max);
+
     let shown = throughput.round();
     let rows = [
         (
@@ -230,15 +242,17 @@ fn evaluate_perf(took: &[f64], all: Duration, rate: u32) -> PerfVerdict {
     }
 }
 
-pub async fn datascale(c: &Context) -> CommandResult {
-    if !c.line.args.is_empty() {
+pub async fn datascale(context: &Context) -> CommandResult {
+    if !context.line.args.is_empty() {
         return bad_args("check datascale command accepts no arguments");
     }
-    let load = load_preset(c)?;
-    let prefix = c.line.text("prefix");
-    let connections = connect(c, load.clients).await?;
+
+    let load = load_preset(context)?;
+    let prefix = context.line.text("prefix");
+    let connections = connect(context, load.clients).await?;
     let client = &connections[0];
     check_prefix_unused(client, prefix).await?;
+
     let before = resident_memory(client).await?;
     println!(
         "Start data scale check for work load [{} key-value pairs, {VALUE_BYTES} bytes per key-value, {} concurrent clients].",
@@ -247,7 +261,8 @@ pub async fn datascale(c: &Context) -> CommandResult {
     let writing = WriteLoad { prefix, clients: load.clients, keys: load.keys, rate: None };
     let results = writing.run(&connections, "writing").await;
     let after = resident_memory(client).await?;
-    clean_up(c, client, prefix).await?;
+    clean_up(context, client, prefix).await?;
+
     if let Some(failure) = &*results.last_failure.borrow() {
         println!("FAIL: ERROR({failure}) -> {}", results.failures.get());
         return failed("");
@@ -263,7 +278,7 @@ pub async fn datascale(c: &Context) -> CommandResult {
 async fn resident_memory(client: &Client) -> CommandResult<f64> {
     let unreadable =
         |reason: String| CommandError::new(exit::ERROR, format!("cannot read /metrics: {reason}"));
-    let text = client.http_get("/metrics").await.map_err(|e| unreadable(e.to_string()))?;
+    let text = client.http_get("/metrics").await.map_err(|error| unreadable(error.to_string()))?;
     text.lines()
         .find_map(|line| line.strip_prefix("process_resident_memory_bytes "))
         .and_then(|value| value.trim().parse().ok())

@@ -31,29 +31,31 @@ use crate::print::Format;
 const EXIT_WARNING: i32 = 6;
 const EXIT_CRITICAL: i32 = 7;
 
-pub(super) async fn diagnose(c: &Context) -> CommandResult {
-    if !c.line.args.is_empty() {
+pub(super) async fn diagnose(context: &Context) -> CommandResult {
+    if !context.line.args.is_empty() {
         return bad_args("diagnose takes no arguments: name the members with --endpoints");
     }
-    if !matches!(c.printer.format, Format::Simple | Format::Json) {
+    if !matches!(context.printer.format, Format::Simple | Format::Json) {
         return bad_args("diagnose supports --write-out=simple and json");
     }
-    let page = c.line.text("html");
-    if c.line.is_set("html") && page.is_empty() {
+    let page = context.line.text("html");
+    if context.line.is_set("html") && page.is_empty() {
         return bad_args("--html needs the name of a file");
     }
-    if c.config.command_timeout.is_zero() {
+    if context.config.command_timeout.is_zero() {
         return bad_args("--command-timeout must be positive, because a member may never respond");
     }
-    let cluster = collect::cluster(&c.config).await?;
+
+    let cluster = collect::cluster(&context.config).await?;
     let report = checks::run(&cluster);
+
     // The page comes first, because a closed pipe ends the process.
     let written = match page {
         "" => Ok(()),
         _ => norn_files::entries::create_file(Path::new(page))
             .and_then(|mut file| file.write_all(html::render(&cluster, &report).as_bytes())),
     };
-    match c.printer.format {
+    match context.printer.format {
         Format::Json => println!("{}", json::render(&cluster, &report)),
         _ => print!("{}", text::render(&report)),
     }

@@ -55,7 +55,9 @@ impl Summary {
     }
 
     fn finish_group(&mut self) {
-        self.largest.extend(self.current.take().map(Reverse));
+        if let Some(group) = self.current.take() {
+            self.largest.push(Reverse(group));
+        }
         if self.largest.len() > self.limit {
             self.largest.pop();
         }
@@ -68,19 +70,20 @@ impl Summary {
     }
 }
 
-pub(super) async fn du(c: &Context) -> CommandResult {
-    let prefix = match &c.line.args[..] {
+pub(super) async fn du(context: &Context) -> CommandResult {
+    let prefix = match &context.line.args[..] {
         [] => Vec::new(),
         [prefix] => go::unescape_bytes(prefix),
         _ => return bad_args("du takes at most one argument, a prefix"),
     };
-    let positive = |name| usize::try_from(c.line.int(name)).ok().filter(|value| *value > 0);
+    let positive = |name| usize::try_from(context.line.int(name)).ok().filter(|value| *value > 0);
     let (Some(depth), Some(limit)) = (positive("depth"), positive("limit")) else {
         return bad_args("--depth and --limit must be at least 1");
     };
-    if !matches!(c.printer.format, Format::Simple | Format::Table | Format::Json) {
+    if !matches!(context.printer.format, Format::Simple | Format::Table | Format::Json) {
         return bad_args("du supports --write-out=simple, table and json");
     }
+
     let mut summary = Summary {
         prefix_len: prefix.len(),
         depth,
@@ -89,18 +92,19 @@ pub(super) async fn du(c: &Context) -> CommandResult {
         largest: BinaryHeap::new(),
         total: Usage::default(),
     };
-    scan(c, &prefix, &mut summary).await?;
+    scan(context, &prefix, &mut summary).await?;
     let (groups, total) = summary.finish();
-    print!("{}", render(c.printer.format, &groups, &total));
+    print!("{}", render(context.printer.format, &groups, &total));
     Ok(())
 }
 
 /// Each page reads the newest revision, so that a compaction cannot fail a long scan.
-async fn scan(c: &Context, prefix: &[u8], summary: &mut Summary) -> CommandResult {
-    let receive_bytes_max = c.config.receive_bytes_max.min(PAGE_BYTES_MAX);
-    let mut client = Client::new(&Config { receive_bytes_max, ..c.config.clone() }).await?;
+async fn scan(context: &Context, prefix: &[u8], summary: &mut Summary) -> CommandResult {
+    let receive_bytes_max = context.config.receive_bytes_max.min(PAGE_BYTES_MAX);
+    let mut client = Client::new(&Config { receive_bytes_max, ..context.config.clone() }).await?;
     let pb::RangeRequest { mut key, range_end, .. } = prefix_range(prefix);
     let mut limit = PAGE_KEYS_FIRST;
+
     loop {
         let request = pb::RangeRequest {
             key: key.clone(),
@@ -122,16 +126,18 @@ async fn scan(c: &Context, prefix: &[u8], summary: &mut Summary) -> CommandResul
                 continue;
             }
             // A single value is larger than a page.
-            Err(_) if client.config().receive_bytes_max < c.config.receive_bytes_max => {
-                client = c.client().await?;
+            Err(_) if client.config().receive_bytes_max < context.config.receive_bytes_max => {
+                client = context.client().await?;
                 continue;
             }
             Err(failure) => return Err(failure.into()),
         };
+
         let before = summary.total.bytes;
         for kv in &page.kvs {
             summary.add(&kv.key, (kv.key.len() + kv.value.len()) as u64);
         }
+
         let Some(last) = page.kvs.last().filter(|_| page.more) else { return Ok(()) };
         key = [&last.key[..], &[0]].concat().into();
         let fitting = limit * PAGE_BYTES / (summary.total.bytes - before).max(1);
@@ -153,6 +159,7 @@ fn render(format: Format, groups: &[Usage], total: &Usage) -> String {
             serde_json::json!({ "keys": total.keys, "bytes": total.bytes, "prefixes": prefixes })
         );
     }
+
     let row =
         |usage: &Usage, name| vec![go::format_size(usage.bytes), usage.keys.to_string(), name];
     let rows = groups.iter().map(|usage| row(usage, go::quote(&usage.prefix.0)));

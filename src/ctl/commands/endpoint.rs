@@ -13,54 +13,59 @@ use crate::print::{Format, Health, Reply};
 use norn_client::{EtcdError, method};
 
 /// The endpoints given, or with `--cluster` the client URLs of all members.
-pub async fn endpoints(c: &Context) -> CommandResult<Vec<String>> {
-    if !c.line.bool("cluster") {
-        return Ok(c.config.endpoints.clone());
+pub async fn endpoints(context: &Context) -> CommandResult<Vec<String>> {
+    if !context.line.bool("cluster") {
+        return Ok(context.config.endpoints.clone());
     }
-    let client = c.client().await?;
-    let members = list_members(&client, false).await.map_err(|e| {
+
+    let client = context.client().await?;
+    let members = list_members(&client, false).await.map_err(|error| {
         CommandError::new(
             exit::ERROR,
-            format!("failed to fetch endpoints from etcd cluster member list: {e}"),
+            format!("failed to fetch endpoints from etcd cluster member list: {error}"),
         )
     })?;
-    Ok(members.members.into_iter().flat_map(|m| m.client_ur_ls).collect())
+    Ok(members.members.into_iter().flat_map(|member| member.client_ur_ls).collect())
 }
 
-async fn client_for(c: &Context, endpoint: &str) -> CommandResult<Client> {
-    Client::with_endpoints(&c.config, vec![endpoint.to_owned()]).await
+async fn client_for(context: &Context, endpoint: &str) -> CommandResult<Client> {
+    Client::with_endpoints(&context.config, vec![endpoint.to_owned()]).await
 }
 
-pub async fn health(c: &Context) -> CommandResult {
-    let endpoints = endpoints(c).await?;
+pub async fn health(context: &Context) -> CommandResult {
+    let endpoints = endpoints(context).await?;
     // Probe all endpoints concurrently, so that a dead one does not delay the others. The output is
     // in the order of the flag.
-    let tasks: Vec<_> = endpoints.iter().map(|e| probe_health(c, e)).collect();
-    let all = join_all(tasks).await;
-    c.printer.print(&Reply::Health(&all))?;
-    if c.printer.format == Format::Simple {
-        for h in all.iter().filter(|h| !h.healthy) {
-            eprintln!("{} is unhealthy: failed to commit proposal: {}", h.endpoint, h.error);
+    let tasks: Vec<_> = endpoints.iter().map(|endpoint| probe_health(context, endpoint)).collect();
+    let results = join_all(tasks).await;
+
+    context.printer.print(&Reply::Health(&results))?;
+    if context.printer.format == Format::Simple {
+        for health in results.iter().filter(|health| !health.healthy) {
+            eprintln!(
+                "{} is unhealthy: failed to commit proposal: {}",
+                health.endpoint, health.error
+            );
         }
     }
-    if all.iter().all(|h| h.healthy) { Ok(()) } else { failed("unhealthy cluster") }
+    if results.iter().all(|health| health.healthy) { Ok(()) } else { failed("unhealthy cluster") }
 }
 
-async fn probe_health(c: &Context, endpoint: &str) -> Health {
+async fn probe_health(context: &Context, endpoint: &str) -> Health {
     let start = Instant::now();
     let result = async {
-        let client = client_for(c, endpoint).await.map_err(|e| e.message)?;
+        let client = client_for(context, endpoint).await.map_err(|error| error.message)?;
         let request = pb::RangeRequest { key: Bytes::from_static(b"health"), ..Default::default() };
         let get: Result<pb::RangeResponse, CallFailure> =
             client.call(&method::RANGE, &request).await;
         let took = start.elapsed();
-        match get {
-            // A permission error has gone through consensus too.
-            Err(e) if e.0.etcd_error() != Some(EtcdError::PermissionDenied) => {
-                return Err(e.to_string());
-            }
-            _ => {}
+        // A permission error has gone through consensus too.
+        if let Err(error) = get
+            && error.0.etcd_error() != Some(EtcdError::PermissionDenied)
+        {
+            return Err(error.to_string());
         }
+
         let request = pb::AlarmRequest::default();
         let alarms: Result<pb::AlarmResponse, CallFailure> =
             client.call(&method::ALARM, &request).await;
@@ -68,13 +73,17 @@ async fn probe_health(c: &Context, endpoint: &str) -> Health {
             Err(_) => Err("Unable to fetch the alarm list".to_owned()),
             Ok(reply) if reply.alarms.is_empty() => Ok(took),
             Ok(reply) => {
-                let names: String =
-                    reply.alarms.iter().map(|a| format!("{} ", a.alarm().as_str_name())).collect();
+                let names: String = reply
+                    .alarms
+                    .iter()
+                    .map(|alarm| format!("{} ", alarm.alarm().as_str_name()))
+                    .collect();
                 Err(format!("Active Alarm(s): {names}"))
             }
         }
     }
     .await;
+
     let took = *result.as_ref().unwrap_or(&start.elapsed());
     Health {
         endpoint: endpoint.to_owned(),
@@ -105,37 +114,39 @@ async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     done.into_iter().flatten().collect()
 }
 
-pub async fn status(c: &Context) -> CommandResult {
-    let mut all = Vec::new();
-    let mut bad = false;
-    for endpoint in endpoints(c).await? {
-        let client = client_for(c, &endpoint).await?;
+pub async fn status(context: &Context) -> CommandResult {
+    let mut statuses = Vec::new();
+    let mut has_failed = false;
+    for endpoint in endpoints(context).await? {
+        let client = client_for(context, &endpoint).await?;
         match client.call(&method::STATUS, &pb::StatusRequest {}).await {
-            Ok(reply) => all.push((endpoint, reply)),
-            Err(e) => {
-                eprintln!("Failed to get the status of endpoint {endpoint} ({e})");
-                bad = true;
+            Ok(reply) => statuses.push((endpoint, reply)),
+            Err(error) => {
+                eprintln!("Failed to get the status of endpoint {endpoint} ({error})");
+                has_failed = true;
             }
         }
     }
-    c.printer.print(&Reply::Status(&all))?;
-    if bad { failed("") } else { Ok(()) }
+
+    context.printer.print(&Reply::Status(&statuses))?;
+    if has_failed { failed("") } else { Ok(()) }
 }
 
-pub async fn hash_kv(c: &Context) -> CommandResult {
-    let mut all = Vec::new();
-    let mut bad = None;
-    for endpoint in endpoints(c).await? {
-        let client = client_for(c, &endpoint).await?;
-        let request = pb::HashKvRequest { revision: c.line.int("rev") };
+pub async fn hash_kv(context: &Context) -> CommandResult {
+    let mut hashes = Vec::new();
+    let mut last_error = None;
+    for endpoint in endpoints(context).await? {
+        let client = client_for(context, &endpoint).await?;
+        let request = pb::HashKvRequest { revision: context.line.int("rev") };
         match client.call(&method::HASH_KV, &request).await {
-            Ok(reply) => all.push((endpoint, reply)),
-            Err(e) => {
-                eprintln!("Failed to get the hash of endpoint {endpoint} ({e})");
-                bad = Some(e);
+            Ok(reply) => hashes.push((endpoint, reply)),
+            Err(error) => {
+                eprintln!("Failed to get the hash of endpoint {endpoint} ({error})");
+                last_error = Some(error);
             }
         }
     }
-    c.printer.print(&Reply::HashKv(&all))?;
-    bad.map_or(Ok(()), failed)
+
+    context.printer.print(&Reply::HashKv(&hashes))?;
+    last_error.map_or(Ok(()), failed)
 }

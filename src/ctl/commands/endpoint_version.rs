@@ -29,12 +29,14 @@ enum BuildError {
     NoVersion,
 }
 
-pub(super) async fn version(c: &Context) -> CommandResult {
-    if !matches!(c.printer.format, Format::Simple | Format::Table | Format::Json) {
+pub(super) async fn version(context: &Context) -> CommandResult {
+    if !matches!(context.printer.format, Format::Simple | Format::Table | Format::Json) {
         return bad_args("endpoint version supports --write-out=simple, table and json");
     }
-    let endpoints = endpoints(c).await?;
-    let builds = join_all(endpoints.iter().map(|endpoint| fetch_build(c, endpoint))).await;
+
+    let endpoints = endpoints(context).await?;
+    let builds = join_all(endpoints.iter().map(|endpoint| fetch_build(context, endpoint))).await;
+
     let mut rows = Vec::new();
     for (endpoint, build) in endpoints.iter().zip(builds) {
         match build {
@@ -44,12 +46,13 @@ pub(super) async fn version(c: &Context) -> CommandResult {
             Err(error) => eprintln!("Failed to get the version of endpoint {endpoint}: {error}"),
         }
     }
-    print!("{}", render(c.printer.format, &rows));
+
+    print!("{}", render(context.printer.format, &rows));
     if rows.len() < endpoints.len() { failed("") } else { Ok(()) }
 }
 
-async fn fetch_build(c: &Context, endpoint: &str) -> Result<Build, BuildError> {
-    let client = Client::with_endpoints(&c.config, vec![endpoint.to_owned()]).await;
+async fn fetch_build(context: &Context, endpoint: &str) -> Result<Build, BuildError> {
+    let client = Client::with_endpoints(&context.config, vec![endpoint.to_owned()]).await;
     let client = client.map_err(BuildError::Connect)?;
     let page = client.http_get("/metrics").await.map_err(|error| match error.kind() {
         ConnectionRefused | HostUnreachable | NetworkUnreachable => BuildError::Unreachable(error),

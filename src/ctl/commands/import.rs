@@ -50,17 +50,18 @@ enum Outcome {
     TooLarge,
 }
 
-pub(super) async fn import(c: &Context) -> CommandResult {
-    let [path] = &c.line.args[..] else {
+pub(super) async fn import(context: &Context) -> CommandResult {
+    let [path] = &context.line.args[..] else {
         return bad_args("import needs one argument: a file from `get --write-out=json`, or -");
     };
     let puts = read(path).or_else(|error| bad_args(format!("{path}: {error}")))?;
     // A second import could not correct them, because it leaves existing keys alone.
-    if puts.iter().all(|put| put.value.is_empty()) && !c.line.bool("empty-values") {
+    if puts.iter().all(|put| put.value.is_empty()) && !context.line.bool("empty-values") {
         return bad_args(format!("{path}: {}", InputError::NoValues));
     }
-    let client = c.client().await?;
-    let detaches = c.line.bool("detach-expired-leases");
+
+    let client = context.client().await?;
+    let detaches = context.line.bool("detach-expired-leases");
     let write = async |put: &pb::PutRequest| {
         let outcome = match create(&client, put.clone()).await {
             Ok(Outcome::LeaseExpired) if detaches => {
@@ -70,6 +71,7 @@ pub(super) async fn import(c: &Context) -> CommandResult {
         };
         (go::quote(&put.key), outcome)
     };
+
     let mut writes = stream::iter(&puts).map(write).buffered(CONCURRENT_WRITES_MAX);
     let mut created = 0;
     let mut existing = 0;
@@ -89,6 +91,7 @@ pub(super) async fn import(c: &Context) -> CommandResult {
             }
         }
     }
+
     println!("Keys created: {created}. Left alone, because they exist: {existing}.");
     match puts.len() - created - existing {
         0 => Ok(()),
@@ -111,6 +114,7 @@ fn parse(file: &[u8]) -> Result<Vec<pb::PutRequest>, InputError> {
     if response["more"] == true {
         return Err(InputError::Truncated);
     }
+
     let kvs = response["kvs"].as_array().ok_or(InputError::NoKeys)?;
     let bytes = |value: &Value| {
         base64::prelude::BASE64_STANDARD.decode(value.as_str()?).ok().map(Bytes::from)
@@ -135,6 +139,7 @@ async fn create(client: &Client, put: pb::PutRequest) -> Result<Outcome, CallFai
     };
     let put = pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) };
     let request = pb::TxnRequest { compare: vec![is_absent], success: vec![put], failure: vec![] };
+
     match client.call(&method::TXN.with_idempotency(Idempotency::Harmless), &request).await {
         Ok(response) if response.succeeded => Ok(Outcome::Created),
         Ok(_) => Ok(Outcome::Exists),

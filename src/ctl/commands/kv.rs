@@ -18,20 +18,22 @@ use norn_client::method;
 #[doc(hidden)]
 pub use crate::compat::in_commands_kv::*;
 
-pub async fn get(c: &Context) -> CommandResult {
-    let request = range_request(&c.line)?;
-    if c.line.bool("count-only") && c.printer.format != Format::Fields {
+pub async fn get(context: &Context) -> CommandResult {
+    let request = range_request(&context.line)?;
+    if context.line.bool("count-only") && context.printer.format != Format::Fields {
         return bad_args("--count-only is only for `--write-out=fields`");
     }
-    let mut printer = c.printer;
-    if c.line.bool("print-value-only") {
+
+    let mut printer = context.printer;
+    if context.line.bool("print-value-only") {
         if printer.format != Format::Simple {
             return bad_args("print-value-only is only for `--write-out=simple`");
         }
         printer.values_only = true;
     }
-    let client = c.client().await?;
-    let reply = if c.line.bool("stream") {
+
+    let client = context.client().await?;
+    let reply = if context.line.bool("stream") {
         let responses = client.stream(&method::RANGE_STREAM, &request).await;
         let mut responses = responses.map_err(CallFailure::from)?;
         let mut merged = pb::RangeResponse::default();
@@ -64,16 +66,18 @@ pub fn range_request(line: &CommandLine) -> CommandResult<pb::RangeRequest> {
             "`--keys-only` and `--count-only` cannot be set at the same time, choose one",
         );
     }
+
     let serializable = is_serializable(line)?;
     let (key, range_end) = key_range(line)?;
-    let feature = |text: String| Err(CommandError::new(exit::BAD_FEATURE, text));
+
+    let bad_feature = |text: String| Err(CommandError::new(exit::BAD_FEATURE, text));
     let order = line.text("order");
     let sort_by = line.text("sort-by");
     let mut sort_order = match order.to_uppercase().as_str() {
         "" => SortOrder::None,
         "ASCEND" => SortOrder::Ascend,
         "DESCEND" => SortOrder::Descend,
-        _ => return feature(format!("bad sort order {order}")),
+        _ => return bad_feature(format!("bad sort order {order}")),
     };
     let sort_target = match sort_by.to_uppercase().as_str() {
         "" | "KEY" => SortTarget::Key,
@@ -81,23 +85,26 @@ pub fn range_request(line: &CommandLine) -> CommandResult<pb::RangeRequest> {
         "MODIFY" => SortTarget::Mod,
         "VALUE" => SortTarget::Value,
         "VERSION" => SortTarget::Version,
-        _ => return feature(format!("bad sort target {sort_by}")),
+        _ => return bad_feature(format!("bad sort target {sort_by}")),
     };
+
     // Keys are in ascending order anyway, and servers refuse to stream a range with an explicit
     // order.
     if sort_target == SortTarget::Key && sort_order == SortOrder::Ascend && line.bool("stream") {
         sort_order = SortOrder::None;
     }
-    for (what, low, high) in [
+
+    for (what, min_flag, max_flag) in [
         ("CreateRev", "min-create-rev", "max-create-rev"),
         ("ModRev", "min-mod-rev", "max-mod-rev"),
     ] {
-        let a = line.int(low);
-        let b = line.int(high);
-        if b > 0 && a > b {
-            return feature(format!("getMin{what}(={a}) > getMax{what}(={b})"));
+        let min = line.int(min_flag);
+        let max = line.int(max_flag);
+        if max > 0 && min > max {
+            return bad_feature(format!("getMin{what}(={min}) > getMax{what}(={max})"));
         }
     }
+
     // As in etcdctl, a negative revision counts as not given.
     let revision = |name| line.int(name).max(0);
     Ok(pb::RangeRequest {
@@ -152,29 +159,32 @@ fn key_range(line: &CommandLine) -> CommandResult<(Bytes, Bytes)> {
         }
         return Ok((key.into(), end.into()));
     }
+
     let end = line.args.get(1).map(|end| go::unescape_bytes(end)).unwrap_or_default();
     Ok((key.into(), end.into()))
 }
 
-pub async fn put(c: &Context) -> CommandResult {
-    let request = put_request(&c.line, true)?;
-    let client = c.client().await?;
+pub async fn put(context: &Context) -> CommandResult {
+    let request = put_request(&context.line, true)?;
+    let client = context.client().await?;
     let reply = client.call(&method::PUT, &request).await?;
-    c.printer.print(&Reply::Put(&reply))
+    context.printer.print(&Reply::Put(&reply))
 }
 
 /// Parses a put request. If `stdin` is set, a missing value is read from stdin.
 pub fn put_request(line: &CommandLine, stdin: bool) -> CommandResult<pb::PutRequest> {
-    let count = "put command needs 1 argument and input from stdin or 2 arguments";
-    let Some(key) = line.args.first() else { return bad_args(count) };
+    let usage = "put command needs 1 argument and input from stdin or 2 arguments";
+    let Some(key) = line.args.first() else { return bad_args(usage) };
     let ignore_value = line.bool("ignore-value");
     let ignore_lease = line.bool("ignore-lease");
     if ignore_value && line.args.len() > 1 {
         return bad_args("put command needs only 1 argument when 'ignore-value' is set");
     }
-    let lease = go::parse_int_radix(line.text("lease"), 16).map_err(|e| {
-        CommandError::new(exit::BAD_ARGS, format!("bad lease ID ({e}), expecting ID in Hex"))
+
+    let lease = go::parse_int_radix(line.text("lease"), 16).map_err(|error| {
+        CommandError::new(exit::BAD_ARGS, format!("bad lease ID ({error}), expecting ID in Hex"))
     })?;
+
     let value = match line.args.get(1) {
         Some(value) => go::unescape_bytes(value),
         None if ignore_value => Vec::new(),
@@ -183,14 +193,15 @@ pub fn put_request(line: &CommandLine, stdin: bool) -> CommandResult<pb::PutRequ
             if stdin {
                 std::io::stdin()
                     .read_to_end(&mut value)
-                    .map_err(|e| CommandError::new(exit::BAD_ARGS, e))?;
+                    .map_err(|error| CommandError::new(exit::BAD_ARGS, error))?;
             }
             if value.is_empty() {
-                return bad_args(count);
+                return bad_args(usage);
             }
             value
         }
     };
+
     Ok(pb::PutRequest {
         key: go::unescape_bytes(key).into(),
         value: value.into(),
@@ -201,11 +212,11 @@ pub fn put_request(line: &CommandLine, stdin: bool) -> CommandResult<pb::PutRequ
     })
 }
 
-pub async fn del(c: &Context) -> CommandResult {
-    let request = delete_request(&c.line)?;
-    let client = c.client().await?;
-    if let [from, to] = &c.line.args[..]
-        && !c.line.bool("range")
+pub async fn del(context: &Context) -> CommandResult {
+    let request = delete_request(&context.line)?;
+    let client = context.client().await?;
+    if let [from, to] = &context.line.args[..]
+        && !context.line.bool("range")
     {
         eprintln!(
             "Warning: Keys between {} and {} will be deleted. Please interrupt the command within next 2 seconds to cancel. You can provide `--range` flag to avoid the delay.",
@@ -214,8 +225,9 @@ pub async fn del(c: &Context) -> CommandResult {
         );
         tokio::time::sleep(Duration::from_secs(2)).await;
     }
+
     let reply = client.call(&method::DELETE, &request).await?;
-    c.printer.print(&Reply::Delete(&reply))
+    context.printer.print(&Reply::Delete(&reply))
 }
 
 pub fn delete_request(line: &CommandLine) -> CommandResult<pb::DeleteRangeRequest> {
@@ -229,13 +241,14 @@ pub fn delete_request(line: &CommandLine) -> CommandResult<pb::DeleteRangeReques
     Ok(pb::DeleteRangeRequest { key, range_end, prev_kv: line.bool("prev-kv") })
 }
 
-pub async fn compaction(c: &Context) -> CommandResult {
-    let [revision] = &c.line.args[..] else {
+pub async fn compaction(context: &Context) -> CommandResult {
+    let [revision] = &context.line.args[..] else {
         return bad_args("compaction command needs 1 argument");
     };
+
     let revision = go::parse_int_radix(revision, 10).or_else(failed)?;
-    let request = pb::CompactionRequest { revision, physical: c.line.bool("physical") };
-    let client = c.client().await?;
+    let request = pb::CompactionRequest { revision, physical: context.line.bool("physical") };
+    let client = context.client().await?;
     let _: pb::CompactionResponse = client.call(&method::COMPACT, &request).await?;
     println!("compacted revision {revision}");
     Ok(())

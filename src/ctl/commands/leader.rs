@@ -22,10 +22,12 @@ async fn find(client: &Client, config: &Config) -> Option<Client> {
     let request = pb::MemberListRequest { linearizable: false };
     let members = client.call(&method::MEMBER_LIST, &request).await.ok()?.members;
     let advertised = members.into_iter().find(|member| member.id == leader)?.client_ur_ls;
+
     let has_tls_options = !config.tls.is_empty() || !config.insecure_transport;
     let is_allowed = |url: &&String| may_dial(url, client.endpoints(), has_tls_options);
     let urls: BTreeSet<&String> =
         advertised.iter().filter(is_allowed).chain(client.endpoints()).collect();
+
     let probe = async |url: &String| {
         let candidate = client.with_endpoints(url.as_str()).ok()?;
         (candidate.status().await.ok()?.member_id == leader).then_some(candidate)

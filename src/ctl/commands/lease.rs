@@ -14,79 +14,87 @@ use crate::print::Reply;
 pub use crate::compat::old_client::renew;
 
 fn parse_lease_id(text: &str) -> CommandResult<i64> {
-    go::parse_int_radix(text, 16).map_err(|e| {
-        CommandError::new(exit::BAD_ARGS, format!("bad lease ID arg ({e}), expecting ID in Hex"))
+    go::parse_int_radix(text, 16).map_err(|error| {
+        CommandError::new(
+            exit::BAD_ARGS,
+            format!("bad lease ID arg ({error}), expecting ID in Hex"),
+        )
     })
 }
 
-pub async fn grant(c: &Context) -> CommandResult {
-    let [ttl] = &c.line.args[..] else { return bad_args("lease grant command needs TTL argument") };
-    let ttl = go::parse_int_radix(ttl, 10).or_else(|e| bad_args(format!("bad TTL ({e})")))?;
+pub async fn grant(context: &Context) -> CommandResult {
+    let [ttl] = &context.line.args[..] else {
+        return bad_args("lease grant command needs TTL argument");
+    };
+    let ttl =
+        go::parse_int_radix(ttl, 10).or_else(|error| bad_args(format!("bad TTL ({error})")))?;
     let request = pb::LeaseGrantRequest { ttl, id: 0 };
-    let client = c.client().await?;
-    let reply = client
-        .call(&method::LEASE_GRANT, &request)
-        .await
-        .map_err(|e| CommandError::new(exit::ERROR, format!("failed to grant lease ({e})")))?;
-    c.printer.print(&Reply::LeaseGrant(&reply))
+    let client = context.client().await?;
+    let reply = client.call(&method::LEASE_GRANT, &request).await.map_err(|error| {
+        CommandError::new(exit::ERROR, format!("failed to grant lease ({error})"))
+    })?;
+    context.printer.print(&Reply::LeaseGrant(&reply))
 }
 
-pub async fn revoke(c: &Context) -> CommandResult {
-    let [id] = &c.line.args[..] else { return bad_args("lease revoke command needs 1 argument") };
+pub async fn revoke(context: &Context) -> CommandResult {
+    let [id] = &context.line.args[..] else {
+        return bad_args("lease revoke command needs 1 argument");
+    };
     let request = pb::LeaseRevokeRequest { id: parse_lease_id(id)? };
-    let client = c.client().await?;
-    let reply = client
-        .call(&method::LEASE_REVOKE, &request)
-        .await
-        .map_err(|e| CommandError::new(exit::ERROR, format!("failed to revoke lease ({e})")))?;
-    c.printer.print(&Reply::LeaseRevoke(request.id, &reply))
+    let client = context.client().await?;
+    let reply = client.call(&method::LEASE_REVOKE, &request).await.map_err(|error| {
+        CommandError::new(exit::ERROR, format!("failed to revoke lease ({error})"))
+    })?;
+    context.printer.print(&Reply::LeaseRevoke(request.id, &reply))
 }
 
-pub async fn time_to_live(c: &Context) -> CommandResult {
-    let [id] = &c.line.args[..] else {
+pub async fn time_to_live(context: &Context) -> CommandResult {
+    let [id] = &context.line.args[..] else {
         return bad_args("lease timetolive command needs lease ID as argument");
     };
-    let keys = c.line.bool("keys");
+    let keys = context.line.bool("keys");
     let request = pb::LeaseTimeToLiveRequest { id: parse_lease_id(id)?, keys };
-    let client = c.client().await?;
+    let client = context.client().await?;
     let reply = client
         .call(&method::LEASE_TIME_TO_LIVE, &request)
         .await
-        .map_err(|e| e.exit(exit::BAD_CONNECTION))?;
-    c.printer.print(&Reply::TimeToLive(&reply, keys))
+        .map_err(|error| error.exit(exit::BAD_CONNECTION))?;
+    context.printer.print(&Reply::TimeToLive(&reply, keys))
 }
 
-pub async fn list(c: &Context) -> CommandResult {
-    let client = c.client().await?;
+pub async fn list(context: &Context) -> CommandResult {
+    let client = context.client().await?;
     let reply = client
         .call(&method::LEASE_LIST, &pb::LeaseLeasesRequest {})
         .await
-        .map_err(|e| e.exit(exit::BAD_CONNECTION))?;
-    c.printer.print(&Reply::Leases(&reply))
+        .map_err(|error| error.exit(exit::BAD_CONNECTION))?;
+    context.printer.print(&Reply::Leases(&reply))
 }
 
-pub async fn keep_alive(c: &Context) -> CommandResult {
-    let [id] = &c.line.args[..] else {
+pub async fn keep_alive(context: &Context) -> CommandResult {
+    let [id] = &context.line.args[..] else {
         return bad_args("lease keep-alive command needs lease ID as argument");
     };
+
     let id = parse_lease_id(id)?;
-    let client = c.long_running_client().await?;
-    if c.line.bool("once") {
+    let client = context.long_running_client().await?;
+    if context.line.bool("once") {
         let request = pb::LeaseKeepAliveRequest { id };
         let reply = client.call(&method::LEASE_KEEP_ALIVE, &request).await;
-        let reply = reply.map_err(|e| e.exit(exit::BAD_CONNECTION))?;
+        let reply = reply.map_err(|error| error.exit(exit::BAD_CONNECTION))?;
         if reply.ttl <= 0 {
             let text = "etcdserver: requested lease not found";
             return Err(CommandError::new(exit::BAD_CONNECTION, text));
         }
-        return c.printer.print(&Reply::KeepAlive(&reply));
+        return context.printer.print(&Reply::KeepAlive(&reply));
     }
+
     let mut keep_alive = client.keep_alive(id);
     while wait_for_renewal(&mut keep_alive)
         .await
-        .map_err(|e| CallFailure::from(e).exit(exit::BAD_CONNECTION))?
+        .map_err(|error| CallFailure::from(error).exit(exit::BAD_CONNECTION))?
     {
-        c.printer.print(&Reply::KeepAlive(&keep_alive.response()))?;
+        context.printer.print(&Reply::KeepAlive(&keep_alive.response()))?;
     }
     println!("lease {id:016x} expired or revoked.");
     Ok(())

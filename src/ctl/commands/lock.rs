@@ -22,12 +22,13 @@ const DEFAULT_TTL: i64 = 60;
 /// Timeout of a call before the exit, so that an interrupted command ends without a cluster, too.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub async fn lock(c: &Context) -> CommandResult {
-    let Some((name, command)) = c.line.args.split_first() else {
+pub async fn lock(context: &Context) -> CommandResult {
+    let Some((name, command)) = context.line.args.split_first() else {
         return bad_args("lock takes a lock name argument and an optional command to execute");
     };
-    let client = c.long_running_client().await?;
-    let session = open_session(&client, c.line.int("ttl")).await?;
+
+    let client = context.long_running_client().await?;
+    let session = open_session(&client, context.line.int("ttl")).await?;
     let lock = tokio::select! {
         lock = session.lock(go::unescape_bytes(name)) => lock.map_err(|error| session_error("", error))?,
         () = wait_for_interrupt() => {
@@ -35,10 +36,12 @@ pub async fn lock(c: &Context) -> CommandResult {
             return failed("context canceled");
         }
     };
+
     let outcome = match command {
-        [] => print_lock_and_hold(c, &client, &lock).await,
+        [] => print_lock_and_hold(context, &client, &lock).await,
         [program, args @ ..] => run_under_lock(program, args, &lock).await,
     };
+
     clean_up(lock.unlock()).await;
     clean_up(session.close()).await;
     outcome
@@ -77,7 +80,8 @@ async fn run_under_lock(program: &str, args: &[String], lock: &Lock) -> CommandR
         .env("ETCD_LOCK_KEY", OsString::from_vec(lock.key().to_vec()))
         .env("ETCD_LOCK_REV", lock.revision().to_string())
         .spawn();
-    let mut child = started.or_else(|e| failed(format!("exec: \"{program}\": {e}")))?;
+    let mut child = started.or_else(|error| failed(format!("exec: \"{program}\": {error}")))?;
+
     let status = tokio::select! {
         biased;
         status = child.wait() => status,
@@ -89,7 +93,7 @@ async fn run_under_lock(program: &str, args: &[String], lock: &Lock) -> CommandR
     match status {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(child_exit_error(status)),
-        Err(e) => failed(format!("exec: \"{program}\": {e}")),
+        Err(error) => failed(format!("exec: \"{program}\": {error}")),
     }
 }
 
@@ -106,22 +110,23 @@ fn child_exit_error(status: ExitStatus) -> CommandError {
     }
 }
 
-async fn print_lock_and_hold(c: &Context, client: &Client, lock: &Lock) -> CommandResult {
+async fn print_lock_and_hold(context: &Context, client: &Client, lock: &Lock) -> CommandResult {
     let request = pb::RangeRequest { key: lock.key().clone(), ..Default::default() };
     let reply = client.call(&method::RANGE, &request).await?;
     if reply.kvs.is_empty() {
         return failed("lock lost on init");
     }
-    c.printer.print(&Reply::Get(&reply))?;
+
+    context.printer.print(&Reply::Get(&reply))?;
     tokio::select! {
         () = wait_for_interrupt() => Ok(()),
         () = lock.lost() => failed("session expired"),
     }
 }
 
-pub async fn elect(c: &Context) -> CommandResult {
-    let listen = c.line.bool("listen");
-    let (name, proposal) = match &c.line.args[..] {
+pub async fn elect(context: &Context) -> CommandResult {
+    let listen = context.line.bool("listen");
+    let (name, proposal) = match &context.line.args[..] {
         [name] => (name, None),
         [name, proposal] => (name, Some(proposal)),
         _ => {
@@ -131,15 +136,15 @@ pub async fn elect(c: &Context) -> CommandResult {
         }
     };
     match (listen, proposal) {
-        (true, None) => observe(c, name).await,
+        (true, None) => observe(context, name).await,
         (true, Some(_)) => bad_args("proposal given but -l is set"),
         (false, None) => bad_args("no proposal argument but -l not set"),
-        (false, Some(proposal)) => campaign(c, name, proposal).await,
+        (false, Some(proposal)) => campaign(context, name, proposal).await,
     }
 }
 
-async fn observe(c: &Context, name: &str) -> CommandResult {
-    let client = c.long_running_client().await?;
+async fn observe(context: &Context, name: &str) -> CommandResult {
+    let client = context.long_running_client().await?;
     let mut leaders = client.observe(go::unescape_bytes(name));
     loop {
         let next = tokio::select! {
@@ -147,13 +152,14 @@ async fn observe(c: &Context, name: &str) -> CommandResult {
             () = wait_for_interrupt() => return Ok(()),
         };
         next.map_err(CallFailure::from)?;
-        c.printer.print(&Reply::Get(leaders.response()))?;
+        context.printer.print(&Reply::Get(leaders.response()))?;
     }
 }
 
-async fn campaign(c: &Context, name: &str, proposal: &str) -> CommandResult {
-    let client = c.long_running_client().await?;
+async fn campaign(context: &Context, name: &str, proposal: &str) -> CommandResult {
+    let client = context.long_running_client().await?;
     let session = open_session(&client, DEFAULT_TTL).await?;
+
     let leadership = tokio::select! {
         won = session.campaign(go::unescape_bytes(name), go::unescape_bytes(proposal)) => {
             won.map_err(|error| session_error("elect: ", error))?
@@ -163,9 +169,11 @@ async fn campaign(c: &Context, name: &str, proposal: &str) -> CommandResult {
             return failed("context canceled");
         }
     };
+
     let request = pb::RangeRequest { key: leadership.key().clone(), ..Default::default() };
     let reply = client.call(&method::RANGE, &request).await?;
-    c.printer.print(&Reply::Get(&reply))?;
+    context.printer.print(&Reply::Get(&reply))?;
+
     let outcome = tokio::select! {
         () = wait_for_interrupt() => Ok(()),
         () = leadership.lost() => failed("elect: session expired"),

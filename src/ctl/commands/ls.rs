@@ -41,6 +41,7 @@ impl Cursor {
         let mut entries: Vec<_> =
             page.kvs.iter().map(|kv| Entry::of(&kv.key, self.prefix_len, 1)).collect();
         entries.dedup();
+
         let last = entries.last().filter(|_| page.more);
         self.request = self.request.take().zip(last).map(|(request, last)| {
             let longest = page.kvs.iter().map(|kv| kv.key.len()).fold(1, usize::max);
@@ -59,31 +60,34 @@ impl Cursor {
     }
 }
 
-pub(super) async fn ls(c: &Context) -> CommandResult {
-    let prefix = match &c.line.args[..] {
+pub(super) async fn ls(context: &Context) -> CommandResult {
+    let prefix = match &context.line.args[..] {
         [] => Vec::new(),
         [prefix] => go::unescape_bytes(prefix),
         _ => return bad_args("ls takes at most one argument, a prefix"),
     };
-    let revision = c.line.int("rev");
+    let revision = context.line.int("rev");
     if revision < 0 {
         return bad_args("--rev must not be negative");
     }
-    if !matches!(c.printer.format, Format::Simple | Format::Json) {
+    if !matches!(context.printer.format, Format::Simple | Format::Json) {
         return bad_args("ls supports --write-out=simple and json");
     }
-    let client = c.client().await?;
+
+    let client = context.client().await?;
     let mut cursor = Cursor::new(&prefix, revision);
     while let Some(request) = &mut cursor.request {
         // The library's own call logs no warning for a failure that is handled here.
         let failure = match norn_client::Client::call(&client, &method::RANGE, request).await {
             Ok(page) => {
-                let lines = cursor.advance(&page).into_iter().map(|entry| line(c.printer, entry));
+                let lines =
+                    cursor.advance(&page).into_iter().map(|entry| line(context.printer, entry));
                 print!("{}", lines.collect::<String>());
                 continue;
             }
             Err(error) => CallFailure::from(error),
         };
+
         match failure.0.etcd_error() {
             Some(EtcdError::Compacted) if revision == 0 && request.revision != 0 => {
                 eprintln!(
@@ -117,6 +121,7 @@ fn line(printer: Printer, entry: Entry<'_>) -> String {
     if printer.hex {
         return entry.name.iter().map(|byte| format!("\\x{byte:02x}")).collect::<String>() + "\n";
     }
+
     // Only a name that needs an escape is quoted, so that scripts can use the others as they are.
     let quoted = go::quote(entry.name);
     let unquoted = &quoted[1..quoted.len() - 1];

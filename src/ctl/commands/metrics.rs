@@ -28,6 +28,7 @@ impl Series {
             labels.push((label.to_owned(), value));
             rest = chars.as_str();
         }
+
         let value = rest.trim_start_matches('}').split_whitespace().next()?.parse().ok()?;
         Some(Series { name: name.to_owned(), labels, value })
     }

@@ -23,30 +23,32 @@ const COPY_BATCH_MAX: usize = 128;
 /// Time between two reports of the number of keys.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
-pub async fn make_mirror(c: &Context) -> CommandResult {
-    let [destination] = &c.line.args[..] else {
+pub async fn make_mirror(context: &Context) -> CommandResult {
+    let [destination] = &context.line.args[..] else {
         return bad_args("make-mirror takes one destination argument");
     };
-    let keeps_no_prefix = c.line.bool("no-dest-prefix");
-    if keeps_no_prefix && !c.line.text("dest-prefix").is_empty() {
+    let keeps_no_prefix = context.line.bool("no-dest-prefix");
+    if keeps_no_prefix && !context.line.text("dest-prefix").is_empty() {
         return bad_args(
             "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one",
         );
     }
-    let prefix = c.line.text("prefix");
-    let new_prefix = match (keeps_no_prefix, c.line.text("dest-prefix")) {
+
+    let prefix = context.line.text("prefix");
+    let new_prefix = match (keeps_no_prefix, context.line.text("dest-prefix")) {
         (true, _) => "",
         (false, "") => prefix,
         (false, given) => given,
     };
-    let batch_max = match c.line.uint("max-txn-ops")? {
+    let batch_max = match context.line.uint("max-txn-ops")? {
         0 => usize::MAX,
         ops => usize::try_from(ops).unwrap_or(usize::MAX),
     };
+
     let mirror = Mirror {
         // The clients have no timeout, because a mirror must survive any failure of either cluster.
-        source: c.client().await?.without_timeout(),
-        destination: connect::Client::new(&destination_config(c, destination)?)
+        source: context.client().await?.without_timeout(),
+        destination: connect::Client::new(&destination_config(context, destination)?)
             .await?
             .without_timeout(),
         prefix: prefix.to_owned().into(),
@@ -54,15 +56,16 @@ pub async fn make_mirror(c: &Context) -> CommandResult {
         batch_max,
         mirrored: std::cell::Cell::new(0),
     };
+
     tokio::select! {
-        result = mirror.run(c.line.int("rev")) => result,
+        result = mirror.run(context.line.int("rev")) => result,
         never = mirror.report_progress() => match never {},
     }
 }
 
-fn destination_config(c: &Context, destination: &str) -> CommandResult<Config> {
-    let text = |name: &str| c.line.text(name).to_owned();
-    let user = match (c.line.text("dest-user"), c.line.text("dest-password")) {
+fn destination_config(context: &Context, destination: &str) -> CommandResult<Config> {
+    let text = |name: &str| context.line.text(name).to_owned();
+    let user = match (context.line.text("dest-user"), context.line.text("dest-password")) {
         ("", _) => None,
         (user, "") => match user.split_once(':') {
             Some((name, password)) => Some((name.to_owned(), password.to_owned())),
@@ -74,18 +77,19 @@ fn destination_config(c: &Context, destination: &str) -> CommandResult<Config> {
         },
         (user, password) => Some((user.to_owned(), password.to_owned())),
     };
+
     Ok(Config {
         endpoints: vec![destination.to_owned()],
         tls: TlsFiles {
             cert: text("dest-cert"),
             key: text("dest-key"),
             cacert: text("dest-cacert"),
-            skip_verify: c.config.tls.skip_verify,
+            skip_verify: context.config.tls.skip_verify,
         },
-        insecure_transport: c.line.bool("dest-insecure-transport"),
+        insecure_transport: context.line.bool("dest-insecure-transport"),
         user,
         token: String::new(),
-        ..c.config.clone()
+        ..context.config.clone()
     })
 }
 
@@ -138,6 +142,7 @@ impl Mirror {
             if revision == 0 {
                 revision = reply.header.map_or(0, |header| header.revision);
             }
+
             for kvs in reply.kvs.chunks(COPY_BATCH_MAX) {
                 self.write(kvs.iter().map(|kv| self.put_op(kv)).collect()).await?;
             }
@@ -187,6 +192,7 @@ impl Mirror {
             error => CallFailure::from(error).into(),
         };
         let mut watch = ResumedWatch::open(&self.source, request).await.map_err(failed)?;
+
         // The changes of one revision are collected, so that a transaction is mirrored as one if it
         // fits.
         let mut changed = RevisionBatch::default();

@@ -33,15 +33,16 @@ enum ScrubError {
     Unrepaired { left: usize, files: u64 },
 }
 
-pub(super) async fn scrub(c: &Context) -> CommandResult {
-    if !c.line.args.is_empty() {
+pub(super) async fn scrub(context: &Context) -> CommandResult {
+    if !context.line.args.is_empty() {
         return bad_args(
             "scrub takes no arguments: name the members with --endpoints or --cluster",
         );
     }
+
     let mut failures = 0;
-    for endpoint in endpoints(c).await? {
-        if let Err(error) = scrub_member(c, &endpoint).await {
+    for endpoint in endpoints(context).await? {
+        if let Err(error) = scrub_member(context, &endpoint).await {
             eprintln!("Failed to scrub member[{endpoint}]: {error}");
             failures += 1;
         }
@@ -49,21 +50,24 @@ pub(super) async fn scrub(c: &Context) -> CommandResult {
     if failures > 0 { failed("") } else { Ok(()) }
 }
 
-async fn scrub_member(c: &Context, endpoint: &str) -> Result<(), ScrubError> {
-    let connect = async || Client::with_endpoints(&c.config, vec![endpoint.to_owned()]).await;
+async fn scrub_member(context: &Context, endpoint: &str) -> Result<(), ScrubError> {
+    let connect = async || Client::with_endpoints(&context.config, vec![endpoint.to_owned()]).await;
     let client = connect().await.map_err(ScrubError::Connect)?;
+
     let start = Instant::now();
-    let mut report = scrub_once(&client, c, endpoint).await?;
+    let mut report = scrub_once(&client, context, endpoint).await?;
     // The next member must not restart before this one is back.
     if report.damaged.iter().any(|file| file.outcome() == Repair::Restarting) {
         println!("Waiting for member[{endpoint}] to restart. Its log shows the progress.");
         wait_for_restart(&client).await?;
-        report = scrub_once(&client, c, endpoint).await?;
+        report = scrub_once(&client, context, endpoint).await?;
     }
+
     let left = report.damaged.iter().filter(|file| file.outcome() != Repair::Rewritten).count();
     if left > 0 {
         return Err(ScrubError::Unrepaired { left, files: report.files });
     }
+
     let files = report.files;
     let size = go::format_size(report.bytes);
     let took = go::format_duration(start.elapsed());
@@ -73,15 +77,16 @@ async fn scrub_member(c: &Context, endpoint: &str) -> Result<(), ScrubError> {
 
 async fn scrub_once(
     client: &Client,
-    c: &Context,
+    context: &Context,
     endpoint: &str,
 ) -> Result<ScrubResponse, ScrubError> {
     // A scrub takes as long as reading all data slowly.
-    let client = if c.config.command_timeout_set {
+    let client = if context.config.command_timeout_set {
         norn_client::Client::clone(client)
     } else {
         client.without_response_timeout()
     };
+
     let report = client.call(&method::SCRUB, &ScrubRequest {}).await.map_err(|error| {
         let failure = CallFailure::from(error);
         match failure.0.code {
@@ -89,6 +94,7 @@ async fn scrub_once(
             _ => ScrubError::Call(failure),
         }
     })?;
+
     for file in &report.damaged {
         let outcome = match file.outcome() {
             Repair::Rewritten => "repaired from memory",

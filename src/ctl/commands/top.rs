@@ -27,19 +27,22 @@ const LOGIN_HINT: &str = "a login needs a quorum, so check that most members are
 /// Moves the cursor to the top left corner, and clears the screen.
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
-pub(super) async fn top(c: &Context) -> CommandResult {
-    let request = parse_request(c)?;
-    let Ok(count) = u64::try_from(c.line.int("count")) else {
+pub(super) async fn top(context: &Context) -> CommandResult {
+    let request = parse_request(context)?;
+    let Ok(count) = u64::try_from(context.line.int("count")) else {
         return bad_args("--count must not be negative");
     };
-    let format = c.printer.format;
+
+    let format = context.printer.format;
     let redraws = count != 1 && format != Format::Json && std::io::stdout().is_terminal();
     let member = |endpoint| Member { endpoint, client: None, in_flight: None };
-    let mut members: Vec<Member> = endpoints(c).await?.into_iter().map(member).collect();
+    let mut members: Vec<Member> = endpoints(context).await?.into_iter().map(member).collect();
     let mut has_failed = false;
+
     for number in 1.. {
         let began = Instant::now();
-        let samples = sample_all(c, &mut members, request).await;
+        let samples = sample_all(context, &mut members, request).await;
+
         if redraws {
             print!("{CLEAR_SCREEN}");
         }
@@ -51,9 +54,11 @@ pub(super) async fn top(c: &Context) -> CommandResult {
         }
         // A failure shows at the next `print!`.
         let _ = std::io::stdout().flush();
+
         has_failed |= samples.iter().any(Result::is_err);
-        let is_hopeless = samples.iter().all(|sample| matches!(sample, Err(Failure::Permanent(_))));
-        if number == count || is_hopeless {
+        let are_failures_permanent =
+            samples.iter().all(|sample| matches!(sample, Err(Failure::Permanent(_))));
+        if number == count || are_failures_permanent {
             break;
         }
         // Only calls that failed return early.
@@ -62,24 +67,26 @@ pub(super) async fn top(c: &Context) -> CommandResult {
     if has_failed { failed("") } else { Ok(()) }
 }
 
-fn parse_request(c: &Context) -> CommandResult<TopRequest> {
-    if !c.line.args.is_empty() {
+fn parse_request(context: &Context) -> CommandResult<TopRequest> {
+    if !context.line.args.is_empty() {
         return bad_args("top takes no arguments: name the members with --endpoints or --cluster");
     }
-    if !matches!(c.printer.format, Format::Simple | Format::Table | Format::Json) {
+    if !matches!(context.printer.format, Format::Simple | Format::Table | Format::Json) {
         return bad_args("top supports --write-out=simple, table and json");
     }
-    let positive = |name| Some(c.line.int(name).min(u32::MAX.into())).filter(|value| *value > 0);
+    let positive =
+        |name| Some(context.line.int(name).min(u32::MAX.into())).filter(|value| *value > 0);
     let (Some(depth), Some(limit)) = (positive("depth"), positive("limit")) else {
         return bad_args("--depth and --limit must be at least 1");
     };
-    let Some(order) = Order::from_str_name(&c.line.text("sort").to_ascii_uppercase()) else {
+    let Some(order) = Order::from_str_name(&context.line.text("sort").to_ascii_uppercase()) else {
         return bad_args("--sort must be cost, requests or bytes");
     };
-    let interval = c.line.duration("interval");
+    let interval = context.line.duration("interval");
     if !INTERVALS.contains(&interval) {
         return bad_args("--interval must be between 1ms and 1m");
     }
+
     Ok(TopRequest {
         duration_ms: interval.as_millis() as u32,
         depth: depth as u32,
@@ -93,11 +100,12 @@ fn interval(request: TopRequest) -> Duration {
 }
 
 /// The member list is read from one member's own state, so that `top` works without a quorum.
-async fn endpoints(c: &Context) -> CommandResult<Vec<String>> {
-    if !c.line.bool("cluster") {
-        return Ok(c.config.endpoints.clone());
+async fn endpoints(context: &Context) -> CommandResult<Vec<String>> {
+    if !context.line.bool("cluster") {
+        return Ok(context.config.endpoints.clone());
     }
-    let client = c.client().await.map_err(|mut error| {
+
+    let client = context.client().await.map_err(|mut error| {
         if error.message.contains("deadline exceeded")
             || error.message.contains("etcdserver: no leader")
         {
@@ -147,6 +155,7 @@ impl<'a> Member<'a> {
             };
             (Instant::now(), call.boxed_local())
         });
+
         let (client, sample) = call.await;
         self.client = client;
         self.in_flight = None;
@@ -156,7 +165,7 @@ impl<'a> Member<'a> {
 
 /// Samples all members. One that does not respond delays the others only once.
 async fn sample_all<'a>(
-    c: &'a Context,
+    context: &'a Context,
     members: &mut [Member<'a>],
     request: TopRequest,
 ) -> Vec<Sample> {
@@ -166,8 +175,9 @@ async fn sample_all<'a>(
     let mut calls: FuturesUnordered<_> = members
         .iter_mut()
         .enumerate()
-        .map(|(at, member)| member.sample(&c.config, request).map(move |sample| (at, sample)))
+        .map(|(at, member)| member.sample(&context.config, request).map(move |sample| (at, sample)))
         .collect();
+
     let mut deadline = None;
     loop {
         let next = match deadline {
@@ -175,7 +185,7 @@ async fn sample_all<'a>(
             None => calls.next().await,
         };
         let Some((at, sample)) = next else { break };
-        if sample.is_ok() && !c.config.command_timeout_set {
+        if sample.is_ok() && !context.config.command_timeout_set {
             deadline.get_or_insert(tokio::time::Instant::now() + STRAGGLER_TIMEOUT);
         }
         samples[at] = Some(sample);
@@ -185,6 +195,7 @@ async fn sample_all<'a>(
         }
     }
     drop(calls);
+
     let overdue = |member: &Member| {
         let waited = member.in_flight.as_ref().map_or(0, |(began, _)| began.elapsed().as_secs());
         Err(Failure::Transient(format!("no response after {waited}s")))
@@ -206,6 +217,7 @@ async fn measure(
         Some(client) => client,
         None => client.insert(Client::fail_fast(config, endpoint).await.map_err(login_failure)?),
     };
+
     let client = match config.command_timeout {
         Duration::ZERO => client.without_timeout(),
         timeout => client.with_timeout(timeout.saturating_add(interval(request))),

@@ -16,19 +16,21 @@ pub use crate::typed_line::split_words as words;
 use crate::typed_line::{self, quoted_prefix, split_words};
 use norn_client::method;
 
-pub async fn txn(c: &Context) -> CommandResult {
-    if !c.line.args.is_empty() {
+pub async fn txn(context: &Context) -> CommandResult {
+    if !context.line.args.is_empty() {
         return bad_args("txn command does not accept argument");
     }
-    let interactive = c.line.bool("interactive");
+
+    let interactive = context.line.bool("interactive");
     let request = read_txn(&mut std::io::stdin().lock(), |prompt| {
         if interactive {
             println!("{prompt}");
         }
     })?;
-    let client = c.client().await?;
+
+    let client = context.client().await?;
     let reply = client.call(&method::TXN, &request).await?;
-    c.printer.print(&Reply::Txn(&reply))
+    context.printer.print(&Reply::Txn(&reply))
 }
 
 fn invalid(message: impl std::fmt::Display) -> CommandError {
@@ -47,26 +49,29 @@ fn read_txn(
     for line in read_section(input, false)? {
         compare.push(parse_compare(&line)?);
     }
+
     prompt_for("success requests (get, put, del):");
     let mut success = Vec::new();
     for line in read_section(input, false)? {
         success.push(parse_request(&line)?);
     }
+
     prompt_for("failure requests (get, put, del):");
     let mut failure = Vec::new();
     for line in read_section(input, true)? {
         failure.push(parse_request(&line)?);
     }
+
     Ok(pb::TxnRequest { compare, success, failure })
 }
 
-fn read_section(input: &mut dyn BufRead, last: bool) -> CommandResult<Vec<String>> {
+fn read_section(input: &mut dyn BufRead, is_last: bool) -> CommandResult<Vec<String>> {
     let mut lines = Vec::new();
     loop {
         let mut line = String::new();
         let bytes = input.read_line(&mut line).map_err(invalid)?;
         if bytes == 0 {
-            return if last { Ok(lines) } else { Err(invalid("EOF")) };
+            return if is_last { Ok(lines) } else { Err(invalid("EOF")) };
         }
         let line = line.trim();
         if line.is_empty() {
@@ -85,27 +90,31 @@ fn parse_compare(line: &str) -> CommandResult<pb::Compare> {
             PartialComparison(line)
         )));
     };
-    let wrong = || invalid(format!("invalid txn compare request: {line}"));
-    let number = || go::parse_int_radix(&String::from_utf8_lossy(&value), 10).map_err(|_| wrong());
+
+    let invalid_request = || invalid(format!("invalid txn compare request: {line}"));
+    let number =
+        || go::parse_int_radix(&String::from_utf8_lossy(&value), 10).map_err(|_| invalid_request());
     let (target, union) = match target {
         "ver" | "version" => (CompareTarget::Version, TargetUnion::Version(number()?)),
         "c" | "create" => (CompareTarget::Create, TargetUnion::CreateRevision(number()?)),
         "m" | "mod" => (CompareTarget::Mod, TargetUnion::ModRevision(number()?)),
         "val" | "value" => (CompareTarget::Value, TargetUnion::Value(value.clone().into())),
         "lease" => {
-            let id =
-                go::parse_int_radix(&String::from_utf8_lossy(&value), 16).map_err(|_| wrong())?;
+            let id = go::parse_int_radix(&String::from_utf8_lossy(&value), 16)
+                .map_err(|_| invalid_request())?;
             (CompareTarget::Lease, TargetUnion::Lease(id))
         }
-        _ => return Err(wrong()),
+        _ => return Err(invalid_request()),
     };
+
     let result = match op {
         "=" => CompareResult::Equal,
         "!=" => CompareResult::NotEqual,
         "<" => CompareResult::Less,
         ">" => CompareResult::Greater,
-        _ => return Err(wrong()),
+        _ => return Err(invalid_request()),
     };
+
     Ok(pb::Compare {
         result: result as i32,
         target: target as i32,
@@ -156,14 +165,15 @@ impl std::fmt::Display for PartialComparison<'_> {
 }
 
 fn parse_request(line: &str) -> CommandResult<pb::RequestOp> {
-    let wrong = || invalid(format!("invalid txn request: {line}"));
-    let args = split_words(line).ok_or_else(wrong)?;
-    let (verb, rest) = args.split_first().ok_or_else(wrong)?;
+    let invalid_request = || invalid(format!("invalid txn request: {line}"));
+    let args = split_words(line).ok_or_else(invalid_request)?;
+    let (verb, rest) = args.split_first().ok_or_else(invalid_request)?;
     let verb = match verb.as_str() {
         verb @ ("get" | "put" | "del") => verb,
-        _ => return Err(wrong()),
+        _ => return Err(invalid_request()),
     };
-    let line = grammar("etcdctl").parse_command(spec(verb), rest).map_err(|_| wrong())?;
+
+    let line = grammar("etcdctl").parse_command(spec(verb), rest).map_err(|_| invalid_request())?;
     let request = match verb {
         "get" => Request::RequestRange(kv::range_request(&line)?),
         "put" => Request::RequestPut(kv::put_request(&line, false)?),

@@ -31,13 +31,13 @@ impl FieldWriter<'_> {
     }
 
     fn header(&mut self, header: &Option<pb::ResponseHeader>) {
-        let h = header.unwrap_or_default();
-        self.id("ClusterID", h.cluster_id);
-        self.id("MemberID", h.member_id);
-        if h.revision > 0 {
-            self.field("Revision", h.revision);
+        let header = header.unwrap_or_default();
+        self.id("ClusterID", header.cluster_id);
+        self.id("MemberID", header.member_id);
+        if header.revision > 0 {
+            self.field("Revision", header.revision);
         }
-        self.field("RaftTerm", h.raft_term);
+        self.field("RaftTerm", header.raft_term);
     }
 
     fn key_value(&mut self, prefix: &str, kv: &mvccpb::KeyValue) {
@@ -55,55 +55,59 @@ impl FieldWriter<'_> {
 
     fn reply(&mut self, reply: &Reply<'_>) -> Result<(), Unsupported> {
         match reply {
-            Reply::Get(r) => {
-                self.header(&r.header);
-                r.kvs.iter().for_each(|kv| self.key_value("", kv));
-                self.field("More", r.more);
-                self.field("Count", r.count);
+            Reply::Get(response) => {
+                self.header(&response.header);
+                response.kvs.iter().for_each(|kv| self.key_value("", kv));
+                self.field("More", response.more);
+                self.field("Count", response.count);
             }
-            Reply::Put(r) => {
-                self.header(&r.header);
-                r.prev_kv.iter().for_each(|kv| self.key_value("Prev", kv));
+            Reply::Put(response) => {
+                self.header(&response.header);
+                response.prev_kv.iter().for_each(|kv| self.key_value("Prev", kv));
             }
-            Reply::Delete(r) => {
-                self.header(&r.header);
-                self.field("Deleted", r.deleted);
-                r.prev_kvs.iter().for_each(|kv| self.key_value("Prev", kv));
+            Reply::Delete(response) => {
+                self.header(&response.header);
+                self.field("Deleted", response.deleted);
+                response.prev_kvs.iter().for_each(|kv| self.key_value("Prev", kv));
             }
-            Reply::Txn(r) => self.txn(r)?,
-            Reply::Watch(r) => self.watch(r),
-            Reply::LeaseGrant(r) => {
-                self.header(&r.header);
-                self.lease_id(r.id);
-                self.field("TTL", r.ttl);
+            Reply::Txn(response) => self.txn(response)?,
+            Reply::Watch(response) => self.watch(response),
+            Reply::LeaseGrant(response) => {
+                self.header(&response.header);
+                self.lease_id(response.id);
+                self.field("TTL", response.ttl);
             }
-            Reply::KeepAlive(r) => {
-                self.header(&r.header);
-                self.lease_id(r.id);
-                self.field("TTL", r.ttl);
+            Reply::KeepAlive(response) => {
+                self.header(&response.header);
+                self.lease_id(response.id);
+                self.field("TTL", response.ttl);
             }
-            Reply::TimeToLive(r, _) => self.time_to_live(r),
-            Reply::Leases(r) => {
-                self.header(&r.header);
-                r.leases.iter().for_each(|l| self.lease_id(l.id));
+            Reply::TimeToLive(response, _) => self.time_to_live(response),
+            Reply::Leases(response) => {
+                self.header(&response.header);
+                response.leases.iter().for_each(|lease| self.lease_id(lease.id));
             }
-            Reply::Alarm(r) => self.alarms(r),
-            Reply::MemberList(r) => self.members(r),
-            Reply::Health(all) => all.iter().for_each(|h| self.health(h)),
-            Reply::Status(all) => all.iter().for_each(|(endpoint, s)| self.status(endpoint, s)),
-            Reply::HashKv(all) => all.iter().for_each(|(endpoint, h)| self.hash_kv(endpoint, h)),
-            Reply::RoleGet(_, r) => self.role(r),
-            Reply::RoleList(r) => self.roles(r),
-            Reply::LeaseRevoke(_, r) => self.header(&r.header),
-            Reply::RoleAdd(_, r) => self.header(&r.header),
-            Reply::RoleDelete(_, r) => self.header(&r.header),
-            Reply::RoleGrant(_, r) => self.header(&r.header),
-            Reply::RoleRevoke(_, _, _, r) => self.header(&r.header),
-            Reply::UserAdd(_, r) => self.header(&r.header),
-            Reply::UserDelete(_, r) => self.header(&r.header),
-            Reply::UserPassword(r) => self.header(&r.header),
-            Reply::UserGrant(_, _, r) => self.header(&r.header),
-            Reply::UserRevoke(_, _, r) => self.header(&r.header),
+            Reply::Alarm(response) => self.alarms(response),
+            Reply::MemberList(response) => self.members(response),
+            Reply::Health(all) => all.iter().for_each(|health| self.health(health)),
+            Reply::Status(all) => {
+                all.iter().for_each(|(endpoint, status)| self.status(endpoint, status));
+            }
+            Reply::HashKv(all) => {
+                all.iter().for_each(|(endpoint, hash)| self.hash_kv(endpoint, hash));
+            }
+            Reply::RoleGet(_, response) => self.role(response),
+            Reply::RoleList(response) => self.roles(response),
+            Reply::LeaseRevoke(_, response) => self.header(&response.header),
+            Reply::RoleAdd(_, response) => self.header(&response.header),
+            Reply::RoleDelete(_, response) => self.header(&response.header),
+            Reply::RoleGrant(_, response) => self.header(&response.header),
+            Reply::RoleRevoke(_, _, _, response) => self.header(&response.header),
+            Reply::UserAdd(_, response) => self.header(&response.header),
+            Reply::UserDelete(_, response) => self.header(&response.header),
+            Reply::UserPassword(response) => self.header(&response.header),
+            Reply::UserGrant(_, _, response) => self.header(&response.header),
+            Reply::UserRevoke(_, _, response) => self.header(&response.header),
             Reply::MemberAdd(_)
             | Reply::MemberRemove(..)
             | Reply::MemberUpdate(..)
@@ -117,89 +121,93 @@ impl FieldWriter<'_> {
         Ok(())
     }
 
-    fn txn(&mut self, r: &pb::TxnResponse) -> Result<(), Unsupported> {
-        self.header(&r.header);
-        self.field("Succeeded", r.succeeded);
-        for op in &r.responses {
+    fn txn(&mut self, response: &pb::TxnResponse) -> Result<(), Unsupported> {
+        self.header(&response.header);
+        self.field("Succeeded", response.succeeded);
+        for op in &response.responses {
             match &op.response {
-                Some(Response::ResponseRange(r)) => self.reply(&Reply::Get(r))?,
-                Some(Response::ResponsePut(r)) => self.reply(&Reply::Put(r))?,
-                Some(Response::ResponseDeleteRange(r)) => self.reply(&Reply::Delete(r))?,
+                Some(Response::ResponseRange(response)) => self.reply(&Reply::Get(response))?,
+                Some(Response::ResponsePut(response)) => self.reply(&Reply::Put(response))?,
+                Some(Response::ResponseDeleteRange(response)) => {
+                    self.reply(&Reply::Delete(response))?;
+                }
                 other => self.field("Unknown", go::quote(format!("{other:?}").as_bytes())),
             }
         }
         Ok(())
     }
 
-    fn watch(&mut self, r: &pb::WatchResponse) {
-        self.header(&r.header);
-        for event in &r.events {
+    fn watch(&mut self, response: &pb::WatchResponse) {
+        self.header(&response.header);
+        for event in &response.events {
             self.field("Type", if is_put(event) { "PUT" } else { "DELETE" });
             event.prev_kv.iter().for_each(|kv| self.key_value("Prev", kv));
             self.key_value("", &event.kv.clone().unwrap_or_default());
         }
     }
 
-    fn time_to_live(&mut self, r: &pb::LeaseTimeToLiveResponse) {
-        self.header(&r.header);
-        self.lease_id(r.id);
-        self.field("TTL", r.ttl);
-        self.field("GrantedTTL", r.granted_ttl);
-        r.keys.iter().for_each(|key| self.quoted("Key", key));
+    fn time_to_live(&mut self, response: &pb::LeaseTimeToLiveResponse) {
+        self.header(&response.header);
+        self.lease_id(response.id);
+        self.field("TTL", response.ttl);
+        self.field("GrantedTTL", response.granted_ttl);
+        response.keys.iter().for_each(|key| self.quoted("Key", key));
     }
 
-    fn alarms(&mut self, r: &pb::AlarmResponse) {
-        self.header(&r.header);
-        for a in &r.alarms {
-            self.id("MemberID", a.member_id);
-            self.field("AlarmType", alarm_name(a.alarm));
+    fn alarms(&mut self, response: &pb::AlarmResponse) {
+        self.header(&response.header);
+        for alarm in &response.alarms {
+            self.id("MemberID", alarm.member_id);
+            self.field("AlarmType", alarm_name(alarm.alarm));
             self.blank_line();
         }
     }
 
-    fn members(&mut self, r: &pb::MemberListResponse) {
-        self.header(&r.header);
-        for m in &r.members {
-            self.id("ID", m.id);
-            self.quoted("Name", m.name.as_bytes());
-            m.peer_ur_ls.iter().for_each(|u| self.quoted("PeerURL", u.as_bytes()));
-            m.client_ur_ls.iter().for_each(|u| self.quoted("ClientURL", u.as_bytes()));
-            self.field("IsLearner", m.is_learner);
+    fn members(&mut self, response: &pb::MemberListResponse) {
+        self.header(&response.header);
+        for member in &response.members {
+            self.id("ID", member.id);
+            self.quoted("Name", member.name.as_bytes());
+            member.peer_ur_ls.iter().for_each(|url| self.quoted("PeerURL", url.as_bytes()));
+            member.client_ur_ls.iter().for_each(|url| self.quoted("ClientURL", url.as_bytes()));
+            self.field("IsLearner", member.is_learner);
             self.blank_line();
         }
     }
 
-    fn health(&mut self, h: &Health) {
-        self.quoted("Endpoint", h.endpoint.as_bytes());
-        self.field("Health", h.healthy);
-        self.field("Took", go::format_duration(h.took));
-        self.field("Error", &h.error);
+    fn health(&mut self, health: &Health) {
+        self.quoted("Endpoint", health.endpoint.as_bytes());
+        self.field("Health", health.healthy);
+        self.field("Took", go::format_duration(health.took));
+        self.field("Error", &health.error);
         self.blank_line();
     }
 
-    fn hash_kv(&mut self, endpoint: &str, h: &pb::HashKvResponse) {
-        self.header(&h.header);
+    fn hash_kv(&mut self, endpoint: &str, response: &pb::HashKvResponse) {
+        self.header(&response.header);
         self.quoted("Endpoint", endpoint.as_bytes());
-        self.field("Hash", h.hash);
-        self.field("HashRevision", h.hash_revision);
+        self.field("Hash", response.hash);
+        self.field("HashRevision", response.hash_revision);
         self.blank_line();
     }
 
-    fn role(&mut self, r: &pb::AuthRoleGetResponse) {
-        self.header(&r.header);
-        for p in &r.perm {
-            let kind = authpb::permission::Type::try_from(p.perm_type)
-                .map_or_else(|_| p.perm_type.to_string(), |t| t.as_str_name().to_owned());
+    fn role(&mut self, response: &pb::AuthRoleGetResponse) {
+        self.header(&response.header);
+        for permission in &response.perm {
+            let kind = authpb::permission::Type::try_from(permission.perm_type).map_or_else(
+                |_| permission.perm_type.to_string(),
+                |kind| kind.as_str_name().to_owned(),
+            );
             self.field("PermType", format!(" {kind}"));
-            self.quoted("Key", &p.key);
-            self.quoted("RangeEnd", &p.range_end);
+            self.quoted("Key", &permission.key);
+            self.quoted("RangeEnd", &permission.range_end);
         }
     }
 
-    fn roles(&mut self, r: &pb::AuthRoleListResponse) {
-        self.header(&r.header);
+    fn roles(&mut self, response: &pb::AuthRoleListResponse) {
+        self.header(&response.header);
         let roles: String =
-            r.roles.iter().map(|s| format!(" {}", go::quote(s.as_bytes()))).collect();
+            response.roles.iter().map(|role| format!(" {}", go::quote(role.as_bytes()))).collect();
         self.out.extend_from_slice(format!("\"Roles\" :{roles}\n").as_bytes());
     }
 
@@ -207,19 +215,19 @@ impl FieldWriter<'_> {
         self.lease("ID", id);
     }
 
-    fn status(&mut self, endpoint: &str, s: &pb::StatusResponse) {
-        let downgrade = s.downgrade_info.clone().unwrap_or_default();
-        self.header(&s.header);
-        self.quoted("Version", s.version.as_bytes());
-        self.quoted("StorageVersion", s.storage_version.as_bytes());
-        self.field("DBSize", s.db_size);
-        self.field("DBSizeInUse", s.db_size_in_use);
-        self.field("DBSizeQuota", s.db_size_quota);
-        self.field("Leader", s.leader);
-        self.field("IsLearner", s.is_learner);
-        self.field("RaftIndex", s.raft_index);
-        self.field("RaftAppliedIndex", s.raft_applied_index);
-        self.field("Errors", format!("[{}]", s.errors.join(" ")));
+    fn status(&mut self, endpoint: &str, status: &pb::StatusResponse) {
+        let downgrade = status.downgrade_info.clone().unwrap_or_default();
+        self.header(&status.header);
+        self.quoted("Version", status.version.as_bytes());
+        self.quoted("StorageVersion", status.storage_version.as_bytes());
+        self.field("DBSize", status.db_size);
+        self.field("DBSizeInUse", status.db_size_in_use);
+        self.field("DBSizeQuota", status.db_size_quota);
+        self.field("Leader", status.leader);
+        self.field("IsLearner", status.is_learner);
+        self.field("RaftIndex", status.raft_index);
+        self.field("RaftAppliedIndex", status.raft_applied_index);
+        self.field("Errors", format!("[{}]", status.errors.join(" ")));
         self.quoted("Endpoint", endpoint.as_bytes());
         self.quoted("DowngradeTargetVersion", downgrade.target_version.as_bytes());
         self.field("DowngradeEnabled", downgrade.enabled);

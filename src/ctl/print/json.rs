@@ -73,17 +73,17 @@ impl JsonObject {
     }
 
     fn strings(self, name: &str, items: &[String]) -> Self {
-        self.list(name, items.iter().map(|s| go::json_string(s)).collect())
+        self.list(name, items.iter().map(|item| go::json_string(item)).collect())
     }
 
     fn header(self, header: &Option<pb::ResponseHeader>) -> Self {
         let hex = self.hex;
-        let text = header.map(|h| {
+        let text = header.map(|header| {
             JsonObject { hex, ..JsonObject::new() }
-                .id("cluster_id", h.cluster_id)
-                .id("member_id", h.member_id)
-                .number("revision", h.revision)
-                .number("raft_term", h.raft_term)
+                .id("cluster_id", header.cluster_id)
+                .id("member_id", header.member_id)
+                .number("revision", header.revision)
+                .number("raft_term", header.raft_term)
                 .finish()
         });
         self.object("header", text)
@@ -91,11 +91,11 @@ impl JsonObject {
 
     /// Adds the fields of the header to the object itself, as in replies about leases.
     fn inline_header(self, header: &Option<pb::ResponseHeader>) -> Self {
-        let h = header.unwrap_or_default();
-        self.number("cluster_id", h.cluster_id)
-            .number("member_id", h.member_id)
-            .number("revision", h.revision)
-            .number("raft_term", h.raft_term)
+        let header = header.unwrap_or_default();
+        self.number("cluster_id", header.cluster_id)
+            .number("member_id", header.member_id)
+            .number("revision", header.revision)
+            .number("raft_term", header.raft_term)
     }
 
     fn finish(mut self) -> String {
@@ -123,134 +123,134 @@ fn key_value(kv: &mvccpb::KeyValue) -> String {
         .finish()
 }
 
-fn range(r: &pb::RangeResponse) -> String {
+fn range(response: &pb::RangeResponse) -> String {
     JsonObject::new()
-        .header(&r.header)
-        .list("kvs", r.kvs.iter().map(key_value).collect())
-        .bool("more", r.more)
-        .number("count", r.count)
+        .header(&response.header)
+        .list("kvs", response.kvs.iter().map(key_value).collect())
+        .bool("more", response.more)
+        .number("count", response.count)
         .finish()
 }
 
-fn put(r: &pb::PutResponse) -> String {
+fn put(response: &pb::PutResponse) -> String {
     JsonObject::new()
-        .header(&r.header)
-        .object("prev_kv", r.prev_kv.as_ref().map(key_value))
+        .header(&response.header)
+        .object("prev_kv", response.prev_kv.as_ref().map(key_value))
         .finish()
 }
 
-fn delete(r: &pb::DeleteRangeResponse) -> String {
+fn delete(response: &pb::DeleteRangeResponse) -> String {
     JsonObject::new()
-        .header(&r.header)
-        .number("deleted", r.deleted)
-        .list("prev_kvs", r.prev_kvs.iter().map(key_value).collect())
+        .header(&response.header)
+        .number("deleted", response.deleted)
+        .list("prev_kvs", response.prev_kvs.iter().map(key_value).collect())
         .finish()
 }
 
-fn txn(r: &pb::TxnResponse) -> String {
-    let responses = r.responses.iter().map(|op| {
+fn txn(response: &pb::TxnResponse) -> String {
+    let responses = response.responses.iter().map(|op| {
         let inner = match &op.response {
-            Some(Response::ResponseRange(r)) => {
-                JsonObject::new().raw("response_range", &range(r)).finish()
+            Some(Response::ResponseRange(response)) => {
+                JsonObject::new().raw("response_range", &range(response)).finish()
             }
-            Some(Response::ResponsePut(r)) => {
-                JsonObject::new().raw("response_put", &put(r)).finish()
+            Some(Response::ResponsePut(response)) => {
+                JsonObject::new().raw("response_put", &put(response)).finish()
             }
-            Some(Response::ResponseDeleteRange(r)) => {
-                JsonObject::new().raw("response_delete_range", &delete(r)).finish()
+            Some(Response::ResponseDeleteRange(response)) => {
+                JsonObject::new().raw("response_delete_range", &delete(response)).finish()
             }
-            Some(Response::ResponseTxn(r)) => {
-                JsonObject::new().raw("response_txn", &txn(r)).finish()
+            Some(Response::ResponseTxn(response)) => {
+                JsonObject::new().raw("response_txn", &txn(response)).finish()
             }
             None => "null".into(),
         };
         JsonObject::new().raw("Response", &inner).finish()
     });
     JsonObject::new()
-        .header(&r.header)
-        .bool("succeeded", r.succeeded)
+        .header(&response.header)
+        .bool("succeeded", response.succeeded)
         .list("responses", responses.collect())
         .finish()
 }
 
-fn watch(r: &pb::WatchResponse) -> String {
-    let events: Vec<String> = r
+fn watch(response: &pb::WatchResponse) -> String {
+    let events: Vec<String> = response
         .events
         .iter()
-        .map(|e| {
+        .map(|event| {
             JsonObject::new()
-                .number("type", e.r#type)
-                .object("kv", e.kv.as_ref().map(key_value))
-                .object("prev_kv", e.prev_kv.as_ref().map(key_value))
+                .number("type", event.r#type)
+                .object("kv", event.kv.as_ref().map(key_value))
+                .object("prev_kv", event.prev_kv.as_ref().map(key_value))
                 .finish()
         })
         .collect();
-    let header = JsonObject::new().inline_header(&r.header).finish();
+    let header = JsonObject::new().inline_header(&response.header).finish();
     JsonObject::new()
         .raw("Header", &header)
         .raw("Events", &array(events))
-        .number_always("CompactRevision", r.compact_revision)
-        .raw("Canceled", &r.canceled.to_string())
-        .raw("Created", &r.created.to_string())
-        .raw("CancelReason", &go::json_string(&r.cancel_reason))
+        .number_always("CompactRevision", response.compact_revision)
+        .raw("Canceled", &response.canceled.to_string())
+        .raw("Created", &response.created.to_string())
+        .raw("CancelReason", &go::json_string(&response.cancel_reason))
         .finish()
 }
 
-fn member(m: &pb::Member, hex: bool) -> String {
+fn member(member: &pb::Member, hex: bool) -> String {
     JsonObject { hex, ..JsonObject::new() }
-        .id("ID", m.id)
-        .string("name", &m.name)
-        .strings("peerURLs", &m.peer_ur_ls)
-        .strings("clientURLs", &m.client_ur_ls)
-        .bool("isLearner", m.is_learner)
+        .id("ID", member.id)
+        .string("name", &member.name)
+        .strings("peerURLs", &member.peer_ur_ls)
+        .strings("clientURLs", &member.client_ur_ls)
+        .bool("isLearner", member.is_learner)
         .finish()
 }
 
 fn members(header: &Option<pb::ResponseHeader>, all: &[pb::Member], hex: bool) -> String {
-    let list = all.iter().map(|m| member(m, hex)).collect();
+    let list = all.iter().map(|listed| member(listed, hex)).collect();
     JsonObject { hex, ..JsonObject::new() }.header(header).list("members", list).finish()
 }
 
-fn health(h: &Health) -> String {
+fn health(health: &Health) -> String {
     JsonObject::new()
-        .raw("endpoint", &go::json_string(&h.endpoint))
-        .raw("health", &h.healthy.to_string())
-        .raw("took", &go::json_string(&go::format_duration(h.took)))
-        .string("error", &h.error)
+        .raw("endpoint", &go::json_string(&health.endpoint))
+        .raw("health", &health.healthy.to_string())
+        .raw("took", &go::json_string(&go::format_duration(health.took)))
+        .string("error", &health.error)
         .finish()
 }
 
-fn status(endpoint: &str, s: &pb::StatusResponse) -> String {
-    let downgrade = s.downgrade_info.as_ref().map(|d| {
+fn status(endpoint: &str, status: &pb::StatusResponse) -> String {
+    let downgrade = status.downgrade_info.as_ref().map(|info| {
         JsonObject::new()
-            .bool("enabled", d.enabled)
-            .string("targetVersion", &d.target_version)
+            .bool("enabled", info.enabled)
+            .string("targetVersion", &info.target_version)
             .finish()
     });
     let inner = JsonObject::new()
-        .header(&s.header)
-        .string("version", &s.version)
-        .number("dbSize", s.db_size)
-        .number("leader", s.leader)
-        .number("raftIndex", s.raft_index)
-        .number("raftTerm", s.raft_term)
-        .number("raftAppliedIndex", s.raft_applied_index)
-        .strings("errors", &s.errors)
-        .number("dbSizeInUse", s.db_size_in_use)
-        .bool("isLearner", s.is_learner)
-        .string("storageVersion", &s.storage_version)
-        .number("dbSizeQuota", s.db_size_quota)
+        .header(&status.header)
+        .string("version", &status.version)
+        .number("dbSize", status.db_size)
+        .number("leader", status.leader)
+        .number("raftIndex", status.raft_index)
+        .number("raftTerm", status.raft_term)
+        .number("raftAppliedIndex", status.raft_applied_index)
+        .strings("errors", &status.errors)
+        .number("dbSizeInUse", status.db_size_in_use)
+        .bool("isLearner", status.is_learner)
+        .string("storageVersion", &status.storage_version)
+        .number("dbSizeQuota", status.db_size_quota)
         .object("downgradeInfo", downgrade)
         .finish();
     JsonObject::new().raw("Endpoint", &go::json_string(endpoint)).raw("Status", &inner).finish()
 }
 
-fn hash_kv(endpoint: &str, h: &pb::HashKvResponse) -> String {
+fn hash_kv(endpoint: &str, response: &pb::HashKvResponse) -> String {
     let inner = JsonObject::new()
-        .header(&h.header)
-        .number("hash", h.hash)
-        .number("compact_revision", h.compact_revision)
-        .number("hash_revision", h.hash_revision)
+        .header(&response.header)
+        .number("hash", response.hash)
+        .number("compact_revision", response.compact_revision)
+        .number("hash_revision", response.hash_revision)
         .finish();
     JsonObject::new().raw("Endpoint", &go::json_string(endpoint)).raw("HashKV", &inner).finish()
 }
@@ -264,105 +264,115 @@ fn header_only(header: &Option<pb::ResponseHeader>) -> String {
     JsonObject::new().header(header).finish()
 }
 
-fn lease_grant(r: &pb::LeaseGrantResponse) -> String {
+fn lease_grant(response: &pb::LeaseGrantResponse) -> String {
     JsonObject::new()
-        .inline_header(&r.header)
-        .number_always("ID", r.id)
-        .number_always("TTL", r.ttl)
-        .raw("Error", &go::json_string(&r.error))
+        .inline_header(&response.header)
+        .number_always("ID", response.id)
+        .number_always("TTL", response.ttl)
+        .raw("Error", &go::json_string(&response.error))
         .finish()
 }
 
-fn time_to_live(r: &pb::LeaseTimeToLiveResponse) -> String {
+fn time_to_live(response: &pb::LeaseTimeToLiveResponse) -> String {
     JsonObject::new()
-        .inline_header(&r.header)
-        .number_always("id", r.id)
-        .number_always("ttl", r.ttl)
-        .number_always("granted-ttl", r.granted_ttl)
-        .raw("keys", &nullable(r.keys.iter().map(|k| base64(k)).collect()))
+        .inline_header(&response.header)
+        .number_always("id", response.id)
+        .number_always("ttl", response.ttl)
+        .number_always("granted-ttl", response.granted_ttl)
+        .raw("keys", &nullable(response.keys.iter().map(|key| base64(key)).collect()))
         .finish()
 }
 
-fn leases(r: &pb::LeaseLeasesResponse) -> String {
-    let leases = r.leases.iter().map(|l| JsonObject::new().number_always("id", l.id).finish());
-    JsonObject::new().inline_header(&r.header).raw("leases", &array(leases.collect())).finish()
+fn leases(response: &pb::LeaseLeasesResponse) -> String {
+    let leases = response
+        .leases
+        .iter()
+        .map(|lease| JsonObject::new().number_always("id", lease.id).finish());
+    JsonObject::new()
+        .inline_header(&response.header)
+        .raw("leases", &array(leases.collect()))
+        .finish()
 }
 
-fn alarms(r: &pb::AlarmResponse) -> String {
-    let alarms = r.alarms.iter().map(|a| {
-        JsonObject::new().number("memberID", a.member_id).number("alarm", a.alarm).finish()
+fn alarms(response: &pb::AlarmResponse) -> String {
+    let alarms = response.alarms.iter().map(|alarm| {
+        JsonObject::new().number("memberID", alarm.member_id).number("alarm", alarm.alarm).finish()
     });
-    JsonObject::new().header(&r.header).list("alarms", alarms.collect()).finish()
+    JsonObject::new().header(&response.header).list("alarms", alarms.collect()).finish()
 }
 
-fn role(r: &pb::AuthRoleGetResponse) -> String {
-    let perm = r.perm.iter().map(|p| {
+fn role(response: &pb::AuthRoleGetResponse) -> String {
+    let perm = response.perm.iter().map(|permission| {
         JsonObject::new()
-            .number("permType", p.perm_type)
-            .bytes("key", &p.key)
-            .bytes("range_end", &p.range_end)
+            .number("permType", permission.perm_type)
+            .bytes("key", &permission.key)
+            .bytes("range_end", &permission.range_end)
             .finish()
     });
-    JsonObject::new().header(&r.header).list("perm", perm.collect()).finish()
+    JsonObject::new().header(&response.header).list("perm", perm.collect()).finish()
 }
 
 pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>, hex: bool) {
     let text = match reply {
-        Reply::Get(r) => range(r),
-        Reply::Put(r) => put(r),
-        Reply::Delete(r) => delete(r),
-        Reply::Txn(r) => txn(r),
-        Reply::Watch(r) => watch(r),
-        Reply::LeaseGrant(r) => lease_grant(r),
-        Reply::KeepAlive(r) => JsonObject::new()
-            .inline_header(&r.header)
-            .number_always("ID", r.id)
-            .number_always("TTL", r.ttl)
+        Reply::Get(response) => range(response),
+        Reply::Put(response) => put(response),
+        Reply::Delete(response) => delete(response),
+        Reply::Txn(response) => txn(response),
+        Reply::Watch(response) => watch(response),
+        Reply::LeaseGrant(response) => lease_grant(response),
+        Reply::KeepAlive(response) => JsonObject::new()
+            .inline_header(&response.header)
+            .number_always("ID", response.id)
+            .number_always("TTL", response.ttl)
             .finish(),
-        Reply::TimeToLive(r, _) => time_to_live(r),
-        Reply::Leases(r) => leases(r),
-        Reply::LeaseRevoke(_, r) => header_only(&r.header),
-        Reply::Alarm(r) => alarms(r),
-        Reply::MemberAdd(r) => JsonObject { hex, ..JsonObject::new() }
-            .header(&r.header)
-            .object("member", r.member.as_ref().map(|m| member(m, hex)))
-            .list("members", r.members.iter().map(|m| member(m, hex)).collect())
+        Reply::TimeToLive(response, _) => time_to_live(response),
+        Reply::Leases(response) => leases(response),
+        Reply::LeaseRevoke(_, response) => header_only(&response.header),
+        Reply::Alarm(response) => alarms(response),
+        Reply::MemberAdd(response) => JsonObject { hex, ..JsonObject::new() }
+            .header(&response.header)
+            .object("member", response.member.as_ref().map(|listed| member(listed, hex)))
+            .list("members", response.members.iter().map(|listed| member(listed, hex)).collect())
             .finish(),
-        Reply::MemberRemove(_, r) => members(&r.header, &r.members, hex),
-        Reply::MemberUpdate(_, r) => members(&r.header, &r.members, hex),
-        Reply::MemberPromote(_, r) => members(&r.header, &r.members, hex),
-        Reply::MemberList(r) => members(&r.header, &r.members, hex),
+        Reply::MemberRemove(_, response) => members(&response.header, &response.members, hex),
+        Reply::MemberUpdate(_, response) => members(&response.header, &response.members, hex),
+        Reply::MemberPromote(_, response) => members(&response.header, &response.members, hex),
+        Reply::MemberList(response) => members(&response.header, &response.members, hex),
         Reply::Health(all) => nullable(all.iter().map(health).collect()),
-        Reply::Status(all) => nullable(all.iter().map(|(e, s)| status(e, s)).collect()),
-        Reply::HashKv(all) => nullable(all.iter().map(|(e, h)| hash_kv(e, h)).collect()),
-        Reply::MoveLeader(_, _, r) => header_only(&r.header),
-        Reply::Downgrade(_, r) => {
-            JsonObject::new().header(&r.header).string("version", &r.version).finish()
+        Reply::Status(all) => {
+            nullable(all.iter().map(|(endpoint, response)| status(endpoint, response)).collect())
         }
-        Reply::AuthStatus(r) => JsonObject::new()
-            .header(&r.header)
-            .bool("enabled", r.enabled)
-            .number("authRevision", r.auth_revision)
+        Reply::HashKv(all) => {
+            nullable(all.iter().map(|(endpoint, response)| hash_kv(endpoint, response)).collect())
+        }
+        Reply::MoveLeader(_, _, response) => header_only(&response.header),
+        Reply::Downgrade(_, response) => {
+            JsonObject::new().header(&response.header).string("version", &response.version).finish()
+        }
+        Reply::AuthStatus(response) => JsonObject::new()
+            .header(&response.header)
+            .bool("enabled", response.enabled)
+            .number("authRevision", response.auth_revision)
             .finish(),
-        Reply::RoleGet(_, r) => role(r),
-        Reply::RoleList(r) => {
-            JsonObject::new().header(&r.header).strings("roles", &r.roles).finish()
+        Reply::RoleGet(_, response) => role(response),
+        Reply::RoleList(response) => {
+            JsonObject::new().header(&response.header).strings("roles", &response.roles).finish()
         }
-        Reply::UserGet(_, r) => {
-            JsonObject::new().header(&r.header).strings("roles", &r.roles).finish()
+        Reply::UserGet(_, response) => {
+            JsonObject::new().header(&response.header).strings("roles", &response.roles).finish()
         }
-        Reply::UserList(r) => {
-            JsonObject::new().header(&r.header).strings("users", &r.users).finish()
+        Reply::UserList(response) => {
+            JsonObject::new().header(&response.header).strings("users", &response.users).finish()
         }
-        Reply::RoleAdd(_, r) => header_only(&r.header),
-        Reply::RoleDelete(_, r) => header_only(&r.header),
-        Reply::RoleGrant(_, r) => header_only(&r.header),
-        Reply::RoleRevoke(_, _, _, r) => header_only(&r.header),
-        Reply::UserAdd(_, r) => header_only(&r.header),
-        Reply::UserDelete(_, r) => header_only(&r.header),
-        Reply::UserPassword(r) => header_only(&r.header),
-        Reply::UserGrant(_, _, r) => header_only(&r.header),
-        Reply::UserRevoke(_, _, r) => header_only(&r.header),
+        Reply::RoleAdd(_, response) => header_only(&response.header),
+        Reply::RoleDelete(_, response) => header_only(&response.header),
+        Reply::RoleGrant(_, response) => header_only(&response.header),
+        Reply::RoleRevoke(_, _, _, response) => header_only(&response.header),
+        Reply::UserAdd(_, response) => header_only(&response.header),
+        Reply::UserDelete(_, response) => header_only(&response.header),
+        Reply::UserPassword(response) => header_only(&response.header),
+        Reply::UserGrant(_, _, response) => header_only(&response.header),
+        Reply::UserRevoke(_, _, response) => header_only(&response.header),
     };
     out.extend_from_slice(text.as_bytes());
     out.push(b'\n');

@@ -10,57 +10,67 @@ use super::{Health, Printer, Reply, hash_rows, is_put, member_rows, prefix_end, 
 pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>, printer: &Printer) {
     let mut line = |text: String| write_line(out, &text);
     match reply {
-        Reply::Get(r) => r.kvs.iter().for_each(|kv| write_key_value(out, kv, printer)),
-        Reply::Put(r) => {
+        Reply::Get(response) => {
+            response.kvs.iter().for_each(|kv| write_key_value(out, kv, printer));
+        }
+        Reply::Put(response) => {
             line("OK".into());
-            r.prev_kv.iter().for_each(|kv| write_key_value(out, kv, printer));
+            response.prev_kv.iter().for_each(|kv| write_key_value(out, kv, printer));
         }
-        Reply::Delete(r) => {
-            line(r.deleted.to_string());
-            r.prev_kvs.iter().for_each(|kv| write_key_value(out, kv, printer));
+        Reply::Delete(response) => {
+            line(response.deleted.to_string());
+            response.prev_kvs.iter().for_each(|kv| write_key_value(out, kv, printer));
         }
-        Reply::Txn(r) => write_txn(out, r, printer),
-        Reply::Watch(r) => write_watch(out, r, printer),
-        Reply::LeaseGrant(r) => line(format!("lease {:016x} granted with TTL({}s)", r.id, r.ttl)),
+        Reply::Txn(response) => write_txn(out, response, printer),
+        Reply::Watch(response) => write_watch(out, response, printer),
+        Reply::LeaseGrant(response) => {
+            line(format!("lease {:016x} granted with TTL({}s)", response.id, response.ttl));
+        }
         Reply::LeaseRevoke(id, _) => line(format!("lease {id:016x} revoked")),
-        Reply::KeepAlive(r) => line(format!("lease {:016x} keepalived with TTL({})", r.id, r.ttl)),
-        Reply::TimeToLive(r, with_keys) => write_time_to_live(out, r, *with_keys),
-        Reply::Leases(r) => {
-            line(format!("found {} leases", r.leases.len()));
-            r.leases.iter().for_each(|l| line(format!("{:016x}", l.id)));
+        Reply::KeepAlive(response) => {
+            line(format!("lease {:016x} keepalived with TTL({})", response.id, response.ttl));
         }
-        Reply::Alarm(r) => r.alarms.iter().for_each(|alarm| line(alarm_text(alarm))),
-        Reply::MemberAdd(r) => line(added_member_text(r)),
-        Reply::MemberRemove(id, r) => member_line(out, *id, "removed from", r.header),
-        Reply::MemberUpdate(id, r) => member_line(out, *id, "updated in", r.header),
-        Reply::MemberPromote(id, r) => member_line(out, *id, "promoted in", r.header),
-        Reply::MemberList(r) => member_rows(r).iter().for_each(|row| line(row.join(", "))),
-        Reply::Health(all) => all.iter().filter(|h| h.healthy).for_each(|h| line(health_text(h))),
+        Reply::TimeToLive(response, with_keys) => write_time_to_live(out, response, *with_keys),
+        Reply::Leases(response) => {
+            line(format!("found {} leases", response.leases.len()));
+            response.leases.iter().for_each(|lease| line(format!("{:016x}", lease.id)));
+        }
+        Reply::Alarm(response) => response.alarms.iter().for_each(|alarm| line(alarm_text(alarm))),
+        Reply::MemberAdd(response) => line(added_member_text(response)),
+        Reply::MemberRemove(id, response) => member_line(out, *id, "removed from", response.header),
+        Reply::MemberUpdate(id, response) => member_line(out, *id, "updated in", response.header),
+        Reply::MemberPromote(id, response) => member_line(out, *id, "promoted in", response.header),
+        Reply::MemberList(response) => {
+            member_rows(response).iter().for_each(|row| line(row.join(", ")));
+        }
+        Reply::Health(all) => {
+            all.iter().filter(|health| health.healthy).for_each(|health| line(health_text(health)));
+        }
         Reply::Status(all) => status_rows(all).iter().for_each(|row| line(row.join(", "))),
         Reply::HashKv(all) => hash_rows(all).iter().for_each(|row| line(row.join(", "))),
         Reply::MoveLeader(from, to, _) => {
             line(format!("Leadership transferred from {from:x} to {to:x}"));
         }
-        Reply::Downgrade(action, r) => {
-            line(format!("Downgrade {action} success, cluster version {}", r.version));
+        Reply::Downgrade(action, response) => {
+            line(format!("Downgrade {action} success, cluster version {}", response.version));
         }
-        Reply::AuthStatus(r) => {
-            line(format!("Authentication Status: {}", r.enabled));
-            line(format!("AuthRevision: {}", r.auth_revision));
+        Reply::AuthStatus(response) => {
+            line(format!("Authentication Status: {}", response.enabled));
+            line(format!("AuthRevision: {}", response.auth_revision));
         }
         Reply::RoleAdd(role, _) => line(format!("Role {role} created")),
-        Reply::RoleGet(role, r) => role_text(out, role, &r.perm),
+        Reply::RoleGet(role, response) => role_text(out, role, &response.perm),
         Reply::RoleDelete(role, _) => line(format!("Role {role} deleted")),
-        Reply::RoleList(r) => r.roles.iter().for_each(|role| line(role.clone())),
+        Reply::RoleList(response) => response.roles.iter().for_each(|role| line(role.clone())),
         Reply::RoleGrant(role, _) => line(format!("Role {role} updated")),
         Reply::RoleRevoke(role, key, end, _) => line(revoked_permission_text(role, key, end)),
         Reply::UserAdd(user, _) => line(format!("User {user} created")),
-        Reply::UserGet(user, r) => {
+        Reply::UserGet(user, response) => {
             line(format!("User: {user}"));
-            let roles: String = r.roles.iter().map(|role| format!(" {role}")).collect();
+            let roles: String = response.roles.iter().map(|role| format!(" {role}")).collect();
             line(format!("Roles:{roles}"));
         }
-        Reply::UserList(r) => r.users.iter().for_each(|user| line(user.clone())),
+        Reply::UserList(response) => response.users.iter().for_each(|user| line(user.clone())),
         Reply::UserDelete(user, _) => line(format!("User {user} deleted")),
         Reply::UserPassword(_) => line("Password updated".into()),
         Reply::UserGrant(user, role, _) => line(format!("Role {role} is granted to user {user}")),
@@ -75,26 +85,29 @@ fn write_line(out: &mut Vec<u8>, text: &str) {
     out.push(b'\n');
 }
 
-fn write_txn(out: &mut Vec<u8>, r: &pb::TxnResponse, printer: &Printer) {
-    write_line(out, if r.succeeded { "SUCCESS" } else { "FAILURE" });
-    for op in &r.responses {
+fn write_txn(out: &mut Vec<u8>, response: &pb::TxnResponse, printer: &Printer) {
+    write_line(out, if response.succeeded { "SUCCESS" } else { "FAILURE" });
+    for op in &response.responses {
         out.push(b'\n');
         match &op.response {
-            Some(Response::ResponseRange(r)) => render(out, &Reply::Get(r), printer),
-            Some(Response::ResponsePut(r)) => render(out, &Reply::Put(r), printer),
-            Some(Response::ResponseDeleteRange(r)) => {
-                render(out, &Reply::Delete(r), printer);
+            Some(Response::ResponseRange(response)) => render(out, &Reply::Get(response), printer),
+            Some(Response::ResponsePut(response)) => render(out, &Reply::Put(response), printer),
+            Some(Response::ResponseDeleteRange(response)) => {
+                render(out, &Reply::Delete(response), printer);
             }
             other => write_line(out, &format!("unexpected response {other:?}")),
         }
     }
 }
 
-fn write_watch(out: &mut Vec<u8>, r: &pb::WatchResponse, printer: &Printer) {
-    if r.events.is_empty() && !r.canceled && !r.created {
-        write_line(out, &format!("progress notify: {}", r.header.unwrap_or_default().revision));
+fn write_watch(out: &mut Vec<u8>, response: &pb::WatchResponse, printer: &Printer) {
+    if response.events.is_empty() && !response.canceled && !response.created {
+        write_line(
+            out,
+            &format!("progress notify: {}", response.header.unwrap_or_default().revision),
+        );
     }
-    for event in &r.events {
+    for event in &response.events {
         out.extend_from_slice(if is_put(event) { b"PUT\n" } else { b"DELETE\n" });
         if let Some(kv) = &event.prev_kv {
             write_key_value(out, kv, printer);
@@ -103,16 +116,19 @@ fn write_watch(out: &mut Vec<u8>, r: &pb::WatchResponse, printer: &Printer) {
     }
 }
 
-fn write_time_to_live(out: &mut Vec<u8>, r: &pb::LeaseTimeToLiveResponse, with_keys: bool) {
-    if r.granted_ttl == 0 && r.ttl == -1 {
-        return write_line(out, &format!("lease {:016x} already expired", r.id));
+fn write_time_to_live(out: &mut Vec<u8>, response: &pb::LeaseTimeToLiveResponse, with_keys: bool) {
+    if response.granted_ttl == 0 && response.ttl == -1 {
+        return write_line(out, &format!("lease {:016x} already expired", response.id));
     }
-    let text =
-        format!("lease {:016x} granted with TTL({}s), remaining({}s)", r.id, r.granted_ttl, r.ttl);
+
+    let text = format!(
+        "lease {:016x} granted with TTL({}s), remaining({}s)",
+        response.id, response.granted_ttl, response.ttl
+    );
     out.extend_from_slice(text.as_bytes());
     if with_keys {
         out.extend_from_slice(b", attached keys([");
-        out.extend_from_slice(&r.keys.join(&b' '));
+        out.extend_from_slice(&response.keys.join(&b' '));
         out.extend_from_slice(b"])");
     }
     out.push(b'\n');
@@ -122,10 +138,10 @@ fn alarm_text(alarm: &pb::AlarmMember) -> String {
     format!("memberID:{} alarm:{}", alarm.member_id, alarm_name(alarm.alarm))
 }
 
-fn added_member_text(r: &pb::MemberAddResponse) -> String {
-    let member = r.member.clone().unwrap_or_default();
+fn added_member_text(response: &pb::MemberAddResponse) -> String {
+    let member = response.member.clone().unwrap_or_default();
     let how = if member.is_learner { " as learner" } else { "" };
-    let cluster = r.header.unwrap_or_default().cluster_id;
+    let cluster = response.header.unwrap_or_default().cluster_id;
     format!("Member {:>16x} added{how} to cluster {cluster:>16x}", member.id)
 }
 
@@ -150,7 +166,7 @@ fn revoked_permission_text(role: &str, key: &[u8], end: &[u8]) -> String {
 
 pub(super) fn alarm_name(alarm: i32) -> String {
     pb::AlarmType::try_from(alarm)
-        .map_or_else(|_| alarm.to_string(), |a| a.as_str_name().to_owned())
+        .map_or_else(|_| alarm.to_string(), |alarm| alarm.as_str_name().to_owned())
 }
 
 fn member_line(out: &mut Vec<u8>, id: u64, what: &str, header: Option<pb::ResponseHeader>) {
@@ -167,8 +183,8 @@ fn write_key_value(out: &mut Vec<u8>, kv: &mvccpb::KeyValue, printer: &Printer) 
 
 fn bytes_line(out: &mut Vec<u8>, bytes: &[u8], hex: bool) {
     if hex {
-        for b in bytes {
-            out.extend_from_slice(format!("\\x{b:02x}").as_bytes());
+        for byte in bytes {
+            out.extend_from_slice(format!("\\x{byte:02x}").as_bytes());
         }
     } else {
         out.extend_from_slice(bytes);
@@ -184,14 +200,17 @@ fn role_text(out: &mut Vec<u8>, role: &str, permissions: &[authpb::Permission]) 
         if role == "root" && permissions.is_empty() {
             out.extend_from_slice(b"\t[, <open ended>\n");
         }
-        for p in permissions.iter().filter(|p| kinds.iter().any(|k| *k as i32 == p.perm_type)) {
-            let key = String::from_utf8_lossy(&p.key);
-            let end = &p.range_end[..];
+        for permission in permissions
+            .iter()
+            .filter(|permission| kinds.iter().any(|kind| *kind as i32 == permission.perm_type))
+        {
+            let key = String::from_utf8_lossy(&permission.key);
+            let end = &permission.range_end[..];
             let text = match end {
                 b"" => format!("\t{key}\n"),
                 b"\0" => format!("\t[{key}, <open ended>\n"),
                 _ => {
-                    let prefix = if end == prefix_end(&p.key) {
+                    let prefix = if end == prefix_end(&permission.key) {
                         format!(" (prefix {key})")
                     } else {
                         String::new()
@@ -202,6 +221,7 @@ fn role_text(out: &mut Vec<u8>, role: &str, permissions: &[authpb::Permission]) 
             out.extend_from_slice(text.as_bytes());
         }
     };
+
     section(&format!("Role {role}\nKV Read:"), [Read, Readwrite]);
     section("KV Write:", [Write, Readwrite]);
 }

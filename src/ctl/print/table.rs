@@ -7,18 +7,19 @@ use super::{Reply, Unsupported, hash_rows, member_rows, status_rows};
 
 pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>) -> Result<(), Unsupported> {
     let (head, rows): (&[&str], _) = match reply {
-        Reply::MemberList(r) => {
-            (&["ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER"], member_rows(r))
-        }
+        Reply::MemberList(response) => (
+            &["ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER"],
+            member_rows(response),
+        ),
         Reply::Health(all) => (
             &["ENDPOINT", "HEALTH", "TOOK", "ERROR"],
             all.iter()
-                .map(|h| {
+                .map(|health| {
                     vec![
-                        h.endpoint.clone(),
-                        h.healthy.to_string(),
-                        go::format_duration(h.took),
-                        h.error.clone(),
+                        health.endpoint.clone(),
+                        health.healthy.to_string(),
+                        go::format_duration(health.took),
+                        health.error.clone(),
                     ]
                 })
                 .collect(),

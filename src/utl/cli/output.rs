@@ -50,37 +50,42 @@ enum ColumnValue {
 impl Column {
     fn to_json(&self) -> String {
         match &self.value {
-            ColumnValue::Number(n) | ColumnValue::Formatted(n, _) => n.to_string(),
+            ColumnValue::Number(number) | ColumnValue::Formatted(number, _) => number.to_string(),
             ColumnValue::Text(text) => go::json_string(text),
         }
     }
 
     fn to_raw(&self) -> String {
         match &self.value {
-            ColumnValue::Number(n) | ColumnValue::Formatted(n, _) => n.to_string(),
+            ColumnValue::Number(number) | ColumnValue::Formatted(number, _) => number.to_string(),
             ColumnValue::Text(text) => text.clone(),
         }
     }
 
     fn to_display(&self) -> String {
         match &self.value {
-            ColumnValue::Number(n) => n.to_string(),
+            ColumnValue::Number(number) => number.to_string(),
             ColumnValue::Text(text) | ColumnValue::Formatted(_, text) => text.clone(),
         }
     }
 }
 
 fn render(form: OutputFormat, columns: &[Column]) -> String {
-    let each = |show: &dyn Fn(&Column) -> String, separator: &str| {
+    let join = |show: &dyn Fn(&Column) -> String, separator: &str| {
         columns.iter().map(show).collect::<Vec<_>>().join(separator)
     };
     match form {
-        OutputFormat::Simple => each(&Column::to_display, ", ") + "\n",
+        OutputFormat::Simple => join(&Column::to_display, ", ") + "\n",
         OutputFormat::Json => {
-            format!("{{{}}}\n", each(&|c| format!("\"{}\":{}", c.json, c.to_json()), ","))
+            format!(
+                "{{{}}}\n",
+                join(&|column| format!("\"{}\":{}", column.json, column.to_json()), ",")
+            )
         }
         // Strings are not quoted in this format.
-        OutputFormat::Fields => each(&|c| format!("\"{}\" : {}", c.field, c.to_raw()), "\n") + "\n",
+        OutputFormat::Fields => {
+            join(&|column| format!("\"{}\" : {}", column.field, column.to_raw()), "\n") + "\n"
+        }
         OutputFormat::Table => {
             let header: Vec<&str> = columns.iter().map(|column| column.header).collect();
             table::render(&header, &[columns.iter().map(Column::to_display).collect()])
@@ -89,7 +94,7 @@ fn render(form: OutputFormat, columns: &[Column]) -> String {
 }
 
 pub fn format_status(form: OutputFormat, status: &SnapshotStatus) -> String {
-    let number = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
+    let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
     let hash = ColumnValue::Formatted(i64::from(status.hash), format!("{:x}", status.hash));
     let bytes = ColumnValue::Formatted(number(status.bytes), go::format_size(status.bytes));
     render(
@@ -120,8 +125,12 @@ pub fn format_status(form: OutputFormat, status: &SnapshotStatus) -> String {
 }
 
 pub fn format_hash_kv(format: OutputFormat, hash: &KvHash) -> String {
-    let column =
-        |json, field, header, n| Column { json, field, header, value: ColumnValue::Number(n) };
+    let column = |json, field, header, number| Column {
+        json,
+        field,
+        header,
+        value: ColumnValue::Number(number),
+    };
     render(
         format,
         &[

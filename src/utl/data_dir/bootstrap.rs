@@ -92,10 +92,14 @@ impl InitialLog {
             .iter()
             .find(|member| member.name == name)
             .ok_or_else(|| BootstrapError::UnknownName { name: name.to_owned() })?;
+
         let applied = LogPosition { index: members.len() as u64, term: 1 };
-        let all = Members::new(members.to_vec(), std::collections::BTreeSet::new());
-        let bootstrap_entries =
-            all.iter().zip(1..).map(|(member, index)| add_node_entry(member, index)).collect();
+        let membership = Members::new(members.to_vec(), std::collections::BTreeSet::new());
+        let bootstrap_entries = membership
+            .iter()
+            .zip(1..)
+            .map(|(member, index)| add_node_entry(member, index))
+            .collect();
         Ok(InitialLog {
             id: own.id,
             cluster_id: cluster_id(members.iter().map(|member| member.id)),
@@ -104,11 +108,11 @@ impl InitialLog {
             following: Vec::new(),
             state: WalHardState {
                 term: 1,
-                vote: all.iter().next().map_or(0, |first| first.id),
+                vote: membership.iter().next().map_or(0, |first| first.id),
                 commit: applied.index,
             },
-            conf_state: all.conf_state(),
-            members_json: all.v2_store_json(cluster_version),
+            conf_state: membership.conf_state(),
+            members_json: membership.v2_store_json(cluster_version),
         })
     }
 }
@@ -162,6 +166,7 @@ fn check_has_only(
     if !is_free {
         return Err(BootstrapError::DataDirNotEmpty { path: dir.clone() });
     }
+
     match &paths.wal_dir {
         Some(wal_dir) if wal_dir.exists() => {
             Err(BootstrapError::WalDirExists { path: wal_dir.clone() })
@@ -221,9 +226,11 @@ fn build(
     let building = temporary_dir_beside(&member, owner, created)?;
     let wal_building =
         wal_dir.map(|dir| temporary_dir_beside(dir, wal_owner, created)).transpose()?;
+
     let snap_dir = building.path().join("snap");
     create_private_dir(&snap_dir)?;
     bbolt::copy(&from.reader, &snap_dir.join("db"), edits)?;
+
     // The WAL creates its own directory `wal` in this one.
     let wal_parent = wal_building.as_ref().unwrap_or(&building).path();
     write_log(&mut LayeredDisk::plain(DataDirPaths::new(wal_parent)), initial_log)?;
@@ -231,15 +238,24 @@ fn build(
     if let Some(lineage) = lineage {
         write_lineage(&mut LayeredDisk::plain(DataDirPaths::new(building.path())), lineage)?;
     }
+
     sync_dir(&snap_dir)?;
     sync_dir(building.path())?;
+
     let new_wal = wal_parent.join("wal");
-    if wal_dir.is_some() {
-        wal_owner.map_or(Ok(()), |owner| owner.chown_recursive(&new_wal))?;
+    if wal_dir.is_some()
+        && let Some(wal_owner) = wal_owner
+    {
+        wal_owner.chown_recursive(&new_wal)?;
     }
-    owner.map_or(Ok(()), |owner| owner.chown_recursive(building.path()))?;
+    if let Some(owner) = owner {
+        owner.chown_recursive(building.path())?;
+    }
+
     temporary::uninterrupted(|| {
-        wal_dir.map_or(Ok(()), |wal_dir| rename_no_replace(&new_wal, wal_dir))?;
+        if let Some(wal_dir) = wal_dir {
+            rename_no_replace(&new_wal, wal_dir)?;
+        }
         let placed = rename_no_replace(building.path(), &member);
         if let (Err(_), Some(wal_dir)) = (&placed, wal_dir) {
             // Move the new WAL back so that it is removed with the temporary directory.
@@ -262,7 +278,9 @@ fn temporary_dir_beside(
     for dir in missing.into_iter().rev() {
         create_private_dir(dir)?;
         created.push(dir.to_owned());
-        owner.map_or(Ok(()), |owner| owner.chown(dir))?;
+        if let Some(owner) = owner {
+            owner.chown(dir)?;
+        }
         sync_dir(parent(dir))?;
     }
     Temporary::dir_beside(path).map_err(FileError::at(dir))
@@ -274,6 +292,7 @@ fn write_log(disk: &mut LayeredDisk, initial_log: &InitialLog) -> Result<(), Boo
     let metadata = metadata.encode_to_vec().into();
     let dir = FileName::new("wal");
     let mut wal = Wal::create(disk, dir, metadata, WalOptions::default())?;
+
     let mut ops = Vec::new();
     wal.append(
         &Save {
@@ -284,6 +303,7 @@ fn write_log(disk: &mut LayeredDisk, initial_log: &InitialLog) -> Result<(), Boo
         },
         &mut ops,
     );
+
     let snapshot = WalSnapshot {
         index: initial_log.applied.index,
         term: initial_log.applied.term,
@@ -309,6 +329,7 @@ fn write_snapshot(disk: &mut LayeredDisk, initial_log: &InitialLog) -> Result<()
         term: Term(term),
         conf_state: initial_log.conf_state.clone(),
     };
+
     let mut ops = Vec::new();
     let body = codec::encode_snapshot(&snapshot);
     snap_file::save(&FileName::new("snap"), SnapName { term, index }, &body, &mut ops);

@@ -39,10 +39,12 @@ pub fn defragment(place: DataDirPaths, timeout: std::time::Duration) -> Result<(
     if !offline_member::is_etcd_dir(&place) {
         return defragment_norn(&place);
     }
+
     let db = place.path(&FileName::new(offline_member::ETCD_DATABASE));
     let database = Database::from_file(&db)?;
     let write = |to: &std::path::Path| bbolt::copy(&database.reader, to, BTreeMap::new());
     let kept = replace::replace_file(&db, "defrag", write)?;
+
     let text = "kept the old database; remove it to free its disk space";
     log::line("info", text, &[("path", &kept.display().to_string())]);
     Ok(())
@@ -52,11 +54,14 @@ pub fn defragment(place: DataDirPaths, timeout: std::time::Duration) -> Result<(
 fn defragment_norn(place: &DataDirPaths) -> Result<(), DefragError> {
     let member = place.path(&FileName::new("member"));
     let owner = Owner::for_files_at(&member).filter(|_| member.is_dir());
-    let done = OfflineMember::writable(place.clone())
+    let defragmented = OfflineMember::writable(place.clone())
         .and_then(|mut member| member.request(Method::Defragment, Bytes::new()))
         .map_err(|error| error.with_salvage_hint(place));
     // A failed run may have created files, too.
-    let given = owner.map_or(Ok(()), |owner| owner.chown_recursive(&member));
-    done?;
-    Ok(given?)
+    let chowned = match owner {
+        Some(owner) => owner.chown_recursive(&member),
+        None => Ok(()),
+    };
+    defragmented?;
+    Ok(chowned?)
 }

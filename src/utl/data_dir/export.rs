@@ -52,16 +52,19 @@ pub(crate) fn export_for(
     bootstrap::check_empty(to)?;
     let _lock = DirectoryLock::for_tool(&from, timeout)?;
     let scratch = source::temporary_dir()?;
+
     let hinted = |error: MemberError| error.with_salvage_hint(&from);
     let member = OfflineMember::read_only(from.clone(), EntryScope::Committed, scratch.path());
     let mut member = member.map_err(hinted)?;
     let database = Database::from_file(&member.export_database().map_err(hinted)?)?;
+
     let node = member.node();
     let raft = node.raft();
-    let hard = raft.status().hard_state;
+    let hard_state = raft.status().hard_state;
     let applied = LogPosition { index: node.applied(), term: node.applied_term() };
     let version = ExportVersion::choose(&database, target, node.downgrade_target().as_deref())?;
     let lowered = version.lowered.map(format_version);
+
     // Entries not known to be committed may be committed nonetheless. This member has acknowledged
     // them and must keep them.
     let mut following = Vec::new();
@@ -73,6 +76,7 @@ pub(crate) fn export_for(
         let index = entry.index.0;
         following.push(WalEntry { term, index, data: codec::encode_entry(entry) });
     }
+
     let initial_log = InitialLog {
         id: node.id(),
         cluster_id: node.cluster_id(),
@@ -80,14 +84,15 @@ pub(crate) fn export_for(
         applied,
         following,
         state: WalHardState {
-            term: hard.term.0,
-            vote: hard.vote.0,
-            commit: hard.commit.0.max(applied.index),
+            term: hard_state.term.0,
+            vote: hard_state.vote.0,
+            commit: hard_state.commit.0.max(applied.index),
         },
         conf_state: node.members().conf_state(),
         members_json: node.members().v2_store_json(lowered.as_deref().or(node.cluster_version())),
     };
     bootstrap::write_member(to, &initial_log, &database, version.edits())?;
+
     if let Some(lowered) = lowered.as_deref().filter(|_| node.members().len() > 1) {
         let text = "the export has a lower cluster version than the other members: stop and export \
                     all of them before you start etcd. For a rolling rollback, pass their version \
@@ -95,6 +100,7 @@ pub(crate) fn export_for(
         let current = node.cluster_version().unwrap_or_default();
         log::line("warn", text, &[("export-version", lowered), ("cluster-version", current)]);
     }
+
     Ok(Exported {
         id: node.id(),
         revision: node.store().current(),

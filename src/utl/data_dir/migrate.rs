@@ -100,6 +100,7 @@ impl Migration {
         let _lock = DirectoryLock::for_tool(&self.place, self.patience)?;
         let (major, minor) = self.target;
         let shown = format!("{major}.{minor}");
+
         if !offline_member::is_etcd_dir(&self.place) {
             if self.target == NEWEST {
                 log::line("info", "storage version up-to-date", &[("storage-version", &shown)]);
@@ -107,17 +108,19 @@ impl Migration {
             }
             return Err(MigrateError::NornDataDir { data_dir: self.place.data_dir.clone() });
         }
+
         let path = self.place.path(&FileName::new(ETCD_DATABASE));
         let database = Database::from_file(&path)?;
-        let mut now = storage_version(&database)?;
-        if now == self.target {
+        let mut current = storage_version(&database)?;
+        if current == self.target {
             log::line("info", "storage version up-to-date", &[("storage-version", &shown)]);
             return Ok(());
         }
         if self.target > NEWEST {
             return Err(MigrateError::UnsupportedVersion { target: self.target });
         }
-        let allowed = if self.target < now { self.check_log() } else { Ok(()) };
+
+        let allowed = if self.target < current { self.check_log() } else { Ok(()) };
         match allowed {
             Err(reason) if self.force => {
                 log::line(
@@ -131,11 +134,12 @@ impl Migration {
             }
             allowed => allowed?,
         }
+
         // The steps differ only in the version, so only the last one is written.
         self.write_version(&path, self.target)?;
-        while now != self.target {
-            now.1 = if self.target > now { now.1 + 1 } else { now.1 - 1 };
-            let new = format!("{}.{}.0", now.0, now.1);
+        while current != self.target {
+            current.1 = if self.target > current { current.1 + 1 } else { current.1 - 1 };
+            let new = format!("{}.{}.0", current.0, current.1);
             log::line("info", "updated storage version", &[("new-storage-version", &new)]);
         }
         Ok(())
@@ -147,9 +151,12 @@ impl Migration {
         let dir = FileName::new("member/wal");
 
         let start = Wal::newest_snapshot(&disk, &dir)?;
-        let start =
-            start.map_or(WalPosition::default(), |s| WalPosition { index: s.index, term: s.term });
+        let start = start.map_or(WalPosition::default(), |snapshot| WalPosition {
+            index: snapshot.index,
+            term: snapshot.term,
+        });
         let replay = Wal::read_only(&disk, &dir, start)?;
+
         let mut needed = OLDEST;
         for entry in replay.entries {
             let entry = codec::decode_entry(entry.data)?;
@@ -159,6 +166,7 @@ impl Migration {
                 needed = needed.max(min_version_for(&request));
             }
         }
+
         if needed <= self.target {
             return Ok(());
         }

@@ -93,18 +93,20 @@ impl OfflineMember {
     ) -> Result<OfflineMember, MemberError> {
         let config = Config::offline();
         let data_dir = disk.display_path().to_owned();
-        let named =
+        let start_error =
             |error| MemberError::Start { data_dir: data_dir.clone(), source: Box::new(error) };
-        let has_log = Wal::exists(&disk, &config.wal_dir).map_err(|error| named(error.into()))?;
+        let has_log =
+            Wal::exists(&disk, &config.wal_dir).map_err(|error| start_error(error.into()))?;
         if !has_log {
             return Err(MemberError::NoWal { data_dir });
         }
         if entries == EntryScope::All {
-            commit_all(&mut disk, &config.wal_dir).map_err(named)?;
+            commit_all(&mut disk, &config.wal_dir).map_err(start_error)?;
         }
+
         let reader = disk.reader();
         let node = Node::open(&mut disk, reader, config, Time::default())
-            .map_err(|error| named(error.into()))?;
+            .map_err(|error| start_error(error.into()))?;
         let mut member = OfflineMember {
             // `request` returns a whole response, so it has no use for chunks.
             host: Host::new(node, disk),
@@ -112,7 +114,7 @@ impl OfflineMember {
             now: Time::default(),
             place,
         };
-        member.run_until_idle().map_err(named)?;
+        member.run_until_idle().map_err(start_error)?;
         Ok(member)
     }
 
@@ -140,6 +142,7 @@ impl OfflineMember {
         let call_id = CallId(1);
         let call = NodeInput::Call { id: call_id, method, body, credentials: Credentials::Server };
         self.host.run_turn(self.now, [call], &mut self.outputs);
+
         loop {
             if let Some(result) = self.outputs.replies.remove(&call_id.0) {
                 return result.map_err(MemberError::Refused);
@@ -168,11 +171,14 @@ impl OfflineMember {
 /// Marks all entries of the log as committed.
 fn commit_all(disk: &mut LayeredDisk, dir: &FileName) -> Result<(), MemberError> {
     let start = Wal::newest_snapshot(disk, dir)?;
-    let start =
-        start.map_or(WalPosition::default(), |s| WalPosition { index: s.index, term: s.term });
+    let start = start.map_or(WalPosition::default(), |snapshot| WalPosition {
+        index: snapshot.index,
+        term: snapshot.term,
+    });
     let (mut wal, replay) = Wal::open(disk, dir.clone(), start, WalOptions::default())?;
     let Some(state) = replay.state else { return Ok(()) };
     let commit = replay.entries.last().map_or(start.index, |entry| entry.index);
+
     let mut ops = Vec::new();
     let state = Some(WalHardState { commit: commit.max(state.commit), ..state });
     wal.append(&Save { state, sync: true, ..Save::default() }, &mut ops);

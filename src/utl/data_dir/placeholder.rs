@@ -27,6 +27,7 @@ pub(crate) fn resolve(path: &Path) -> Result<PathBuf, MemberError> {
     if !is_placeholder(path) {
         return Ok(path.to_owned());
     }
+
     let data_dir = |path: PathBuf| {
         let member = parent(parent(&path));
         // A copy of the snap directory alone has no data.

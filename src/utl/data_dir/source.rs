@@ -45,6 +45,7 @@ impl SourceDatabase {
             let path = path.to_owned();
             return Ok(SourceDatabase { path, is_fresh: false, _scratch: None, _file: file });
         }
+
         let place = DataDirPaths::new(path);
         let _lock = DirectoryLock::for_tool(&place, timeout)?;
         SourceDatabase::from_locked_dir(&place, entries)

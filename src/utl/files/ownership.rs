@@ -39,6 +39,7 @@ impl Owner {
                 self.chown_recursive(&entry.map_err(failed)?.path())?;
             }
         }
+
         let is_plain = metadata.is_dir() || (metadata.is_file() && metadata.nlink() == 1);
         if is_plain && metadata.uid() == ROOT {
             self.chown(path)?;
@@ -58,6 +59,7 @@ pub(crate) fn log_ownership(place: &DataDirPaths) {
     if !rustix::process::geteuid().is_root() {
         return;
     }
+
     let wal = place.wal_dir.iter().map(|dir| (dir, dir.clone()));
     for (dir, written) in [(&place.data_dir, place.data_dir.join("member"))].into_iter().chain(wal)
     {

@@ -30,9 +30,9 @@ pub(crate) fn rename_no_replace(from: &Path, to: &Path) -> Result<(), FileError>
 
 /// The first unused name `PATH.before-COMMAND-N`.
 pub(crate) fn unused_backup_path(path: &Path, command: &str) -> Result<PathBuf, FileError> {
-    let name = |n: u32| {
+    let name = |number: u32| {
         let mut name = path.as_os_str().to_owned();
-        name.push(format!(".before-{command}-{n}"));
+        name.push(format!(".before-{command}-{number}"));
         PathBuf::from(name)
     };
     (1..=KEPT_MAX)
@@ -52,11 +52,13 @@ pub(crate) fn replace_file<E: From<FileError>>(
     let mut kept = path.as_os_str().to_owned();
     kept.push(format!(".before-{command}"));
     let kept = PathBuf::from(kept);
+
     let new = temporary_beside(path)?;
     write(new.path())?;
     if let Some(owner) = Owner::for_files_at(path) {
         owner.chown_recursive(new.path())?;
     }
+
     // If the last copy cannot be removed, the next step reports it.
     let _ = std::fs::remove_file(&kept);
     if !entries::try_link(path, &kept).unwrap_or(false) {
@@ -67,6 +69,7 @@ pub(crate) fn replace_file<E: From<FileError>>(
         })?;
     }
     sync_dir(parent(path))?;
+
     entries::rename(new.path(), path).map_err(FileError::at(path))?;
     sync_dir(parent(path))?;
     Ok(kept)

@@ -42,6 +42,7 @@ impl RecoveryInput {
                 _lock: None,
             });
         }
+
         let lock = DirectoryLock::for_tool(&DataDirPaths::new(path), timeout)
             .map_err(RecoveryError::Lock)?;
         match Candidate::from_locked_dir(path) {
@@ -60,6 +61,7 @@ impl RecoveryInput {
             Err(SalvageError::NothingReadable { .. }) => return Err(reason.into()),
             other => other?,
         };
+
         let source = salvaged.to_source()?;
         let candidate = Candidate::from_snapshot(&source.path)?;
         let candidate = Candidate { path: path.to_owned(), member: salvaged.identity, ..candidate };
@@ -105,14 +107,14 @@ impl RecoveryInput {
 /// Chooses the input that loses the fewest writes and reads all its data. Returns its index, what
 /// may be lost, and the database.
 pub(super) fn choose(
-    all: &mut Vec<RecoveryInput>,
+    inputs: &mut Vec<RecoveryInput>,
     timeout: Duration,
 ) -> Result<(usize, DataLoss, SourceDatabase), InputError> {
     // Each round salvages or drops one input, and a salvaged one ends the loop if it is chosen.
     loop {
-        let (best, loss) = rank(all)?;
-        let path = all[best].candidate.path.clone();
-        let source = match &all[best].salvaged {
+        let (best, loss) = rank(inputs)?;
+        let path = inputs[best].candidate.path.clone();
+        let source = match &inputs[best].salvaged {
             Some(salvaged) => salvaged.to_source()?,
             None if !path.is_dir() => SourceDatabase::from_path(&path, EntryScope::All, timeout)
                 .map_err(RecoveryError::Member)?,
@@ -121,8 +123,12 @@ pub(super) fn choose(
                     Ok(source) => source,
                     // Opening a member does not read every value, so damage may show only now.
                     Err(reason) => {
-                        match RecoveryInput::salvage(&path, reason.into(), all.remove(best)._lock) {
-                            Ok(input) => all.insert(best, input),
+                        match RecoveryInput::salvage(
+                            &path,
+                            reason.into(),
+                            inputs.remove(best)._lock,
+                        ) {
+                            Ok(input) => inputs.insert(best, input),
                             Err(reason) => println!("not usable: {reason}"),
                         }
                         continue;
@@ -134,25 +140,37 @@ pub(super) fn choose(
     }
 }
 
-fn rank(all: &[RecoveryInput]) -> Result<(usize, DataLoss), RecoveryError> {
+fn rank(inputs: &[RecoveryInput]) -> Result<(usize, DataLoss), RecoveryError> {
     let candidates_of = |is_chosen: &dyn Fn(&RecoveryInput) -> bool| -> Vec<Candidate> {
-        all.iter().filter(|one| is_chosen(one)).map(|one| one.candidate.clone()).collect()
+        inputs
+            .iter()
+            .filter(|input| is_chosen(input))
+            .map(|input| input.candidate.clone())
+            .collect()
     };
-    // Also if a directory is damaged. Its revision may be too low to be compared, though.
+    // Damaged directories are checked too, although their revision may be too low to be compared.
     candidate::check_same_cluster(&candidates_of(&|_| true))?;
-    let eligible = candidates_of(&|one| !all.iter().any(|other| one.is_superseded_by(other)));
+
+    let eligible =
+        candidates_of(&|input| !inputs.iter().any(|other| input.is_superseded_by(other)));
     let (best, loss) = candidate::choose(&eligible)?;
-    let at = all.iter().position(|one| one.candidate.path == best.path).expect("one of the inputs");
+    let at = inputs
+        .iter()
+        .position(|input| input.candidate.path == best.path)
+        .expect("one of the inputs");
+
     // Intact members that overlap every quorum have all that their cluster has committed.
-    let members = candidates_of(&|one| one.salvaged.is_none() && one.candidate.member.is_some());
+    let members =
+        candidates_of(&|input| input.salvaged.is_none() && input.candidate.member.is_some());
     if let (None, Ok((member, DataLoss::Nothing))) = (best.member, candidate::choose(&members)) {
         return Err(RecoveryError::NotComparable {
             paths: [best, member].map(|candidate| candidate.path.clone()),
         });
     }
+
     // A damaged directory may have lost acknowledged entries, so it never proves that none is lost.
-    let loss = match &all[at].salvaged {
-        None => candidate::choose(&candidates_of(&|one| one.salvaged.is_none()))?.1,
+    let loss = match &inputs[at].salvaged {
+        None => candidate::choose(&candidates_of(&|input| input.salvaged.is_none()))?.1,
         Some(_) if loss == DataLoss::Nothing => DataLoss::SinceSnapshot,
         Some(_) => loss,
     };

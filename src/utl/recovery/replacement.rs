@@ -18,6 +18,7 @@ pub fn replace_member(data_dir: &Path, new: &Path) -> Result<PathBuf, RecoveryEr
     let new_member = new.join("member");
     // `new` is temporary, so the old member must not pass through it.
     rename_no_replace(&new_member, &kept)?;
+
     // Exchange the two atomically, so that a member always exists. A server that found none would
     // bootstrap an empty cluster.
     let exchanged = entries::try_exchange(&kept, &member);
@@ -31,6 +32,7 @@ pub fn replace_member(data_dir: &Path, new: &Path) -> Result<PathBuf, RecoveryEr
         rename_no_replace(&new_member, &member)
             .map_err(|source| RecoveryError::PartlyReplaced { kept: kept.clone(), source })?;
     }
+
     sync_dir(data_dir)?;
     std::fs::remove_dir(new).map_err(FileError::at(new))?;
     Ok(kept)

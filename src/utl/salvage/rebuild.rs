@@ -109,6 +109,7 @@ impl<'a> Rebuilder<'a, '_> {
         let before_loss = log.gaps.first().map_or(self.last_point(), |gap| gap.point);
         let start = self.start_before(before_loss, true);
         let start = if has_doubts && log.points[start].is_after_checkpoint { 0 } else { start };
+
         databases.retain(|database| !is_whole || database.index > target);
         databases.sort_by_key(|database| database.index);
         // A database that is newer than the store replaces it. An older one is the second choice,
@@ -116,10 +117,13 @@ impl<'a> Rebuilder<'a, '_> {
         let newer = databases.pop_if(|database| database.index > target);
         let mut starts = vec![start, 0];
         starts.dedup();
-        starts.retain(|_| !is_whole);
+        if is_whole {
+            starts.clear();
+        }
         let candidates = (newer.into_iter().map(ReplayBase::Database))
             .chain(starts.into_iter().map(ReplayBase::Point))
             .chain(databases.into_iter().rev().map(ReplayBase::Database));
+
         for candidate in candidates {
             let (base, entries) = match candidate {
                 ReplayBase::Database(base) => {
@@ -142,6 +146,7 @@ impl<'a> Rebuilder<'a, '_> {
             if !leads_to_target(base.index, &entries) {
                 continue;
             }
+
             let Some(state) = self.try_replay(&base, &entries, CompactionMode::Apply) else {
                 continue;
             };
@@ -161,8 +166,13 @@ impl<'a> Rebuilder<'a, '_> {
         entries: &[&WalEntry],
         mode: CompactionMode,
     ) -> Option<AppliedState> {
-        let failed = |reason| format!("replay after entry {}: {reason}", base.index);
-        replay(base, entries, mode).map_err(|reason| self.failures.push(failed(reason))).ok()
+        match replay(base, entries, mode) {
+            Ok(state) => Some(state),
+            Err(reason) => {
+                self.failures.push(format!("replay after entry {}: {reason}", base.index));
+                None
+            }
+        }
     }
 
     /// Method 2 of the module documentation.
@@ -171,6 +181,7 @@ impl<'a> Rebuilder<'a, '_> {
         let point = self.store.log.points[at].clone();
         self.fill_gaps(|gap| gap.point < at, point.applied_index)?;
         let mut maybe_deleted = self.store.resolve_liveness()?;
+
         let mut tables = self.store.log.tables_at(at);
         let compacted = self.store.compacted();
         if compacted > 0 {
@@ -178,6 +189,7 @@ impl<'a> Rebuilder<'a, '_> {
             let row = Bytes::copy_from_slice(&row[..len]);
             tables.insert((Table::Meta, SCHEDULED_COMPACTION.into()), row);
         }
+
         let last_rebuilt =
             |store: &SalvagedStore<'_>| store.rebuilt.keys().last().map_or(0, |at| at.main);
 
@@ -197,6 +209,7 @@ impl<'a> Rebuilder<'a, '_> {
                 continued = Some(state);
             }
         }
+
         let has_losses =
             !self.store.log.gaps.is_empty() || !point.has_all_tables || !maybe_deleted.is_empty();
         let inexact_after = (continued.is_some() && has_losses).then_some(point.applied_index);
@@ -209,6 +222,7 @@ impl<'a> Rebuilder<'a, '_> {
                 self.store.write_state(at, &tables, last_main, false)?
             }
         };
+
         Ok(RebuildResult {
             state,
             has_all_tables: point.has_all_tables,
@@ -229,6 +243,7 @@ impl<'a> Rebuilder<'a, '_> {
         let mut starts: Vec<usize> =
             chosen.map(|gap| self.start_before(gap.point, false)).collect();
         starts.dedup();
+
         let mut replays = 0;
         for start in starts {
             let mut entries = self.entries_after(start);
@@ -242,6 +257,7 @@ impl<'a> Rebuilder<'a, '_> {
                 self.failures.push(format!("more than {GAP_REPLAYS_MAX} replays would be needed"));
                 break;
             }
+
             replays += 1;
             self.fill_from(start, &entries)?;
         }
@@ -262,11 +278,13 @@ impl<'a> Rebuilder<'a, '_> {
         let Some(state) = self.try_replay(&base, entries, CompactionMode::Skip) else {
             return Ok(());
         };
+
         let comparison = self.store.compare(&state, point.last_main)?;
         let reached = state.revision()?;
         let last_point = self.last_point();
         let has_reached_store = state.index == self.store.log.points[last_point].applied_index
             && reached >= self.store.last_main();
+
         let is_filled = |gap: &Gap| {
             let is_confirmed = revision(gap.last) < comparison.last_equal;
             let is_covered = (has_reached_store && gap.point < last_point)
@@ -275,6 +293,7 @@ impl<'a> Rebuilder<'a, '_> {
         };
         let (filled, open): (Vec<Gap>, _) = self.store.log.gaps.drain(..).partition(is_filled);
         self.store.log.gaps = open;
+
         for gap in &filled {
             let range = revision(gap.first)..=revision(gap.last);
             let records = comparison.in_gaps.range(range);

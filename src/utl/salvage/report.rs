@@ -50,6 +50,7 @@ impl Report {
             }
             ControlFlow::Continue(())
         })?;
+
         let leases = database.rows("lease")?;
         let has_gaps = !store.log.gaps.is_empty()
             || !rebuilt.has_all_tables
@@ -62,6 +63,7 @@ impl Report {
             rebuilt.state.revision()?,
             rebuilt.state.index,
         ));
+
         report.add_rebuilt(store, rebuilt);
         report.add_gaps(store, &keys);
         report.add_wal(wal, rebuilt);
@@ -70,6 +72,7 @@ impl Report {
                 report.add_key(key, "may be undeleted: a compaction may have removed its deletion");
             }
         }
+
         if !rebuilt.has_all_tables {
             report.lost.push("changes to leases, users, roles, members and alarms".to_owned());
             let compacted = database.compacted()?;
@@ -79,6 +82,7 @@ impl Report {
                     .push(format!("history before revision {compacted} counts as compacted"));
             }
         }
+
         let leases: BTreeSet<Bytes> = leases.into_iter().map(|(id, _)| id).collect();
         for (key, NewestRecord { lease, .. }) in keys.iter().filter(|(_, newest)| newest.lease != 0)
         {
@@ -86,6 +90,7 @@ impl Report {
                 report.add_key(key, format!("never expires: its lease {lease:016x} is gone"));
             }
         }
+
         report.unknown.extend(rebuilt.failures.iter().map(|why| format!("not used: {why}")));
         Ok(report)
     }
@@ -125,12 +130,14 @@ impl Report {
                 }
                 _ => ranges.push((first, last)),
             }
+
             for (at, (is_tombstone, key)) in named.range(first..=last) {
                 self.add_key(key, describe_key_loss(keys.get(key), *at, Some(*is_tombstone)));
             }
             if last.main <= image_main {
                 continue;
             }
+
             unnamed_up_to = Some(last.main);
             if let Some(key) = key_in_remnant(gap) {
                 let at = Revision::new(first.main + i64::from(first < last && first.sub > 0), 0);
@@ -138,6 +145,7 @@ impl Report {
                 self.add_key(key, format!("{effect} (name read from the damaged record)"));
             }
         }
+
         self.lost.extend(ranges.into_iter().map(|(first, last)| describe_lost_range(first, last)));
         if let Some(main) = unnamed_up_to {
             let which = match main {
@@ -166,6 +174,7 @@ impl Report {
             }
             self.add_writes(readable, "is not applied");
         }
+
         if wal.is_end_damaged || last < applied {
             self.unknown.push(format!(
                 "whether there were writes after WAL entry {}, because the end of the WAL is lost",

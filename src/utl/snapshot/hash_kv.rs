@@ -69,6 +69,7 @@ pub fn hash_kv(database: &Database, revision: i64) -> Result<KvHash, HashError> 
         return Err(HashError::NoKeyBucket);
     };
     let values = Revisions { database, bucket };
+
     let mut index = KeyIndex::new();
     let mut last = 1;
     let mut damaged = None;
@@ -88,12 +89,15 @@ pub fn hash_kv(database: &Database, revision: i64) -> Result<KvHash, HashError> 
     if let Some(error) = damaged {
         return Err(error);
     }
-    let number = |key: &[u8]| -> Result<i64, BoltError> {
+
+    let meta_revision = |key: &[u8]| -> Result<i64, BoltError> {
         let value = database.value("meta", key)?;
-        Ok(value.and_then(|value| Revision::from_bytes(&value)).map_or(-1, |(r, _)| r.main))
+        Ok(value
+            .and_then(|value| Revision::from_bytes(&value))
+            .map_or(-1, |(stored, _)| stored.main))
     };
-    let finished = number(b"finishedCompactRev")?;
-    let scheduled = number(b"scheduledCompactRev")?;
+    let finished = meta_revision(b"finishedCompactRev")?;
+    let scheduled = meta_revision(b"scheduledCompactRev")?;
     let store = Store::restore(index, last.max(finished).max(scheduled), finished, scheduled);
 
     match store.hash(revision)? {

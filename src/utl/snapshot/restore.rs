@@ -98,9 +98,11 @@ impl RestoreOptions<'_> {
         let mut initial_log = InitialLog::from_members(self.name, &members, version.as_deref())?;
         initial_log.cluster_id =
             restored_id::choose_cluster_id(from, &members, self.bump_revision)?;
-        let all = Members::new(members.clone(), BTreeSet::new());
-        let mut edits = membership_edits(&all, initial_log.applied);
+
+        let membership = Members::new(members.clone(), BTreeSet::new());
+        let mut edits = membership_edits(&membership, initial_log.applied);
         let mut meta = edits.remove("meta").unwrap_or_default();
+
         if self.mark_compacted {
             let bump = i64::try_from(self.bump_revision).map_err(RestoreError::BumpOverflow)?;
             let last = last_revision(from)?;

@@ -34,6 +34,7 @@ pub(crate) fn choose_cluster_id(
     if !may_repeat_id && old_count > 0 {
         return Ok(etcd_cluster_id(members));
     }
+
     let mut hash = Sha256::new();
     hash.update(etcd_cluster_id(members).to_be_bytes());
     hash.update(bump_revision.to_be_bytes());

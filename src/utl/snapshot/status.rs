@@ -59,6 +59,7 @@ fn read(database: &Database) -> Result<SnapshotStatus, BoltError> {
             ControlFlow::Continue(())
         })?;
     }
+
     status.keys = keys.len();
     let version = database.value("meta", b"storageVersion")?.unwrap_or_default();
     status.version = String::from_utf8_lossy(&version).into_owned();

@@ -42,22 +42,28 @@ pub(super) async fn cluster(config: &Config) -> CommandResult<Cluster> {
     let given = join_all(config.endpoints.iter().map(|url| Probe::open(config, url))).await;
     let given: Result<Vec<Probe>, Error> = given.into_iter().collect();
     let mut probes = given.map_err(|error| CommandError::new(exit::BAD_CONNECTION, error))?;
+
     let listing = newest_listing(&probes);
     let listed = listing.as_ref().map_or(&[][..], |listing| &listing.members);
     // The command line may reach a member whose advertised URLs cannot be reached from here.
     let direct = probes.iter().filter(|probe| !probe.is_indirect);
     let responses: Vec<_> = direct.filter_map(|probe| probe.member.first.header()).collect();
     let is_reached = |id| responses.iter().any(|header| header.member_id == id);
-    let advertised = listed.iter().filter(|m| !is_reached(m.id)).flat_map(|m| &m.client_ur_ls);
+    let advertised = listed
+        .iter()
+        .filter(|member| !is_reached(member.id))
+        .flat_map(|member| &member.client_ur_ls);
     let untried = advertised.filter(|url| !probes.iter().any(|probe| probe.member.is_at(url)));
     let found = join_all(untried.map(|url| Probe::open(config, url))).await;
     probes.extend(found.into_iter().flatten());
 
     join_all(probes.iter_mut().map(Probe::measure_load)).await;
     join_all(probes.iter_mut().map(Probe::sample_again)).await;
+
     let members = match_members(listed, probes.iter().map(|probe| probe.member.clone()).collect());
     let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut cluster = Cluster { time, listing, members, prefixes: Ok(Prefixes::default()) };
+
     let client_of = |member: &Member| {
         cluster.ensure_serving(member)?;
         member.second.status()?;
@@ -66,7 +72,9 @@ pub(super) async fn cluster(config: &Config) -> CommandResult<Cluster> {
     };
     let clients: Vec<_> = cluster.members.iter().map(client_of).collect();
     let (hashes, prefixes) = join(hashes(&cluster, &clients), survey(&cluster, &clients)).await;
-    cluster.members.iter_mut().zip(hashes).for_each(|(member, hash)| member.hash = hash);
+    for (member, hash) in cluster.members.iter_mut().zip(hashes) {
+        member.hash = hash;
+    }
     cluster.prefixes = prefixes;
     Ok(cluster)
 }
@@ -80,9 +88,11 @@ impl Probe {
         let anonymous = Config { user: None, token: String::new(), ..config.clone() };
         let anonymous = Client::fail_fast(&anonymous, endpoint).await?;
         let mut member = Member::unobserved(endpoint, &Unavailable::new("it does not respond"));
+
         let grpc = async {
             let client = Client::fail_fast(config, endpoint).await;
-            let client = client.map_err(|e| Unavailable(format!("cannot log in: {}", reason(e))));
+            let client =
+                client.map_err(|error| Unavailable(format!("cannot log in: {}", reason(error))));
             let request = pb::MemberListRequest { linearizable: false };
             let list = method::MEMBER_LIST.without_leader();
             let (status, listing) = join(status(&client), call(&client, &list, &request)).await;
@@ -90,9 +100,11 @@ impl Probe {
         };
         let ((client, status, listing), metrics, (certificate_expiry, unready)) =
             join3(grpc, metrics(&anonymous), readiness(config, endpoint)).await;
+
         member.first = Sample { status, metrics };
         member.certificate_expiry = certificate_expiry;
         member.unready = unready;
+
         let is_proxy = listing.as_ref().is_ok_and(lists_proxies);
         let listing = if is_proxy { Err(Unavailable::new("it is a gRPC proxy")) } else { listing };
         let is_indirect = is_proxy || member.first.mixes_members();
@@ -141,6 +153,7 @@ impl Probe {
             },
         )
         .await;
+
         self.member.second = Sample { status, metrics };
         self.member.advice = advice;
         if let Some(unready) = unready {
@@ -261,6 +274,7 @@ fn match_members(listed: &[pb::Member], mut probed: Vec<Member>) -> Vec<Member> 
         });
         members.push(Member { listed: Some(entry.clone()), ..member });
     }
+
     members.sort_by_key(Member::label);
     members.extend(probed);
     members
@@ -285,6 +299,7 @@ async fn hashes(
     let revisions = cluster.serving().filter_map(|member| Some(member.second.header()?.revision));
     let request = pb::HashKvRequest { revision: revisions.min().unwrap_or(0) };
     let size = cluster.serving().filter_map(|member| member.second.size_in_use().ok()).max();
+
     let hash = async |client| {
         if size > Some(HASHED_BYTES_MAX) {
             return Err(Unavailable(format!(
@@ -308,6 +323,7 @@ async fn survey(cluster: &Cluster, clients: &[Observed<Client>]) -> Observed<Pre
         (client.is_ok(), member.is_voter(), is_current, !member.second.is_leader())
     });
     let (_, client) = best.ok_or_else(|| Unavailable::new("no endpoint"))?;
+
     let timeout = client.as_ref().map_err(Clone::clone)?.config().command_timeout;
     let began = std::time::Instant::now();
     let range = method::RANGE.without_leader();

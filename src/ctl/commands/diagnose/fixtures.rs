@@ -87,5 +87,7 @@ pub(super) fn stop(cluster: &mut Cluster, at: usize) {
     let gone = (1..=3).filter(|id| !cluster.members[id - 1].responds());
     let lines: String =
         gone.map(|id| format!("etcd_network_active_peers{{Remote=\"{id}\"}} 0\n")).collect();
-    cluster.members.iter_mut().filter(|m| m.responds()).for_each(|member| set(member, &lines));
+    for member in cluster.members.iter_mut().filter(|member| member.responds()) {
+        set(member, &lines);
+    }
 }

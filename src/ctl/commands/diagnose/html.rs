@@ -73,6 +73,7 @@ fn topology(cluster: &Cluster) -> String {
         let angle = TAU * (at as f64 / count as f64 + if count == 2 { 0.75 } else { 0.0 });
         (320.0 + 230.0 * angle.sin(), height / 2.0 - radius * angle.cos())
     };
+
     let mut lines = String::new();
     let mut boxes = String::new();
     for (at, member) in cluster.members.iter().enumerate() {
@@ -93,6 +94,7 @@ fn topology(cluster: &Cluster) -> String {
                  x2=\"{x2:.0}\" y2=\"{y2:.0}\"/>\n"
             );
         }
+
         let mut name = member.label();
         if let Some((end, _)) = name.char_indices().nth(NAME_CHARS_MAX) {
             name.replace_range(end.., "…");
@@ -105,6 +107,7 @@ fn topology(cluster: &Cluster) -> String {
             escape(&name),
         );
     }
+
     format!(
         "<svg viewBox=\"0 0 640 {height}\" role=\"img\" aria-label=\"Topology\">\n{lines}{boxes}\
          </svg>\n<p><small>Peer connections: solid is connected, dashed is disconnected, dotted is \
@@ -134,7 +137,7 @@ fn checks(report: &Report) -> String {
             "<tr class=\"{0}\"><th>{1}<td><b>{0}</b><td><small>{2}</small>\n",
             outcome.status(),
             outcome.check,
-            skips.into_iter().collect::<Vec<_>>().join("<br>"),
+            skips.collect::<Vec<_>>().join("<br>"),
         )
     });
     format!(
@@ -169,13 +172,15 @@ fn charts(cluster: &Cluster) -> String {
         let bars = cluster.serving().filter_map(|member| Some((member, bar(member).ok()?)));
         bars.map(|(member, (length, figure))| (member.label(), length, figure)).collect::<Vec<_>>()
     };
+
     let sizes = by_member(&|member| {
         let size = member.second.size()?;
         let quota = member.second.quota()?;
         Ok((size as f64 / quota as f64, format!("{} of {}", format_size(size), format_size(quota))))
     });
     let fsyncs = by_member(&|member| Ok(fsync_bar(&member.second.fsyncs()?)));
-    let lags = by_member(&|member| cluster.lag(member).map(|n| (n as f64, format!("{n} entries"))));
+    let lags =
+        by_member(&|member| cluster.lag(member).map(|lag| (lag as f64, format!("{lag} entries"))));
     let loads = by_member(&|member| {
         let load = member.load.as_ref().map_err(Clone::clone)?;
         let total = load.total.clone().unwrap_or_default();
@@ -184,6 +189,7 @@ fn charts(cluster: &Cluster) -> String {
         let rate = total.requests as f64 * 1e6 / micros as f64;
         Ok((cores, format!("{:.0}%, {rate:.0} requests/s", 100.0 * cores)))
     });
+
     let prefixes = cluster.prefixes.iter().flat_map(|found| &found.groups).take(PREFIXES_SHOWN);
     let prefixes: Vec<_> = prefixes
         .map(|prefix| {
@@ -191,6 +197,7 @@ fn charts(cluster: &Cluster) -> String {
             (go::quote(&prefix.name), prefix.bytes as f64, figure)
         })
         .collect();
+
     // With these scales, the bars of a healthy member are short.
     [
         chart("Database size and quota", 1.0, &sizes),

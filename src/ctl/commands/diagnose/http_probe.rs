@@ -32,6 +32,7 @@ impl Connection {
             }
         };
         let authority = urls::without_zone(&address);
+
         let scheme = endpoint.split_once(':').map(|(scheme, _)| scheme.to_ascii_lowercase());
         let uses_tls = match scheme.as_deref() {
             Some("https" | "unixs") => true,
@@ -41,6 +42,7 @@ impl Connection {
         if !uses_tls {
             return Ok(Connection { socket, authority, certificate_expiry: None });
         }
+
         let tls = config.tls.connector().map_err(io::Error::other)?;
         let stream = tls.connect(&server_name(&address), socket, &["http/1.1"]).await?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
@@ -55,6 +57,7 @@ impl Connection {
         let request = format!("GET /readyz?verbose HTTP/1.0\r\nHost: {}\r\n\r\n", self.authority);
         let failed = |error| Unavailable(format!("cannot read /readyz: {error}"));
         self.socket.write_all(request.as_bytes()).await.map_err(failed)?;
+
         let mut response = Vec::new();
         let read = self.socket.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await;
         read.map_err(failed)?;

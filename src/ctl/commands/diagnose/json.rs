@@ -27,8 +27,10 @@ pub(super) fn render(cluster: &Cluster, report: &Report) -> Value {
         })
     });
     let checks = report.0.iter().map(|outcome| {
-        let skips =
-            outcome.skips.iter().map(|s| json!({ "members": s.members, "reason": s.reason }));
+        let skips = outcome
+            .skips
+            .iter()
+            .map(|skip| json!({ "members": skip.members, "reason": skip.reason }));
         let skips = Value::from_iter(skips);
         json!({ "name": outcome.check, "status": outcome.status(), "skipped": skips })
     });

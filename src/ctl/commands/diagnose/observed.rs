@@ -173,10 +173,13 @@ impl Sample {
     /// The WAL's fsyncs since the start: upper bounds in seconds, with cumulative counts.
     pub(crate) fn fsyncs(&self) -> Observed<Vec<(f64, f64)>> {
         let buckets = self.metrics()?.series("etcd_disk_wal_fsync_duration_seconds_bucket");
-        let buckets = buckets.filter_map(|b| Some((b.label("le")?.parse().ok()?, b.value)));
-        let buckets =
-            Some(buckets.into_iter().collect::<Vec<_>>()).filter(|buckets| !buckets.is_empty());
-        buckets.ok_or_else(|| Unavailable::new("its metrics lack the fsync durations"))
+        let buckets: Vec<(f64, f64)> = buckets
+            .filter_map(|bucket| Some((bucket.label("le")?.parse().ok()?, bucket.value)))
+            .collect();
+        if buckets.is_empty() {
+            return Err(Unavailable::new("its metrics lack the fsync durations"));
+        }
+        Ok(buckets)
     }
 
     /// The server and its version, such as `etcd 3.5.21`.

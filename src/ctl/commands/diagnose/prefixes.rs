@@ -35,6 +35,7 @@ pub(super) async fn survey(
         top.written_bytes = top.written_bytes.saturating_add(below.written_bytes);
         top.sampled_bytes += below.sampled_bytes;
     }
+
     top.groups.sort_by_key(|group| Reverse(group.bytes));
     Ok(top)
 }
@@ -50,6 +51,7 @@ async fn level(
     let mut unread = 0u64;
     let mut sampled_bytes = 0;
     let mut written_bytes = 0u64;
+
     for number in 1.. {
         let page = read(request.clone()).await?;
         let count = u64::try_from(page.count).unwrap_or(0);
@@ -58,9 +60,11 @@ async fn level(
             last.bytes = last.bytes.saturating_add(skipped.saturating_mul(last.bytes / last.keys));
             last.keys += skipped;
         }
+
         if number > REQUESTS_MAX || sampled_bytes > READ_BYTES_MAX || !has_time() {
             return Ok(Prefixes { groups, unexamined: count, written_bytes, sampled_bytes });
         }
+
         let mut last = None;
         for kv in &page.kvs {
             let entry = Entry::of(&kv.key, prefix.len(), 1);
@@ -75,6 +79,7 @@ async fn level(
             let written = bytes.saturating_mul(kv.version.unsigned_abs());
             written_bytes = written_bytes.saturating_add(written);
         }
+
         let Some(last) = last.filter(|_| page.more) else { break };
         unread = count.saturating_sub(page.kvs.len() as u64);
         request.key = last.successor().into();

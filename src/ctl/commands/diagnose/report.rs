@@ -63,7 +63,13 @@ impl Outcome {
         let reason = printable(&reason.0);
         let label = member.map(|member| printable(&member.label()));
         match self.skips.iter_mut().find(|skip| skip.reason == reason) {
-            Some(skip) => skip.members.extend(label.filter(|label| !skip.members.contains(label))),
+            Some(skip) => {
+                if let Some(label) = label
+                    && !skip.members.contains(&label)
+                {
+                    skip.members.push(label);
+                }
+            }
             None => self.skips.push(Skip { members: label.into_iter().collect(), reason }),
         }
     }
@@ -83,8 +89,10 @@ pub(super) struct Report(pub Vec<Outcome>);
 impl Report {
     /// The findings with their checks, the most severe first.
     pub(crate) fn findings(&self) -> Vec<(&'static str, &Finding)> {
-        let each = self.0.iter().flat_map(|o| o.findings.iter().map(|finding| (o.check, finding)));
-        let mut findings: Vec<_> = each.into_iter().collect();
+        let mut findings = Vec::new();
+        for outcome in &self.0 {
+            findings.extend(outcome.findings.iter().map(|finding| (outcome.check, finding)));
+        }
         findings.sort_by_key(|(_, finding)| std::cmp::Reverse(finding.severity));
         findings
     }
@@ -96,10 +104,12 @@ impl Report {
     /// The result in one line.
     pub(crate) fn summary(&self) -> String {
         let findings = self.findings();
-        let critical = findings.iter().filter(|(_, f)| f.severity == Severity::Critical).count();
+        let critical =
+            findings.iter().filter(|(_, finding)| finding.severity == Severity::Critical).count();
         let count = |status| self.0.iter().filter(|outcome| outcome.status() == status).count();
         let passed = count("passed");
         let skipped = count("skipped");
+
         let found = match findings.len() {
             0 if passed == 0 => "The cluster could not be examined.".to_owned(),
             0 => "No problems found.".to_owned(),

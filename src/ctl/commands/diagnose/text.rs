@@ -15,6 +15,7 @@ pub(super) fn render(report: &Report) -> String {
         let Finding { problem, remedy, .. } = group[0].1;
         text += &format!("  Remedy:  {remedy}\n  Runbook: {}\n\n", problem.runbook);
     }
+
     // A member that is down is skipped by most checks.
     let mut skips: Vec<(&Skip, Vec<&str>)> = Vec::new();
     for outcome in &report.0 {
@@ -28,6 +29,7 @@ pub(super) fn render(report: &Report) -> String {
     for (skip, checks) in skips {
         text += &format!("Skipped {} ({})\n", checks.join(", "), skip.describe());
     }
+
     let passed = report.0.iter().filter(|outcome| outcome.status() == "passed");
     let passed: Vec<_> = passed.map(|outcome| outcome.check).collect();
     if !passed.is_empty() {

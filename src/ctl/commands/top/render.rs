@@ -44,6 +44,7 @@ pub(super) fn report(format: Format, endpoint: &str, report: &TopResponse) -> St
     if format == Format::Json {
         return json_line(endpoint, &time, &total, report);
     }
+
     let total = [Usage { name: format!("{endpoint} at {time}").into(), ..total }];
     let lists = [
         (List::Total, &total[..]),
@@ -52,6 +53,7 @@ pub(super) fn report(format: Format, endpoint: &str, report: &TopResponse) -> St
         (List::Users, &report.users),
         (List::Prefixes, &report.prefixes),
     ];
+
     let seconds = report.duration_us.max(1) as f64 / 1e6;
     let mut text = String::new();
     for (list, rows) in lists.into_iter().filter(|(_, rows)| !rows.is_empty()) {
@@ -65,6 +67,7 @@ pub(super) fn report(format: Format, endpoint: &str, report: &TopResponse) -> St
             text.push('\n');
         }
     }
+
     if report.approximate {
         text += "There were too many names to track all, so the rows are lower bounds.\n\n";
     }
@@ -118,6 +121,7 @@ fn json_line(endpoint: &str, time: &str, total: &Usage, report: &TopResponse) ->
         "users": rows(List::Users, &report.users),
         "prefixes": rows(List::Prefixes, &report.prefixes),
     });
+
     // serde_json leaves DEL and the C1 controls unescaped, which a terminal would interpret.
     let escape =
         |c: char| if c.is_control() { format!("\\u{:04x}", u32::from(c)) } else { c.to_string() };
@@ -133,6 +137,7 @@ fn json_row(list: List, usage: &Usage) -> Value {
         "events": usage.events,
         "cost_seconds": usage.cost_ns as f64 / 1e9,
     });
+
     match list {
         List::Total => {}
         // Base64, like all keys in JSON output.

@@ -38,6 +38,7 @@ impl ExportVersion {
     pub(super) fn edits(&self) -> BTreeMap<&'static str, BucketEdit> {
         let mut meta = self.lowered.map(migrate::storage_version_edit).unwrap_or_default();
         meta.deletes.insert(ORIGINAL_VERSION_KEY.into());
+
         let mut edits = BTreeMap::from([("meta", meta)]);
         if let Some(version) = self.lowered {
             let mut cluster = BucketEdit::default().put("clusterVersion", format_version(version));

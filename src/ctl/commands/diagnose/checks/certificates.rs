@@ -25,12 +25,14 @@ fn check(cluster: &Cluster, member: &Member, out: &mut Outcome) -> Observed<()> 
     let name = member.label();
     let files = |metric| {
         let series = member.second.metrics.iter().flat_map(move |page| page.series(metric));
-        series
-            .filter_map(|s| Some((format!("--{}={}", s.label("flag")?, s.label("file")?), s.value)))
+        series.filter_map(|series| {
+            Some((format!("--{}={}", series.label("flag")?, series.label("file")?), series.value))
+        })
     };
     for (file, _) in files("norn_tls_reload_failed").filter(|(_, failed)| *failed > 0.0) {
         out.find(Warning, &problems::TLS_FILE, format!("{name} cannot load {file}"));
     }
+
     let expiries = files("norn_tls_certificate_expiry_timestamp_seconds");
     let mut expiries: Vec<_> = expiries.map(|(file, time)| (file, time as i64)).collect();
     match &member.certificate_expiry {
@@ -44,6 +46,7 @@ fn check(cluster: &Cluster, member: &Member, out: &mut Outcome) -> Observed<()> 
         }
         _ => {}
     }
+
     for (place, time) in &expiries {
         let left = time.saturating_sub(cluster.time.as_secs().cast_signed());
         let (severity, when) = match left {
@@ -54,6 +57,7 @@ fn check(cluster: &Cluster, member: &Member, out: &mut Outcome) -> Observed<()> 
         };
         out.find(severity, &problems::EXPIRY, format!("a certificate of {name} {when} ({place})"));
     }
+
     member.certificate_expiry.clone()?;
     if expiries.is_empty() {
         return Err(Unavailable::new("the endpoint does not use TLS"));

@@ -20,17 +20,22 @@ const LEADER_CHANGES_PER_HOUR_MAX: f64 = 1.0;
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
 pub(super) fn leader(cluster: &Cluster, out: &mut Outcome) {
-    let mut led = Vec::new();
+    let mut with_leader = Vec::new();
     let mut leaderless = Vec::new();
     each_member(cluster, out, |member, _| {
-        if member.second.has_leader()? { &mut led } else { &mut leaderless }.push(member);
+        if member.second.has_leader()? {
+            with_leader.push(member);
+        } else {
+            leaderless.push(member);
+        }
         Ok(())
     });
+
     let voters = cluster.members.iter().filter(|member| member.is_voter()).count();
     let serving = cluster.serving().filter(|member| member.is_voter()).count();
     let quorum = voters / 2 + 1;
 
-    let has_lost_quorum = led.is_empty() && voters > 0 && serving < quorum;
+    let has_lost_quorum = with_leader.is_empty() && voters > 0 && serving < quorum;
     let found = if has_lost_quorum {
         let summary = format!(
             "there is no leader: a quorum is {quorum} of {voters} voters, and {serving} can vote"
@@ -67,6 +72,7 @@ pub(super) fn leader(cluster: &Cluster, out: &mut Outcome) {
         }
         Ok(())
     });
+
     if let Some((changes, hours, member)) = most {
         let uptime = format_duration(Duration::from_secs((hours * 3600.0) as u64));
         let summary = format!("{} has seen {changes} leader changes in {uptime}", member.label());
@@ -99,18 +105,25 @@ fn compare_revisions(cluster: &Cluster, out: &mut Outcome) {
         let is_idle = status.raft_applied_index == status.raft_index;
         is_idle.then_some((status.raft_applied_index, status.header?.revision))
     };
+
     let mut by_index: BTreeMap<u64, BTreeMap<i64, Vec<&Member>>> = BTreeMap::new();
     // A status is not read atomically, so it counts only if it has not changed.
-    for member in cluster.serving().filter(|m| position(&m.first) == position(&m.second)) {
+    for member in
+        cluster.serving().filter(|member| position(&member.first) == position(&member.second))
+    {
         if let Some((index, revision)) = position(&member.second) {
             by_index.entry(index).or_default().entry(revision).or_default().push(member);
         }
     }
+
     for (index, revisions) in by_index.into_iter().filter(|(_, revisions)| revisions.len() > 1) {
         let remedy = remedy_for_groups(cluster, revisions.values());
-        let each = revisions.into_iter().map(|(at, all)| format!("{at} on {}", labels(all)));
-        let each = each.into_iter().collect::<Vec<_>>().join("; ");
-        let summary = format!("the revisions after log entry {index} differ: {each}");
+        let groups: Vec<String> = revisions
+            .into_iter()
+            .map(|(revision, members)| format!("{revision} on {}", labels(members)))
+            .collect();
+        let summary =
+            format!("the revisions after log entry {index} differ: {}", groups.join("; "));
         out.advise(Critical, &problems::HASHES, &summary, &remedy);
     }
 }
@@ -151,18 +164,23 @@ fn compare_hashes(cluster: &Cluster, out: &mut Outcome) {
         group.entry(hash.hash).or_default().push(member);
         Ok(())
     });
+
     let is_split = comparable.len() > 1;
     for group in comparable.into_values() {
         let members: Vec<_> = group.values().flatten().copied().collect();
         if group.len() > 1 {
-            let each = group.iter().map(|(hash, all)| format!("{hash} on {}", labels(all.clone())));
-            let each = each.into_iter().collect::<Vec<_>>().join("; ");
-            let summary = format!("the hashes at one revision differ: {each}");
+            let hashes: Vec<String> = group
+                .iter()
+                .map(|(hash, members)| format!("{hash} on {}", labels(members.clone())))
+                .collect();
+            let summary = format!("the hashes at one revision differ: {}", hashes.join("; "));
             let remedy = remedy_for_groups(cluster, group.values());
             out.advise(Critical, &problems::HASHES, &summary, &remedy);
         } else if is_split || members.len() == 1 {
             let reason = "the others have no hash, or another compacted revision or version";
-            members.into_iter().for_each(|m| out.skip(Some(m), &Unavailable::new(reason)));
+            for member in members {
+                out.skip(Some(member), &Unavailable::new(reason));
+            }
         }
     }
 }

@@ -94,12 +94,14 @@ fn large_prefixes(cluster: &Cluster, out: &mut Outcome) {
         let reason = format!("the survey ended {keys} keys before the last; run `nornctl du`");
         out.skip(None, &Unavailable(reason));
     }
+
     let limits = cluster.serving().filter_map(|member| {
         Some((member.second.quota().ok()?, member.second.size_in_use().ok()?))
     });
     let Some((quota, in_use)) = limits.min() else {
         return out.skip(None, &Unavailable::new("no member reports a quota"));
     };
+
     // The first keys of a prefix may be larger or smaller than the others.
     let is_too_high = prefixes.groups.iter().any(|prefix| prefix.bytes > in_use + in_use / 10);
     let is_large = |bytes: u64| bytes.saturating_mul(100) / quota >= PREFIX_QUOTA_PERCENT_MAX;
@@ -109,6 +111,7 @@ fn large_prefixes(cluster: &Cluster, out: &mut Outcome) {
         let reason = format!("the sampled keys do not explain the {size} in use; run `nornctl du`");
         return out.skip(None, &Unavailable(reason));
     }
+
     for prefix in &prefixes.groups {
         let bytes = prefix.bytes.min(in_use);
         if is_large(bytes) {

@@ -64,6 +64,7 @@ fn unresponsive(cluster: &Cluster, member: &Member, out: &mut Outcome) {
         let summary = format!("{endpoint} does not respond: {cause}");
         return out.find(Warning, &problems::UNREACHABLE, summary);
     }
+
     let summary = format!("{} does not respond at {endpoint}: {cause}", member.label());
     // A firewall may hide a healthy member from this machine, but not from its peers.
     if cluster.serving().any(|peer| peer.is_connected_to(member) == Ok(true)) {
@@ -102,6 +103,7 @@ fn readiness(member: &Member, out: &mut Outcome) -> Observed<()> {
     if member.second.has_leader() == Ok(false) || member.role() == "learner" {
         return Ok(());
     }
+
     let failed = member.unready.as_ref().map_err(Clone::clone)?;
     if let Some(line) = failed.iter().find(|line| !line.starts_with("data_corruption")) {
         out.find(Warning, &problems::UNREADY, format!("{} is not ready: {line}", member.label()));
@@ -122,10 +124,13 @@ pub(super) fn versions(cluster: &Cluster, out: &mut Outcome) {
         builds.entry(member.second.build()?).or_insert_with(Vec::new).push(member);
         Ok(())
     });
+
     if let Some(groups) = [builds, versions].into_iter().find(|groups| groups.len() > 1) {
-        let groups = groups.into_iter().map(|(build, all)| format!("{build} on {}", labels(all)));
-        let summary =
-            format!("the members differ: {}", groups.into_iter().collect::<Vec<_>>().join("; "));
+        let groups: Vec<String> = groups
+            .into_iter()
+            .map(|(build, members)| format!("{build} on {}", labels(members)))
+            .collect();
+        let summary = format!("the members differ: {}", groups.join("; "));
         out.find(Warning, &problems::VERSIONS, summary);
     }
     if let Some(target) = target {

@@ -36,6 +36,7 @@ pub(super) fn alarms(cluster: &Cluster, out: &mut Outcome) {
         raised.extend(raised_alarms(&member.second)?);
         Ok(())
     });
+
     for (kind, id) in raised {
         let member = cluster.members.iter().find(|member| member.id() == Some(id));
         let name = member.map_or_else(|| format!("member {id:x}"), |member| member.label());
@@ -53,6 +54,7 @@ fn raised_alarms(sample: &Sample) -> Observed<Vec<(&str, u64)>> {
     fn field<'a>(error: &'a str, name: &str) -> Option<&'a str> {
         error.split_once(name)?.1.split_whitespace().next()
     }
+
     if let Ok(status) = sample.status() {
         let alarms = status.errors.iter().filter_map(|error| {
             let id = field(error, "memberID:").and_then(|id| id.parse().ok());
@@ -60,8 +62,12 @@ fn raised_alarms(sample: &Sample) -> Observed<Vec<(&str, u64)>> {
         });
         return Ok(alarms.collect());
     }
-    let active = sample.metrics()?.series("etcd_debugging_server_alarms").filter(|s| s.value > 0.0);
-    Ok(active.filter_map(|s| s.label("alarm_type").zip(s.id("server_id"))).collect())
+
+    let active = sample
+        .metrics()?
+        .series("etcd_debugging_server_alarms")
+        .filter(|series| series.value > 0.0);
+    Ok(active.filter_map(|series| series.label("alarm_type").zip(series.id("server_id"))).collect())
 }
 
 fn percent(part: u64, whole: u64) -> u64 {
@@ -97,7 +103,9 @@ pub(super) fn compaction(cluster: &Cluster, out: &mut Outcome) {
         let retained = sample.metric("etcd_debugging_mvcc_current_revision")? - compacted;
         let keys = sample.metric("etcd_debugging_mvcc_keys_total")?;
         let in_use = sample.size_in_use()?;
-        let is_large = sample.quota().is_ok_and(|q| percent(in_use, q) >= IN_USE_PERCENT_MAX);
+
+        let is_large =
+            sample.quota().is_ok_and(|quota| percent(in_use, quota) >= IN_USE_PERCENT_MAX);
         let is_neglected = compacted == 0.0 && retained > UNCOMPACTED_REVISIONS_MAX;
         // Transactions, or a few large keys, make much history in few revisions.
         let is_rewritten = cluster.prefixes.as_ref().is_ok_and(|found| {
@@ -106,6 +114,7 @@ pub(super) fn compaction(cluster: &Cluster, out: &mut Outcome) {
         });
         let has_many = retained > REVISIONS_PER_KEY_MAX * keys.max(1.0);
         let is_history = has_many || (is_rewritten && retained > REVISIONS_PER_KEY_MAX);
+
         // All members have the same history, so one finding is enough.
         if is_history && (is_large || is_neglected) && out.findings.is_empty() {
             let never = if compacted == 0.0 { ", and has never been compacted" } else { "" };
@@ -141,15 +150,18 @@ pub(super) fn disk(cluster: &Cluster, out: &mut Outcome) {
             let summary = format!("the disk of {name} has held up a write for {stall:.0} s");
             out.find(Critical, &problems::STALLED_DISK, summary);
         }
-        if let Some(files) = metrics.value("norn_disk_unrepaired_files").filter(|n| *n > 0.0) {
+        if let Some(files) =
+            metrics.value("norn_disk_unrepaired_files").filter(|files| *files > 0.0)
+        {
             let summary = format!("the last scrub of {name} could not repair {files} of its files");
             out.find(Critical, &problems::DAMAGE, summary);
         }
-        let before = fsync_counts(&member.first)?;
-        let total = fsync_counts(&member.second)?;
+
+        let (slow_before, all_before) = fsync_counts(&member.first)?;
+        let (slow, all) = fsync_counts(&member.second)?;
         let periods = [
-            (total, SLOW_FSYNCS_MIN, "since its start"),
-            ((total.0 - before.0, total.1 - before.1), RECENT_SLOW_FSYNCS_MIN, "just now"),
+            ((slow, all), SLOW_FSYNCS_MIN, "since its start"),
+            ((slow - slow_before, all - all_before), RECENT_SLOW_FSYNCS_MIN, "just now"),
         ];
         let slow = periods
             .into_iter()

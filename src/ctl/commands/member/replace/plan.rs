@@ -156,7 +156,9 @@ impl ReplaceArgs {
     }
 
     fn find<'a>(&self, members: &'a [Member]) -> Result<Option<&'a Member>, Refusal> {
-        let mut found = members.iter().filter(|m| Some(m.id) == self.id() || m.name == self.target);
+        let mut found = members
+            .iter()
+            .filter(|member| Some(member.id) == self.id() || member.name == self.target);
         match (found.next(), found.next()) {
             (first, None) => Ok(first),
             _ => Err(Refusal::Ambiguous(self.target.clone())),
@@ -218,6 +220,7 @@ fn plan_for_voter(
         request.peer_urls.is_empty() || same_urls(&request.peer_urls, &member.peer_urls);
     let name = request.name.clone().or_else(|| has_started.then(|| member.name.clone()));
     let peer_urls = if keeps_urls { &member.peer_urls } else { &request.peer_urls }.clone();
+
     match cluster.liveness(member) {
         Liveness::Running if !is_by_id && keeps_urls => Ok(Plan::Nothing(member.clone())),
         Liveness::Running | Liveness::CorruptAlarm => Err(Refusal::Running(label(member))),
@@ -236,11 +239,12 @@ fn plan_after_removal(request: &ReplaceArgs, cluster: &ClusterView<'_>) -> Resul
     if peer_urls.is_empty() {
         return Err(Refusal::NotFound(target));
     }
+
     let name =
         request.name.clone().or_else(|| request.removed_id().is_none().then(|| target.clone()));
     let is_failed_voter = |member: &&Member| !member.is_learner && !cluster.is_running(member);
     match cluster.members.iter().find(|member| same_urls(&member.peer_urls, &peer_urls)) {
-        // An interrupted run has added it as a voter.
+        // An interrupted run has added the replacement as a voter.
         Some(voter) if !voter.is_learner && voter.name.is_empty() => {
             Ok(Plan::Replace(Replacement::new(None, name, peer_urls)))
         }
@@ -283,6 +287,7 @@ impl ClusterView<'_> {
         if running < needed {
             return Err(Refusal::NoQuorum { running, needed });
         }
+
         let is_replaced = |member: &Member| match &replacement.remove {
             Some(old) => old.id == member.id,
             None => same_urls(&member.peer_urls, &replacement.peer_urls),
@@ -296,6 +301,7 @@ impl ClusterView<'_> {
         if let Some(owner) = others().find(has_name) {
             return Err(Refusal::NameTaken(label(owner)));
         }
+
         let is_added = replacement.remove.is_none() && self.members.iter().any(is_replaced);
         let learners = others().filter(|member| member.is_learner).count();
         if is_added || learners < learners_max {

@@ -54,6 +54,7 @@ impl Probes {
             probes.liveness.insert(id, liveness);
             probes.endpoints.push((id, url.clone()));
         }
+
         // A firewall may hide a healthy member from this machine, but not from its peers.
         let metrics = async |url: &String| {
             let client = client.with_endpoints(url.as_str()).ok()?;
