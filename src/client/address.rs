@@ -37,6 +37,7 @@ impl Address {
             "unixs" => (true, Some(true)),
             _ => (false, None),
         };
+
         let (target, authority) = if is_unix {
             (DialTarget::Unix(rest.trim_end_matches('/').into()), "localhost".to_owned())
         } else {
@@ -107,8 +108,8 @@ impl Endpoints {
 
 impl From<&str> for Endpoints {
     fn from(text: &str) -> Endpoints {
-        let each = text.split(',').map(str::trim).filter(|each| !each.is_empty());
-        Endpoints(each.map(str::to_owned).collect())
+        let endpoints = text.split(',').map(str::trim).filter(|endpoint| !endpoint.is_empty());
+        Endpoints(endpoints.map(str::to_owned).collect())
     }
 }
 

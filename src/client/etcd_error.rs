@@ -55,6 +55,7 @@ impl Status {
             "auth: permission denied" => return Some(EtcdError::PermissionDenied),
             _ => {}
         }
+
         Some(match self.message.strip_prefix("etcdserver: ")? {
             "no leader" => EtcdError::NoLeader,
             "rpc not supported for learner" => EtcdError::NotSupportedForLearner,

@@ -17,6 +17,7 @@ pub(crate) fn encode_frame(message: &impl Message, bytes_max: usize) -> Result<B
         let text = format!("trying to send message larger than max ({len} vs. {bytes_max})");
         return Err(Status::new(Code::ResourceExhausted, text));
     }
+
     let mut frame = BytesMut::with_capacity(HEADER_BYTES + len);
     frame.put_u8(0);
     frame.put_u32(len as u32);
@@ -75,6 +76,7 @@ impl FrameDecoder {
         if rest.len() < len {
             return Ok(None);
         }
+
         if self.buffer.is_empty() {
             self.chunk.advance(HEADER_BYTES);
             return Ok(Some(self.chunk.split_to(len)));

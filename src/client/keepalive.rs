@@ -74,46 +74,49 @@ impl KeepaliveState {
 
     /// Waits until the peer is unresponsive.
     pub(crate) async fn wait_unresponsive(&self) {
-        let turned = self.became_unresponsive.notified();
+        let notified = self.became_unresponsive.notified();
         if !self.is_unresponsive() {
-            turned.await;
+            notified.await;
         }
     }
 
     /// Sends pings as needed. Returns when one times out and the connection must be closed.
     pub(crate) async fn run(
         &self,
-        world: &dyn Runtime,
+        runtime: &dyn Runtime,
         pings: Option<PingPong>,
-        keep_alive: KeepaliveConfig,
+        config: KeepaliveConfig,
     ) {
         let Some(mut pings) = pings else { return pending().await };
         let mut activity = 0;
-        let mut quiet_since = world.now();
-        let mut pinged = None;
+        let mut quiet_since = runtime.now();
+        let mut last_ping = None;
+
         loop {
-            world.sleep(CHECK_INTERVAL).await;
-            let now = world.now();
+            runtime.sleep(CHECK_INTERVAL).await;
+            let now = runtime.now();
             let count = self.activity.load(Relaxed);
             if count != activity {
                 activity = count;
                 quiet_since = now;
                 continue;
             }
+
             let timeout = match (self.calls.load(Relaxed), self.streams.load(Relaxed)) {
-                (0, 0) if !keep_alive.without_calls => continue,
-                (0, _) => keep_alive.time,
+                (0, 0) if !config.without_calls => continue,
+                (0, _) => config.time,
                 _ => CHECK_INTERVAL,
             };
-            let is_early = pinged.is_some_and(|at| now.saturating_sub(at) < PING_INTERVAL_MIN);
+            let is_early = last_ping.is_some_and(|at| now.saturating_sub(at) < PING_INTERVAL_MIN);
             if now.saturating_sub(quiet_since) < timeout || is_early {
                 continue;
             }
-            pinged = Some(now);
+
+            last_ping = Some(now);
             select! {
                 biased;
                 response = pings.ping(Ping::opaque()) => if response.is_err() { return },
-                () = self.wait_dead(world, keep_alive.timeout) => return,
+                () = self.wait_dead(runtime, config.timeout) => return,
             }
             self.is_unresponsive.store(false, Relaxed);
         }
@@ -121,17 +124,18 @@ impl KeepaliveState {
 
     /// Runs while a ping is in flight. Returns when the transport has been inactive for `timeout`,
     /// plus the time that the requests in flight may need.
-    async fn wait_dead(&self, world: &dyn Runtime, timeout: Duration) {
+    async fn wait_dead(&self, runtime: &dyn Runtime, timeout: Duration) {
         let mut activity = self.activity.load(Relaxed);
-        let mut quiet_since = world.now();
+        let mut quiet_since = runtime.now();
         loop {
-            world.sleep(CHECK_INTERVAL.min(timeout)).await;
-            let now = world.now();
+            runtime.sleep(CHECK_INTERVAL.min(timeout)).await;
+            let now = runtime.now();
             let count = self.activity.load(Relaxed);
             if count != activity {
                 activity = count;
                 quiet_since = now;
             }
+
             let quiet = now.saturating_sub(quiet_since);
             let is_unresponsive = quiet >= UNRESPONSIVE_AFTER.min(timeout);
             self.is_unresponsive.store(is_unresponsive, Relaxed);

@@ -70,6 +70,7 @@ pub fn prefix(prefix: impl Binary) -> Keys {
     if first.is_empty() {
         return Keys::all();
     }
+
     // Increment the last byte that is below 0xff, and drop the bytes after it.
     let kept = first.iter().rposition(|byte| *byte < u8::MAX);
     let end = kept.map_or(NO_END, |last| {

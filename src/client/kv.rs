@@ -338,6 +338,7 @@ impl Stream for Pages {
         if self.is_done {
             return Poll::Ready(None);
         }
+
         let mut reading = match self.in_flight.take() {
             Some(reading) => reading,
             None => self.range.clone().into_future(),
@@ -353,13 +354,14 @@ impl Stream for Pages {
                 return Poll::Ready(Some(Err(error)));
             }
         };
+
         self.is_done = !found.has_more;
         let request = &mut self.range.request;
         if request.revision == 0 {
             request.revision = found.revision;
         }
         let Some(last) = found.kvs.last() else { return Poll::Ready(None) };
-        // The next possible key.
+        // The next page begins at the first possible key after this one.
         request.key = [&last.key[..], b"\0"].concat().into();
         Poll::Ready(Some(Ok(found.kvs)))
     }

@@ -35,9 +35,9 @@ impl Session {
     /// # Errors
     /// The session is lost, or the server rejects a request.
     pub async fn lock(&self, name: impl Binary) -> Result<Lock, Error> {
-        let mut place = Waiter::enqueue(self, name.into_bytes(), Bytes::new()).await?;
-        place.wait().await?;
-        Ok(Lock(place))
+        let mut waiter = Waiter::enqueue(self, name.into_bytes(), Bytes::new()).await?;
+        waiter.wait().await?;
+        Ok(Lock(waiter))
     }
 }
 

@@ -133,13 +133,13 @@ impl Snapshot {
     /// The connection broke. A snapshot cannot be resumed: request a new one.
     pub async fn next(&mut self) -> Result<Option<bytes::Bytes>, Error> {
         let Some(reply) = self.responses.next().await? else {
-            let is_whole = self.remaining == 0;
-            let cut = || {
-                let text = format!("the snapshot ended {} bytes too early", self.remaining);
-                Error::Unanswered(Status::new(Code::DataLoss, text))
-            };
-            return if is_whole { Ok(None) } else { Err(cut()) };
+            if self.remaining == 0 {
+                return Ok(None);
+            }
+            let text = format!("the snapshot ended {} bytes too early", self.remaining);
+            return Err(Error::Unanswered(Status::new(Code::DataLoss, text)));
         };
+
         self.remaining = reply.remaining_bytes;
         if !reply.version.is_empty() {
             self.version = reply.version;

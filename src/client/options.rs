@@ -166,19 +166,19 @@ impl Options {
 
     /// Replaces the tokio runtime, for example with a simulated one.
     #[must_use]
-    pub fn runtime(mut self, world: Arc<dyn Runtime>) -> Options {
-        self.runtime = Some(world);
+    pub fn runtime(mut self, runtime: Arc<dyn Runtime>) -> Options {
+        self.runtime = Some(runtime);
         self
     }
 
-    pub(crate) fn dialer(&self, world: Arc<dyn Runtime>) -> Result<Dialer, Error> {
-        let addresses = self.endpoints.0.iter().map(|text| Address::parse(text));
-        let is_wanted =
-            self.tls.is_some() || addresses.into_iter().any(|at| at.wants_tls == Some(true));
+    pub(crate) fn dialer(&self, runtime: Arc<dyn Runtime>) -> Result<Dialer, Error> {
+        let wants_tls = |endpoint: &str| Address::parse(endpoint).wants_tls == Some(true);
+        let is_wanted = self.tls.is_some() || self.endpoints.iter().any(wants_tls);
         let tls = is_wanted.then(|| self.tls.clone().unwrap_or_default().connector().map(Arc::new));
+
         Ok(Dialer {
             proxy: if self.runtime.is_none() { Proxy::from_env() } else { None },
-            runtime: world,
+            runtime,
             tls: tls.transpose()?,
             prefers_tls: self.tls.is_some(),
             keep_alive: self.keep_alive,

@@ -47,7 +47,7 @@ impl Dialer {
                 proxy.tunnel(&mut *stream, to).await?;
                 stream
             }
-            (place, _) => self.runtime.connect(place.clone()).await?,
+            (target, _) => self.runtime.connect(target.clone()).await?,
         };
         match tls {
             Some(tls) => Ok(Box::new(tls.connect(address.host(), stream, protocols).await?)),
@@ -105,10 +105,10 @@ impl EndpointPool {
         if count == 0 {
             return Err(Error::Setup("etcdclient: no available endpoints".to_owned()));
         }
-        let left = (0..count).map(|at| (at + count - first % count) % count).collect();
+
+        let abandoned_seq = (0..count).map(|at| (at + count - first % count) % count).collect();
         let addresses = endpoints.iter().map(|text| Address::parse(text)).collect();
-        let state =
-            Mutex::new(PoolState { current: [None, None], abandoned_seq: left, next_seq: count });
+        let state = Mutex::new(PoolState { current: [None, None], abandoned_seq, next_seq: count });
         Ok(EndpointPool { dialer, addresses, state, dial_lock: tokio::sync::Mutex::new(None) })
     }
 
@@ -122,18 +122,22 @@ impl EndpointPool {
         if let Some(connection) = self.current(kind) {
             return Ok(connection);
         }
-        let world = &self.dialer.runtime;
-        let asked_at = world.now();
-        let mut last = self.dial_lock.lock().await;
+
+        let runtime = &self.dialer.runtime;
+        let requested_at = runtime.now();
+        let mut last_failure = self.dial_lock.lock().await;
         if let Some(connection) = self.current(kind) {
             return Ok(connection);
         }
         // Waiting callers share this failure. Otherwise each would dial in turn, and the last would
         // wait for all of them.
-        if let Some((_, failure)) = last.as_ref().filter(|(began, _)| *began >= asked_at) {
+        if let Some((_, failure)) =
+            last_failure.as_ref().filter(|(began, _)| *began >= requested_at)
+        {
             return Err(failure.clone());
         }
-        let began = world.now();
+
+        let began = runtime.now();
         let has_primary = self.state().current[ConnectionRole::Primary as usize].is_some();
         let role = match kind {
             CallKind::Stream if has_primary => ConnectionRole::Overflow,
@@ -143,8 +147,9 @@ impl EndpointPool {
             biased;
             dialed = self.dial(role) => dialed,
             connection = self.redial(role), if self.addresses.len() > 1 => Ok(connection),
-            () = world.sleep(self.dialer.timeout) => Err(io::ErrorKind::TimedOut.into()),
+            () = runtime.sleep(self.dialer.timeout) => Err(io::ErrorKind::TimedOut.into()),
         };
+
         match dialed {
             Ok(connection) => {
                 let connection = Arc::new(connection);
@@ -153,7 +158,7 @@ impl EndpointPool {
             }
             Err(error) => {
                 let failure = AttemptError::not_sent(self.describe_dial_error(&error));
-                *last = Some((began, failure.clone()));
+                *last_failure = Some((began, failure.clone()));
                 Err(failure)
             }
         }
@@ -195,10 +200,12 @@ impl EndpointPool {
             let state = self.state();
             order.sort_by_key(|endpoint| state.abandoned_seq[*endpoint]);
         }
+
         let dial = |endpoint: usize| self.dialer.connect(&self.addresses[endpoint], endpoint, role);
         let sleep = |length| self.dialer.runtime.sleep(length);
         let connection =
             norn_dial::happy_eyeballs::race_connections(order.clone(), dial, sleep).await?;
+
         // The endpoints before this one did not respond.
         let mut state = self.state();
         for endpoint in order.into_iter().take_while(|endpoint| *endpoint != connection.endpoint) {

@@ -40,11 +40,13 @@ impl Proxy {
             Some((credentials, host)) => (Some(encode_credentials(credentials)), host),
             None => (None, rest),
         };
+
         let has_port = host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
         let port = if scheme == "https" { 443 } else { 80 };
         let address = if has_port { host.to_owned() } else { format!("{host}:{port}") };
-        let exceptions = exceptions.split(',').map(|each| each.trim().to_lowercase());
-        let exceptions = exceptions.filter(|each| !each.is_empty()).collect();
+
+        let exceptions = exceptions.split(',').map(|entry| entry.trim().to_lowercase());
+        let exceptions = exceptions.filter(|entry| !entry.is_empty()).collect();
         Proxy { address, credentials, no_proxy: exceptions }
     }
 
@@ -63,21 +65,23 @@ impl Proxy {
     ///
     /// # Errors
     /// The proxy refuses.
-    pub(crate) async fn tunnel(&self, wire: &mut dyn AsyncStream, to: &str) -> io::Result<()> {
+    pub(crate) async fn tunnel(&self, stream: &mut dyn AsyncStream, to: &str) -> io::Result<()> {
         let credentials = self.credentials.as_ref();
         let credentials = credentials.map(|text| format!("Proxy-Authorization: Basic {text}\r\n"));
         let credentials = credentials.unwrap_or_default();
         let request = format!("CONNECT {to} HTTP/1.1\r\nHost: {to}\r\n{credentials}\r\n");
-        wire.write_all(request.as_bytes()).await?;
-        wire.flush().await?;
+        stream.write_all(request.as_bytes()).await?;
+        stream.flush().await?;
+
         let mut response = Vec::new();
         // Do not read past the empty line: what follows comes from the server.
         while !response.ends_with(b"\r\n\r\n") {
-            response.push(wire.read_u8().await?);
+            response.push(stream.read_u8().await?);
             if response.len() > RESPONSE_BYTES_MAX {
                 return Err(io::Error::other("the proxy's response is too long"));
             }
         }
+
         let response = String::from_utf8_lossy(&response);
         let first = response.lines().next().unwrap_or_default();
         match first.split(' ').nth(1) {
@@ -103,6 +107,7 @@ fn no_proxy_matches(entry: &str, host: &str, ip: Option<IpAddr>, port: &str) -> 
     if let (Some((network, length)), Some(ip)) = (entry.split_once('/'), ip) {
         return is_in_cidr(ip, network, length).unwrap_or(false);
     }
+
     let (name, wanted_port) = match entry.rsplit_once(':') {
         Some((name, port)) if !name.contains(':') || name.ends_with(']') => (name, Some(port)),
         _ => (entry, None),
@@ -110,6 +115,7 @@ fn no_proxy_matches(entry: &str, host: &str, ip: Option<IpAddr>, port: &str) -> 
     if wanted_port.is_some_and(|wanted| wanted != port) {
         return false;
     }
+
     let name = name.trim_matches(['[', ']']);
     if let Some(ip) = ip {
         return name.parse() == Ok(ip);

@@ -28,7 +28,7 @@ pub struct RelayedCall {
 }
 
 impl RelayedCall {
-    fn encode_request(&self, message: &[u8], length: CallKind, is_whole: bool) -> EncodedRequest {
+    fn encode_request(&self, message: &[u8], kind: CallKind, end_stream: bool) -> EncodedRequest {
         let RelayedCall { path, headers, repeat } = self.clone();
         let framed = add_length_prefix(message);
         EncodedRequest {
@@ -36,8 +36,8 @@ impl RelayedCall {
             headers,
             idempotency: repeat,
             needs_leader: false,
-            kind: length,
-            end_stream: is_whole,
+            kind,
+            end_stream,
             framed,
         }
     }
@@ -155,6 +155,7 @@ impl RelayedStream {
                             return Poll::Ready(Err(failure.into()));
                         }
                     }
+
                     let response = ready!(opened.exchange.poll_next(cx));
                     if !matches!(response, Ok(Some(_))) {
                         self.state = StreamState::Closed;

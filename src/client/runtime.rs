@@ -28,14 +28,14 @@ pub trait Runtime: Send + Sync + 'static {
     /// Monotonic time since an arbitrary epoch.
     fn now(&self) -> Duration;
     /// Returns a future that completes after the given time.
-    fn sleep(&self, length: Duration) -> BoxFuture<()>;
+    fn sleep(&self, duration: Duration) -> BoxFuture<()>;
     /// Spawns a background task. All of the client's tasks end soon after its last handle is
     /// dropped.
     fn spawn(&self, task: BoxFuture<()>);
     /// A random number, which spreads clients over the endpoints.
     fn random(&self) -> u64;
     /// Connects without TLS.
-    fn connect(&self, place: DialTarget) -> BoxFuture<io::Result<Box<dyn AsyncStream>>>;
+    fn connect(&self, target: DialTarget) -> BoxFuture<io::Result<Box<dyn AsyncStream>>>;
 }
 
 /// The tokio implementation of the runtime.
@@ -57,8 +57,8 @@ impl Runtime for Tokio {
         self.epoch.elapsed()
     }
 
-    fn sleep(&self, length: Duration) -> BoxFuture<()> {
-        Box::pin(tokio::time::sleep(length))
+    fn sleep(&self, duration: Duration) -> BoxFuture<()> {
+        Box::pin(tokio::time::sleep(duration))
     }
 
     fn spawn(&self, task: BoxFuture<()>) {
@@ -69,9 +69,9 @@ impl Runtime for Tokio {
         rand::random()
     }
 
-    fn connect(&self, place: DialTarget) -> BoxFuture<io::Result<Box<dyn AsyncStream>>> {
+    fn connect(&self, target: DialTarget) -> BoxFuture<io::Result<Box<dyn AsyncStream>>> {
         Box::pin(async move {
-            match place {
+            match target {
                 DialTarget::Tcp(address) => {
                     let socket = norn_dial::connect(&address).await?;
                     // Disable Nagle's algorithm, which would delay small requests.

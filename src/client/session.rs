@@ -25,18 +25,17 @@ impl Client {
     /// session.close().await?;
     /// # Ok(()) });
     /// ```
-    pub async fn session(&self, time: Duration) -> Result<Session, Error> {
+    pub async fn session(&self, ttl: Duration) -> Result<Session, Error> {
         let sent = self.runtime().now();
-        let lease = self.send_grant(time).await?;
+        let lease = self.send_grant(ttl).await?;
         // The server raises a TTL that is below its minimum.
         let grant = Confirmation { sent, received: self.runtime().now(), ttl: seconds(lease.ttl) };
-        let kept = LeaseKeepAlive::spawn(self, lease.id, Some(grant));
-        let client = self.clone();
-        let places = AtomicUsize::new(0);
+        let keep_alive = LeaseKeepAlive::spawn(self, lease.id, Some(grant));
+
         Ok(Session(Arc::new(SessionInner {
-            client,
-            keep_alive: kept,
-            waiters: places,
+            client: self.clone(),
+            keep_alive,
+            waiters: AtomicUsize::new(0),
             is_closed: AtomicBool::new(false),
         })))
     }
@@ -112,6 +111,7 @@ impl Drop for SessionInner {
         if self.is_closed.load(Relaxed) {
             return;
         }
+
         let client = self.client.with_timeout(CLEANUP_TIMEOUT);
         let lease = self.keep_alive.id();
         self.client.runtime().spawn(Box::pin(async move {

@@ -57,22 +57,24 @@ impl Tls {
     /// # Errors
     /// [`Error::Setup`] if a file is unusable. The message names the file and the problem.
     pub fn connector(&self) -> Result<ClientTlsConnector, Error> {
-        let authorities = (!self.insecure_skip_verify)
+        let trust_store = (!self.insecure_skip_verify)
             .then(|| ReloadingTrustStore::load(&self.ca_file))
             .transpose()
             .map_err(|error| Error::Setup(error.to_string()))?;
+
         let (cert, key) = self.cert_and_key.clone();
         if cert.is_empty() != key.is_empty() {
             return Err(Error::Setup(format!(
                 "KeyFile and CertFile must both be present[key: {key}, cert: {cert}]"
             )));
         }
-        let own = (!cert.is_empty()).then(|| ReloadingKeyPair::new(&KeyPairPaths { cert, key }));
-        own.as_ref()
-            .map(ReloadingKeyPair::load)
-            .transpose()
-            .map_err(|error| Error::Setup(error.to_string()))?;
-        Ok(ClientTlsConnector { client_cert: own, trust_store: authorities })
+        let client_cert =
+            (!cert.is_empty()).then(|| ReloadingKeyPair::new(&KeyPairPaths { cert, key }));
+        if let Some(key_pair) = &client_cert {
+            key_pair.load().map_err(|error| Error::Setup(error.to_string()))?;
+        }
+
+        Ok(ClientTlsConnector { client_cert, trust_store })
     }
 }
 
@@ -106,6 +108,7 @@ impl ClientTlsConnector {
         ));
         let mut config = self.config(Arc::clone(&verifier))?;
         config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
+
         let result = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
         result.map_err(|error| io::Error::new(error.kind(), verifier.describe_error(&error)))
     }

@@ -29,12 +29,12 @@ impl TokenCache {
         credentials: Option<(String, String)>,
         token: Option<HeaderValue>,
     ) -> TokenCache {
-        let known = match (&credentials, token) {
+        let state = match (&credentials, token) {
             (_, Some(token)) => TokenState::Token(token),
             (Some(_), None) => TokenState::Missing,
             (None, None) => TokenState::NotNeeded,
         };
-        TokenCache { credentials, state: Mutex::new(known) }
+        TokenCache { credentials, state: Mutex::new(state) }
     }
 
     fn state(&self) -> MutexGuard<'_, TokenState> {
@@ -60,12 +60,14 @@ impl TokenCache {
         if let Some(current) = self.current() {
             return Ok(current);
         }
-        let _turn = fetch_lock.lock().await;
+
+        let _guard = fetch_lock.lock().await;
         if let Some(current) = self.current() {
             return Ok(current);
         }
+
         let Some((name, password)) = &self.credentials else { return Ok(None) };
-        let known = match fetch(name, password).await {
+        let state = match fetch(name, password).await {
             Ok(token) => {
                 let token = token
                     .parse()
@@ -78,7 +80,7 @@ impl TokenCache {
             }
             Err(failure) => return Err(failure),
         };
-        *self.state() = known;
+        *self.state() = state;
         Ok(self.current().flatten())
     }
 
@@ -87,13 +89,14 @@ impl TokenCache {
         if self.credentials.is_none() {
             return;
         }
-        let mut known = self.state();
-        let current = match &*known {
+
+        let mut state = self.state();
+        let current = match &*state {
             TokenState::Token(token) => Some(token),
             _ => None,
         };
         if current == refused {
-            *known = TokenState::Missing;
+            *state = TokenState::Missing;
         }
     }
 }

@@ -32,8 +32,7 @@ impl Client {
     /// ```
     pub fn txn(&self) -> Txn {
         let request = pb::TxnRequest::default();
-        let repeat = Idempotency::Never;
-        Txn { client: self.clone(), request, idempotency: repeat }
+        Txn { client: self.clone(), request, idempotency: Idempotency::Never }
     }
 }
 

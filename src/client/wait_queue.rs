@@ -55,10 +55,10 @@ impl Waiter {
         };
         let key: Bytes = [&queue[..], suffix.as_bytes()].concat().into();
         let client = session.client();
+
         // From here on the key may exist even if this future is dropped, so create the `Waiter`
         // now: it deletes the key on drop.
         let session = session.clone();
-        let key = key;
         let mut waiter = Waiter {
             session,
             key,
@@ -69,6 +69,7 @@ impl Waiter {
             needs_cleanup: true,
             is_lost: AtomicBool::new(false),
         };
+
         let enter = client
             .txn()
             .when(Compare::missing(&waiter.key))
@@ -76,6 +77,7 @@ impl Waiter {
             .or_else(client.get(&waiter.key))
             .idempotent();
         let entered = waiter.unless_lost(async { enter.await }).await?;
+
         waiter.seen_at = entered.revision;
         waiter.fencing_token = match entered.answers.first() {
             Some(OpResponse::Found(found)) => {
@@ -91,14 +93,15 @@ impl Waiter {
         let client = self.session.client().without_timeout();
         let mut has_waited = false;
         loop {
-            let (before, revision) = self.unless_lost(self.predecessor(&client)).await?;
-            let Some(before) = before else {
+            let (predecessor, revision) = self.unless_lost(self.predecessor(&client)).await?;
+            let Some(predecessor) = predecessor else {
                 self.revision = revision;
                 break;
             };
-            self.unless_lost(wait_for_delete(&client, &before, revision)).await?;
+            self.unless_lost(wait_for_delete(&client, &predecessor, revision)).await?;
             has_waited = true;
         }
+
         if has_waited {
             // The session may have expired meanwhile, deleting this key.
             let found = self.unless_lost(async { client.range(&self.key).await }).await?;
@@ -169,6 +172,7 @@ impl Drop for Waiter {
         if !self.needs_cleanup {
             return;
         }
+
         // The task holds the client, not the session: a session with no other handle must end here,
         // and revoking its lease deletes the key.
         let client = self.session.client().with_timeout(CLEANUP_TIMEOUT);
@@ -239,6 +243,7 @@ async fn wait_for_delete(
             },
             Err(error) => error,
         };
+
         let Error::Compacted { .. } = compacted else { return Err(compacted) };
         let found = client.range(&waiter.key).await?;
         if found.kvs.first().is_none_or(|kv| kv.create_revision != waiter.create_revision) {

@@ -33,6 +33,7 @@ impl RequestHead {
         let mut content_length = None;
         let mut seen_regular = false;
         let mut bytes = 0;
+
         for (at, field) in fields.iter().enumerate() {
             bytes += field.name().len() + field.value().len() + FIELD_BYTES;
             let slot = match field.kind {
@@ -59,9 +60,10 @@ impl RequestHead {
                 return None;
             }
         }
+
         let method = method?;
         let path = path?;
-        let _ = scheme?;
+        scheme?;
         let head = RequestHead { fields, method, path, bytes, content_length };
         (!head.path().is_empty()).then_some(head)
     }

@@ -54,9 +54,9 @@ pub enum KeepaliveAction {
 
 impl Keepalive {
     /// Starts the idle timer at `now`.
-    pub fn new(rules: KeepaliveConfig, now: Time) -> Keepalive {
+    pub fn new(config: KeepaliveConfig, now: Time) -> Keepalive {
         Keepalive {
-            config: rules,
+            config,
             last_ping: None,
             strikes: 0,
             has_sent: false,
@@ -87,6 +87,7 @@ impl Keepalive {
         if self.config.ping_min.is_zero() {
             return true;
         }
+
         let min = if has_streams { self.config.ping_min } else { IDLE_PING_INTERVAL_MIN };
         if since.is_some_and(|since| since < min) {
             self.strikes += 1;
@@ -103,6 +104,7 @@ impl Keepalive {
         if now < due {
             return KeepaliveAction::Later(due);
         }
+
         let until = now.saturating_add(self.config.timeout);
         self.ping_deadline = Some(until);
         KeepaliveAction::Ping(until)

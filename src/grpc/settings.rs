@@ -28,6 +28,7 @@ pub fn read(payload: &[u8]) -> Result<impl Iterator<Item = (u16, u32)>, Http2Err
     if !rest.is_empty() {
         return Err(Http2Error::Connection(Reason::FrameSizeError));
     }
+
     let settings = settings
         .iter()
         .map(|[a, b, value @ ..]| (u16::from_be_bytes([*a, *b]), u32::from_be_bytes(*value)));
@@ -45,7 +46,7 @@ pub fn read(payload: &[u8]) -> Result<impl Iterator<Item = (u16, u32)>, Http2Err
 
 /// Encodes identifiers and values as a SETTINGS payload.
 pub fn write(settings: &[(u16, u32)]) -> Vec<u8> {
-    let each =
+    let encode =
         |(setting, value): &(u16, u32)| [&setting.to_be_bytes()[..], &value.to_be_bytes()].concat();
-    settings.iter().flat_map(each).collect()
+    settings.iter().flat_map(encode).collect()
 }

@@ -53,6 +53,7 @@ impl RecvWindow {
             self.available,
             self.size
         );
+
         if self.released < threshold {
             return None;
         }

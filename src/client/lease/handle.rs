@@ -42,6 +42,7 @@ impl LeaseKeepAlive {
             watch::channel(RenewalState::new(grant.map(Confirmation::valid_until)));
         let publisher = Arc::new(publisher);
         client.inner.kept_leases.insert(id, &publisher);
+
         let (running, task) = watch::channel(());
         let runtime = Arc::clone(client.runtime());
         let client = client.clone();
@@ -115,13 +116,14 @@ impl LeaseKeepAlive {
                 }
                 state.valid_until
             };
+
             let now = self.runtime.now();
             let left = match until {
                 Some(until) if until <= now => return,
                 Some(until) => until - now,
                 None => Duration::MAX,
             };
-            let over = async {
+            let expiry = async {
                 match left {
                     Duration::MAX => std::future::pending().await,
                     left => self.runtime.sleep(left).await,
@@ -130,7 +132,7 @@ impl LeaseKeepAlive {
             select! {
                 biased;
                 changed = state.changed() => if changed.is_err() { return },
-                () = over => {}
+                () = expiry => {}
             }
         }
     }

@@ -69,6 +69,7 @@ pub(super) async fn keep_alive_loop(
         if publisher.borrow().error.is_some() {
             return;
         }
+
         let (sent, result) = renew_hedged(client, lease, last).await;
         match result {
             Ok(response) if response.ttl > 0 => {
@@ -103,11 +104,13 @@ async fn renew_hedged(
     let pool = &client.inner.pool;
     let hedge_delay = last.map_or(ASSUMED_TTL / HEDGE_DELAY_DIVISOR, Confirmation::hedge_delay);
     let client = &client.with_timeout(last.map_or(ASSUMED_TTL, |last| last.ttl));
+
     let mut in_flight = Vec::new();
     loop {
         let sent = runtime.now();
         let connection = pool.primary();
         in_flight.push(Box::pin(async move { (sent, client.send_keep_alive(lease).await) }));
+
         // The newest comes first, because its response proves the most.
         let completed = poll_fn(|cx| {
             let mut polls = in_flight.iter_mut().rev().map(|renewal| renewal.as_mut().poll(cx));

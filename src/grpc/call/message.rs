@@ -67,8 +67,8 @@ impl MessageDecoder {
             self.single_chunk = Some(data);
             return;
         }
-        if let Some(whole) = self.single_chunk.take() {
-            self.buffer.extend_from_slice(&whole);
+        if let Some(chunk) = self.single_chunk.take() {
+            self.buffer.extend_from_slice(&chunk);
         }
         self.buffer.extend_from_slice(&data);
     }
@@ -105,20 +105,23 @@ impl MessageDecoder {
         if head.len() < PREFIX_BYTES {
             return Ok(None);
         }
+
         let flag = head[0];
         let len = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
         check_len(len, self.bytes_max)?;
         if head.len() < PREFIX_BYTES + len {
             return Ok(None);
         }
-        if let Some(whole) = &mut self.single_chunk {
-            whole.advance(PREFIX_BYTES);
-            let message = whole.split_to(len);
-            if whole.is_empty() {
+
+        if let Some(chunk) = &mut self.single_chunk {
+            chunk.advance(PREFIX_BYTES);
+            let message = chunk.split_to(len);
+            if chunk.is_empty() {
                 self.single_chunk = None;
             }
             return self.compression.decompress(flag, message, self.bytes_max).map(Some);
         }
+
         self.buffer.advance(PREFIX_BYTES);
         let message = self.buffer.split_to(len).freeze();
         self.compression.decompress(flag, message, self.bytes_max).map(Some)

@@ -21,6 +21,7 @@ pub fn parse(value: &[u8]) -> Result<Duration, ErrorStatus> {
         2..=9 => {}
         _ => return Err(malformed(format!("transport: timeout string is too long: {text:?}"))),
     }
+
     let unit_ns: u64 = match text.as_bytes()[text.len() - 1] {
         b'n' => 1,
         b'u' => 1_000,
@@ -33,6 +34,7 @@ pub fn parse(value: &[u8]) -> Result<Duration, ErrorStatus> {
             return Err(malformed(what));
         }
     };
+
     let digits = &text[..text.len() - 1];
     // `parse` accepts a plus sign, but gRPC does not.
     if !digits.bytes().all(|byte| byte.is_ascii_digit()) {

@@ -165,8 +165,8 @@ impl Connection {
     /// Returns the connection's capacity for all unread data, so that a stream that is not read
     /// blocks no other. A client that has not acknowledged the throttle gets none.
     pub(super) fn release_unread(&mut self) {
-        let is_obedient = self.backpressure == Backpressure::Off || self.has_small_windows();
-        if is_obedient && self.unread_bytes < BUFFERED_BYTES_MAX {
+        let may_release = self.backpressure == Backpressure::Off || self.has_small_windows();
+        if may_release && self.unread_bytes < BUFFERED_BYTES_MAX {
             let bytes = self.unread_bytes - self.released_early;
             self.released_early = self.unread_bytes;
             self.release_capacity(bytes as u32);

@@ -31,13 +31,17 @@ impl Connection {
             self.send(id, data.concat().into());
             return self.finish(id, trailers);
         }
+
         self.on_send();
         self.send_window.consume(len);
         self.data_bytes += len as u64;
+
         self.write_headers(id, 0, Some(200), fields);
         let out = &mut self.output.tail;
         FrameHead { len, kind: frame::DATA, flags: 0, stream: id }.write(out);
-        data.iter().for_each(|part| out.extend_from_slice(part));
+        for part in data {
+            out.extend_from_slice(part);
+        }
         self.write_headers(id, frame::END_STREAM, None, trailers);
         self.close(id);
     }
@@ -64,6 +68,7 @@ impl Connection {
                 matches!(stream.ending, ResponseEnd::NotYet),
                 "data after the end of stream {id}"
             );
+
             self.buffered_bytes += data.len();
             stream.outbound.push_back(data);
             self.schedule_send(id);
@@ -114,6 +119,7 @@ impl Connection {
         FrameHead { len: 4, kind: frame::RST_STREAM, flags: 0, stream: id }
             .write(&mut self.output.tail);
         self.output.tail.extend_from_slice(&(reason as u32).to_be_bytes());
+
         if self.reset_streams.len() == RESET_STREAMS_MAX {
             self.reset_streams.pop_front();
         }
@@ -189,6 +195,7 @@ impl Connection {
                 self.close(id);
                 continue;
             };
+
             let len = data.len().min(PAYLOAD_BYTES_MAX).min(stream.sending.available());
             if len == 0 {
                 // The next WINDOW_UPDATE for this stream queues it again.
@@ -200,6 +207,7 @@ impl Connection {
                 self.blocked.push(id);
                 continue;
             }
+
             let chunk = data.split_to(len);
             if data.is_empty() {
                 stream.outbound.pop_front();
@@ -207,16 +215,20 @@ impl Connection {
             stream.sending.consume(len);
             self.send_window.consume(len);
             self.buffered_bytes -= len;
-            self.finished_bytes -= if stream.is_finished() { len } else { 0 };
+            if stream.is_finished() {
+                self.finished_bytes -= len;
+            }
             self.data_bytes += len as u64;
             if stream.outbound.is_empty() && std::mem::take(&mut stream.wants_room) {
                 self.events.push(StreamEvent::Writable(id));
             }
+
             self.on_send();
             FrameHead { len, kind: frame::DATA, flags: 0, stream: id }.write(&mut self.output.tail);
             self.output.push(chunk);
             self.schedule_send(id);
         }
+
         if self.output.len() < OUTPUT_BYTES_MAX.get() && self.send_window.available() > 0 {
             self.events.extend(self.awaiting_capacity.drain(..).map(StreamEvent::Writable));
         }
@@ -249,17 +261,18 @@ impl Connection {
             self.adjust_send_window(head.stream, bytes)
                 .map_err(|reason| Http2Error::Stream(head.stream, reason))?;
         }
+
         self.fill_output();
         Ok(())
     }
 
     /// Applies a new initial size to all streams (RFC, section 6.9.2).
     pub(super) fn resize_windows(&mut self, size: u32) -> Result<(), Http2Error> {
-        let more = i64::from(size) - i64::from(self.client_window);
+        let change = i64::from(size) - i64::from(self.client_window);
         self.client_window = size;
-        let all: Vec<u32> = self.streams.keys().copied().collect();
-        for id in all {
-            self.adjust_send_window(id, more).map_err(Http2Error::Connection)?;
+        let ids: Vec<u32> = self.streams.keys().copied().collect();
+        for id in ids {
+            self.adjust_send_window(id, change).map_err(Http2Error::Connection)?;
         }
         Ok(())
     }
@@ -289,6 +302,7 @@ impl Connection {
         for (name, value) in fields {
             self.encoder.field(out, name, value);
         }
+
         let len = out.len() - start - HEAD_BYTES;
         if len <= PAYLOAD_BYTES_MAX {
             let flags = flags | frame::END_HEADERS;
@@ -296,6 +310,7 @@ impl Connection {
             out[start..start + HEAD_BYTES].copy_from_slice(&head);
             return;
         }
+
         let block = out.split_off(start + HEAD_BYTES);
         out.truncate(start);
         let count = block.len().div_ceil(PAYLOAD_BYTES_MAX);

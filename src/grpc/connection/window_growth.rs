@@ -52,14 +52,18 @@ impl Connection {
             self.growth.bytes = 0;
             return;
         }
+
         let window = sample.saturating_mul(4).max(2 * before).min(self.growth.window_max);
         self.limits.connection_window = window;
         self.recv_window.grow(window - before);
         write_window_update(&mut self.output, 0, window - before);
+
         if let more @ 1.. = window.min(STREAM_WINDOW_MAX).saturating_sub(self.limits.stream_window)
         {
             self.limits.stream_window += more;
-            self.streams.values_mut().for_each(|stream| stream.receiving.grow(more));
+            for stream in self.streams.values_mut() {
+                stream.receiving.grow(more);
+            }
             self.send_setting(settings::INITIAL_WINDOW_SIZE, self.limits.stream_window);
         }
     }

@@ -52,6 +52,7 @@ impl Decoder {
         let mut fields = Vec::with_capacity(FIELDS_EXPECTED);
         let mut bytes = 0;
         let mut may_resize = true;
+
         while let Some(first) = block.peek() {
             // RFC 7541, section 6: the leading bits select the representation.
             let field = match first {
@@ -76,6 +77,7 @@ impl Decoder {
                 }
                 _ => self.literal(&mut block, 4)?,
             };
+
             may_resize = false;
             bytes += field.size();
             if bytes <= bytes_max {
@@ -106,6 +108,7 @@ impl Decoder {
         }
         let name_len = text.len();
         block.read_string(&mut text)?;
+
         let field = Field::from_concatenated(&text, name_len);
         if text.capacity() <= SCRATCH_CAPACITY_MAX {
             self.scratch = text;
@@ -160,6 +163,7 @@ impl BlockReader<'_> {
         if first < limit {
             return Ok(first);
         }
+
         let mut value = limit as u64;
         for at in 0..INTEGER_BYTES_MAX {
             let byte = self.byte()?;

@@ -63,10 +63,13 @@ impl Encoder {
     /// Writes one field. Its name is in lower case.
     pub fn field(&mut self, out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
         if self.table == ClientTable::Usable && INDEXED_NAMES.contains(&name) {
-            if let Some(at) = self.indexed.iter().position(|(n, v)| **n == *name && **v == *value) {
+            if let Some(at) = self.indexed.iter().position(|(known_name, known_value)| {
+                **known_name == *name && **known_value == *value
+            }) {
                 let index = static_table::FIELDS.len() + self.indexed.len() - at;
                 return write_integer(out, 0x80, 7, index);
             }
+
             let size = name.len() + value.len() + FIELD_OVERHEAD_BYTES;
             if self.indexed_bytes + size <= INDEXED_BYTES_MAX.get() {
                 self.indexed_bytes += size;
@@ -76,6 +79,7 @@ impl Encoder {
                 return write_string(out, value);
             }
         }
+
         out.push(0);
         write_string(out, name);
         write_string(out, value);
@@ -88,6 +92,7 @@ fn write_integer(out: &mut Vec<u8>, first: u8, prefix: u32, value: usize) {
     if value < limit {
         return out.push(first | value as u8);
     }
+
     out.push(first | limit as u8);
     let mut rest = value - limit;
     while rest >= 0x80 {

@@ -53,10 +53,10 @@ const SHORT: [(u8, u8); 256] = {
         let mut which = 0;
         while which < bytes.len() {
             let code = (FIRST[at] >> 24) as usize + (which << (8 - length));
-            let mut behind = 0;
-            while behind < 1 << (8 - length) {
-                short[code + behind] = (bytes[which], length as u8);
-                behind += 1;
+            let mut suffix = 0;
+            while suffix < 1 << (8 - length) {
+                short[code + suffix] = (bytes[which], length as u8);
+                suffix += 1;
             }
             which += 1;
         }
@@ -77,14 +77,15 @@ pub fn decode(code: &[u8], text: &mut Vec<u8>) -> Result<(), Malformed> {
     let mut code = code.iter();
     // The bit buffer, most significant bit first, and the number of bits in it.
     let mut bits = 0_u64;
-    let mut have = 0_u32;
+    let mut bit_count = 0_u32;
     loop {
-        while have <= 56
+        while bit_count <= 56
             && let Some(byte) = code.next()
         {
-            bits |= u64::from(*byte) << (56 - have);
-            have += 8;
+            bits |= u64::from(*byte) << (56 - bit_count);
+            bit_count += 8;
         }
+
         let (mut byte, length) = SHORT[(bits >> 56) as usize];
         let mut length = u32::from(length);
         if length == 0 {
@@ -94,18 +95,19 @@ pub fn decode(code: &[u8], text: &mut Vec<u8>) -> Result<(), Malformed> {
             let which = (word - FIRST[at]) >> (32 - length);
             match BYTES[at].1.get(which as usize) {
                 Some(found) => byte = *found,
-                None if have >= length => return Err(Malformed),
+                None if bit_count >= length => return Err(Malformed),
                 None => {}
             }
         }
-        if length > have {
+
+        if length > bit_count {
             // The last byte is padded with ones.
-            let is_padding = have < 8 && bits.leading_ones() >= have;
+            let is_padding = bit_count < 8 && bits.leading_ones() >= bit_count;
             return if is_padding { Ok(()) } else { Err(Malformed) };
         }
         text.push(byte);
         bits <<= length;
-        have -= length;
+        bit_count -= length;
     }
 }
 
