@@ -79,7 +79,10 @@ fn check_generated_chain(input: &mut FuzzInput<'_>) {
             1 => spec.key = value,
             2 => spec.issuer = value,
             3 => spec.signer = value,
-            4 => (spec.issuer, spec.signer) = (value, value),
+            4 => {
+                spec.issuer = value;
+                spec.signer = value;
+            }
             5 => spec.is_ca = !spec.is_ca,
             6 => spec.path_len = Some(value as u8),
             7 => spec.signs_certificates = false,

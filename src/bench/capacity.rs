@@ -47,9 +47,15 @@ fn search(mut is_served: impl FnMut(u64) -> Result<bool, BenchError>) -> Result<
     let mut nodes = FIRST_NODES;
     while served == 0 || failed == u64::MAX {
         match is_served(nodes)? {
-            true => (served, nodes) = (nodes, nodes * GROWTH),
+            true => {
+                served = nodes;
+                nodes *= GROWTH;
+            }
             false if nodes < NODES_MIN => return Ok(0),
-            false => (failed, nodes) = (nodes, nodes / GROWTH),
+            false => {
+                failed = nodes;
+                nodes /= GROWTH;
+            }
         }
     }
     for _ in 0..BISECTIONS {
