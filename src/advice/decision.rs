@@ -1,4 +1,4 @@
-//! The one function from what a member knows to what its operator should do.
+//! Derives what the operator of a member should do from what the member knows.
 
 use crate::instructions::{self, OVERRIDE_FLAG, names};
 use crate::new_cluster::{Obstacle, find_obstacle};
@@ -228,12 +228,13 @@ fn has_all_of_source(other: &Data, source: &Source) -> bool {
 /// The advice for a member that cannot go on, while the cluster of `other` can. `None` if no
 /// cluster is available.
 fn beside_available_cluster(situation: &Situation, own: &Data, finding: &str) -> Option<Advice> {
-    // A member that was added by hand has no record of its cluster's past, so any other may object.
-    let objects = |other: &Data| other.source.is_some() && !has_all_of(other, own);
+    // A member that was added by hand has no record of its cluster's history. So the record of
+    // every other member of that cluster is checked too.
+    let lacks_own_data = |other: &Data| other.source.is_some() && !has_all_of(other, own);
     let has_all = |(_, other): &(&Server, &Data)| {
         let mut same_cluster =
             situation.available_peers().filter(|(_, data)| data.cluster == other.cluster);
-        has_all_of(other, own) && !same_cluster.any(|(_, data)| objects(data))
+        has_all_of(other, own) && !same_cluster.any(|(_, data)| lacks_own_data(data))
     };
 
     if let Some((host, other)) = situation.available_peers().find(has_all) {
@@ -278,8 +279,8 @@ fn for_running_member(situation: &Situation, own: &Data) -> Advice {
         };
     }
 
-    let has_led_peer = situation.available_peers().any(|(_, data)| data.has_leader);
-    let finding = if has_led_peer {
+    let has_peer_with_leader = situation.available_peers().any(|(_, data)| data.has_leader);
+    let finding = if has_peer_with_leader {
         format!("other members have a leader ({states}), but this one has none ({})", situation.own)
     } else {
         format!("the cluster has no leader ({states}; {})", situation.own)
@@ -348,7 +349,7 @@ fn for_new_cluster(situation: &Situation, own: &Data) -> Advice {
         return advice;
     }
 
-    let to_go_on = |peer: &Server| {
+    let how_to_override = |peer: &Server| {
         format!(
             "To go on with this member's data instead, stop {} and every other old member, and \
              move their data aside. {OVERRIDE_FLAG} overrides this check",
@@ -370,7 +371,7 @@ fn for_new_cluster(situation: &Situation, own: &Data) -> Advice {
             let instruction = format!(
                 "To keep that data, {}. {}",
                 instructions::recover(situation, peer),
-                to_go_on(peer)
+                how_to_override(peer)
             );
             advice(Remedy::Recover, peer, finding, instruction)
         }
@@ -380,7 +381,7 @@ fn for_new_cluster(situation: &Situation, own: &Data) -> Advice {
                 .or_else(|| for_unknown_peers(situation, &finding))
                 .unwrap_or_else(|| Advice::wait(&own_server.name, &finding));
 
-            advice.instruction += &format!(". {}", to_go_on(peer));
+            advice.instruction += &format!(". {}", how_to_override(peer));
             advice
         }
     }

@@ -35,6 +35,7 @@ fn move_aside(server: &Server, suffix: u64) -> String {
     let rename = format!("mv -T {member} {}", quote(&kept));
 
     let Some(wal_dir) = &server.wal_dir else { return rename };
+
     let wal_dir = quote(wal_dir);
     let kept_wal = quote(&format!("{kept}/wal"));
     format!(
@@ -49,6 +50,7 @@ pub(crate) fn replace(situation: &Situation, host: &Server, target: &Data) -> St
     let name = &own.name;
     let urls = quote(&own.peer_urls.join(","));
     let stop = format!("stop {name}, and run `{}` on its host", move_aside(own, situation.suffix));
+
     let target = situation.newest_in_cluster(target);
     let registered = target.member_at(&own.peer_urls);
 
@@ -72,7 +74,7 @@ pub(crate) fn replace(situation: &Situation, host: &Server, target: &Data) -> St
         );
     }
 
-    // With a list that names no member of that cluster, it would bootstrap again.
+    // With a list that names no member of that cluster, the member would bootstrap again.
     let is_listed = |peer: &Server| peer.is_listed && target.member_at(&peer.peer_urls).is_some();
     if !target.members.is_empty() && !situation.peers.iter().any(is_listed) {
         return format!(

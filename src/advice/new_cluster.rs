@@ -18,9 +18,9 @@ pub enum Obstacle<'a> {
 /// is no obstacle: after a disaster, it may never respond again.
 pub fn find_obstacle(situation: &Situation) -> Option<Obstacle<'_>> {
     let own = situation.own.data()?;
-    let counts =
+    let is_relevant =
         |peer: &&Server| !is_restored_with(own, peer) && (peer.is_listed || is_related(own, peer));
-    let others = || situation.peers.iter().filter(counts);
+    let others = || situation.peers.iter().filter(is_relevant);
 
     if let Some(peer) = others().find(|peer| is_available(situation, peer)) {
         return Some(Obstacle::Available(peer));

@@ -31,7 +31,7 @@ macro_rules! remedies {
 }
 
 remedies! {
-    /// The members get on by themselves.
+    /// The members need no help.
     Wait: "wait",
         "Wait. The member's log and its /readyz say for what.";
     /// Some members do not respond.

@@ -384,7 +384,7 @@ impl Server {
     /// Whether it can vote as the member `id` of this cluster.
     fn runs_as(&self, cluster: u64, id: u64) -> bool {
         match &self.directory {
-            // It is an initial member, and is about to start.
+            // The server is an initial member, and is about to start.
             Directory::Empty { member } => *member == id,
             Directory::Data(data) => {
                 data.activity == Activity::Running && (data.cluster, data.member) == (cluster, id)

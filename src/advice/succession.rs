@@ -1,8 +1,8 @@
 //! When a running member must stop for another cluster.
 //!
-//! Stopping is the one reaction that can take a healthy cluster down. So it needs a proof that
-//! neither a stranger nor a rehearsal on a copy can give. Every other meeting of two clusters is
-//! only reported.
+//! Stopping is the only reaction that can take a healthy cluster down. So it needs a proof that
+//! neither an unrelated cluster nor a test recovery from a copy can give. Every other contact
+//! between two clusters is only reported.
 
 use crate::lineage::Successor;
 use crate::situation::{Activity, Data, Server, Situation};
@@ -33,10 +33,10 @@ fn was_recovered_by(situation: &Situation, own: &Data, peer: &Server, data: &Dat
         return false;
     }
 
-    // A rehearsal runs at other URLs.
+    // A test recovery runs at other URLs.
     let has_taken_a_url = own.member_at(&peer.peer_urls).is_some();
 
-    // A recovery uses up a member. If that member still runs, a copy of it was recovered.
+    // A recovery replaces a member. If that member still runs, a copy of it was recovered.
     let is_original = |server: &Server| {
         let member = own.member_at(&server.peer_urls).map(|member| member.id);
         server.is_connected && member == source.member

@@ -65,7 +65,8 @@ impl CommandLine {
             if at + 1 == self.0.len() {
                 return Err(UsageError::MissingValue(flag));
             }
-            values.extend(self.0.drain(at..at + 2).nth(1));
+            self.0.remove(at);
+            values.push(self.0.remove(at));
         }
         Ok(values)
     }
@@ -117,7 +118,10 @@ impl CommandLine {
 
     /// Fails if any argument is left.
     pub fn check_empty(&self) -> Result<(), UsageError> {
-        self.0.first().map_or(Ok(()), |arg| Err(UsageError::UnknownFlag(arg.clone())))
+        match self.0.first() {
+            Some(arg) => Err(UsageError::UnknownFlag(arg.clone())),
+            None => Ok(()),
+        }
     }
 }
 

@@ -21,6 +21,7 @@ pub fn candidates(grammar: &CliSpec, words: &[String]) -> String {
         let subs = found.map_or(grammar.commands, |spec| spec.subs);
         found = subs.iter().find(|spec| spec.name == word).or(found);
     }
+
     let mut rows: Vec<(String, &str)> = if last.starts_with('-') {
         let own = found.map_or(&[][..], |spec| spec.flags);
         own.iter()
@@ -33,6 +34,7 @@ pub fn candidates(grammar: &CliSpec, words: &[String]) -> String {
         let subs = found.map_or(grammar.commands, |spec| spec.subs);
         subs.iter().map(|spec| (spec.name.to_owned(), spec.about)).collect()
     };
+
     rows.retain(|(word, _)| word.starts_with(last.as_str()));
     rows.iter().map(|(word, about)| format!("{word}\t{about}\n")).collect()
 }

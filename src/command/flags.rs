@@ -124,7 +124,7 @@ impl CommandLine {
     }
 
     pub fn list(&self, name: &str) -> Vec<String> {
-        self.text(name).split(',').map(|s| s.trim().to_owned()).collect()
+        self.text(name).split(',').map(|item| item.trim().to_owned()).collect()
     }
 
     /// Each value of a repeated flag. They may contain commas, and are still escaped.
@@ -139,7 +139,7 @@ impl CommandLine {
     /// # Errors
     /// A value or an argument is not UTF-8. The message names it.
     pub fn require_utf8(&mut self, takes_bytes: bool) -> CommandResult {
-        let text = |word: &mut String, what: &str| {
+        let unescape = |word: &mut String, what: &str| {
             match String::from_utf8(go::unescape_bytes(word)) {
                 Ok(text) => *word = text,
                 Err(error) => {
@@ -149,12 +149,13 @@ impl CommandLine {
             }
             Ok(())
         };
+
         for (name, value) in &mut self.values {
-            text(value, &format!("--{name}"))?;
+            unescape(value, &format!("--{name}"))?;
         }
         if !takes_bytes {
             for (index, word) in self.args.iter_mut().enumerate() {
-                text(word, &format!("argument {}", index + 1))?;
+                unescape(word, &format!("argument {}", index + 1))?;
             }
         }
         Ok(())
@@ -162,7 +163,9 @@ impl CommandLine {
 
     fn set(&mut self, flag: &Flag, value: &str) -> Result<(), Box<dyn Error>> {
         match flag.kind {
-            FlagKind::Bool => drop(go::parse_boolean(value)?),
+            FlagKind::Bool => {
+                go::parse_boolean(value)?;
+            }
             // The stricter parsers provide Go's error messages.
             FlagKind::Int if go::parse_int(value).is_none() => {
                 go::parse_int_radix(value, 10)?;
@@ -172,6 +175,7 @@ impl CommandLine {
             }
             FlagKind::Int | FlagKind::Time | FlagKind::Text | FlagKind::List => {}
         }
+
         let name = flag.name;
         self.occurrences.push((name, value.to_owned()));
         let value = match flag.kind {
@@ -183,7 +187,9 @@ impl CommandLine {
                 old.push(',');
                 old.push_str(&value);
             }
-            _ => drop(self.values.insert(name, value)),
+            _ => {
+                self.values.insert(name, value);
+            }
         }
         Ok(())
     }
@@ -228,30 +234,32 @@ impl CliSpec {
     ) -> CommandResult<ParseOutcome> {
         let FoundCommand { spec, path, positions } = self.find_command(words)?;
         let Some(spec) = spec else {
-            let rest: Vec<String> = words.to_vec();
-            self.parse_flags(&ROOT, Vec::new(), &rest).or_else(|e| {
-                if e.code == HELP_SENTINEL { Ok(empty_command_line()) } else { Err(e) }
-            })?;
-            return Ok(ParseOutcome::Help(self.root_help()));
+            return match self.parse_flags(&ROOT, Vec::new(), words) {
+                Err(error) if error.code != HELP_SENTINEL => Err(error),
+                _ => Ok(ParseOutcome::Help(self.root_help())),
+            };
         };
+
         let rest: Vec<String> = words
             .iter()
             .enumerate()
-            .filter(|(i, _)| !positions.contains(i))
-            .map(|(_, w)| w.clone())
+            .filter(|(position, _)| !positions.contains(position))
+            .map(|(_, word)| word.clone())
             .collect();
         let mut line = match self.parse_flags(spec, path.clone(), &rest) {
-            Err(e) if e.code == HELP_SENTINEL => {
+            Err(error) if error.code == HELP_SENTINEL => {
                 return Ok(ParseOutcome::Help(self.help(spec, &path, examples)));
             }
             other => other?,
         };
+
         if !spec.subs.is_empty() {
             return Ok(ParseOutcome::Help(self.help(spec, &path, examples)));
         }
         if spec.name == "help" {
             return Ok(ParseOutcome::Help(self.help_on(&line.args, examples)));
         }
+
         self.apply_env(&mut line, env)?;
         Ok(ParseOutcome::Run(line))
     }
@@ -262,26 +270,28 @@ impl CliSpec {
         let mut found: Option<&'static CommandSpec> = None;
         let mut path = Vec::new();
         let mut positions = Vec::new();
-        let mut i = 0;
-        while i < words.len() {
-            let word = &words[i];
+
+        let mut position = 0;
+        while position < words.len() {
+            let word = &words[position];
             if word == "--" {
                 break;
             }
-            if let Some(body) = word.strip_prefix('-').filter(|b| !b.is_empty()) {
-                i += if self.takes_next_word(found, word, body) { 2 } else { 1 };
+            if let Some(body) = word.strip_prefix('-').filter(|body| !body.is_empty()) {
+                position += if self.takes_next_word(found, word, body) { 2 } else { 1 };
                 continue;
             }
-            let exact = subs.iter().find(|s| s.name == word);
-            let mut starting = subs.iter().filter(|s| s.name.starts_with(word.as_str()));
-            let next = exact.or_else(|| match (starting.next(), starting.next()) {
+
+            let exact = subs.iter().find(|spec| spec.name == word);
+            let mut abbreviated = subs.iter().filter(|spec| spec.name.starts_with(word.as_str()));
+            let next = exact.or_else(|| match (abbreviated.next(), abbreviated.next()) {
                 (Some(only), None) if !word.is_empty() => Some(only),
                 _ => None,
             });
             match next {
                 Some(spec) => {
                     path.push(spec.name);
-                    positions.push(i);
+                    positions.push(position);
                     subs = spec.subs;
                     found = Some(spec);
                     if subs.is_empty() {
@@ -291,7 +301,7 @@ impl CliSpec {
                 None if found.is_none() => return Err(self.unknown_command(word)),
                 None => break,
             }
-            i += 1;
+            position += 1;
         }
         Ok(FoundCommand { spec: found, path, positions })
     }
@@ -300,15 +310,16 @@ impl CliSpec {
     /// `body` is `word` without its first dash.
     fn takes_next_word(&self, command: Option<&CommandSpec>, word: &str, body: &str) -> bool {
         let bare = body.trim_start_matches('-');
-        let is_bool = |flag: Option<&Flag>| flag.is_some_and(|f| f.kind == FlagKind::Bool);
+        let is_bool = |flag: Option<&Flag>| flag.is_some_and(|flag| flag.kind == FlagKind::Bool);
         let takes_value = if word.starts_with("--") {
-            let global = self.globals.iter().find(|f| f.name == bare);
+            let global = self.globals.iter().find(|flag| flag.name == bare);
             !bare.contains('=') && bare != "help" && !is_bool(global)
         } else {
-            let global = self.globals.iter().find(|f| f.short == body.chars().next());
+            let global = self.globals.iter().find(|flag| flag.short == body.chars().next());
             body.chars().count() == 1 && body != "h" && !is_bool(global)
         };
-        takes_value && !is_bool(command.and_then(|spec| spec.flags.iter().find(|f| f.name == bare)))
+        takes_value
+            && !is_bool(command.and_then(|spec| spec.flags.iter().find(|flag| flag.name == bare)))
     }
 
     fn unknown_command(&self, word: &str) -> CommandError {
@@ -330,7 +341,7 @@ impl CliSpec {
         let mut target = None;
         let mut names = Vec::new();
         for word in words {
-            target = subs.iter().find(|s| s.name == word);
+            target = subs.iter().find(|spec| spec.name == word);
             let Some(spec) = target else { break };
             names.push(spec.name);
             subs = spec.subs;
@@ -368,7 +379,9 @@ impl CliSpec {
     fn apply_env(&self, line: &mut CommandLine, env: &[(String, String)]) -> CommandResult {
         for flag in self.globals {
             let name = self.variable(flag);
-            let Some((_, value)) = env.iter().find(|(n, _)| *n == name) else { continue };
+            let Some((_, value)) = env.iter().find(|(variable, _)| *variable == name) else {
+                continue;
+            };
             if line.is_set(flag.name) {
                 log::line(
                     "fatal",
@@ -378,21 +391,26 @@ impl CliSpec {
                 );
                 return Err(CommandError::new(exit::ERROR, ""));
             }
+
             if !value.is_empty() {
-                line.set(flag, value).map_err(|e| {
+                line.set(flag, value).map_err(|error| {
                     CommandError::new(
                         exit::ERROR,
-                        format!("invalid value {} for {name}: {e}", go::quote(value.as_bytes())),
+                        format!(
+                            "invalid value {} for {name}: {error}",
+                            go::quote(value.as_bytes())
+                        ),
                     )
                 })?;
             }
         }
+
         for (name, _) in env {
             let Some(bare) = name.strip_prefix(self.env_prefix) else { continue };
-            let of_watch =
+            let is_for_watch =
                 line.path == ["watch"] && matches!(bare, "WATCH_KEY" | "WATCH_RANGE_END");
-            if !of_watch && !self.has_variable(name) {
-                // Without its value: a misspelt variable may hold a password.
+            if !is_for_watch && !self.has_variable(name) {
+                // The value is not logged, because a misspelt variable may hold a password.
                 let fields = [("environment-variable", name.as_str())];
                 log::line("warn", "", "unrecognized environment variable", &fields);
             }
@@ -408,9 +426,10 @@ impl CliSpec {
     ) -> CommandResult<CommandLine> {
         let mut line = empty_command_line();
         line.path = path;
-        for f in self.globals.iter().chain(spec.flags) {
-            line.defaults.insert(f.name, f.default);
+        for flag in self.globals.iter().chain(spec.flags) {
+            line.defaults.insert(flag.name, flag.default);
         }
+
         let mut words = words.iter();
         while let Some(word) = words.next() {
             if word == "--" {
@@ -418,9 +437,10 @@ impl CliSpec {
                 line.args.extend(words.by_ref().cloned());
                 break;
             }
+
             let parsed = if let Some(body) = word.strip_prefix("--") {
                 self.parse_long_flag(spec, body, &mut words, &mut line)
-            } else if let Some(body) = word.strip_prefix('-').filter(|b| !b.is_empty()) {
+            } else if let Some(body) = word.strip_prefix('-').filter(|body| !body.is_empty()) {
                 self.parse_short_flags(spec, body, &mut words, &mut line)
             } else {
                 line.args.push(word.clone());
@@ -447,12 +467,14 @@ impl CliSpec {
             Some((name, value)) => (name, Some(value.to_owned())),
             None => (body, None),
         };
-        let Some(flag) = spec.flags.iter().chain(self.globals).find(|f| f.name == name) else {
+        let Some(flag) = spec.flags.iter().chain(self.globals).find(|flag| flag.name == name)
+        else {
             if name == "help" {
                 return Err(CommandError::new(HELP_SENTINEL, ""));
             }
             return exit::failed(format!("unknown flag: --{name}"));
         };
+
         let value = match given {
             Some(value) => value,
             None if flag.kind == FlagKind::Bool => "true".into(),
@@ -462,7 +484,7 @@ impl CliSpec {
             },
         };
         line.set(flag, &value)
-            .or_else(|e| exit::failed(invalid_argument_message(flag, &value, &*e)))
+            .or_else(|error| exit::failed(invalid_argument_message(flag, &value, &*error)))
     }
 
     /// Parses a group of one-letter flags, of which the last may have a value.
@@ -473,34 +495,39 @@ impl CliSpec {
         words: &mut slice::Iter<'_, String>,
         line: &mut CommandLine,
     ) -> CommandResult {
-        for (at, c) in body.char_indices() {
-            let Some(flag) = spec.flags.iter().chain(self.globals).find(|f| f.short == Some(c))
+        for (at, letter) in body.char_indices() {
+            let Some(flag) =
+                spec.flags.iter().chain(self.globals).find(|flag| flag.short == Some(letter))
             else {
-                if c == 'h' {
+                if letter == 'h' {
                     return Err(CommandError::new(HELP_SENTINEL, ""));
                 }
-                let c = quote_char(c);
+                let letter = quote_char(letter);
                 let rest = &body[at..];
-                return exit::failed(format!("unknown shorthand flag: {c} in -{rest}"));
+                return exit::failed(format!("unknown shorthand flag: {letter} in -{rest}"));
             };
-            let rest = &body[at + c.len_utf8()..];
+
+            let rest = &body[at + letter.len_utf8()..];
             if flag.kind == FlagKind::Bool && !rest.starts_with('=') {
                 line.set(flag, "true").expect("true is a bool");
                 continue;
             }
+
             let value = match rest.strip_prefix('=').unwrap_or(rest) {
                 "" => match words.next() {
                     Some(value) => value.clone(),
                     None => {
-                        let c = quote_char(c);
-                        return exit::failed(format!("flag needs an argument: {c} in -{body}"));
+                        let letter = quote_char(letter);
+                        return exit::failed(format!(
+                            "flag needs an argument: {letter} in -{body}"
+                        ));
                     }
                 },
                 rest => rest.to_owned(),
             };
             return line
                 .set(flag, &value)
-                .or_else(|e| exit::failed(invalid_argument_message(flag, &value, &*e)));
+                .or_else(|error| exit::failed(invalid_argument_message(flag, &value, &*error)));
         }
         Ok(())
     }
@@ -516,6 +543,7 @@ impl CliSpec {
             out.push_str(&format!("\nFlags:\n{}", flag_table(spec.flags, Some(spec.name))));
             return out;
         }
+
         format!(
             "Usage:\n  {full}{space}{} [flags]\n\nFlags:\n{}",
             spec.usage,
@@ -527,6 +555,7 @@ impl CliSpec {
         let mut out = format!("{}\n\n{}", spec.about, self.usage(spec, path));
         out.push('\n');
         out.push_str(&examples::section(examples, &self.program, path));
+
         if !spec.subs.is_empty() {
             out.push_str(&format!(
                 "Use \"{} {} [command] --help\" for more information about a command.\n",
@@ -547,7 +576,7 @@ impl CliSpec {
         let mut out = format!("Usage:\n  {} [command]\n", self.program);
         for group in self.groups {
             out.push_str(&format!("\n{group}\n"));
-            for spec in self.commands.iter().filter(|s| s.group == *group) {
+            for spec in self.commands.iter().filter(|spec| spec.group == *group) {
                 out.push_str(&format!("  {:<11} {}\n", spec.name, spec.about));
             }
         }
@@ -585,13 +614,13 @@ fn empty_command_line() -> CommandLine {
     }
 }
 
-fn quote_char(c: char) -> String {
-    format!("'{c}'")
+fn quote_char(letter: char) -> String {
+    format!("'{letter}'")
 }
 
 fn invalid_argument_message(flag: &Flag, value: &str, why: &dyn Error) -> String {
     let name = match flag.short {
-        Some(c) => format!("-{c}, --{}", flag.name),
+        Some(letter) => format!("-{letter}, --{}", flag.name),
         None => format!("--{}", flag.name),
     };
     format!(
@@ -605,32 +634,38 @@ fn invalid_argument_message(flag: &Flag, value: &str, why: &dyn Error) -> String
 fn flag_table(flags: &[Flag], command: Option<&str>) -> String {
     let mut rows: Vec<(String, String, String)> = flags
         .iter()
-        .map(|f| {
-            let kind = match f.kind {
+        .map(|flag| {
+            let kind = match flag.kind {
                 FlagKind::Bool => "",
                 FlagKind::Int => " int",
                 FlagKind::Text => " string",
                 FlagKind::Time => " duration",
                 FlagKind::List => " strings",
             };
-            let default = match (f.kind, f.default) {
+            let default = match (flag.kind, flag.default) {
                 (_, "") | (FlagKind::Bool, "false") | (FlagKind::Int, "0") => String::new(),
-                (FlagKind::Text, d) => format!(" (default \"{d}\")"),
-                (FlagKind::List, d) => format!(" (default [{d}])"),
-                (_, d) => format!(" (default {d})"),
+                (FlagKind::Text, value) => format!(" (default \"{value}\")"),
+                (FlagKind::List, value) => format!(" (default [{value}])"),
+                (_, value) => format!(" (default {value})"),
             };
-            let dash = match f.short {
-                Some(c) => format!("  -{c}, --"),
+            let dash = match flag.short {
+                Some(letter) => format!("  -{letter}, --"),
                 None => "      --".into(),
             };
-            (f.name.to_owned(), format!("{dash}{}{kind}", f.name), format!("{}{default}", f.about))
+            (
+                flag.name.to_owned(),
+                format!("{dash}{}{kind}", flag.name),
+                format!("{}{default}", flag.about),
+            )
         })
         .collect();
+
     if let Some(command) = command {
         rows.push(("help".into(), "  -h, --help".into(), format!("help for {command}")));
     }
     rows.sort();
-    let width = rows.iter().map(|r| r.1.chars().count()).max().unwrap_or(0);
+
+    let width = rows.iter().map(|(_, left, _)| left.chars().count()).max().unwrap_or(0);
     rows.iter().map(|(_, left, right)| format!("{left:<width$}   {right}\n")).collect()
 }
 

@@ -12,7 +12,7 @@ pub fn line(level: &str, logger: &str, message: &str, fields: &[(&str, &str)]) {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut text = format!("{{\"level\":\"{level}\",\"ts\":\"{}\"", go::timestamp(now));
     let named = [("logger", logger), ("msg", message)];
-    for (name, value) in named.iter().filter(|(_, v)| !v.is_empty()).chain(fields) {
+    for (name, value) in named.iter().filter(|(_, value)| !value.is_empty()).chain(fields) {
         text.push_str(&format!(",\"{name}\":{}", json_string(value)));
     }
     eprintln!("{text}}}");

@@ -31,6 +31,7 @@ pub fn run_with(
 ) -> ! {
     go::exit_on_print_failure();
     go::ignore_unused_signals();
+
     let (called, words) = words.split_first().map_or(("", &[][..]), |(name, rest)| (name, rest));
     let is_etcds = Path::new(called).file_name().is_some_and(|called| called == name_in_etcd);
     let program = if is_etcds { name_in_etcd } else { name };
@@ -38,16 +39,17 @@ pub fn run_with(
         print_version(program, name != name_in_etcd);
         std::process::exit(0);
     }
-    let ended = start(program, words);
-    if let Err(end) = &ended {
-        if !end.message.is_empty() {
-            eprintln!("Error: {}", end.message);
+
+    let result = start(program, words);
+    if let Err(error) = &result {
+        if !error.message.is_empty() {
+            eprintln!("Error: {}", error.message);
         }
-        if !end.after.is_empty() {
-            eprintln!("{}", end.after);
+        if !error.after.is_empty() {
+            eprintln!("{}", error.after);
         }
     }
-    std::process::exit(ended.map_or_else(|end| end.code, |()| 0));
+    std::process::exit(result.map_or_else(|error| error.code, |()| 0));
 }
 
 /// A replacement of one of etcd's tools begins with etcd's version, because scripts read it.

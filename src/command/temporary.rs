@@ -82,6 +82,7 @@ impl Temporary {
         live.push(path.to_owned());
         drop(live);
         let temporary = Temporary { path: path.to_owned(), file };
+
         // A shared lock needs no write access, which a directory cannot have. Without support for
         // locks, no other command can take one either.
         let is_contended =
@@ -158,6 +159,7 @@ pub fn remove_on_abnormal_exit() {
             }
             previous_hook(panic);
         }));
+
         let (installed, wait) = std::sync::mpsc::channel::<()>();
         // The thread installs the handlers, so that signals keep their effect if it cannot start.
         let _ = std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
@@ -166,6 +168,7 @@ pub fn remove_on_abnormal_exit() {
             let Some(signal) = signals.ok().and_then(|mut all| all.forever().next()) else {
                 return;
             };
+
             // The lock is held until the process has ended.
             let live = live();
             remove_all(&live);

@@ -17,18 +17,18 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(300);
 /// Interleaves IPv6 and IPv4 addresses, starting with the family that the resolver put first. The
 /// order within a family is kept.
 pub fn interleave_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
-    let is_first = addresses.first().map(SocketAddr::is_ipv4);
-    let (some, others): (Vec<_>, Vec<_>) =
-        addresses.into_iter().partition(|address| Some(address.is_ipv4()) == is_first);
-    let mut some = some.into_iter();
+    let is_ipv4_first = addresses.first().map(SocketAddr::is_ipv4);
+    let (preferred, others): (Vec<_>, Vec<_>) =
+        addresses.into_iter().partition(|address| Some(address.is_ipv4()) == is_ipv4_first);
+    let mut preferred = preferred.into_iter();
     let mut others = others.into_iter();
-    let mut all = Vec::new();
+    let mut interleaved = Vec::new();
     loop {
-        let before = all.len();
-        all.extend(some.next());
-        all.extend(others.next());
-        if all.len() == before {
-            return all;
+        let before = interleaved.len();
+        interleaved.extend(preferred.next());
+        interleaved.extend(others.next());
+        if interleaved.len() == before {
+            return interleaved;
         }
     }
 }
@@ -53,6 +53,7 @@ pub async fn race_connections<A, T, F: Future<Output = io::Result<T>>, S: Future
             let none = || io::Error::new(ErrorKind::NotFound, "the name has no address");
             return Err(failed.unwrap_or_else(none));
         }
+
         let is_last = waiting.len() == 0;
         let head_start =
             async { if is_last { pending().await } else { sleep(ATTEMPT_DELAY).await } };
@@ -60,7 +61,9 @@ pub async fn race_connections<A, T, F: Future<Output = io::Result<T>>, S: Future
             biased;
             ended = next_completed(&mut running) => match ended {
                 Ok(connection) => return Ok(connection),
-                Err(error) => drop(failed.get_or_insert(error)),
+                Err(error) => {
+                    failed.get_or_insert(error);
+                }
             },
             () = head_start => {}
         }

@@ -27,6 +27,7 @@ pub async fn listen(address: &str, reuse_port: bool) -> io::Result<TcpListener> 
     if !first.ip().is_unspecified() {
         return bind(first, reuse_port);
     }
+
     match bind((Ipv6Addr::UNSPECIFIED, first.port()).into(), reuse_port) {
         // Kernels and sandboxes without IPv6 fail in various ways. A port that is taken only for
         // IPv6 must stay an error, or its clients would reach another program.
@@ -47,6 +48,7 @@ fn bind(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
     socket.set_reuseaddr(true)?;
     socket.set_reuseport(reuse_port)?;
     KeepAlive::ACCEPTED.set(&socket)?;
+
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }

@@ -20,6 +20,7 @@ pub(crate) async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     if host.is_empty() {
         return Ok(vec![(Ipv4Addr::UNSPECIFIED, port).into()]);
     }
+
     // A zone selects an interface only for a link-local address. glibc rejects it on others.
     let is_routable = |ip: &str| ip.parse().is_ok_and(|ip: Ipv6Addr| !ip.is_unicast_link_local());
     let host = host.split_once('%').map(|(ip, _)| ip).filter(|ip| is_routable(ip)).unwrap_or(host);

@@ -88,6 +88,7 @@ fn query_server(
     let invalid = |error: simple_dns::SimpleDnsError| {
         io::Error::new(io::ErrorKind::InvalidInput, error.to_string())
     };
+
     // To spoof a response, an attacker must guess this id and the ephemeral port.
     let id = rand::random();
     let mut question = Packet::new_query(id);
@@ -95,11 +96,13 @@ fn query_server(
     let owned = Name::new(name).map_err(invalid)?;
     question.questions.push(Question::new(owned, TYPE::SRV.into(), CLASS::IN.into(), false));
     let question = question.build_bytes_vec().map_err(invalid)?;
+
     let bytes = exchange_udp(server, &question, id, timeout)?;
     let response = Packet::parse(&bytes).map_err(invalid)?;
     if !response.has_flags(PacketFlag::TRUNCATION) {
         return Ok(srv_targets(&response));
     }
+
     let bytes = exchange_tcp(server, &question, timeout)?;
     Ok(srv_targets(&Packet::parse(&bytes).map_err(invalid)?))
 }
@@ -116,6 +119,7 @@ fn exchange_udp(
     })?;
     socket.connect(server)?;
     socket.send(question)?;
+
     let deadline = Instant::now() + timeout;
     let mut bytes = vec![0; DATAGRAM_BYTES];
     loop {
@@ -135,6 +139,7 @@ fn exchange_tcp(server: SocketAddr, question: &[u8], timeout: Duration) -> io::R
     socket.set_read_timeout(Some(timeout))?;
     let length = u16::try_from(question.len()).expect("a name is short");
     socket.write_all(&[&length.to_be_bytes()[..], question].concat())?;
+
     let mut length = [0; 2];
     socket.read_exact(&mut length)?;
     let mut bytes = vec![0; usize::from(u16::from_be_bytes(length))];
@@ -146,6 +151,7 @@ fn srv_targets(response: &Packet<'_>) -> Option<Vec<Target>> {
     if !matches!(response.rcode(), RCODE::NoError | RCODE::NameError) {
         return None;
     }
+
     let mut targets: Vec<Target> = response
         .answers
         .iter()

@@ -49,13 +49,16 @@ impl ResolvConf {
         let mut ndots = 1;
         let mut timeout_s = 5;
         let mut attempts = 2;
+
         for line in text.lines() {
             let mut words =
                 line.split_whitespace().take_while(|word| !word.starts_with(['#', ';']));
             match words.next() {
                 Some("nameserver") => {
                     let address = words.next().and_then(|address| address.parse::<IpAddr>().ok());
-                    servers.extend(address.map(|address| SocketAddr::new(address, PORT)));
+                    if let Some(address) = address {
+                        servers.push(SocketAddr::new(address, PORT));
+                    }
                 }
                 Some("domain") => search = words.take(1).collect(),
                 Some("search") => search = words.collect(),
@@ -72,6 +75,7 @@ impl ResolvConf {
                 _ => {}
             }
         }
+
         servers.truncate(SERVERS_MAX);
         if servers.is_empty() {
             servers.push(SocketAddr::new([127, 0, 0, 1].into(), PORT));
@@ -92,6 +96,7 @@ impl ResolvConf {
         if let Some(absolute) = name.strip_suffix('.') {
             return vec![absolute.to_owned()];
         }
+
         let completed = self.search.iter().map(|domain| format!("{name}.{domain}"));
         let mut names: Vec<String> =
             completed.filter(|name| name.len() <= NAME_BYTES_MAX).collect();

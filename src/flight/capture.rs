@@ -36,9 +36,11 @@ impl MemberDirs {
     pub(crate) fn capture(&self, part: &Path) -> io::Result<()> {
         let kept = captured_member_dir(part);
         create_private_dir(&kept)?;
+
         // WAL segments are recycled and overwritten, so they must be copied.
         capture_files(&self.wal(), &kept.join("wal"), copy_sparse)?;
         capture_files(&self.data_dir.join("member/snap"), &kept.join("snap"), link_or_copy)?;
+
         let revisions = self.data_dir.join("member/rev");
         let grows = |name: &str| is_growing(name, &file_names(&revisions).unwrap_or_default());
         capture_files(&revisions, &kept.join("rev"), |from, to| {
@@ -53,6 +55,7 @@ impl MemberDirs {
     pub(crate) fn capture_running(&self, part: &Path) -> io::Result<DeferredCopies> {
         let kept = captured_member_dir(part);
         create_private_dir(&kept)?;
+
         let mut deferred = DeferredCopies { revisions: kept.join("rev"), files: Vec::new() };
         capture_changing_files(&self.wal(), &kept.join("wal"), &mut create_wal_stub)?;
         for subdir in ["snap", "rev"] {
@@ -91,6 +94,7 @@ fn file_names(dir: &Path) -> io::Result<Vec<String>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => return Err(error),
     };
+
     let mut names = Vec::new();
     for entry in entries {
         let entry = entry?;
@@ -115,6 +119,7 @@ impl DeferredCopies {
         for (mut from, to) in self.files {
             io::copy(&mut from, &mut File::create(to)?)?;
         }
+
         // A file that the member keeps appending to needs a copy, not a hard link.
         let all = file_names(&self.revisions)?;
         for name in all.iter().filter(|name| is_growing(name, &all)) {
@@ -193,6 +198,7 @@ fn copy_sparse(from: &Path, to: &Path) -> io::Result<()> {
     let from = File::open(from)?;
     let to = File::create(to)?;
     let len = from.metadata()?.len();
+
     let mut buffer = vec![0; 64 << 10];
     let mut at = 0;
     while at < len {
@@ -217,6 +223,7 @@ fn create_wal_stub(from: &Path, to: &Path) -> io::Result<()> {
     let from = File::open(from)?;
     let to = File::create(to)?;
     let len = from.metadata()?.len();
+
     let mut head = vec![0; WAL_PREFIX_BYTES.min(usize::try_from(len).unwrap_or(WAL_PREFIX_BYTES))];
     from.read_exact_at(&mut head, 0)?;
     to.write_all_at(&head, 0)?;

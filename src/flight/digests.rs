@@ -32,10 +32,10 @@ impl Redactor {
         if !file.exists() {
             let mut secret = [0; SECRET_BYTES];
             crate::os::fill_random(&mut secret)?;
-            let mut mine = tempfile::NamedTempFile::new_in(entries::parent(file))?;
-            mine.write_all(&secret)?;
+            let mut temporary = tempfile::NamedTempFile::new_in(entries::parent(file))?;
+            temporary.write_all(&secret)?;
             // Another member may have created the file first, in which case its secret is used.
-            if let Err(error) = entries::rename_no_replace(mine.path(), file)
+            if let Err(error) = entries::rename_no_replace(temporary.path(), file)
                 && error.kind() != io::ErrorKind::AlreadyExists
             {
                 return Err(error);
@@ -57,20 +57,21 @@ impl Redactor {
 
     pub(crate) fn redact_input(&self, input: &NodeInput) -> NodeInput {
         match input {
-            NodeInput::Call { id: token, method, body, credentials: by } => NodeInput::Call {
-                id: *token,
+            NodeInput::Call { id, method, body, credentials } => NodeInput::Call {
+                id: *id,
                 method: *method,
                 body: self.redact_request(*method, body.clone()).unwrap_or_default(),
-                credentials: self.redact_credentials(by),
+                credentials: self.redact_credentials(credentials),
             },
             NodeInput::Message(message) => NodeInput::Message(self.redact_message(message)),
             NodeInput::SnapshotReceived { message, file } => NodeInput::SnapshotReceived {
                 message: self.redact_message(message),
                 file: file.clone(),
             },
-            NodeInput::WatchOpen { stream, credentials: by } => {
-                NodeInput::WatchOpen { stream: *stream, credentials: self.redact_credentials(by) }
-            }
+            NodeInput::WatchOpen { stream, credentials } => NodeInput::WatchOpen {
+                stream: *stream,
+                credentials: self.redact_credentials(credentials),
+            },
             NodeInput::WatchRequest { stream, body } => {
                 let body = self.redact_watch(body.clone()).unwrap_or_default();
                 NodeInput::WatchRequest { stream: *stream, body }
@@ -86,9 +87,9 @@ impl Redactor {
         Message { entries, context, snapshot: None, ..message.clone() }
     }
 
-    fn redact_credentials(&self, by: &Credentials) -> Credentials {
-        match by {
-            Credentials::None | Credentials::Server => by.clone(),
+    fn redact_credentials(&self, credentials: &Credentials) -> Credentials {
+        match credentials {
+            Credentials::None | Credentials::Server => credentials.clone(),
             Credentials::Token(text)
             | Credentials::Name(text)
             | Credentials::Signed { user: text, .. } => {
@@ -100,36 +101,36 @@ impl Redactor {
     /// Redacts a request. Returns `None` for other methods, for which only the call itself is
     /// recorded.
     fn redact_request(&self, method: Method, body: Bytes) -> Option<Bytes> {
-        let hidden = match method {
+        let redacted = match method {
             Method::Put => {
-                let mut r = pb::PutRequest::decode(body).ok()?;
-                self.redact_put(&mut r);
-                r.encode_to_vec()
+                let mut request = pb::PutRequest::decode(body).ok()?;
+                self.redact_put(&mut request);
+                request.encode_to_vec()
             }
             Method::Range => {
-                let mut r = pb::RangeRequest::decode(body).ok()?;
-                self.redact_range(&mut r.key, &mut r.range_end);
-                r.encode_to_vec()
+                let mut request = pb::RangeRequest::decode(body).ok()?;
+                self.redact_range(&mut request.key, &mut request.range_end);
+                request.encode_to_vec()
             }
             Method::DeleteRange => {
-                let mut r = pb::DeleteRangeRequest::decode(body).ok()?;
-                self.redact_range(&mut r.key, &mut r.range_end);
-                r.encode_to_vec()
+                let mut request = pb::DeleteRangeRequest::decode(body).ok()?;
+                self.redact_range(&mut request.key, &mut request.range_end);
+                request.encode_to_vec()
             }
             Method::Txn => {
-                let mut r = pb::TxnRequest::decode(body).ok()?;
-                self.redact_txn(&mut r);
-                r.encode_to_vec()
+                let mut request = pb::TxnRequest::decode(body).ok()?;
+                self.redact_txn(&mut request);
+                request.encode_to_vec()
             }
             Method::LeaseRevoke | Method::Compact => return Some(body),
             _ => return None,
         };
-        Some(hidden.into())
+        Some(redacted.into())
     }
 
-    fn redact_put(&self, r: &mut pb::PutRequest) {
-        r.key = self.digest(&r.key);
-        r.value = self.digest(&r.value);
+    fn redact_put(&self, request: &mut pb::PutRequest) {
+        request.key = self.digest(&request.key);
+        request.value = self.digest(&request.value);
     }
 
     fn redact_range(&self, key: &mut Bytes, end: &mut Bytes) {
@@ -137,21 +138,23 @@ impl Redactor {
         *end = self.digest(end);
     }
 
-    fn redact_txn(&self, r: &mut pb::TxnRequest) {
-        for compare in &mut r.compare {
+    fn redact_txn(&self, request: &mut pb::TxnRequest) {
+        for compare in &mut request.compare {
             self.redact_range(&mut compare.key, &mut compare.range_end);
             if let Some(TargetUnion::Value(value)) = &mut compare.target_union {
                 *value = self.digest(value);
             }
         }
-        for op in r.success.iter_mut().chain(&mut r.failure) {
+        for op in request.success.iter_mut().chain(&mut request.failure) {
             match &mut op.request {
-                Some(Request::RequestPut(r)) => self.redact_put(r),
-                Some(Request::RequestRange(r)) => self.redact_range(&mut r.key, &mut r.range_end),
-                Some(Request::RequestDeleteRange(r)) => {
-                    self.redact_range(&mut r.key, &mut r.range_end);
+                Some(Request::RequestPut(request)) => self.redact_put(request),
+                Some(Request::RequestRange(request)) => {
+                    self.redact_range(&mut request.key, &mut request.range_end);
                 }
-                Some(Request::RequestTxn(r)) => self.redact_txn(r),
+                Some(Request::RequestDeleteRange(request)) => {
+                    self.redact_range(&mut request.key, &mut request.range_end);
+                }
+                Some(Request::RequestTxn(request)) => self.redact_txn(request),
                 None => {}
             }
         }
@@ -159,8 +162,8 @@ impl Redactor {
 
     fn redact_watch(&self, body: Bytes) -> Option<Bytes> {
         let mut request = pb::WatchRequest::decode(body).ok()?;
-        if let Some(RequestUnion::CreateRequest(r)) = &mut request.request_union {
-            self.redact_range(&mut r.key, &mut r.range_end);
+        if let Some(RequestUnion::CreateRequest(create)) = &mut request.request_union {
+            self.redact_range(&mut create.key, &mut create.range_end);
         }
         Some(request.encode_to_vec().into())
     }

@@ -80,6 +80,7 @@ impl RecordingWriter {
             total += bytes;
             parts.push_back((path, bytes));
         }
+
         let is_whole = |(path, _): &(PathBuf, u64)| !path.join(UNFINISHED_IMAGE_FILE).exists();
         while total > self.options.bytes_max {
             let Some(first_left) = (1..parts.len()).find(|at| is_whole(&parts[*at])) else { break };
@@ -88,6 +89,7 @@ impl RecordingWriter {
                 total -= bytes;
             }
         }
+
         // Allow twice the limit, because it may take a while until the next part can begin.
         if total > 2 * self.options.bytes_max {
             Err(io::Error::other("the recording does not fit within --flight-recorder-max-bytes"))

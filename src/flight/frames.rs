@@ -23,6 +23,7 @@ pub(crate) fn decode_file_header(from: &mut Bytes) -> Result<String, DecodeError
     if from.len() < MAGIC.len() + 4 || from.split_to(MAGIC.len())[..] != MAGIC[..] {
         return Err(DecodeError("not a flight recorder file".into()));
     }
+
     let version = from.split_to(4).iter().rev().fold(0, |sum, byte| sum << 8 | u32::from(*byte));
     let build = String::take(from)?;
     if version != VERSION {

@@ -120,6 +120,7 @@ pub fn find_members(dir: &Path) -> Result<Vec<PathBuf>, ReadError> {
     if !part_numbers(dir).map_err(with_path)?.is_empty() {
         return Ok(vec![dir.to_owned()]);
     }
+
     let mut members = Vec::new();
     for entry in fs::read_dir(dir).map_err(with_path)? {
         let subdir = entry.map_err(with_path)?.path();
@@ -149,16 +150,18 @@ pub fn open_runs(dir: &Path) -> Result<Vec<RecordedRun>, ReadError> {
         // A process that exited immediately may have recorded nothing.
         let Some(mut frame) = turns.next_frame()? else { continue };
         let begin = PartHeader::take(&mut frame).map_err(|error| turns.decode_error(error))?;
+
         // A continuation part either follows its predecessor or begins with an image of the member.
-        let belongs = begin.goes_on && last == number.checked_sub(1);
-        if belongs || !begin.goes_on || begin.has_digests || part.image().is_some() {
+        let continues_run = begin.goes_on && last == number.checked_sub(1);
+        if continues_run || !begin.goes_on || begin.has_digests || part.image().is_some() {
             last = Some(number);
         }
-        if !belongs && last == Some(number) {
+        if !continues_run && last == Some(number) {
             let build = turns.build.clone();
             runs.push(RecordedRun { part, build, begin, turns });
         }
     }
+
     if runs.is_empty() { Err(ReadError::NoRecording { dir: dir.to_owned() }) } else { Ok(runs) }
 }
 
@@ -210,6 +213,7 @@ impl RecordedEvents {
             if let Some(frame) = frames::next(&mut self.frames) {
                 return Ok(Some(frame));
             }
+
             let next = self.path(self.file + 1);
             if !self.frames.is_empty() && next.exists() {
                 let path = self.path(self.file);
@@ -221,6 +225,7 @@ impl RecordedEvents {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
                 Err(source) => return Err(ReadError::Io { path: next, source }),
             };
+
             self.file += 1;
             self.frames = Bytes::from(bytes);
             let head = frames::decode_file_header(&mut self.frames);
@@ -255,11 +260,12 @@ impl RecordedEvents {
             self.is_whole = true;
             return Ok(None);
         }
+
         let turn_input =
             RecordedTurn::take(&mut turn_input).map_err(|error| self.decode_error(error))?;
         let outcome = match self.next_frame()?.filter(|frame| !frame.is_empty()) {
             Some(mut frame) => {
-                Some(TurnOutcome::take(&mut frame).map_err(|e| self.decode_error(e))?)
+                Some(TurnOutcome::take(&mut frame).map_err(|error| self.decode_error(error))?)
             }
             None => None,
         };

@@ -64,6 +64,7 @@ impl Disk for StartupDisk<'_> {
             let file = op.file().cloned().unwrap_or_else(|| FileName::new("member"));
             return Err(DiskError::NoSpace { file });
         }
+
         let result = self.disk.execute(op);
         if let Err(DiskError::NoSpace { .. }) = result {
             self.without_space.insert(self.executed);

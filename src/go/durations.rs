@@ -21,8 +21,8 @@ pub enum DurationError {
 }
 
 /// A duration as Go's `time.Duration.String` prints it: `1.5s`, `300ms`, `2m3s`, `1h0m0s`.
-pub fn format_duration(d: Duration) -> String {
-    let nanos = d.as_nanos();
+pub fn format_duration(duration: Duration) -> String {
+    let nanos = duration.as_nanos();
     let decimal = |value: u128, unit: u128, name: &str| {
         let whole = value / unit;
         let mut rest = value % unit;
@@ -36,18 +36,19 @@ pub fn format_duration(d: Duration) -> String {
         }
         format!("{whole}.{rest:0width$}{name}")
     };
+
     match nanos {
         0 => "0s".into(),
-        n if n < 1_000 => format!("{n}ns"),
-        n if n < 1_000_000 => decimal(n, 1_000, "µs"),
-        n if n < 1_000_000_000 => decimal(n, 1_000_000, "ms"),
-        n => {
-            let minutes = n / 60_000_000_000;
-            let seconds = decimal(n % 60_000_000_000, 1_000_000_000, "s");
+        nanos if nanos < 1_000 => format!("{nanos}ns"),
+        nanos if nanos < 1_000_000 => decimal(nanos, 1_000, "µs"),
+        nanos if nanos < 1_000_000_000 => decimal(nanos, 1_000_000, "ms"),
+        nanos => {
+            let minutes = nanos / 60_000_000_000;
+            let seconds = decimal(nanos % 60_000_000_000, 1_000_000_000, "s");
             match (minutes / 60, minutes % 60) {
                 (0, 0) => seconds,
-                (0, m) => format!("{m}m{seconds}"),
-                (h, m) => format!("{h}h{m}m{seconds}"),
+                (0, minutes) => format!("{minutes}m{seconds}"),
+                (hours, minutes) => format!("{hours}h{minutes}m{seconds}"),
             }
         }
     }
@@ -85,6 +86,7 @@ fn parse(text: &str) -> Result<i64, DurationError> {
     if rest.is_empty() {
         return Err(invalid());
     }
+
     let mut total = 0u64;
     while !rest.is_empty() {
         let (whole, after) = split_digits(rest);
@@ -99,6 +101,7 @@ fn parse(text: &str) -> Result<i64, DurationError> {
             "" => 0,
             whole => whole.parse().map_err(|_| invalid())?,
         };
+
         let end = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
         let unit = unit_ns(&after[..end], text)?;
         rest = &after[end..];
@@ -107,6 +110,7 @@ fn parse(text: &str) -> Result<i64, DurationError> {
         let sum = component.and_then(|component| total.checked_add(component));
         total = sum.filter(|sum| *sum <= DURATION_MAX).ok_or_else(invalid)?;
     }
+
     let nanos =
         if is_negative { 0i64.checked_sub_unsigned(total) } else { i64::try_from(total).ok() };
     nanos.ok_or_else(invalid)
@@ -144,7 +148,8 @@ fn fraction_ns(fraction: &str, unit: u64) -> u64 {
     let mut value = 0u64;
     let mut scale = 1.0;
     for digit in fraction.bytes() {
-        let more = value.checked_mul(10).and_then(|v| v.checked_add(u64::from(digit - b'0')));
+        let more =
+            value.checked_mul(10).and_then(|value| value.checked_add(u64::from(digit - b'0')));
         let Some(more) = more.filter(|more| *more <= DURATION_MAX) else { break };
         value = more;
         scale *= 10.0;

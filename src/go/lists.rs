@@ -30,7 +30,9 @@ pub fn parse_list(text: &str) -> Result<Vec<String>, ListError> {
                 let unclosed = ListError::UnmatchedQuote { column: column("") };
                 let (part, after) = quoted.split_once('"').ok_or(unclosed)?;
                 item.push_str(part);
-                item.extend(after.starts_with('"').then_some('"'));
+                if after.starts_with('"') {
+                    item.push('"');
+                }
                 rest = after;
             }
             if !rest.is_empty() && !rest.starts_with(SEPARATORS) {
@@ -44,6 +46,7 @@ pub fn parse_list(text: &str) -> Result<Vec<String>, ListError> {
             item.push_str(bare);
             rest = after;
         }
+
         items.push(item);
         match rest.strip_prefix(SEPARATORS) {
             Some(after) => rest = after,

@@ -23,11 +23,13 @@ pub fn parse_uint(text: &str) -> Option<u64> {
         Some(_) if text.starts_with('0') => (8, &text[1..]),
         _ => (10, text),
     };
+
     // An underscore needs a digit, or the prefix, on its left, and a digit on its right.
     let misplaced = |text: &str| text.ends_with('_') || text.contains("__");
     if misplaced(digits) || (base == 10 && digits.starts_with('_')) {
         return None;
     }
+
     let digits = digits.replace('_', "");
     // Refuse a sign, which Rust would accept.
     if !digits.bytes().all(|digit| digit.is_ascii_alphanumeric()) {
@@ -39,10 +41,10 @@ pub fn parse_uint(text: &str) -> Option<u64> {
 /// Parses a number like Go's `strconv.ParseInt(text, 0, 64)`.
 pub fn parse_int(text: &str) -> Option<i64> {
     match text.strip_prefix('-') {
-        Some(rest) => parse_uint(rest).and_then(|n| 0i64.checked_sub_unsigned(n)),
+        Some(rest) => parse_uint(rest).and_then(|magnitude| 0i64.checked_sub_unsigned(magnitude)),
         None => {
             let digits = text.strip_prefix('+').unwrap_or(text);
-            parse_uint(digits).and_then(|n| i64::try_from(n).ok())
+            parse_uint(digits).and_then(|magnitude| i64::try_from(magnitude).ok())
         }
     }
 }
@@ -58,7 +60,7 @@ fn number_error(function: &'static str, text: &str, kind: &std::num::IntErrorKin
 
 /// Parses a number like Go's `strconv.ParseInt(text, radix, 64)`.
 pub fn parse_int_radix(text: &str, radix: u32) -> Result<i64, ParseError> {
-    i64::from_str_radix(text, radix).map_err(|e| number_error("ParseInt", text, e.kind()))
+    i64::from_str_radix(text, radix).map_err(|error| number_error("ParseInt", text, error.kind()))
 }
 
 /// Parses a number like Go's `strconv.ParseUint(text, radix, 64)`.
@@ -66,7 +68,7 @@ pub fn parse_uint_radix(text: &str, radix: u32) -> Result<u64, ParseError> {
     if text.starts_with('+') {
         return Err(number_error("ParseUint", text, &std::num::IntErrorKind::InvalidDigit));
     }
-    u64::from_str_radix(text, radix).map_err(|e| number_error("ParseUint", text, e.kind()))
+    u64::from_str_radix(text, radix).map_err(|error| number_error("ParseUint", text, error.kind()))
 }
 
 /// Parses `true`, `false` and their other spellings like Go's `strconv.ParseBool`.

@@ -18,8 +18,12 @@ pub fn quote_byte(byte: u8) -> String {
 pub fn quote(bytes: &[u8]) -> String {
     let mut out = "\"".to_owned();
     for chunk in bytes.utf8_chunks() {
-        chunk.valid().chars().for_each(|c| push_quoted(&mut out, c));
-        chunk.invalid().iter().for_each(|byte| out.push_str(&format!("\\x{byte:02x}")));
+        for character in chunk.valid().chars() {
+            push_quoted(&mut out, character);
+        }
+        for byte in chunk.invalid() {
+            out.push_str(&format!("\\x{byte:02x}"));
+        }
     }
     out + "\""
 }

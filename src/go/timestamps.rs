@@ -7,10 +7,11 @@ pub fn timestamp(since_epoch: Duration) -> String {
     let seconds = since_epoch.as_secs();
     let days = (seconds / 86_400) as i64;
     let second = seconds % 86_400;
-    // Civil date from days, in the calendar that starts its year in March.
-    let z = days + 719_468;
-    let era = z.div_euclid(146_097);
-    let day_of_era = z.rem_euclid(146_097);
+
+    // The date is computed in a calendar whose year starts in March.
+    let days_since_year_zero = days + 719_468;
+    let era = days_since_year_zero.div_euclid(146_097);
+    let day_of_era = days_since_year_zero.rem_euclid(146_097);
     let year_of_era =
         (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
@@ -18,6 +19,7 @@ pub fn timestamp(since_epoch: Duration) -> String {
     let day = day_of_year - (153 * shifted + 2) / 5 + 1;
     let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
     let year = year_of_era + era * 400 + i64::from(month <= 2);
+
     format!(
         "{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}.{:06}Z",
         second / 3600,

@@ -108,6 +108,7 @@ pub fn parse_cluster(text: &str) -> Result<BTreeMap<String, Vec<String>>, Cluste
         }
         cluster.entry(name.to_owned()).or_default().push(url);
     }
+
     for urls in cluster.values_mut() {
         urls.sort();
     }
@@ -124,21 +125,23 @@ fn parse(url: &str) -> Result<ParsedUrl<'_>, SyntaxError> {
     if url.bytes().any(|byte| byte < b' ' || byte == 0x7f) {
         return Err(SyntaxError::ControlCharacter);
     }
+
     let url = url.split_once('#').map_or(url, |(url, _)| url);
     let (scheme, rest) = split_scheme(url)?;
     let rest = rest.split_once('?').map_or(rest, |(rest, _)| rest);
-    let nothing = ParsedUrl { scheme: scheme.to_ascii_lowercase(), address: "", path: "" };
+    let scheme_only = ParsedUrl { scheme: scheme.to_ascii_lowercase(), address: "", path: "" };
     if !rest.starts_with('/') {
         let segment = rest.split_once('/').map_or(rest, |(segment, _)| segment);
         if scheme.is_empty() && segment.contains(':') {
             return Err(SyntaxError::ColonInPath);
         }
-        return Ok(nothing);
+        return Ok(scheme_only);
     }
     let Some(rest) = rest.strip_prefix("//") else {
         check_escapes(rest)?;
-        return Ok(ParsedUrl { path: rest, ..nothing });
+        return Ok(ParsedUrl { path: rest, ..scheme_only });
     };
+
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let address = match authority.rsplit_once('@') {
         Some((user, address)) => {
@@ -157,7 +160,7 @@ fn parse(url: &str) -> Result<ParsedUrl<'_>, SyntaxError> {
         }
     };
     check_escapes(path)?;
-    Ok(ParsedUrl { address, path, ..nothing })
+    Ok(ParsedUrl { address, path, ..scheme_only })
 }
 
 fn split_scheme(url: &str) -> Result<(&str, &str), SyntaxError> {
@@ -185,6 +188,7 @@ fn check_address(address: &str) -> Result<(), SyntaxError> {
     if !is_port || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(SyntaxError::Port(port.to_owned()));
     }
+
     for (i, c) in address.char_indices() {
         if c == '%' {
             // Only characters beyond ASCII may be escaped in a host.

@@ -81,6 +81,7 @@ impl Cluster {
             Some(Ok(dir)) => dir,
             _ => tempfile::Builder::new().prefix("norn-").tempdir()?,
         };
+
         let member = || {
             let client_port = Port::reserve()?;
             let peer_port = Port::reserve()?;
@@ -88,6 +89,7 @@ impl Cluster {
         };
         let members = (0..count).map(|_| member()).collect::<Result<_, _>>()?;
         let mut cluster = Cluster { members, partitions: BTreeSet::new(), dir };
+
         for member in 0..count {
             cluster.launch(member)?;
         }
@@ -220,9 +222,11 @@ impl Cluster {
     }
 
     fn launch(&mut self, member: usize) -> Result<(), Error> {
-        let all = self.members.iter().enumerate();
-        let all: Vec<String> =
-            all.map(|(index, member)| format!("n{index}={}", member.peer_port.url())).collect();
+        let initial_cluster = self.members.iter().enumerate();
+        let initial_cluster: Vec<String> = initial_cluster
+            .map(|(index, member)| format!("n{index}={}", member.peer_port.url()))
+            .collect();
+
         let Member { client_port, peer_port, .. } = &self.members[member];
         let dir = self.dir.path().display();
         let server = Server::start_with_flags([
@@ -233,7 +237,7 @@ impl Cluster {
             format!("--advertise-client-urls={}", client_port.url()),
             format!("--listen-peer-urls={}", peer_port.url()),
             format!("--initial-advertise-peer-urls={}", peer_port.url()),
-            format!("--initial-cluster={}", all.join(",")),
+            format!("--initial-cluster={}", initial_cluster.join(",")),
             format!("--heartbeat-interval={HEARTBEAT_MS}"),
             format!("--election-timeout={ELECTION_MS}"),
         ])?;

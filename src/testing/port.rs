@@ -47,12 +47,12 @@ mod linux {
     pub(super) fn occupy() -> std::io::Result<Port> {
         // Servers that are started meanwhile must not inherit the socket.
         let flags = SocketFlags::CLOEXEC;
-        let taken = socket_with(AddressFamily::INET, SocketType::STREAM, flags, None)?;
-        sockopt::set_socket_reuseaddr(&taken, true)?;
-        bind(&taken, &SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
+        let socket = socket_with(AddressFamily::INET, SocketType::STREAM, flags, None)?;
+        sockopt::set_socket_reuseaddr(&socket, true)?;
+        bind(&socket, &SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
 
-        let address = SocketAddr::try_from(getsockname(&taken)?)?;
-        Ok(Port { number: address.port(), _sockets: [taken].into() })
+        let address = SocketAddr::try_from(getsockname(&socket)?)?;
+        Ok(Port { number: address.port(), _sockets: [socket].into() })
     }
 }
 
@@ -66,14 +66,14 @@ mod macos {
     /// instead of refusing them. One end of a connection does neither.
     pub(super) fn occupy() -> std::io::Result<Port> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        let taken = TcpStream::connect(listener.local_addr()?)?;
+        let socket = TcpStream::connect(listener.local_addr()?)?;
         let (other_end, _) = listener.accept()?;
 
         // Linux, which tests this too, demands the option of both sockets that share a port.
-        rustix::net::sockopt::set_socket_reuseaddr(&taken, true)?;
+        rustix::net::sockopt::set_socket_reuseaddr(&socket, true)?;
 
-        let number = taken.local_addr()?.port();
-        Ok(Port { number, _sockets: [taken.into(), other_end.into()].into() })
+        let number = socket.local_addr()?.port();
+        Ok(Port { number, _sockets: [socket.into(), other_end.into()].into() })
     }
 }
 

@@ -37,6 +37,7 @@ impl KeyPairPaths {
         let leaf =
             Certificate::parse(&chain[0]).map_err(|error| LoadError::invalid(cert, error))?;
         let signing = private_key(key_file).map_err(|error| LoadError::invalid(key, error))?;
+
         let public = signing.public_key();
         let public = public.as_ref().map_or(&[][..], |public| public.as_ref());
         if leaf.key.info != public {

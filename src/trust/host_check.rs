@@ -43,6 +43,7 @@ impl Certificate {
             }
             return Err(HostError::OtherAddresses { valid: self.ip_addresses.clone(), address });
         }
+
         if self.dns_names.iter().any(|pattern| matches_pattern(host, pattern)) {
             return Ok(());
         }

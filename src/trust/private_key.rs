@@ -20,6 +20,7 @@ pub(crate) fn parse_private_key(block: &Block) -> Result<Arc<dyn SigningKey>, Co
     if block.is_encrypted || block.label == "ENCRYPTED PRIVATE KEY" {
         return Err(ContentError::EncryptedKey);
     }
+
     let wrapped = [
         PrivateKeyDer::Pkcs1(bytes.into()),
         PrivateKeyDer::Pkcs8(bytes.into()),

@@ -59,14 +59,23 @@ impl<T: Clone> Reloading<T> {
         let Shared { paths, loaded, error } = &*self.shared;
         let mut loaded = lock(loaded);
         match paths.iter().map(|path| crate::read_file(path)).collect::<Result<Vec<_>, _>>() {
-            Err(failure) => (loaded.contents, *lock(error)) = (None, Some(failure)),
+            Err(failure) => {
+                loaded.contents = None;
+                *lock(error) = Some(failure);
+            }
             Ok(contents) if loaded.contents.as_ref() == Some(&contents) => {}
             Ok(contents) => {
-                let parsed = parse(&contents, loaded.value.is_some());
-                *lock(error) = parsed.map(|value| loaded.value = Some(value)).err();
+                match parse(&contents, loaded.value.is_some()) {
+                    Ok(value) => {
+                        loaded.value = Some(value);
+                        *lock(error) = None;
+                    }
+                    Err(failure) => *lock(error) = Some(failure),
+                }
                 loaded.contents = Some(contents);
             }
         }
+
         let error = self.error();
         self.has_loaded.fetch_or(error.is_none(), Relaxed);
         let value = loaded.value.clone().filter(|_| self.has_loaded.load(Relaxed));

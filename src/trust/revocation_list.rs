@@ -26,12 +26,15 @@ impl RevocationList {
         if lists.is_empty() {
             lists.push(file);
         }
+
         let mut serials = BTreeSet::new();
         for der in &lists {
             let (_, list) = CertificateRevocationList::from_der(der).map_err(|error| {
                 LoadError::invalid(path, ContentError::RevocationList(Arc::new(error)))
             })?;
-            serials.extend(list.iter_revoked_certificates().map(|one| one.raw_serial().to_vec()));
+            serials.extend(
+                list.iter_revoked_certificates().map(|revoked| revoked.raw_serial().to_vec()),
+            );
         }
         Ok(RevocationList(serials))
     }

@@ -286,6 +286,7 @@ impl Certificate {
             return Err("x509: unhandled critical extension".to_owned().into());
         }
         self.check_validity(now)?;
+
         let authority = self.extensions.basic_constraints;
         if role == ChainRole::Intermediate && !authority.is_some_and(|authority| authority.is_ca) {
             let text = "x509: certificate is not authorized to sign other certificates";
@@ -354,6 +355,7 @@ impl<'a> ChainBuilder<'a> {
                 hint.get_or_insert_with(|| (error.to_string(), candidate));
                 continue;
             }
+
             let mut chain = partial_chain.to_vec();
             chain.push(candidate);
             let found = match candidate.validate_for_role(role, partial_chain, self.now) {
@@ -372,6 +374,7 @@ impl<'a> ChainBuilder<'a> {
                 Err(error) => failure = Some(error),
             }
         }
+
         if chains.is_empty() {
             Err(failure.unwrap_or_else(|| unknown_authority_error(hint)))
         } else {

@@ -43,11 +43,10 @@ pub(crate) async fn run(args: &Arguments) -> CommandResult {
     if !is_same {
         let backup = history.cluster_id();
         let cluster = plan.cluster_id;
-        let mismatch = match backup == cluster {
-            true => "this cluster has the backup's ID, but does not show its history".to_owned(),
-            false => {
-                format!("the backup is of cluster {backup:x}, and this is cluster {cluster:x}")
-            }
+        let mismatch = if backup == cluster {
+            "this cluster has the backup's ID, but does not show its history".to_owned()
+        } else {
+            format!("the backup is of cluster {backup:x}, and this is cluster {cluster:x}")
         };
         if !is_dry_run && !args.line.bool("other-cluster") {
             return exit::failed(format!(
