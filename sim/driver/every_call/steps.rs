@@ -21,6 +21,8 @@ use crate::workload::rpc::Request;
 const KEY: Bytes = Bytes::from_static(b"every-call");
 const LEASE: i64 = 777_000;
 const NAME: &str = "every-call";
+/// An ID that no member has.
+const UNKNOWN_MEMBER: u64 = 777;
 /// Long enough that the lease outlasts its calls, and short enough that it expires before the end
 /// of the run if they are abandoned.
 const LEASE_TTL_S: i64 = 15;
@@ -146,12 +148,32 @@ impl<C: Cluster> Drill<'_, C> {
         // The model decides whether the token is still valid for this read.
         let read = Request::Range(pb::RangeRequest { key: KEY, ..Default::default() });
         let _ = self.try_call(self.node, &read, caller.clone()).await?;
+        self.use_token_beyond_the_node(&caller).await?;
 
         self.cluster.run_for(TOKEN_EXPIRY_US).await;
         match self.try_call(self.node, &read, caller).await? {
             Err(Error::InvalidAuthToken) => Ok(()),
             other => Err(violation(self.node, &read, &format!("an expired token got {other:?}"))),
         }
+    }
+
+    /// Makes the calls whose credentials or errors a server handles itself, before and after a
+    /// change of roles has outdated a JWT. They change nothing, and the model decides their results.
+    async fn use_token_beyond_the_node(&mut self, caller: &Caller) -> Step {
+        let forwarder = self.leader_or_forwarder()?;
+        let promotion = Request::MemberPromote(pb::MemberPromoteRequest { id: UNKNOWN_MEMBER });
+        let _ = self.try_call(forwarder, &promotion, caller.clone()).await?;
+
+        self.call(Request::RoleAdd(pb::AuthRoleAddRequest { name: NAME.to_owned() })).await?;
+        self.call(Request::RoleDelete(pb::AuthRoleDeleteRequest { role: NAME.to_owned() })).await?;
+
+        if !self.is_downgraded() {
+            let action = DowngradeAction::Cancel.into();
+            let cancellation = pb::DowngradeRequest { action, ..Default::default() };
+            let _ =
+                self.try_call(self.node, &Request::Downgrade(cancellation), caller.clone()).await?;
+        }
+        Ok(())
     }
 
     /// Replaces the user root, whatever the generated calls have left of it.
