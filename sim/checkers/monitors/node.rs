@@ -1,6 +1,7 @@
 //! The monitors of whole nodes. A tier shows them each turn's inputs and outputs, then the node.
 
 mod calls;
+mod catch_up;
 mod deadlines;
 mod file_order;
 mod full_disk;
@@ -98,6 +99,7 @@ pub(crate) struct MemberMonitors {
     replies: Vec<(CallId, Result<Bytes, Error>)>,
     log_lines: Vec<LogLine>,
     noticed: Noticed,
+    catch_up: catch_up::Monitor,
     file_order: file_order::Monitor,
     full_disk: full_disk::Monitor,
     idle: idle::Monitor,
@@ -164,6 +166,7 @@ impl MemberMonitors {
     pub(crate) fn on_inputs(&mut self, inputs: &[NodeInput]) {
         let traffic = &mut self.raft.traffic;
         for input in inputs {
+            self.catch_up.on_input(input);
             match input {
                 NodeInput::Message(message) => traffic.received.push(message.clone()),
                 NodeInput::SnapshotReceived { message, file } => {
@@ -205,6 +208,7 @@ impl MemberMonitors {
 
     /// The host polls the disk during a turn, so completions are not among the inputs.
     pub(crate) fn on_disk_completion(&mut self, completion: &Completion) {
+        self.catch_up.on_completion(completion);
         self.full_disk.on_completion(completion);
         self.noticed.has_completed_write = true;
         if matches!(completion.result, Err(DiskError::NoSpace { .. })) {
@@ -218,6 +222,7 @@ impl MemberMonitors {
         self.replies.extend(output.ranges.iter().map(|(id, _)| (*id, Ok(Bytes::new()))));
         self.has_written |= !output.disk.is_empty();
         self.lease_proposals.on_messages(&output.messages);
+        self.catch_up.on_output(output);
         self.file_order.on_batches(&output.disk);
         self.full_disk.on_batches(&output.disk);
 
@@ -298,6 +303,7 @@ impl MemberMonitors {
         self.lease_proposals.check(&turn)?;
         self.progress.check(&turn)?;
         self.snapshots.check(&turn)?;
+        self.catch_up.check(&turn)?;
         self.stalls.check(&turn)?;
         self.idle.check(&turn)?;
         self.retention.check(&turn)?;

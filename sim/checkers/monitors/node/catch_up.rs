@@ -1,0 +1,124 @@
+//! A follower needs one snapshot: its leader retains the entries after that snapshot until the
+//! follower has caught up, whatever happens to their connection. docs/internals/failover.md.
+
+use std::collections::BTreeMap;
+
+use norn_node::{NodeEvent, NodeInput, NodeOutput, Reader};
+use norn_raft::{Index, ProgressState, Term};
+use norn_storage::{Completion, DiskOp, DiskQueue};
+
+use super::Turn;
+use crate::event_log::history::CheckResult;
+
+/// The bytes of its WAL that a leader retains with the smallest value of the knob.
+const RETAINED_BYTES_MIN: u64 = 50_000;
+/// With less free space, a leader may prefer its own disk to a follower that lags.
+const AMPLE_SPACE_BYTES: u64 = 1 << 30;
+const UNREADABLE_WAL: &str = "cannot read old entries from the write-ahead log";
+
+#[derive(Default)]
+pub(super) struct Monitor {
+    /// The bytes that the member has written to its WAL since its start.
+    wal_bytes: u64,
+    /// `wal_bytes` in the last turn in which the member had applied its whole log. Every entry
+    /// after a later snapshot was written since then.
+    wal_bytes_when_applied: Option<u64>,
+    /// The last entry that the member had trimmed from its memory before this turn.
+    trimmed: Index,
+    /// Whether the member has had a reason to give up a part of its WAL.
+    is_excused: bool,
+    /// By follower: the catch-up in progress. A catch-up that has failed is removed.
+    catch_ups: BTreeMap<u64, CatchUp>,
+}
+
+struct CatchUp {
+    term: Term,
+    /// The entries after the snapshot were written from this value of `wal_bytes` on.
+    wal_start: u64,
+    /// The transfers that have begun.
+    transfers: usize,
+}
+
+impl Monitor {
+    pub(super) fn on_input(&mut self, input: &NodeInput) {
+        match input {
+            NodeInput::SnapshotSent { peer, is_ok: false } => {
+                self.catch_ups.remove(peer);
+            }
+            // The follower may have lost the snapshot in a crash.
+            NodeInput::Message(message) if message.reject => {
+                self.catch_ups.remove(&message.from.0);
+            }
+            NodeInput::FreeSpace { bytes } if *bytes < AMPLE_SPACE_BYTES => self.is_excused = true,
+            _ => {}
+        }
+    }
+
+    pub(super) fn on_completion(&mut self, completion: &Completion) {
+        self.is_excused |= completion.result.is_err();
+    }
+
+    pub(super) fn on_output(&mut self, output: &NodeOutput) {
+        for batch in output.disk.iter().filter(|batch| batch.queue == DiskQueue::Log) {
+            let bytes: usize = batch.ops.iter().map(DiskOp::data_len).sum();
+            self.wal_bytes += bytes as u64;
+        }
+
+        for event in &output.events {
+            match event {
+                NodeEvent::SendSnapshot { message, .. } => {
+                    // An export of an earlier term may still have been queued.
+                    if let Some(catch_up) = self.catch_ups.get_mut(&message.to.0)
+                        && catch_up.term == message.term
+                    {
+                        catch_up.transfers += 1;
+                    }
+                }
+                NodeEvent::Log { text, .. } => self.is_excused |= text.starts_with(UNREADABLE_WAL),
+                _ => {}
+            }
+        }
+    }
+
+    pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
+        let raft = turn.node.raft();
+        self.is_excused |= turn.node.is_rewriting();
+        self.catch_ups.retain(|_, catch_up| raft.is_leader() && catch_up.term == raft.term());
+
+        if raft.is_leader() {
+            self.track_followers(turn);
+        }
+
+        self.trimmed = raft.storage().first_index().prev();
+        if turn.node.applied() == raft.last_index().0 {
+            self.wal_bytes_when_applied = Some(self.wal_bytes);
+        }
+
+        for (follower, catch_up) in &self.catch_ups {
+            let written = self.wal_bytes - catch_up.wal_start;
+            demand!(
+                catch_up.transfers <= 1 || self.is_excused || written > RETAINED_BYTES_MIN,
+                "A member that has received a snapshot catches up without a second one.",
+                "member {follower:x} gets another snapshot after only {written} bytes of WAL"
+            );
+        }
+        Ok(())
+    }
+
+    /// Begins a catch-up when raft asks for a snapshot, and ends it when the follower can continue
+    /// from the leader's memory.
+    fn track_followers<R: Reader>(&mut self, turn: &Turn<'_, R>) {
+        let raft = turn.node.raft();
+
+        for (id, progress) in raft.progress() {
+            if progress.matched >= self.trimmed {
+                self.catch_ups.remove(&id.0);
+            } else if progress.state == ProgressState::Snapshot
+                && let Some(wal_start) = self.wal_bytes_when_applied
+            {
+                let catch_up = CatchUp { term: raft.term(), wal_start, transfers: 0 };
+                self.catch_ups.entry(id.0).or_insert(catch_up);
+            }
+        }
+    }
+}
