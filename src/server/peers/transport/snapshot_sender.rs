@@ -35,6 +35,9 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// A receiver reads its part again before it accepts the rest. It gets time to do so at this rate,
 /// which is that of a slow network disk.
 const VERIFIED_BYTES_PER_SECOND_MIN: u64 = 20_000_000;
+/// Failed attempts in a row that still restart the timeout for resuming. The limit keeps a member
+/// that always fails from blocking the leader's collector for good.
+const RENEWALS_WITHOUT_PROGRESS_MAX: u32 = 3;
 /// Interval at which a member is asked whether it can resume.
 const RESUME_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -158,6 +161,7 @@ impl<L: LocalMember> SnapshotSender<L> {
     /// Continues a transfer that has failed with `error`, as long as it makes progress.
     async fn resume(&self, id: TransferId, mut error: DialError) -> Result<(), SendError> {
         let mut deadline = Instant::now() + resume_timeout();
+        let mut attempts_without_progress = 0;
 
         while let Some(url) = self.find_partial(id, deadline).await {
             let start = self.start_offset();
@@ -173,7 +177,10 @@ impl<L: LocalMember> SnapshotSender<L> {
                 result => return result,
             };
 
-            if self.start_offset() != start {
+            // An attempt can outlast the deadline without progress, while the member verifies.
+            attempts_without_progress =
+                if self.start_offset() == start { attempts_without_progress + 1 } else { 0 };
+            if attempts_without_progress <= RENEWALS_WITHOUT_PROGRESS_MAX {
                 deadline = Instant::now() + resume_timeout();
             }
         }
@@ -297,14 +304,19 @@ impl<L: LocalMember> SnapshotSender<L> {
         std::future::pending().await
     }
 
-    /// Completes when no part has been sent for [`STALL_TIMEOUT`], after the grace period.
+    /// Completes when no part has been sent for [`STALL_TIMEOUT`], after the grace period. That
+    /// period ends early once the member accepts new bytes, because it has verified its part then.
     async fn wait_for_stall(&self, grace_period: Duration) {
-        time::sleep(grace_period).await;
+        let grace_end = Instant::now() + grace_period;
+        let resumed_at = self.start_offset();
 
         loop {
             let sent_before = self.sent_parts.get();
             time::sleep(STALL_TIMEOUT).await;
-            if self.sent_parts.get() == sent_before {
+
+            let may_be_verifying =
+                self.start_offset() == resumed_at && Instant::now() < grace_end + STALL_TIMEOUT;
+            if self.sent_parts.get() == sent_before && !may_be_verifying {
                 return;
             }
         }
