@@ -79,10 +79,13 @@ pub(super) async fn receive_database(
 
 /// Tells the sender of a broken transfer whether it can send the rest.
 pub(super) fn serve_state(core: &Core, id: &str) -> Response<Body> {
+    // The member may have been restarted with flags under which it needs a database.
+    let accepts_segments = core.transport.accepts_segments.get();
+
     match TransferId::parse(id).and_then(|id| core.segment_directories.state(id)) {
-        Some(TransferState::Interrupted { .. }) => empty_response(200),
+        Some(state) if state.is_resumable() && accepts_segments => empty_response(200),
         Some(TransferState::Receiving) => page(503, PLAIN, "the transfer is still in progress\n"),
-        Some(TransferState::Ended) | None => page(404, PLAIN, "there is no such transfer\n"),
+        _ => page(404, PLAIN, "there is no such transfer\n"),
     }
 }
 
@@ -91,6 +94,10 @@ pub(super) async fn receive_segments(
     id: &str,
     request: Request<Incoming>,
 ) -> Response<Body> {
+    if !core.transport.accepts_segments.get() {
+        return page(404, PLAIN, "this member accepts a snapshot only as a database\n");
+    }
+
     let Some(id) = TransferId::parse(id) else {
         return page(400, PLAIN, "the transfer's ID is malformed\n");
     };
@@ -200,14 +207,22 @@ impl Reception {
         snapshot_file(self.index())
     }
 
-    /// Whether raft would ignore the snapshot.
+    /// Whether this member has applied all that the snapshot contains.
     fn is_obsolete(&self) -> bool {
         self.core.with_node(|node| node.applied() >= self.index())
     }
 
+    /// Whether this member knows a later term than the sender's. Raft would ignore the snapshot.
+    fn is_sender_deposed(&self) -> bool {
+        self.core.with_node(|node| node.raft().term() > self.message.term)
+    }
+
     /// Stores the database under its final name, and returns its length.
     async fn save_database(&mut self) -> Result<u64, SaveError> {
-        self.core.segment_directories.end_interrupted(&self.core.reader());
+        if !self.is_sender_deposed() {
+            self.core.segment_directories.remove_resumable().await;
+        }
+
         let mut file = SnapshotReceiver::create(self.core.data_dir(), &self.final_name())?;
 
         let mut len = 0;

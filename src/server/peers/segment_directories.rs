@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-use norn_storage::revlog::TransferId;
+use norn_storage::revlog::{SegmentList, TransferId};
 use norn_storage::{DiskRead, FileName};
 
 use super::resumable::resume_timeout;
@@ -38,8 +38,18 @@ pub(crate) enum TransferState {
     Interrupted {
         since: Instant,
     },
-    /// The transfer is complete or has failed. Its directory may not be removed yet.
-    Ended,
+    /// An earlier process has stored the whole transfer, but the WAL does not have its snapshot.
+    /// It does not expire, because a corrupt WAL may have lost that record.
+    Unrecorded,
+    /// The transfer is complete, and the node decides whether it takes the directory.
+    Delivered,
+    Removing,
+}
+
+impl TransferState {
+    pub(crate) fn is_resumable(self) -> bool {
+        matches!(self, TransferState::Interrupted { .. } | TransferState::Unrecorded)
+    }
 }
 
 pub(crate) struct SegmentDirectories {
@@ -54,20 +64,15 @@ impl SegmentDirectories {
 
     /// Takes over the directories that an earlier process has left.
     pub(crate) fn adopt(self: &Rc<Self>, reader: &Reader) {
-        let store = store_dir();
-        // If the parent cannot be read, no transfer can be resumed.
-        let names = reader.list(&store.parent()).unwrap_or_default();
-
-        for id in names.iter().filter_map(|name| TransferId::of_dir(&store, name)) {
+        for id in find_transfers(reader) {
             if self.state(id).is_some() {
                 continue;
             }
 
-            // Without its snapshot file, the transfer is incomplete and may be resumed.
-            if reader.len(&snapshot_file(id.index)) == Ok(None) {
-                self.interrupt(reader.clone(), id);
+            if may_be_complete(reader, id) {
+                self.keep_while_listed(reader.clone(), id, TransferState::Unrecorded);
             } else {
-                self.end(reader.clone(), id);
+                self.interrupt(id);
             }
         }
     }
@@ -76,16 +81,16 @@ impl SegmentDirectories {
         self.states.borrow().get(&id).copied()
     }
 
-    /// Marks a directory as being written. Follow it with `interrupt` or `end`.
+    /// Marks a directory as being written. Follow it with `interrupt`, `deliver` or `remove`.
     pub(crate) fn begin(&self, id: TransferId) {
         let before = self.states.borrow_mut().insert(id, TransferState::Receiving);
 
-        let is_free = matches!(before, None | Some(TransferState::Interrupted { .. }));
+        let is_free = before.is_none_or(TransferState::is_resumable);
         assert!(is_free, "the transfer {id} begins in the state {before:?}");
     }
 
     /// Keeps the directory of a broken transfer for as long as its sender may resume it.
-    pub(crate) fn interrupt(self: &Rc<Self>, reader: Reader, id: TransferId) {
+    pub(crate) fn interrupt(self: &Rc<Self>, id: TransferId) {
         let state = TransferState::Interrupted { since: Instant::now() };
         self.states.borrow_mut().insert(id, state);
 
@@ -93,15 +98,20 @@ impl SegmentDirectories {
         task::spawn_local(async move {
             time::sleep(resume_timeout() * LIFETIME_FACTOR).await;
             if directories.state(id) == Some(state) {
-                directories.end(reader, id);
+                directories.remove(id).await;
             }
         });
     }
 
-    /// Removes a directory as soon as no snapshot file can refer to it. The node removes that file
-    /// after it has taken the directory, or when it does not need the snapshot.
-    pub(crate) fn end(self: &Rc<Self>, reader: Reader, id: TransferId) {
-        self.states.borrow_mut().insert(id, TransferState::Ended);
+    /// Leaves the directory of a complete transfer to the node.
+    pub(crate) fn deliver(self: &Rc<Self>, reader: Reader, id: TransferId) {
+        self.keep_while_listed(reader, id, TransferState::Delivered);
+    }
+
+    /// Removes a directory once its list is gone, unless it has left `state` by then. The node
+    /// removes the list after it has taken the directory, or when it does not need the snapshot.
+    fn keep_while_listed(self: &Rc<Self>, reader: Reader, id: TransferId, state: TransferState) {
+        self.states.borrow_mut().insert(id, state);
 
         let directories = Rc::clone(self);
         task::spawn_local(async move {
@@ -109,21 +119,60 @@ impl SegmentDirectories {
                 time::sleep(POLL_INTERVAL).await;
             }
 
-            // If this fails, the next start finds the directory.
-            let _ = remove_segments(&directories.data_dir, &id.dir(&store_dir())).await;
-            directories.states.borrow_mut().remove(&id);
+            if directories.state(id) == Some(state) {
+                directories.remove(id).await;
+            }
         });
     }
 
-    /// Frees the space of all interrupted transfers, for a new one.
-    pub(crate) fn end_interrupted(self: &Rc<Self>, reader: &Reader) {
-        let states = self.states.borrow().clone();
+    pub(crate) async fn remove(&self, id: TransferId) {
+        self.states.borrow_mut().insert(id, TransferState::Removing);
 
-        for (id, state) in states {
-            if let TransferState::Interrupted { .. } = state {
-                self.end(reader.clone(), id);
+        // If this fails, the next start finds the directory.
+        let _ = remove_segments(&self.data_dir, &id.dir(&store_dir())).await;
+        self.states.borrow_mut().remove(&id);
+    }
+
+    /// Frees the space of all resumable transfers, because the current leader sends another one.
+    pub(crate) async fn remove_resumable(&self) {
+        let ids: Vec<TransferId> = self.states.borrow().keys().copied().collect();
+
+        for id in ids {
+            if self.state(id).is_some_and(TransferState::is_resumable) {
+                self.remove(id).await;
             }
         }
+    }
+}
+
+/// Frees the space of incomplete transfers, for a member that cannot start without a peer's state.
+pub(crate) async fn remove_incomplete(data_dir: &Path, reader: &Reader) {
+    for id in find_transfers(reader) {
+        if !may_be_complete(reader, id) {
+            // If this fails, the member may still have enough space.
+            let _ = remove_segments(data_dir, &id.dir(&store_dir())).await;
+        }
+    }
+}
+
+/// The transfers that have a directory. There are none if their parent cannot be read.
+fn find_transfers(reader: &Reader) -> Vec<TransferId> {
+    let store = store_dir();
+    let names = reader.list(&store.parent()).unwrap_or_default();
+
+    names.iter().filter_map(|name| TransferId::of_dir(&store, name)).collect()
+}
+
+/// Whether a stored list names the transfer. A list that cannot be read may name it.
+fn may_be_complete(reader: &Reader, id: TransferId) -> bool {
+    let file = snapshot_file(id.index);
+    if reader.len(&file) == Ok(None) {
+        return false;
+    }
+
+    match SegmentList::read(reader, &file) {
+        Ok(list) => list.is_some_and(|list| list.id() == id),
+        Err(_) => true,
     }
 }
 

@@ -11,6 +11,7 @@ use crate::bootstrap::{self, BootstrapError};
 use crate::config::MemberConfig;
 use crate::connections::dialer::Dialer;
 use crate::log::Log;
+use crate::peers::segment_directories;
 use crate::platform::runtime;
 use crate::platform::runtime::disk::{Disk, Reader};
 use crate::platform::runtime::sync::Notify;
@@ -121,6 +122,8 @@ impl Startup<'_> {
         cluster: u64,
         damage: &str,
     ) -> Result<Inspection<Reader>, StartupError> {
+        segment_directories::remove_incomplete(&self.config.data_dir, reader).await;
+
         let fetcher = SnapshotFetcher {
             dialer: self.dialer,
             log: self.log,

@@ -5,16 +5,23 @@
 
 use std::ops::Range;
 use std::rc::Rc;
+use std::time::Duration;
 
+use norn_knobs::Knob;
 use norn_storage::FileName;
 use norn_storage::revlog::{SegmentList, TransferId};
 
 use super::{Reception, SaveError};
 use crate::peers::resumable::Position;
-use crate::peers::segment_directories::{TransferState, store_dir};
+use crate::peers::segment_directories::store_dir;
 use crate::platform::runtime::disk::{
-    SnapshotReceiver, create_segment_dir, extend_checksum, sync_segment_dir,
+    SnapshotReceiver, create_segment_dir, extend_checksum, free_bytes, sync_segment_dir,
 };
+use crate::platform::runtime::time;
+
+/// Delay of a refusal for lack of space. A leader's backoff follows the duration of its last
+/// attempt, so a refusal at once would be retried at once, and would flood both logs.
+const REFUSAL_DELAY_MS: Knob<u64> = Knob::new(1_000, 10..=200);
 
 impl Reception {
     /// Stores the segments from `start` on, and returns the length of all of them.
@@ -29,20 +36,20 @@ impl Reception {
         }
 
         let directories = Rc::clone(&self.core.segment_directories);
-        let reader = self.core.reader();
-        match directories.state(id) {
-            None if start.offset == 0 => directories.end_interrupted(&reader),
-            Some(TransferState::Interrupted { .. }) => {}
-            _ => return Err(SaveError::failed("this transfer cannot be resumed")),
+        let can_begin = match directories.state(id) {
+            Some(state) => state.is_resumable(),
+            None => start.offset == 0,
+        };
+        if !can_begin {
+            return Err(SaveError::failed("this transfer cannot be resumed"));
         }
 
         directories.begin(id);
         let saved = self.store(&list, start).await;
         match saved {
-            Err(SaveError::Interrupted(_)) if !self.is_obsolete() => {
-                directories.interrupt(reader, id);
-            }
-            _ => directories.end(reader, id),
+            Ok(()) => directories.deliver(self.core.reader(), id),
+            Err(SaveError::Interrupted(_)) if !self.is_obsolete() => directories.interrupt(id),
+            Err(_) => directories.remove(id).await,
         }
 
         saved.map(|()| list.total_bytes())
@@ -62,7 +69,11 @@ impl Reception {
     async fn store(&mut self, list: &SegmentList, start: Position) -> Result<(), SaveError> {
         let dir = list.id().dir(&store_dir());
         let files = list.files(&store_dir());
+
+        self.check_sender()?;
         if start.offset == 0 {
+            self.core.segment_directories.remove_resumable().await;
+            self.check_space(list.total_bytes()).await?;
             create_segment_dir(self.core.data_dir(), &dir).await?;
         } else {
             self.verify_part(&files, start).await?;
@@ -75,6 +86,7 @@ impl Reception {
             // A segment that ends at `start` gets no more bytes. But it is synced, because an
             // earlier process may have been killed before it did that.
             if position.offset <= file_end {
+                self.check_sender()?;
                 self.store_segment(file, file_start..file_end, &mut position).await?;
             }
             file_start = file_end;
@@ -92,14 +104,38 @@ impl Reception {
         self.finish(list_file).await
     }
 
+    /// Ends the transfer of a former leader, which would take the space that its successor needs.
+    fn check_sender(&self) -> Result<(), SaveError> {
+        if self.is_sender_deposed() {
+            return Err(SaveError::failed("the sender is no longer the leader"));
+        }
+
+        Ok(())
+    }
+
+    /// Refuses a transfer that would fill the disk and then fail.
+    async fn check_space(&self, needed: u64) -> Result<(), SaveError> {
+        let Some(free) = free_bytes(&self.core.reader()).await else { return Ok(()) };
+        if free >= needed {
+            return Ok(());
+        }
+
+        time::sleep(Duration::from_millis(REFUSAL_DELAY_MS.get())).await;
+        let reason = format!(
+            "the snapshot needs {needed} bytes beside the current store, but {} has only {free} \
+             free: free space or enlarge the volume, and the leader will send it again",
+            self.core.data_dir().display()
+        );
+        Err(SaveError::failed(&reason))
+    }
+
     /// Checks that the snapshot is still needed, and that the files have the bytes before `start`.
     async fn verify_part(
         &self,
         files: &[(FileName, u64)],
         start: Position,
     ) -> Result<(), SaveError> {
-        let is_deposed = self.core.with_node(|node| node.raft().term() > self.message.term);
-        if is_deposed || self.is_obsolete() {
+        if self.is_obsolete() {
             return Err(SaveError::failed("the snapshot is no longer needed"));
         }
 
