@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use norn_files::entries::{self, link_or_copy};
 use norn_storage::FileName;
+use norn_storage::revlog::TransferId;
 
 /// The subdirectory of a part that holds the captured data directory.
 pub(crate) const STATE_DIR: &str = "state";
@@ -41,12 +42,12 @@ impl MemberDirs {
         capture_files(&self.wal(), &kept.join("wal"), copy_sparse)?;
         capture_files(&self.data_dir.join("member/snap"), &kept.join("snap"), link_or_copy)?;
 
-        let revisions = self.data_dir.join("member/rev");
-        let grows = |name: &str| is_growing(name, &file_names(&revisions).unwrap_or_default());
-        capture_files(&revisions, &kept.join("rev"), |from, to| {
-            let name = from.file_name().unwrap_or_default().to_string_lossy();
-            if grows(&name) { entries::copy(from, to) } else { link_or_copy(from, to) }
-        })
+        // The start may install segments that the member received before it had the recorder.
+        let member = self.data_dir.join("member");
+        for name in received_store_names(&member) {
+            capture_store(&member.join(&name), &kept.join(&name))?;
+        }
+        capture_store(&member.join("rev"), &kept.join("rev"))
     }
 
     /// Captures the files that a running member may read again. This runs between two turns and
@@ -80,6 +81,24 @@ impl MemberDirs {
         create_private_dir(&run_dir.join(RECEIVED))?;
         link_or_copy(&self.data_dir.join(file.as_str()), &received_path(run_dir, n)).map(drop)
     }
+}
+
+fn capture_store(store: &Path, kept: &Path) -> io::Result<()> {
+    let names = file_names(store)?;
+
+    capture_files(store, kept, |from, to| {
+        let name = from.file_name().unwrap_or_default().to_string_lossy();
+        if is_growing(&name, &names) { entries::copy(from, to) } else { link_or_copy(from, to) }
+    })
+}
+
+/// The names of the directories with received segments. A new member has no directory to list.
+fn received_store_names(member: &Path) -> Vec<String> {
+    let store = FileName::new("member/rev");
+    let entries = fs::read_dir(member).into_iter().flatten().flatten();
+    let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
+
+    names.filter(|name| TransferId::of_dir(&store, name).is_some()).collect()
 }
 
 /// The path of the `n`-th database received from another member.
