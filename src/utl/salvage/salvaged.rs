@@ -6,7 +6,8 @@ use std::path::Path;
 use norn_node::Member;
 use norn_proto::{authpb, etcdserverpb as pb};
 use norn_storage::identity::Identity;
-use norn_storage::revlog::Table;
+use norn_storage::revlog::salvage::RecoveryPoint;
+use norn_storage::revlog::{SegmentList, Table};
 use norn_storage::salvage::Damage;
 use norn_storage::wal::salvage::SalvagedWal;
 use norn_storage::{DiskRead as _, FileName};
@@ -169,15 +170,54 @@ fn find_databases(
         let path = paths.path(&file);
         let is_database =
             name == "db" || name.ends_with(".snap.db") || name.starts_with("old-etcd-db-");
-        if is_database && !placeholder::is_placeholder(&path) {
-            // Reading the revision visits every page of the keys.
-            match AppliedState::from_file(&path).and_then(|state| state.revision().map(|_| state)) {
-                Ok(state) => databases.push(state),
-                Err(reason) => damage.push(Damage::whole_file(&file, reason)),
-            }
+        if !is_database || placeholder::is_placeholder(&path) {
+            continue;
+        }
+
+        let found = match SegmentList::read(disk, &file) {
+            Ok(Some(list)) => read_received_segments(disk, &list, damage),
+            _ => read_database(&path).map(Some),
+        };
+        match found {
+            Ok(state) => databases.extend(state),
+            Err(reason) => damage.push(Damage::whole_file(&file, reason)),
         }
     }
     databases
+}
+
+fn read_database(path: &Path) -> Result<AppliedState, SalvageError> {
+    let state = AppliedState::from_file(path)?;
+
+    // Reading the revision visits every page of the keys.
+    state.revision()?;
+    Ok(state)
+}
+
+/// Converts a snapshot that a leader has sent as segments into a database. Returns `None` if the
+/// segments are damaged, or have already become the store.
+fn read_received_segments(
+    disk: &LayeredDisk,
+    list: &SegmentList,
+    damage: &mut Vec<Damage>,
+) -> Result<Option<AppliedState>, SalvageError> {
+    let dir = list.id().dir(&FileName::new(REV_DIR));
+    if disk.list(&dir).is_ok_and(|names| names.is_empty()) {
+        return Ok(None);
+    }
+
+    let received = SalvagedStore::scan(disk, &dir);
+    let log = &received.log;
+    let is_snapshot =
+        |point: &RecoveryPoint| point.applied_index == list.id().index && point.has_all_tables;
+    let point = log.points.iter().position(is_snapshot);
+    let Some(point) = point.filter(|_| log.gaps.is_empty()) else {
+        damage.push(Damage::whole_file(&dir, "not used: the received snapshot is damaged"));
+        return Ok(None);
+    };
+
+    let last_main = log.points[point].last_main;
+    received.write_state(point, &log.tables_at(point), last_main, false).map(Some)
 }
 
 fn describe_damage(damage: &Damage, paths: &DataDirPaths) -> String {

@@ -7,9 +7,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use norn_faults::relay::{Link, Relay, Verdict};
+use norn_storage::FileName;
+use norn_storage::revlog::{RevLogOptions, SegmentLayout, TransferId};
 use norn_tests::poll::{until, until_async};
 use norn_tests::req::put;
 use norn_tests::{Cluster, Server, ServerSetup, files};
+
+use crate::backup_and_repair::salvage::{salvage, snapshot_keys};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const MEGABYTE: usize = 1 << 20;
@@ -56,6 +60,16 @@ impl StalledTransfer {
     fn repair_link(&self) {
         self.relay.close_connections();
         self.relay.set_rule(|_| Verdict::Forward);
+    }
+
+    /// Stores a list that names the transfer, as the learner does after the last segment.
+    fn write_list(&self) {
+        let dir_name = self.partial_file.parent().unwrap().file_name().unwrap().to_str().unwrap();
+        let id = TransferId::of_dir(&FileName::new("member/rev"), dir_name).unwrap();
+        let list = SegmentLayout::new(RevLogOptions::default()).finish(id);
+
+        let file = format!("member/snap/{:016x}.snap.db", id.index);
+        fs::write(self.learner.data_dir().join(file), list.encode()).unwrap();
     }
 
     /// Waits until the learner has the leader's data. Returns the number of transfers.
@@ -153,4 +167,36 @@ async fn not_from_a_damaged_file() {
     transfer.learner.launch();
 
     assert_eq!(transfer.finish().await, 2);
+}
+
+#[tokio::test]
+async fn after_a_crash_between_the_list_and_the_wal() {
+    let mut transfer = StalledTransfer::start().await;
+    transfer.learner.kill();
+    transfer.write_list();
+
+    transfer.repair_link();
+    transfer.learner.launch();
+
+    assert_eq!(transfer.finish().await, 1);
+}
+
+#[tokio::test]
+async fn salvage_reads_received_segments() {
+    let mut transfer = StalledTransfer::start().await;
+    transfer.repair_link();
+    transfer.learner.wait_log("applied snapshot");
+    transfer.learner.terminate();
+
+    // Return to the moment at which the old store is gone, and the new one is not renamed yet.
+    let store = transfer.learner.data_dir().join("member/rev");
+    let segment = &transfer.partial_file;
+    fs::create_dir(segment.parent().unwrap()).unwrap();
+    fs::rename(store.join(segment.file_name().unwrap()), segment).unwrap();
+    fs::remove_dir_all(store).unwrap();
+    transfer.write_list();
+
+    let (output, snapshot) = salvage(&transfer.learner, &[]);
+    output.ok();
+    assert_eq!(snapshot_keys(&snapshot).len(), STORE_MEGABYTES);
 }
