@@ -151,11 +151,10 @@ impl Launcher {
                 format!("no verdict after {CPU_SECONDS_MAX} CPU seconds"),
             );
             let exit = describe_failure(case.seed, Some(&failure), &mut text);
-            let (stats, tally) = Default::default();
             return Ok(CaseResult {
                 exit,
-                stats,
-                tally,
+                stats: Stats::default(),
+                tally: EventCounts::default(),
                 promise: Some(failure.promise.to_owned()),
                 text,
             });

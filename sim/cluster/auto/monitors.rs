@@ -71,8 +71,12 @@ pub(super) struct Monitors {
 
 impl Monitors {
     pub(super) fn new(deployment: Rc<Deployment>) -> Monitors {
-        let (ids, clusters, processes) = Default::default();
-        Monitors { deployment, ids, clusters, processes }
+        Monitors {
+            deployment,
+            ids: Default::default(),
+            clusters: Default::default(),
+            processes: Default::default(),
+        }
     }
 
     fn process(&mut self, host: Host) -> &mut Process {

@@ -192,7 +192,7 @@ fn can_be_elected(deployment: &Deployment, own: &Status) -> bool {
     let newest: Members = deployment.newest_members.borrow()[&own.cluster].1.clone();
     let voters: Vec<_> = newest.voters().map(|member| member.id).collect();
     let running = voters.iter().filter(|id| is_running(deployment, own.cluster, **id));
-    let is_changing = |it: &Status| it.cluster == own.cluster && it.has_pending_change;
+    let is_changing = |other: &Status| other.cluster == own.cluster && other.has_pending_change;
     own.members.conf_state() == newest.conf_state()
         && voters.contains(&own.id)
         && running.count() >= quorum(voters.len())

@@ -37,7 +37,7 @@ impl World {
     pub(crate) fn run_fault_phase(&mut self) {
         match self.options.overlap() {
             Some(pair) => {
-                complete(overlap::run(self, pair)).unwrap_or_else(|failure| self.fail(failure))
+                complete(overlap::run(self, pair)).unwrap_or_else(|failure| self.fail(failure));
             }
             None => self.run_until(self.options.safety_us),
         }

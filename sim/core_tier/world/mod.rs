@@ -503,7 +503,7 @@ impl World {
                 }
             }
             ScheduledEvent::Snapshot { number, export } => {
-                self.on_snapshot_received(number, export)
+                self.on_snapshot_received(number, export);
             }
             ScheduledEvent::Stored { number, result } => self.on_snapshot_stored(number, &result),
             ScheduledEvent::Watch { watcher } => self.open_watch(watcher),

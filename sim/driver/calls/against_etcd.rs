@@ -126,7 +126,7 @@ impl Etcd {
         let mut call = self.open(request, token).await;
         let result = read_response(request, &mut call).await.map_err(|status| {
             let is_status = |error: &&Error| {
-                (it.code() as i32, it.to_string()) == (status.code, status.message.clone())
+                error.code() as i32 == status.code && error.to_string() == status.message
             };
             Error::FIXED
                 .iter()
