@@ -49,6 +49,7 @@ pub(crate) fn range<R: Reader>(
     Ok(convert::range_reply(&state.header_at(result.revision), &result))
 }
 
+/// Applies a put. `reads` decides whether and when the previous value is read.
 pub(crate) fn put<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
@@ -79,6 +80,7 @@ pub(crate) fn put<R: Reader>(
     Ok(Response::flat(head, PairsKind::Put, reads))
 }
 
+/// Applies a range deletion. `reads` decides whether and when the previous values are read.
 pub(crate) fn delete<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
@@ -106,6 +108,8 @@ pub(crate) fn delete<R: Reader>(
     Ok(Response::flat(head, PairsKind::Delete, reads))
 }
 
+/// Applies a transaction. `reads` decides whether and when the key-value pairs of its response are
+/// read. A transaction over the quota is applied, and then returns an error.
 pub(crate) fn txn<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
@@ -148,7 +152,8 @@ pub(crate) fn compaction<R: Reader>(
     watchers.on_compaction(before, revision);
 
     // A restart resumes the compaction from this row.
-    let (key, len) = norn_mvcc::Revision::new(revision, 0).to_bytes(false);
+    let is_tombstone = false;
+    let (key, len) = norn_mvcc::Revision::new(revision, 0).to_bytes(is_tombstone);
     let scheduled = Bytes::from_static(b"scheduledCompactRev");
     state.backend.set(Table::Meta, scheduled, key[..len].to_vec());
     Ok(convert::header_reply(&state.header()))

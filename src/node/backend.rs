@@ -86,6 +86,7 @@ impl<R: Reader> Backend<R> {
             .is_some_and(|first| (first.main, first.sub) <= (revision.main, revision.sub))
     }
 
+    /// Buffers the revisions of a transaction until `commit`. They are readable at once.
     pub(crate) fn add_changes(&mut self, changes: &[Change]) {
         self.revisions.reserve(changes.len());
         for change in changes {
@@ -120,6 +121,7 @@ impl<R: Reader> Backend<R> {
     }
 
     /// Appends everything applied since the last call, with the index and term of the last entry.
+    /// The writes are added to `ops`, and the returned id identifies them on completion.
     pub(crate) fn commit(&mut self, index: u64, term: u64, ops: &mut Vec<DiskOp>) -> AppendId {
         let before = self.log.applied_index();
         assert!(index >= before, "entry {index} is recorded as applied after entry {before}");
@@ -164,6 +166,7 @@ impl<R: Reader> Values for Backend<R> {
             return self.read(revision).map(Some);
         }
 
+        // This read has no byte limit: only a page cache miss leaves the value unread.
         let mut bytes_left = usize::MAX;
         let read = self.log.try_read((revision.main, revision.sub), &mut bytes_left);
         match read.map_err(BackendError::Log)? {
@@ -181,6 +184,7 @@ impl<R: Reader> Values for Backend<R> {
     }
 
     fn read_all(&self, revisions: &[Revision], out: &mut Vec<Bytes>) -> Result<(), BackendError> {
+        // The log can read the values in one batch, unless some may still be buffered here.
         if self.revisions.is_empty() {
             let pairs = revisions.iter().map(|revision| (revision.main, revision.sub));
             let missing = self.log.read_all(pairs, out).map_err(BackendError::Log)?;
@@ -229,6 +233,7 @@ impl<R: Reader> Values for Backend<R> {
 }
 
 impl<R: Reader> Backend<R> {
+    /// Adds the backend's state to `image`, from which `resume` restores it.
     pub(crate) fn image(&self, image: &mut Image) {
         let Backend { log, reader: _, revisions, tables, bytes } = self;
         log.save_state(image);

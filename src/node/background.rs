@@ -93,8 +93,8 @@ impl BackgroundTasks {
         }
         received.remove_left(log);
 
-        // A rewrite of the WAL needs the entries after its checkpoint. Until that is taken, which
-        // may take long, trimming goes on.
+        // A rewrite of the WAL needs the entries after its checkpoint. Trimming goes on until that
+        // checkpoint is taken, which may take long.
         let has_checkpoint = self.checkpoints.is_writing || self.checkpoints.to_record.is_some();
         if !(log.work.rewrites_wal && has_checkpoint) {
             self.log_memory.trim(turn, log, state);
@@ -105,7 +105,8 @@ impl BackgroundTasks {
         }
 
         let is_short = disk.is_low_on_space(turn);
-        // A member that lags is not worth the last free space: the next segment and its spare.
+        // Old WAL segments are kept for lagging members only while two more segments fit on the
+        // disk: the next one and its spare.
         let has_space =
             !is_short && self.reclaim.spare_bytes(turn, state) > 2 * turn.config.wal_segment_bytes;
         purge_wal(log, catch_up.segments_to_keep(turn, has_space));
@@ -143,8 +144,8 @@ impl BackgroundTasks {
         }
 
         if images.is_busy() {
-            // A garbage collection step in flight may be its last, and then no checkpoint is
-            // possible yet.
+            // The revision log refuses a checkpoint while the last step of a garbage collection is
+            // in flight, so the image waits for any such step.
             if images.step(turn, &mut log.work, state) && !self.collector.is_writing {
                 // A segment may have become full while the image was written, and its `.live` file
                 // must be written before the checkpoint, too.
@@ -187,7 +188,8 @@ impl BackgroundTasks {
         }
     }
 
-    /// Returns whether a round has ended that reclaimed all the space that it could.
+    /// Runs a step of the garbage collector if one is due. Returns whether a round of space
+    /// reclamation has ended that reclaimed all the space that it could.
     fn collect_garbage<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -251,6 +253,8 @@ impl BackgroundTasks {
         large_reads: &mut LargeReads,
         watchers: &Watchers,
     ) {
+        // If the space is needed, abort the readers. `urgent_until` makes that happen once per
+        // compaction.
         if self.compaction.is_held()
             && self.compaction.urgent_until < state.store.compacted()
             && (is_overshoot_half_used(turn, state)
@@ -262,6 +266,7 @@ impl BackgroundTasks {
             turn.warn(text, vec![("compact-revision", state.store.compacted().to_string())]);
         }
 
+        // After a long wait, Compact and Defragment calls get their response early.
         let is_held = state.store.next_compaction().is_some_and(|revision| {
             large_reads.reads_below(revision, turn.now)
                 || self.waits_for_watchers(turn, watchers, revision)
@@ -274,8 +279,8 @@ impl BackgroundTasks {
     /// When the next compaction step may run. `None` if there is none or it is blocked.
     ///
     /// Hashes, large ranges and index images read history, so the revisions that they still need
-    /// must not be removed. The `.live` files that were written for a checkpoint would have to be
-    /// rewritten.
+    /// must not be removed. A step also waits while a checkpoint writes its `.live` files, because
+    /// the step would outdate them.
     pub(crate) fn next_compaction_step_at<R: Reader>(
         &self,
         turn: &Turn,
@@ -297,6 +302,8 @@ impl BackgroundTasks {
         let must_yield = may_yield && self.reclaim.is_overdue(turn, state);
         let can_run = !turn.is_failed && are_others_idle && !is_read && !must_yield;
 
+        // The step is urgent if another compaction is queued, or if space is short even for a
+        // request of cost 0.
         let is_urgent = revision < state.store.compacted()
             || is_quota_used_up(turn, state, 0)
             || self.reclaim.is_disk_tight(turn, state);
@@ -307,6 +314,7 @@ impl BackgroundTasks {
         self.compaction.may_yield(state, self.reclaim.is_running())
     }
 
+    /// Whether the compaction at this revision waits for watchers that still read its history.
     fn waits_for_watchers(&self, turn: &Turn, watchers: &Watchers, compaction: i64) -> bool {
         compaction > self.compaction.urgent_until && watchers.reads_below(compaction, turn.now)
     }
@@ -324,6 +332,7 @@ fn purge_wal(log: &mut Log, kept_segments: usize) {
     }
 }
 
+/// Whether the disk or the quota has no room, even for a request of cost 0.
 fn is_space_short<R: Reader>(turn: &Turn, state: &State<R>, disk: &DiskMonitor) -> bool {
     state.alarms.has_no_space() || disk.is_low_on_space(turn) || is_quota_used_up(turn, state, 0)
 }

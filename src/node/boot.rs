@@ -117,6 +117,8 @@ impl<R: Reader> Inspection<R> {
                 restored.members.clone()
             }
             (_, Some(log)) => {
+                // Without a usable store, the members come from all entries (`u64::MAX`) of the
+                // WAL.
                 takeover::read_recorded_membership(&reader, config, log, u64::MAX)?.known_members()
             }
             (_, None) => Members::default(),
@@ -135,6 +137,7 @@ impl<R: Reader> Inspection<R> {
     /// Whether the WAL has every entry since the member was empty, so that a start can rebuild the
     /// store without a peer. Reads the whole WAL, and may be called while the node runs.
     pub fn can_rebuild_from_wal(reader: &R, config: &Config) -> bool {
+        // `u64::MAX` selects the newest snapshot.
         let log = LogOnDisk::read(reader, config, u64::MAX);
         let state = log.map_err(BootError::from).and_then(|log| log.empty_state(reader, config));
         matches!(state, Ok(Found::Intact { fit: WalFit::Continues(_), .. }))
@@ -233,10 +236,12 @@ impl<R: Reader> Inspection<R> {
     }
 }
 
+/// Creates the store, the WAL and the identity at a member's first start.
 fn bootstrap<D: Disk, R: Reader>(
     files: &mut BootFiles<D, R>,
 ) -> Result<(Store<R>, Identity), BootError> {
-    files.prepare(false)?;
+    let is_installing = false;
+    files.prepare(is_installing)?;
     let db = files.config.etcd_database_file();
 
     // The store and the database are empty if they exist: a first start was interrupted.
@@ -250,6 +255,8 @@ fn bootstrap<D: Disk, R: Reader>(
     Ok((store, identity))
 }
 
+/// Restarts a member that has a WAL: opens the WAL, opens or rebuilds the store from the source
+/// that `plan` names, and restores raft.
 fn resume<D: Disk, R: Reader>(
     files: &mut BootFiles<D, R>,
     plan: &BootPlan,
@@ -353,6 +360,7 @@ fn recovery_note(source: StateSource, is_before_checkpoint: bool) -> Option<&'st
     }
 }
 
+/// Opens the inspected WAL for writing, and notes a warning if its torn tail was cut off.
 fn open_wal<D: Disk, R: Reader>(
     files: &mut BootFiles<D, R>,
     log: LogOnDisk,
@@ -419,6 +427,7 @@ impl<R: Reader> Node<R> {
         Inspection::new(reader, &config)?.open(disk, config, now)
     }
 
+    /// Builds the node from its opened files, and logs the warnings in `notes`.
     fn assemble(
         config: Config,
         store: Store<R>,
@@ -496,6 +505,7 @@ impl<R: Reader> Node<R> {
                     ("election-ticks", election_ticks.to_string()),
                 ],
             );
+            // A sole voter has no leader to wait for, so only one tick of its timeout remains.
             liveness.advance_ticks(turn, &mut log.raft, 1);
         }
         node

@@ -135,6 +135,7 @@ impl Command {
         Bytes::from(out)
     }
 
+    /// Decodes the payload of an entry. Unknown fields are skipped.
     pub fn decode(mut data: Bytes) -> Result<(CommandHeader, Command), CommandError> {
         let mut header = CommandHeader::default();
         let mut command = None;
@@ -173,6 +174,7 @@ impl Command {
         Ok((header, command.ok_or(CommandError::Empty)?))
     }
 
+    /// Decodes the request in this field of `InternalRaftRequest`. `None` for an unknown field.
     fn decode_body(field: u32, body: Bytes) -> Result<Option<Command>, prost::DecodeError> {
         Ok(Some(match field {
             3 => Command::Range(Message::decode(body)?),
@@ -195,6 +197,7 @@ impl Command {
         }))
     }
 
+    /// The request's field number in `InternalRaftRequest`, and its encoded length.
     fn field_and_len(&self) -> (u32, usize) {
         match self {
             Command::Range(request) => (3, request.encoded_len()),
@@ -237,6 +240,7 @@ impl Command {
     }
 }
 
+/// Appends the tag and length of a message field. The caller appends the content.
 fn put_field(field: u32, len: usize, out: &mut Vec<u8>) {
     prost::encoding::encode_key(field, WireType::LengthDelimited, out);
     prost::encoding::encode_varint(len as u64, out);

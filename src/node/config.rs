@@ -211,7 +211,7 @@ impl Config {
         RevLogOptions { segment_bytes: self.revlog_segment_bytes, cache_bytes: self.cache_bytes }
     }
 
-    /// Salt of a revision log that is created now.
+    /// Salt of a revision log that is created now: the seed, folded to 32 bits, and never 0.
     pub(crate) fn revlog_salt(&self) -> u32 {
         ((self.seed ^ self.seed >> 32) as u32).max(1)
     }
@@ -227,6 +227,7 @@ impl Config {
         Watchers::new(fragment_bytes, self.watch_progress_interval_ms, self.watch_limits)
     }
 
+    /// The database quota in bytes. `None` if there is no limit.
     pub fn quota(&self) -> Option<u64> {
         u64::try_from(effective_quota(self.quota_bytes)).ok()
     }

@@ -57,6 +57,8 @@ impl Log {
         }
     }
 
+    /// Stops the node after raft has found a safety violation. If this member has lost entries, it
+    /// is also marked so that it does not vote again.
     fn fail_on(&self, turn: &mut Turn, violation: &SafetyViolation) {
         if matches!(violation, SafetyViolation::Lost { .. }) {
             turn.has_lost_entries = true;

@@ -161,7 +161,8 @@ impl Members {
         }
     }
 
-    /// See `State::rows`.
+    /// Calls `add` with a name and a description for each current and each removed member, so that
+    /// two states can be compared.
     pub(crate) fn rows(&self, add: &mut dyn FnMut(String, String)) {
         let Members { members, removed } = self;
         for (key, member) in members {
@@ -323,6 +324,7 @@ impl Members {
     pub fn can_add_voter(&self) -> bool {
         let started = self.started_voters();
         let voters = self.voters().count();
+        // A cluster of one is exempt, or it could never add a second voter.
         (started == 1 && voters == 1) || started >= quorum(voters + 1)
     }
 

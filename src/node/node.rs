@@ -123,6 +123,7 @@ impl<R: Reader> Node<R> {
                 liveness.set_peer_active(turn.now, NodeId(peer), is_active);
                 self.snapshots.exports.on_connection_changed(NodeId(peer));
                 if is_active {
+                    // At startup, two ticks remain in which an existing leader can be heard.
                     liveness.advance_ticks(turn, &mut log.raft, 2);
                 }
             }
@@ -155,6 +156,7 @@ impl<R: Reader> Node<R> {
             }
             NodeInput::DiskCompleted(completion) => self.handle_disk_completion(completion),
             NodeInput::WatchOpen { stream, credentials } => {
+                // The hash spreads the progress notifications of the streams over time.
                 let jitter = (turn.config.seed ^ stream.0.wrapping_mul(0x9e37_79b9)) % 1000;
                 watchers.open(stream, credentials, turn.now, jitter);
             }
@@ -290,7 +292,7 @@ impl<R: Reader> Node<R> {
         proposals.expire(turn, &log.raft, liveness, state);
         self.reads.expire(turn);
 
-        // Renewals may be waiting for the disk.
+        // No lease expires while the disk is blocked, because its renewal may wait for the disk.
         if self.health.disk.blocked_ticks() <= 1 {
             self.leases.expire(turn, &log.raft, state, liveness, proposals);
         }
@@ -384,6 +386,8 @@ impl<R: Reader> Node<R> {
         self.reads.request_read_index(turn, &mut log.raft, must_confirm_leader);
     }
 
+    /// Routes raft's output: leader changes, confirmed reads, entries to write or to apply, and
+    /// messages to peers.
     fn handle_ready(&mut self, mut ready: RaftReady) {
         for line in self.log.raft.drain_log() {
             self.turn.emit(NodeEvent::Raft(line));
@@ -430,7 +434,8 @@ impl<R: Reader> Node<R> {
                     let is_queued = !self.health.followers.lacks_space(to)
                         && self.snapshots.exports.enqueue_for_member(turn.now, message);
                     if !is_queued {
-                        log.raft.report_snapshot(to, false);
+                        let is_sent = false;
+                        log.raft.report_snapshot(to, is_sent);
                     }
                 }
                 _ if state.members.is_removed(message.to.0) => {}
@@ -449,6 +454,8 @@ impl<R: Reader> Node<R> {
         debug_assert!(votes.is_empty(), "a candidate's term is new, so it must be written");
     }
 
+    /// Handles a change of the leader or of this member's role. Under a new leader, the pending
+    /// ReadIndex round either fails, as in etcd, or is retried: `Failover` decides which.
     fn on_leader_changed(&mut self, leader: NodeId, role: Role) {
         let Node { turn, state, calls, .. } = self;
         if role != Role::Leader {
@@ -472,6 +479,8 @@ impl<R: Reader> Node<R> {
         calls.transfers.leader_changed(turn, leader);
     }
 
+    /// Shows a peer's message to the subsystems that track peers, and steps raft with it. The
+    /// message may instead be dropped or, if it is a proposal, queued.
     fn handle_peer_message(&mut self, mut message: Message) {
         let Node { turn, log, state, liveness, .. } = self;
         state.log_id.update(&log.raft);
@@ -519,6 +528,7 @@ impl<R: Reader> Node<R> {
         self.outbox.acks.observe(&log.raft, &message);
         log.step_peer(turn, message);
 
+        // The log's ID may have become known only with this message, after the filter ran.
         if state.log_id.update(&log.raft) && state.log_id.conflicts(&log.raft, kind, stamp) {
             stop_after_mixing_logs(turn, &log.raft);
         } else if is_out_of_space {
@@ -592,7 +602,8 @@ impl<R: Reader> Node<R> {
             health.disk.on_no_space_for_copy(turn);
         } else if lacked_space || is_exporting {
             for member in exports.on_no_space(turn, &mut log.work) {
-                log.raft.report_snapshot(member, false);
+                let is_sent = false;
+                log.raft.report_snapshot(member, is_sent);
                 health.on_export_failed(turn);
             }
         }
@@ -600,21 +611,23 @@ impl<R: Reader> Node<R> {
         self.act_on_health();
     }
 
+    /// Tells the owner of a part of a bulk batch that its operations have succeeded.
     fn complete_bulk_part(&mut self, part: BulkPart) {
         let Node { turn, log, state: State { backend, .. }, snapshots, tasks, .. } = self;
+        let has_succeeded = true;
         match part {
             BulkPart::Appended(id) => backend.log.mark_written(id),
             BulkPart::Checkpoint { ticket, snapshot } => {
-                backend.log.complete_checkpoint(ticket, true);
+                backend.log.complete_checkpoint(ticket, has_succeeded);
                 tasks.checkpoints.on_durable(snapshot);
             }
             BulkPart::Prepared => {
                 assert!(log.work.is_preparing_spare, "a spare segment that is not wanted is ready");
                 log.work.is_preparing_spare = false;
-                log.wal.complete_prepare(true);
+                log.wal.complete_prepare(has_succeeded);
             }
             BulkPart::Collected(ticket) => {
-                backend.log.complete_gc_step(ticket, true);
+                backend.log.complete_gc_step(ticket, has_succeeded);
                 tasks.collector.on_step_written();
             }
             BulkPart::Removed(file) => snapshots.received.on_removed(&file),
@@ -669,7 +682,8 @@ impl<R: Reader> Node<R> {
         !self.turn.is_failed && !norn_knobs::is_held(task, self.state.id.0)
     }
 
-    /// Sends history to lagging watchers.
+    /// Sends history to lagging watchers, and the next parts of large responses, at most once per
+    /// turn.
     fn catch_up_watchers(&mut self) {
         let Node { turn, state, watchers, .. } = self;
         let is_due = watchers

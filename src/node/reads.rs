@@ -87,6 +87,7 @@ impl ReadQueue {
         self.round.as_ref().is_some_and(|round| now.since(round.started) >= RETRY_MS)
     }
 
+    /// Adds a retry's context to the current round, or starts a round with all waiting reads.
     pub(crate) fn register_request(&mut self, context: Bytes, now: Time) {
         let retry_at = now + RETRY_MS;
         match &mut self.round {
@@ -114,6 +115,8 @@ impl ReadQueue {
         }
     }
 
+    /// Ends the current round if `context` belongs to it. Its reads then wait until `index` is
+    /// applied.
     pub(crate) fn confirm_round(&mut self, context: &Bytes, index: Index) {
         if let Some(round) = self.round.take_if(|round| round.contexts.contains(context)) {
             self.confirmed.entry(index).or_default().extend(round.reads);

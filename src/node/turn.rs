@@ -106,7 +106,7 @@ impl Turn {
         self.emit(NodeEvent::Log { level: Severity::Warn, text, fields });
     }
 
-    /// Logs that a peer's message is dropped.
+    /// Counts a dropped message of a peer, and logs it unless the same reason was logged recently.
     pub(crate) fn log_drop(&mut self, reason: DropReason, message: &Message) {
         let Some(count) = self.drops.count(reason, self.now) else { return };
 

@@ -16,7 +16,7 @@ const NON_ADMIN_CALLS: [AuthCall; 4] =
 
 impl AuthStore {
     /// Applies an auth request. `writer` already holds the response header. `applied` is the index
-    /// of the entry.
+    /// of the entry. `ttl_ms` is the lifetime of a new token. Returns the encoded response.
     pub(crate) fn apply(
         &mut self,
         caller: &Caller,
@@ -49,6 +49,7 @@ impl AuthStore {
             AuthRequest::UserGrantRole(request) => self.grant_role(request)?,
             AuthRequest::UserRevokeRole(request) => self.revoke_role(request)?,
             AuthRequest::UserGet(request) => {
+                // Users may read their own record without the role `root`.
                 if request.name != caller.name {
                     self.check_root(caller)?;
                 }
@@ -59,6 +60,7 @@ impl AuthStore {
             AuthRequest::RoleAdd(request) => self.add_role(&request.name)?,
             AuthRequest::RoleDelete(request) => self.delete_role(&request.role)?,
             AuthRequest::RoleGet(request) => {
+                // Users may read the roles that they hold without the role `root`.
                 let holds = |roles: &[String]| roles.contains(&request.role);
                 if !self.user_roles(&caller.name).is_ok_and(holds) {
                     self.check_root(caller)?;
@@ -116,6 +118,7 @@ pub(crate) fn log_line(
     })
 }
 
+/// Writes the list of users or roles, which is field 2 of each response that has one.
 fn put_names<'a>(writer: &mut Writer, names: impl IntoIterator<Item = &'a String>) {
     for name in names {
         writer.message(2, name.as_bytes());

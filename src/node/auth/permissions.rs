@@ -58,6 +58,7 @@ impl MergedPermissions {
 fn span(range: &KeyRange) -> Span {
     match range {
         KeyRange::Key(key) => {
+            // Appending a zero byte gives the smallest key after `key`.
             let next = [&key[..], &[0]].concat();
             (key.clone(), Some(next.into()))
         }
@@ -66,12 +67,14 @@ fn span(range: &KeyRange) -> Span {
     }
 }
 
+/// Sorts the spans, and joins those that overlap or are adjacent.
 fn merge_spans(mut spans: Vec<Span>) -> Vec<Span> {
     spans.sort();
     let mut merged: Vec<Span> = Vec::new();
 
     for (from, to) in spans {
         match merged.last_mut() {
+            // An unbounded span contains all later ones.
             Some((_, None)) => break,
             Some((_, Some(end))) if from <= *end => match to {
                 Some(to) => *end = to.max(std::mem::take(end)),

@@ -91,7 +91,8 @@ impl AuthStore {
         std::mem::take(&mut self.rows)
     }
 
-    /// See `State::rows`.
+    /// Calls `add` with a name and a description for each part of the replicated auth state, so
+    /// that two states can be compared.
     pub(crate) fn rows(&self, add: &mut dyn FnMut(String, String)) {
         // Tokens expire on each member by itself, and `rows` is empty between two entries.
         let AuthStore { is_enabled, revision, users, roles, permission_cache, tokens: _, rows: _ } =
@@ -108,6 +109,7 @@ impl AuthStore {
             add(format!("role {key}"), format!("{name:?}, {key_permission:?}"));
         }
 
+        // Caches differ between members, so a cached entry gets a row only if it is wrong.
         for (name, cached) in permission_cache {
             let held = users.get(name).into_iter().flat_map(|user| &user.roles);
             let permissions =
@@ -120,7 +122,8 @@ impl AuthStore {
 
     // Identity.
 
-    /// Returns the user of a token, or an error if the token is unknown or expired.
+    /// Returns the user of a token, or an error if the token is unknown or expired. A valid token
+    /// is extended to `ttl_ms` from now.
     pub(crate) fn token_user(
         &mut self,
         token: &str,
@@ -182,6 +185,7 @@ impl AuthStore {
         if !self.is_enabled {
             return Ok(());
         }
+        // Auth revisions start at 1, so 0 means that the caller was not authenticated.
         if caller.revision == 0 {
             return Err(Error::UserEmpty);
         }
@@ -239,8 +243,8 @@ impl AuthStore {
         }
     }
 
-    /// Issues a new token for a user. It consists of `request.simple_token`, chosen by the member
-    /// that received the request, and `index`.
+    /// Issues a new token for a user. The token consists of `request.simple_token`, chosen by the
+    /// member that received the request, and `index`. A `ttl_ms` of 0 refuses all logins.
     pub(crate) fn authenticate(
         &mut self,
         request: &pb::InternalAuthenticateRequest,
@@ -378,6 +382,7 @@ impl AuthStore {
         let found = self.roles.get(role).ok_or(Error::RoleNotFound)?;
         if role == ROOT {
             let perm_type = permission::Type::Readwrite.into();
+            // In etcd's API, a single zero byte as the end means that the range has no end.
             let range_end = Bytes::from_static(&[0]);
             return Ok(vec![Permission { perm_type, key: Bytes::new(), range_end }]);
         }
@@ -417,6 +422,7 @@ impl AuthStore {
         Ok(())
     }
 
+    /// Adds a permission to a role, or changes the type of its permission for the same range.
     pub(crate) fn grant_permission(
         &mut self,
         request: &pb::AuthRoleGrantPermissionRequest,
@@ -425,6 +431,7 @@ impl AuthStore {
 
         let key = &permission.key;
         let end = &permission.range_end;
+        // An empty end means a single key, and a single zero byte means no upper bound.
         let is_range = end.is_empty() || end[..] == [0] || end > key;
         if key.is_empty() || !is_range {
             return Err(Error::InvalidAuthMgmt);
@@ -479,6 +486,7 @@ impl AuthStore {
         self.roles.insert(name_to_string(&role.name), role);
     }
 
+    /// Queues a changed row, which `take_rows` hands over for storing.
     fn set(&mut self, table: Table, key: &[u8], value: Vec<u8>) {
         self.rows.push((table, Bytes::copy_from_slice(key), Some(value.into())));
     }

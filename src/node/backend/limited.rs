@@ -40,7 +40,8 @@ pub(crate) enum LimitedError {
 }
 
 impl Unread {
-    /// Separates the reads that can be retried from those that have failed.
+    /// Separates the reads that can be retried (the inner error) from those that have failed (the
+    /// outer error).
     pub(crate) fn split<T>(
         result: Result<T, norn_mvcc::Error<LimitedError>>,
     ) -> Result<Result<T, Unread>, Error> {
@@ -111,6 +112,7 @@ impl<R: Reader> Values for LimitedValues<'_, R> {
             return self.backend.read_all(revisions, out).map_err(LimitedError::Backend);
         }
 
+        // The log's batch read knows only appended revisions, and gains nothing for one value.
         let is_unappended = |revision: &Revision| self.backend.is_unappended(*revision);
         if revisions.len() == 1 || revisions.iter().any(is_unappended) {
             for revision in revisions {

@@ -50,8 +50,9 @@ impl AutoCompactor {
         }
     }
 
-    /// The revision to compact at, if one is due.
-    fn due_revision(&mut self, now: Time, current: i64, is_leader: bool) -> Option<i64> {
+    /// Runs the check if it is due: schedules the next one and, in periodic mode, samples the
+    /// `current` revision. Returns the revision at which a leader is to compact now.
+    fn run_check(&mut self, now: Time, current: i64, is_leader: bool) -> Option<i64> {
         if now < self.next_check {
             return None;
         }
@@ -66,6 +67,7 @@ impl AutoCompactor {
                 let interval_ms = retention_ms.min(HOUR_MS);
                 let sample_ms = (interval_ms / SAMPLES_PER_INTERVAL).max(1);
                 self.next_check = now + sample_ms;
+                // The samples span the retention time, so the oldest one is the target.
                 let window = retention_ms / sample_ms + 1;
 
                 let last = self.samples.back().copied();
@@ -104,7 +106,7 @@ impl AutoCompactor {
     ) {
         let current = state.store.current();
         let is_leader = raft.is_leader();
-        let Some(target) = self.due_revision(turn.now, current, is_leader) else { return };
+        let Some(target) = self.run_check(turn.now, current, is_leader) else { return };
         assert!(target <= current, "compaction at {target}, and {current} is current");
 
         self.record_proposed(target, turn.now);
@@ -128,7 +130,7 @@ mod tests {
 
         for minute in 0..=30 {
             let now = Time::from_ms(minute * 60_000);
-            if let Some(target) = compactor.due_revision(now, minute.cast_signed() + 100, true) {
+            if let Some(target) = compactor.run_check(now, minute.cast_signed() + 100, true) {
                 compactor.record_proposed(target, now);
                 compacted.push((minute, target));
             }
@@ -144,10 +146,10 @@ mod tests {
         let mut compactor = AutoCompactor::new(mode, Time::from_ms(0));
         let at = |minutes: u64| Time::from_ms(minutes * 60_000);
 
-        assert_eq!(compactor.due_revision(at(4), 100, true), None);
-        assert_eq!(compactor.due_revision(at(5), 100, true), Some(90));
+        assert_eq!(compactor.run_check(at(4), 100, true), None);
+        assert_eq!(compactor.run_check(at(5), 100, true), Some(90));
         compactor.record_proposed(90, at(5));
-        assert_eq!(compactor.due_revision(at(10), 100, true), None, "unchanged");
-        assert_eq!(compactor.due_revision(at(15), 120, false), None, "not leading");
+        assert_eq!(compactor.run_check(at(10), 100, true), None, "unchanged");
+        assert_eq!(compactor.run_check(at(15), 120, false), None, "not leading");
     }
 }

@@ -148,13 +148,15 @@ impl Checkpoints {
     fn has_reached_slot(&self, raft: &RawNode, applied: Index, period: u64) -> bool {
         let voters = &raft.conf_state().voters;
         let rank = voters.iter().position(|id| *id == raft.id()).unwrap_or(0);
+        // Each voter's periods are shifted by its rank. A slot is the start of a new period.
         let phase = period / voters.len().max(1) as u64 * rank as u64;
         let period_of = |index: Index| index.0.saturating_add(phase) / period.max(1);
 
         period_of(applied) > period_of(self.index)
     }
 
-    /// Takes a checkpoint. Returns `false` if that is not possible now.
+    /// Queues the writes of a checkpoint and its `.snap` file. Returns `false` if the revision log
+    /// cannot take a checkpoint now.
     pub(super) fn take<R: Reader>(
         &mut self,
         turn: &Turn,

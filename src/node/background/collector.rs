@@ -39,7 +39,8 @@ impl GarbageCollector {
         self.is_writing = false;
     }
 
-    /// Records a write that has lacked space. Returns whether the current copy has had its retry.
+    /// Records a write that has lacked space. Returns whether an earlier write has also lacked
+    /// space during the collector's current copy.
     pub(crate) fn on_no_space(&mut self, is_copying: bool) -> bool {
         let has_retried = self.has_lacked_space && is_copying;
         self.has_lacked_space = is_copying;
@@ -47,7 +48,8 @@ impl GarbageCollector {
         has_retried
     }
 
-    /// Runs one step if it is due. Returns whether there was nothing to collect.
+    /// Runs one step if it is due. Returns whether there was nothing to collect. A step that was
+    /// not due, or was blocked, returns `false`.
     pub(super) fn step<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -82,7 +84,8 @@ impl GarbageCollector {
 }
 
 /// Handles a full disk while the collector copies. The copy first gets the space of the spare WAL
-/// segment, and is aborted if there is none. Returns false if no copy can be to blame.
+/// segment, and is aborted if no spare was freed. Returns whether there was a copy to retry or to
+/// abort.
 pub(crate) fn give_way<R: Reader>(
     turn: &mut Turn,
     work: &mut WriteQueues,

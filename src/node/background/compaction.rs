@@ -69,8 +69,8 @@ impl CompactionTask {
         self.waiting.retain(|held| held.call_id != call_id);
     }
 
-    /// Responds to the calls that wait, if a client's response has held the compaction back for too
-    /// long. Returns whether it has.
+    /// Records whether a client's response holds the compaction back. Once that has lasted too
+    /// long, responds to the waiting calls and returns `true`.
     pub(super) fn release_callers(&mut self, turn: &mut Turn, is_held: bool) -> bool {
         if is_held {
             self.held_since.get_or_insert(turn.now);
@@ -164,7 +164,8 @@ impl CompactionTask {
         let compacted = state.store.compacted();
         assert!(main <= compacted, "removed what is before {main}, and {compacted} can be read");
 
-        let (key, len) = norn_mvcc::Revision::new(main, 0).to_bytes(false);
+        let is_tombstone = false;
+        let (key, len) = norn_mvcc::Revision::new(main, 0).to_bytes(is_tombstone);
         let finished = Bytes::from_static(b"finishedCompactRev");
         state.backend.set(Table::Meta, finished, key[..len].to_vec());
         turn.counters.compactions += 1;

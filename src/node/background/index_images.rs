@@ -103,6 +103,7 @@ impl IndexImages {
     pub(super) fn is_due<R: Reader>(&self, turn: &Turn, state: &State<R>) -> bool {
         let log = &state.backend.log;
         assert!(log.appended_bytes() >= self.appended_at, "fewer than {} bytes", self.appended_at);
+        // A restart would have to read these bytes after the newest image.
         let debt = self.scanned_bytes + log.appended_bytes() - self.appended_at;
         let image_bytes = log.last_index_bytes();
 
@@ -238,7 +239,8 @@ impl IndexImages {
     }
 }
 
-/// Reads the next records from `from` on. Returns where to continue, if any are left.
+/// Reads a step's worth of records from `from` on, which checks their checksums. Returns where to
+/// continue, if any are left up to the revision `to_main`.
 fn verify_records<R: Reader>(
     backend: &Backend<R>,
     from: Revision,

@@ -56,7 +56,7 @@ impl LogRetention {
         let storage = log.raft.storage_mut();
         let base = storage.first_index().prev();
         if self.trim_to > base {
-            // An error means only that this was done before.
+            // An error means only that these entries are already trimmed.
             let _ = storage.compact(Index(base.0 + count).min(self.trim_to));
         }
     }
@@ -67,11 +67,14 @@ impl LogRetention {
         may_trim && self.trim_to >= log.raft.storage().first_index()
     }
 
+    /// Advances `trim_to` if enough entries were applied since the last decision, or if the log
+    /// exceeds its byte limit. It then also moves raft's snapshot to the applied index.
     fn update_trim_target<R: Reader>(&mut self, turn: &Turn, log: &mut Log, state: &State<R>) {
         let applied = state.applied;
         let before = self.decided_at;
         assert!(before <= applied, "entry {applied} is the last applied one after {before}");
 
+        // While few entries were applied since the last decision, their count trims nothing.
         let is_kept = applied.since(before) <= turn.config.memory_entries;
         let has_peers = state.members.iter().nth(1).is_some();
         let divisor = if has_peers { 1 } else { SOLE_MEMBER_DIVISOR };
@@ -83,7 +86,7 @@ impl LogRetention {
             return;
         }
 
-        // Keep the most that any rule asks for, unless the log is full.
+        // Keep the most that any rule asks for, unless the log is full. Index 0 keeps everything.
         let mut keep_from =
             if is_kept { Index::ZERO } else { applied.minus(turn.config.catch_up_entries) };
         if has_peers {
@@ -106,7 +109,7 @@ impl LogRetention {
         }
 
         let storage = log.raft.storage_mut();
-        // An error means only that this was done before.
+        // An error means only that raft's snapshot is already at this index.
         let _ = storage.create_snapshot(applied, state.members.conf_state(), Bytes::new());
 
         assert!(keep_from <= applied, "entries to {keep_from} go, and {applied} is applied");

@@ -79,6 +79,7 @@ impl SpaceReclaimer {
         self.callers.len()
     }
 
+    /// Derives the store's capacity from the `bytes` that are free on its disk now.
     pub(crate) fn set_free_space<R: Reader>(&mut self, state: &State<R>, bytes: u64) {
         self.capacity = Some(state.backend.log.size_on_disk().saturating_add(bytes));
     }
@@ -91,8 +92,8 @@ impl SpaceReclaimer {
         self.capacity.is_some_and(|capacity| needed > capacity)
     }
 
-    /// The size of a temporary file that leaves space for a segment of the store and of the WAL, as
-    /// far as is known.
+    /// The largest size of a temporary file that leaves space for a segment of the store and of the
+    /// WAL. `u64::MAX` if the disk's capacity is unknown.
     pub(crate) fn spare_bytes<R: Reader>(&self, turn: &Turn, state: &State<R>) -> u64 {
         let segments = turn.config.revlog_segment_bytes + turn.config.wal_segment_bytes;
         let needed = || state.backend.log.size_on_disk() + segments;
@@ -115,6 +116,7 @@ impl SpaceReclaimer {
 
     /// Number of leading `callers` whose compactions have ended.
     fn ready_count<R: Reader>(&self, state: &State<R>) -> usize {
+        // Without a pending compaction, `i64::MAX` makes every caller ready.
         let next = state.store.next_compaction().unwrap_or(i64::MAX);
         self.callers.iter().take_while(|(_, compacted)| *compacted < next).count()
     }
@@ -216,6 +218,7 @@ impl SpaceReclaimer {
         has_work && dead > DEAD_BYTES_MIN.get() && (is_tight || dead > dead_max)
     }
 
+    /// Whether a round should start. `is_short` is true if the disk was full recently.
     fn should_reclaim<R: Reader>(&self, turn: &Turn, state: &State<R>, is_short: bool) -> bool {
         if state.applied == Index::ZERO {
             return false;
@@ -233,6 +236,7 @@ impl SpaceReclaimer {
         let log = &state.backend.log;
         let dead = log.dead_bytes();
         let on_disk = log.size_on_disk();
+        // If no record has died since the last round began, another round would free nothing.
         if self.dead_record_count == Some(log.dead_record_count()) || dead < DEAD_BYTES_MIN.get() {
             return false;
         }

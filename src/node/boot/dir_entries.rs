@@ -11,6 +11,7 @@ use crate::config::layout::{
 /// Maximum number of names in one log line. An operator needs examples, not the whole directory.
 const UNKNOWN_LISTED_MAX: usize = 20;
 
+/// Whether `path` is a directory: its parent lists it, but it has no file length.
 pub(super) fn is_directory(disk: &impl DiskRead, path: &FileName) -> Result<bool, DiskError> {
     let is_listed = disk.list(&path.parent())?.iter().any(|name| name == path.base());
     Ok(is_listed && disk.len(path)?.is_none())

@@ -26,6 +26,7 @@ pub(super) struct Survivor<'a> {
 
 impl Survivor<'_> {
     /// Durably removes every other member. Does nothing if this member is already the only one.
+    /// Returns the resulting hard state and the warnings to log.
     ///
     /// All entries count as committed: this member cannot know which of the last ones were
     /// acknowledged, and no acknowledged entry may be lost.
@@ -86,7 +87,8 @@ impl Survivor<'_> {
     }
 
     /// Replaces uncommitted entries that would remove this member with empty ones, since the
-    /// majority that could commit them is gone. Returns the position of the first changed entry.
+    /// majority that could commit them is gone. All entries from the first such one on get the new
+    /// `term`. Returns the position of that entry.
     fn drop_own_removal(&mut self, term: u64) -> Option<usize> {
         let commit = self.state.commit;
         let id = self.id;

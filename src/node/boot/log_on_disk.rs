@@ -50,7 +50,7 @@ impl LogOnDisk {
         self.term_at(self.last_index()).unwrap_or(self.start().term)
     }
 
-    /// What has created this log, unless a leader has written to it.
+    /// What has created this log. `None` once a leader has written to the log.
     pub(super) fn origin(&self) -> Option<LogOrigin> {
         if self.last_term() > BOOTSTRAP_TERM.0 {
             return None;
@@ -70,7 +70,8 @@ impl LogOnDisk {
         self.wal.replay().entries.get(offset).map(|entry| entry.term)
     }
 
-    /// The empty state as a candidate, for a member that Norn has run.
+    /// The empty state as a candidate, for a member that Norn has run. It is absent after an
+    /// import, because the WAL may lack the imported data.
     pub(super) fn empty_state<R: Reader>(
         &self,
         reader: &R,
@@ -82,7 +83,9 @@ impl LogOnDisk {
         self.rebuild_from(reader, config, 0, &Members::default())
     }
 
-    /// A state as the start of a rebuild. It has applied the entry `index`, and has these members.
+    /// Judges a state as the start of a rebuild, without writing. The state has applied the entry
+    /// `index` and has these members. It counts as damaged if a replay of the WAL cannot be shown
+    /// to yield the right members.
     pub(super) fn rebuild_from<R: Reader>(
         &self,
         reader: &R,

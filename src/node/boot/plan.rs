@@ -135,6 +135,8 @@ pub(super) fn decide(findings: &Findings, is_forced: bool) -> Result<BootPlan, B
     }
 }
 
+/// Chooses the state to resume from, given an intact WAL whose newest snapshot is at `base` and
+/// whose last entry is `last`. `is_forced` is true with `--force-new-cluster`.
 fn choose_state(
     states: &CandidateStates,
     base: u64,
@@ -154,6 +156,7 @@ fn choose_state(
         return Err(BootRefusal::ForeignDatabase);
     }
 
+    // A store that has reached the WAL's newest snapshot needs no repair.
     let is_current = matches!(*store, CandidateState::Intact { index, .. } if index >= base);
     let can_skip = matches!(fetched, CandidateState::Intact { fit: WalFit::Ahead, .. });
     if can_skip && !is_current && !is_forced {

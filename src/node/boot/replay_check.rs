@@ -24,6 +24,7 @@ impl Checkpoint {
     }
 }
 
+/// Collects what the entries and the checkpoint show about which learners were accepted.
 pub(super) fn gather_evidence(
     entries: &[Entry],
     checkpoint: Option<&Checkpoint>,

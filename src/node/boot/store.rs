@@ -151,6 +151,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
             CandidateState::Intact { .. } if source == StateSource::Received => {
                 remove_store(self.disk, self.config)?;
             }
+            // A store that has applied no entry holds nothing worth keeping.
             CandidateState::Intact { index: 0, .. } | CandidateState::Unfinished => {
                 remove_store(self.disk, self.config)?;
             }
@@ -262,7 +263,9 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
     }
 
     /// Renames `snap/db`, which has applied the entry `index`. Otherwise a backup script that
-    /// copies this file would forever save the data as of the takeover.
+    /// copies this file would forever save the data as of the takeover. The new name, which is
+    /// returned, says whether the database was imported or is older than the store's `applied`
+    /// index.
     fn retire_database(&mut self, index: u64, applied: u64) -> Result<FileName, BootError> {
         let (prefix, text) = if index >= applied {
             (TAKEN_OVER_DB_PREFIX, IMPORTED_NOTE)

@@ -62,6 +62,8 @@ pub(super) fn survey<R: Reader>(reader: &R, config: &Config) -> Result<Survey<R>
     Ok(survey)
 }
 
+/// Reads the WAL and checks it against the store's identity file. The log is returned only if it is
+/// intact. Damage is a finding, and only an inaccessible file is an error.
 fn read_wal<R: Reader>(
     reader: &R,
     config: &Config,
@@ -77,6 +79,7 @@ fn read_wal<R: Reader>(
     if reader.len(&config.lost_entries_marker())?.is_some() && !config.force_new_cluster {
         return Ok((WalFinding::LostEntries, None));
     }
+    // `u64::MAX` selects the newest snapshot.
     let log = match LogOnDisk::read(reader, config, u64::MAX) {
         Ok(log) => log,
         Err(error) => return damaged(error),
@@ -131,6 +134,8 @@ fn has_content<R: Reader>(store: &InspectedLog<R>) -> bool {
 }
 
 impl<R: Reader> Survey<R> {
+    /// Judges each state that the member could resume from against `log`, and records the results
+    /// in this survey.
     fn read_states(
         &mut self,
         reader: &R,
@@ -199,6 +204,7 @@ impl<R: Reader> Survey<R> {
         Ok(())
     }
 
+    /// Judges the revision log as a candidate, and keeps it in `self.store` if it is readable.
     fn read_store(
         &mut self,
         reader: &R,
@@ -219,6 +225,7 @@ impl<R: Reader> Survey<R> {
         };
 
         let index = store.log().applied_index();
+        // An import sets the applied index last, so content at index 0 is a partial import.
         let is_unfinished =
             index == 0 && has_content(&store) && store.has_batches_after_checkpoint();
         if is_unfinished {
@@ -254,6 +261,7 @@ impl<R: Reader> Survey<R> {
         Ok(state)
     }
 
+    /// Judges the database fetched from a peer, and keeps its summary in `self.fetched`.
     fn read_fetched(
         &mut self,
         reader: &R,

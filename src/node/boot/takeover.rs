@@ -24,6 +24,7 @@ pub(super) fn read_recorded_membership<D: DiskRead>(
         snapshot = read_snapshot(disk, &name.file(&config.snap_dir))?.unwrap_or_default();
         snapshot.index = Index(record.index);
         snapshot.term = Term(record.term);
+        // If the `.snap` file is missing or corrupt, the WAL's record supplies the member ids.
         if snapshot.conf_state.voters.is_empty() {
             snapshot.conf_state = codec::decode_conf_state(record.conf_state.clone())
                 .map_err(|error| BootError(format!("write-ahead log snapshot record: {error}")))?;

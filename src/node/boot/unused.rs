@@ -18,6 +18,7 @@ impl<R: Reader> Inspection<R> {
         self.is_unused() && state.is_none_or(|state| state.term == 0)
     }
 
+    /// Whether the member has no snapshot, no keys, and no entries beyond those of the bootstrap.
     fn is_unused(&self) -> bool {
         let (Some(log), BootPlan::Resume { source, .. }) = (&self.survey.log, &self.plan) else {
             return false;
@@ -41,6 +42,7 @@ impl<R: Reader> Inspection<R> {
     ) -> Result<(), BootError> {
         let mut segments = disk.list(&config.wal_dir)?;
         segments.retain(|name| name.ends_with(".wal"));
+        // An unused WAL has exactly one segment.
         let [segment] = &segments[..] else { return Ok(()) };
         if !self.is_unused() {
             return Ok(());

@@ -72,6 +72,7 @@ impl CallsAwaitingToken {
     }
 
     /// Rejects the calls from before the ReadIndex round `id` whose entry is beyond `committed`.
+    /// The other calls from before that round are marked as confirmed, and wait on.
     pub(crate) fn on_read_index_confirmed(&mut self, turn: &mut Turn, id: u64, committed: Index) {
         self.waiting.retain_mut(|call| {
             let is_decided = call.unconfirmed_since.take_if(|since| *since < id).is_some();

@@ -78,7 +78,8 @@ impl HashQueue {
         self.running.is_none() && self.waiting.is_empty()
     }
 
-    /// Handles a HashKV call.
+    /// Handles a HashKV call: responds at once if the store knows the hash, and otherwise queues
+    /// the call.
     pub(crate) fn hash_kv<R: Reader>(
         &mut self,
         state: &State<R>,
@@ -113,7 +114,7 @@ impl HashQueue {
         (!turn.is_failed && !self.is_idle()).then_some(turn.now)
     }
 
-    /// Runs the next step.
+    /// Hashes the next records for the oldest call, and responds if its hash is complete.
     pub(crate) fn step<R: Reader>(&mut self, turn: &mut Turn, state: &State<R>) {
         let Some(mut running) = self.running.take().or_else(|| self.start_next(turn, state)) else {
             return;
@@ -152,6 +153,7 @@ impl HashQueue {
             };
 
             match state.store.hash(revision).map_err(Error::from_infallible) {
+                // The inner `Err` is no failure: it holds the scan that computes the hash.
                 Ok(Err(scan)) => {
                     return Some(RunningHash { call_id, target, header, scan: Scan::At(scan) });
                 }

@@ -55,12 +55,14 @@ impl KeyLimits {
         self.limits.is_empty()
     }
 
-    /// Checks a request that puts these keys.
+    /// Checks a request that puts these keys. Each prefix that the request would leave at least
+    /// half full is added to the reported ones.
     pub(crate) fn check<'a>(
         &mut self,
         index: &KeyIndex,
         keys: impl IntoIterator<Item = &'a Bytes>,
     ) -> Result<(), KeyLimitExceeded> {
+        // Count the new keys for each pair of a prefix and its limit.
         let mut created: BTreeMap<(&[u8], u64), u64> = BTreeMap::new();
         for key in keys {
             let limits = self.limits_of(key);
@@ -94,6 +96,7 @@ impl KeyLimits {
         matches.map(|(prefix, limit)| (prefix, limit.keys_max())).collect()
     }
 
+    /// Adds a prefix to those in the metrics, and drops the emptiest if there are too many.
     fn report(&mut self, index: &KeyIndex, usage: &PrefixUsage) {
         if usage.prefix.len() > REPORTED_PREFIX_BYTES_MAX {
             return;
@@ -137,6 +140,7 @@ impl PrefixUsage {
         PrefixUsage { prefix, keys, keys_max }
     }
 
+    /// The used share of the limit, in thousandths. A limit of 0 counts as the fullest possible.
     fn permille(&self) -> u64 {
         (self.keys * 1_000).checked_div(self.keys_max).unwrap_or(u64::MAX)
     }

@@ -17,6 +17,7 @@ use crate::turn::Turn;
 use crate::turn::dispatch::{Dispatch, ReadKind};
 use crate::{Error, Reader};
 
+/// Serves a serializable range now. A linearizable range first waits for a read index.
 pub(crate) fn range<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
@@ -34,6 +35,8 @@ pub(crate) fn range<R: Reader>(
     responses::serve_range(turn, &state.view(), large_reads, call_id, &request)
 }
 
+/// Checks a put against the quota and the key limits, and returns it as a proposal. A put that
+/// needs a value from the disk first waits for the prefetch.
 pub(crate) fn put<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
@@ -71,6 +74,8 @@ pub(crate) fn delete(body: Bytes) -> Result<Dispatch, Error> {
     Ok(Dispatch::Propose(Command::DeleteRange(message)))
 }
 
+/// Checks a transaction and routes it. It is proposed if it can write, waits for a read index if it
+/// is a linearizable read, and is otherwise served now.
 pub(crate) fn txn<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
@@ -110,6 +115,7 @@ fn check_key_limits<R: Reader>(
     message: &pb::TxnRequest,
     request: &TxnRequest,
 ) -> Result<(), Error> {
+    // If the puts of all branches together fit, the comparisons need not be evaluated.
     if limits.is_empty() || limits.check(state.store.index(), all_put_keys(message)).is_ok() {
         return Ok(());
     }

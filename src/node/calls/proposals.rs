@@ -42,6 +42,7 @@ pub(crate) fn has_room_for(raft: &RawNode, bytes: u64) -> bool {
     let uncommitted = raft.uncommitted_bytes();
     let limit = raft.config().uncommitted_bytes_max;
 
+    // A limit of 0 means no limit, and with nothing uncommitted any size is accepted.
     uncommitted == 0 || limit == 0 || uncommitted + bytes <= limit
 }
 
@@ -206,11 +207,13 @@ impl Proposals {
             if auth.is_enabled() { Caller::root(auth.revision()) } else { Caller::default() };
 
         let data = [&command.encode(&CommandHeader::new(id, caller)), fields].concat();
-        let proposal = Proposal::new(None, turn.now, false);
+        let is_physical = false;
+        let proposal = Proposal::new(None, turn.now, is_physical);
         self.enqueue(turn, id, data.into(), proposal);
         id
     }
 
+    /// Registers a proposal with its deadline, and queues its encoded request for `flush`.
     fn enqueue(&mut self, turn: &Turn, id: u64, data: Bytes, proposal: Proposal) {
         let deadline = turn.now + turn.config.request_timeout_ms();
         let other = self.pending.insert(id, proposal);
@@ -325,8 +328,8 @@ impl Proposals {
         self.oldest_term = self.pending.values().filter_map(|proposal| proposal.term).min();
     }
 
-    /// Handles the installation of a snapshot that ends in `term`. It may include any submitted
-    /// proposal, so none of them may be retried.
+    /// Handles the installation of a snapshot that ends in `term`. The snapshot may include any
+    /// submitted proposal, so none of them may be retried.
     pub(crate) fn on_snapshot(&mut self, turn: &mut Turn, term: Term) {
         self.pending.values_mut().for_each(|proposal| proposal.retained = None);
         self.retained_bytes = 0;

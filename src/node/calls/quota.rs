@@ -48,7 +48,8 @@ pub(crate) fn check_quota<R: Reader>(
     Err(Error::NoSpace)
 }
 
-/// Whether the store has reached its quota, unless a compaction removes something.
+/// Whether the store would reach its quota with `cost` more bytes. What a running compaction has
+/// yet to remove still counts.
 pub(crate) fn is_quota_used_up<R: Reader>(turn: &Turn, state: &State<R>, cost: u64) -> bool {
     let Some(quota) = turn.config.quota() else { return false };
     let (on_disk, in_use) = state.db_bytes();
@@ -73,7 +74,8 @@ fn fits_quota<R: Reader>(turn: &Turn, state: &State<R>, cost: u64) -> bool {
             && log.size_in_use() + cost < quota.saturating_mul(OVERSHOOT_FACTOR))
 }
 
-/// Raises the NOSPACE alarm for a member.
+/// Proposes the NOSPACE alarm for a member, unless that member has the alarm already or another
+/// alarm proposal is pending.
 pub(crate) fn raise_no_space<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
@@ -92,7 +94,7 @@ pub(crate) fn raise_no_space<R: Reader>(
     propose_alarm(turn, state, proposals, member, AlarmAction::Activate, cause);
 }
 
-/// Disarms the NOSPACE alarm of a member.
+/// Proposes to disarm the NOSPACE alarm of a member, unless an alarm proposal is pending.
 pub(crate) fn disarm_no_space<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,

@@ -22,7 +22,8 @@ pub(crate) fn serve_range<R: Reader>(
     let read = read_range(view, request, large_reads.limits(&turn.config));
     turn.counters.range_calls[usize::from(read.is_ok())] += 1;
 
-    Ok(dispatch(turn, large_reads, call_id, read?, false))
+    let is_write = false;
+    Ok(dispatch(turn, large_reads, call_id, read?, is_write))
 }
 
 /// Serves a read-only transaction, or passes its response to the host.
@@ -41,13 +42,15 @@ pub(crate) fn serve_txn<R: Reader>(
     }
 
     let revision = view.header.revision;
+    // The results are placeholders: the layout takes the pairs from `scans`.
     let unread = OpResult::Range(RangeResult { revision, ..RangeResult::default() });
     let result = TxnResult { succeeded, revision, responses: vec![unread; scans.len()] };
     turn.counters.add(&OpCounts::txn(request, &result));
 
     let layout = Layout::txn(&view.header, &result, scans);
     let read = read_layout(view, layout, large_reads.limits(&turn.config))?;
-    Ok(dispatch(turn, large_reads, call_id, read, false))
+    let is_write = false;
+    Ok(dispatch(turn, large_reads, call_id, read, is_write))
 }
 
 /// Responds to a write that was just applied, or passes its response to the host.
@@ -60,7 +63,10 @@ pub(crate) fn respond_to_write<R: Reader>(
 ) {
     match read_layout(view, layout, large_reads.limits(&turn.config)) {
         Ok(read) => {
-            if let Dispatch::Respond(response) = dispatch(turn, large_reads, call_id, read, true) {
+            let is_write = true;
+            if let Dispatch::Respond(response) =
+                dispatch(turn, large_reads, call_id, read, is_write)
+            {
                 turn.reply(call_id, Ok(response));
             }
         }
@@ -68,6 +74,8 @@ pub(crate) fn respond_to_write<R: Reader>(
     }
 }
 
+/// Returns a complete response, and counts it against the turn's byte limit. An unread response
+/// goes to the host instead. `is_write` is true if the request has changed the store.
 fn dispatch(
     turn: &mut Turn,
     large_reads: &mut LargeReads,

@@ -91,6 +91,8 @@ impl StateHash {
         Ok(None)
     }
 
+    /// Hashes up to `records_max` more leases. After the last lease, returns the checksum of the
+    /// whole state.
     fn hash_leases(&mut self, records_max: usize) -> Option<u32> {
         let mut rows = self.leases.iter_from(self.next_lease.as_deref().unwrap_or_default());
         for (key, value) in rows.by_ref().take(records_max) {

@@ -25,6 +25,8 @@ struct PendingTransfer {
 }
 
 impl LeaderTransfers {
+    /// Handles a MoveLeader call: starts the transfer, and holds the call until the transferee
+    /// leads or the deadline passes.
     pub(crate) fn begin(
         &mut self,
         turn: &Turn,

@@ -13,6 +13,7 @@ use crate::turn::Turn;
 use crate::watch::watchers::{Watchers, watched_range};
 use crate::{Error, Reader};
 
+/// Creates or cancels a watcher, or requests progress. A malformed request is ignored.
 pub(crate) fn handle_watch_request<R: Reader>(
     turn: &mut Turn,
     work: &mut WriteQueues,
@@ -43,6 +44,8 @@ pub(crate) fn handle_watch_request<R: Reader>(
     }
 }
 
+/// Checks that the stream's user may read the watched range. With authentication on, `credentials`
+/// replace those of the turn.
 fn check_watch_permission<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,

@@ -10,6 +10,7 @@ pub(crate) fn put_cost(put: &pb::PutRequest) -> u64 {
     KEY_COST + put.key.len() as u64 + put.value.len() as u64
 }
 
+/// The cost of the puts in the more expensive branch, since either branch may run.
 pub(crate) fn txn_cost(txn: &pb::TxnRequest) -> u64 {
     use pb::request_op::Request;
     let branch_cost = |ops: &[pb::RequestOp]| -> u64 {

@@ -90,6 +90,7 @@ fn txn_at_depth(message: &pb::TxnRequest, depth: usize) -> Result<mvcc::TxnReque
 /// Converts an operation of a transaction that is nested `depth` levels deep.
 fn op_at_depth(op: &pb::RequestOp, depth: usize) -> Result<mvcc::Op, Error> {
     Ok(match &op.request {
+        // etcd reports an empty operation with this error.
         None => mvcc::Op::Bad(mvcc::CheckError::KeyNotFound),
         // An invalid range is reported in operation order, so that an earlier error takes
         // precedence.
@@ -227,6 +228,8 @@ pub(crate) fn range_chunk(kvs: &[Bytes], head: Option<LengthPrefixFn>) -> Bytes 
     writer.finish()
 }
 
+/// The last chunk of a RangeStream, which alone has the header and the count. `head` builds the
+/// transport's length prefix.
 pub(crate) fn range_last_chunk(
     header: &Header,
     result: &mvcc::RangeResult,
@@ -280,6 +283,7 @@ pub(crate) fn txn_prefix(header: &Header, succeeded: bool) -> Bytes {
     writer.finish()
 }
 
+/// Writes a `TxnResponse`. The numbers are the protobuf fields of it and of `ResponseOp`.
 fn write_txn_response(writer: &mut Writer, header: &Header, result: &mvcc::TxnResult) {
     writer.header(header);
     writer.bool(2, result.succeeded);
@@ -302,6 +306,7 @@ fn write_txn_response(writer: &mut Writer, header: &Header, result: &mvcc::TxnRe
                 });
             }
             mvcc::OpResult::Txn(nested) => {
+                // As in etcd, a nested transaction's header is empty.
                 writer.nested(4, |writer| {
                     write_txn_response(writer, &revision_only_header(0), nested);
                 });

@@ -148,6 +148,7 @@ impl Writer {
     }
 }
 
+/// Bytes of `value` as a varint, which holds seven bits per byte. Zero takes one byte.
 pub(crate) fn varint_len(value: u64) -> usize {
     (u64::BITS - (value | 1).leading_zeros()).div_ceil(7) as usize
 }

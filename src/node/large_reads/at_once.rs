@@ -32,6 +32,8 @@ pub(crate) enum Read {
     Unread(Layout),
 }
 
+/// Reads and encodes a range response. If that would block or exceed `limits`, returns the layout
+/// from which the host reads the response later.
 pub(crate) fn read_range<R: Reader>(
     view: &ReadView<'_, R>,
     request: &RangeRequest,
@@ -53,6 +55,7 @@ pub(crate) fn read_range<R: Reader>(
     if is_single_key { Ok(Read::Unread(layout)) } else { read_layout(view, layout, limits) }
 }
 
+/// Reads the whole response within `limits`, or else returns the layout unread.
 pub(crate) fn read_layout<R: Reader>(
     view: &ReadView<'_, R>,
     layout: Layout,
@@ -71,19 +74,22 @@ impl Layout {
         view: &ReadView<'_, R>,
         limits: ReadLimits,
     ) -> Result<Result<Bytes, Unread>, Error> {
+        // A key limit of `usize::MAX` means no limit, here and for `keys_left`.
         if limits.keys < usize::MAX && self.is_known_to_exceed(view, limits) {
             return Ok(Err(Unread::TooLarge));
         }
 
         let values = LimitedValues::new(view.values, limits);
         let mut read = Vec::new();
+        // A scan visits one extra key to learn whether there are more.
         let mut keys_left = limits.keys.saturating_add(1);
         let mut capacity = self.0.len() * ITEM_CAPACITY;
 
         for pairs in self.pairs() {
             let mut scan = pairs.scan.clone();
             let mut kvs = Vec::new();
-            // Large values use up a step's budget, but only `values` is to limit the bytes.
+            // A scan charges its budget one unit per KiB of values. Those units are added here, so
+            // that only `values` limits the bytes.
             let budget = keys_left.saturating_add(limits.bytes >> 10);
             match Unread::split(scan.read(view.store, &values, budget, &mut kvs))? {
                 Ok(true) => {}
@@ -110,7 +116,8 @@ impl Layout {
         Ok(Ok(writer.finish()))
     }
 
-    /// Whether the index shows that reading is pointless, given the store's mean record size.
+    /// Whether the index shows that the response has too many keys for `limits`, or probably far
+    /// too many bytes, given the store's mean record size.
     fn is_known_to_exceed<R: Reader>(&self, view: &ReadView<'_, R>, limits: ReadLimits) -> bool {
         let mut keys = 0;
         let mut values = 0;

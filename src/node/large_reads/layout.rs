@@ -61,7 +61,8 @@ impl Layout {
         Layout(vec![Item::Encoded(head), Item::Pairs(Box::new(Pairs { scan, kind, bytes: 0 }))])
     }
 
-    /// A Txn response. `scans` are as `ResponseReads::into_scans` returns them.
+    /// A Txn response. Each of `scans` comes with the position of its operation, in ascending
+    /// order. Positions count the ranges, puts and deletes from 0, including nested ones.
     pub(crate) fn txn(
         header: &Header,
         result: &TxnResult,
@@ -80,6 +81,8 @@ impl Layout {
         layout
     }
 
+    /// Appends the items of a transaction's response. `next_scan` is called once per range, put and
+    /// delete, and returns its unread pairs, if any. All lengths are 0 until they are measured.
     fn push_txn(
         &mut self,
         header: &Header,
@@ -130,7 +133,8 @@ impl Layout {
         })
     }
 
-    /// The oldest revision whose records are to be read.
+    /// The oldest revision whose records are to be read. `i64::MAX` if there are none, so that no
+    /// compaction waits.
     pub(crate) fn oldest_main(&self) -> i64 {
         self.pairs().map(|pairs| pairs.scan.oldest_main()).min().unwrap_or(i64::MAX)
     }
@@ -167,6 +171,7 @@ impl Layout {
     }
 }
 
+/// Encodes items up to the `Close` of the current message, or to the end.
 fn encode_until_close(
     items: &mut std::slice::Iter<'_, Item>,
     writer: &mut Writer,

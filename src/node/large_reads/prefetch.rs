@@ -56,7 +56,8 @@ impl PrefetchWaits {
         self.waiting.is_empty() && self.apply_waits_since.is_none()
     }
 
-    /// Holds a call for a retry. `earlier` are its retries so far.
+    /// Holds a call for a retry. `earlier` are its retries so far. Fails if the call has waited for
+    /// the request timeout, or if too many calls wait.
     pub(crate) fn hold(
         &mut self,
         config: &Config,
@@ -95,12 +96,14 @@ impl PrefetchWaits {
         self.waiting.retain(|(call, _)| call.call_id != call_id);
     }
 
-    /// Forgets the entry that waited. Called before each attempt to apply entries.
+    /// Clears the wait of the next committed entry, and returns when that wait began. Called before
+    /// each attempt to apply entries.
     pub(crate) fn take_apply_wait(&mut self) -> Option<Time> {
         self.apply_waits_since.take()
     }
 
-    /// Whether a committed command must wait for its values. `since` is when it began to wait.
+    /// Prefetches the values that a committed command needs, and records and returns whether the
+    /// command must wait for them. `since` is when the command began to wait.
     pub(crate) fn delays_apply<R: Reader>(
         &mut self,
         now: Time,
@@ -160,6 +163,7 @@ pub(crate) fn txn_would_block<R: Reader>(
 /// Whether a value of the range is not in the page cache. Such values are prefetched.
 fn would_block<R: Reader>(view: &ReadView<'_, R>, range: &KeyRange) -> Result<bool, Error> {
     let mut revisions = Vec::new();
+    // Reading at `i64::MAX` yields the newest version of each key.
     view.store.index().visit_versions(range, i64::MAX, |meta| {
         revisions.push(meta.modified);
         if revisions.len() < KEYS_MAX.get() {

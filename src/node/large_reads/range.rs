@@ -108,6 +108,8 @@ impl LargeRange {
         writer.finish()
     }
 
+    /// Tries to read the whole response before its first step. `None` if that exceeds `limits` or
+    /// misses the page cache, and `would_block` then says which.
     pub(crate) fn read_at_once<R: Reader>(
         &mut self,
         view: &ReadView<'_, R>,
@@ -159,7 +161,8 @@ impl LargeRange {
         waits.then(|| self.client_error(Error::Compacted))
     }
 
-    /// A write has taken effect, so its client must not get an error that says otherwise.
+    /// Turns `Compacted` into `Timeout` for a write. The write has taken effect, so its client must
+    /// not get an error that says otherwise.
     fn client_error(&self, error: Error) -> Error {
         if self.is_write && error == Error::Compacted { Error::Timeout } else { error }
     }
@@ -192,6 +195,7 @@ impl LargeRange {
                     unprepared => unprepared,
                 }
             }
+            // Only the copy is sorted now, so that one sorted range is in memory at a time.
             _ if self.sorts_twice => Ok(true),
             _ => pairs.scan.prepare(view.store, values, keys),
         })?;
@@ -309,6 +313,7 @@ fn within_step<R: Reader>(
     debug_assert!(records > 0, "a step without a record would never end its scan");
 
     loop {
+        // A single record has no byte limit, or a large value could never be read.
         let bytes = if records > 1 { STEP_BYTES_MAX.get() } else { usize::MAX };
         let values =
             LimitedValues::new(view.values, ReadLimits { bytes, ..ReadLimits::NON_BLOCKING });

@@ -53,7 +53,8 @@ struct ActiveReader {
 }
 
 impl LargeReads {
-    /// Collects the readers that have finished.
+    /// Resets the turn's byte count, and collects the readers that have finished. If there are many
+    /// readers, they are only checked on a tick.
     pub(crate) fn begin_turn(&mut self, is_tick: bool) {
         self.turn_bytes = 0;
         self.finished.clear();
@@ -77,6 +78,7 @@ impl LargeReads {
     /// they go on.
     pub(crate) fn abandon_below(&mut self, compaction: i64) {
         for reader in self.active.iter_mut().filter(|reader| reader.revision < compaction) {
+            // No compaction is above this revision, so none waits for the reader any more.
             reader.revision = i64::MAX;
         }
     }
@@ -101,6 +103,8 @@ impl LargeReads {
         (reads, guards)
     }
 
+    /// Registers a reader of the revision `main`. The reader is active until the returned guard is
+    /// dropped.
     fn register_reader(&mut self, call: CallId, main: i64, since: Time) -> Arc<()> {
         let is_read = || {
             self.active

@@ -103,12 +103,12 @@ impl RangeStream {
         self.would_block
     }
 
-    /// Runs one bounded step. An error ends the stream. `chunk_bytes_max` is the upper target size
-    /// of a chunk.
+    /// Reads a bounded number of keys into the current chunk, and returns the chunk once it is
+    /// complete. An error ends the stream. `request_bytes_max` is etcd's target size of a chunk.
     pub(crate) fn step<R: Reader>(
         &mut self,
         view: &ReadView<'_, R>,
-        chunk_bytes_max: usize,
+        request_bytes_max: usize,
     ) -> Result<StreamStep, Error> {
         if self.is_done {
             return Ok(StreamStep::Over);
@@ -143,6 +143,8 @@ impl RangeStream {
                 count: scan.count(),
                 revision: scan.revision(),
             };
+            // The scan reads in key order, and only a response of a single chunk is sorted, as in
+            // etcd. That this is one is known only now, so the range is read again with sorting.
             if let Some(sort_target) = self.sort_target
                 && self.is_first_chunk
             {
@@ -156,17 +158,19 @@ impl RangeStream {
         // A response with a sort target must be a single chunk whenever it is one in etcd, so
         // etcd's limit applies.
         let target = match self.sort_target {
-            Some(_) => chunk_bytes_max,
-            None => chunk_bytes_max.min(CHUNK_BYTES.get()),
+            Some(_) => request_bytes_max,
+            None => request_bytes_max.min(CHUNK_BYTES.get()),
         };
         let is_large = self.chunk_bytes >= target.max(CHUNK_BYTES_MAX.get());
-        let is_whole = self.chunk.len() >= self.chunk_keys_max
-            || (is_large && self.chunk_keys_max < usize::MAX);
+        // A key limit of `usize::MAX` means that the client wants everything in one chunk.
+        let may_split = self.chunk_keys_max < usize::MAX;
+        let is_whole = self.chunk.len() >= self.chunk_keys_max || (is_large && may_split);
         if !is_whole {
             return Ok(StreamStep::Later);
         }
 
         let message = convert::range_chunk(&self.chunk, self.head);
+        // Adapt the key limit, so that the next chunk is closer to the target size.
         if self.chunk_bytes < target / 2 {
             self.chunk_keys_max *= 2;
         } else if self.chunk_bytes > target * 2 {

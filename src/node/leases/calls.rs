@@ -126,6 +126,7 @@ impl Leases {
     }
 }
 
+/// Prepares the proposal of a grant. If the request has the id 0, this member chooses the id.
 pub(crate) fn grant<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
@@ -145,6 +146,7 @@ pub(crate) fn grant<R: Reader>(
     Ok(Dispatch::Propose(Command::LeaseGrant(request)))
 }
 
+/// Handles a keepalive request: checks the caller's permission and renews the lease.
 pub(crate) fn keep_alive<R: Reader>(
     turn: &mut Turn,
     raft: &RawNode,
@@ -167,14 +169,15 @@ pub(crate) fn keep_alive<R: Reader>(
         return Ok(Dispatch::WaitApplied(ReadKind::LeaseRenewApplied(id)));
     }
 
-    renew(turn, raft, state, liveness, proposals, id, true)
+    let may_wait = true;
+    renew(turn, raft, state, liveness, proposals, id, may_wait)
 }
 
 /// Renews a lease.
 ///
 /// A deposed leader may keep renewing, but never for longer than its successor extends all leases.
 /// So a quorum must have confirmed the leadership recently, or after this call arrived, in which
-/// case `may_wait` is false. A leader that has stalled confirms it in any case.
+/// case `may_wait` is false. A leader that has stalled confirms its leadership in any case.
 pub(crate) fn renew<R: Reader>(
     turn: &mut Turn,
     raft: &RawNode,
@@ -217,8 +220,10 @@ pub(crate) fn renew<R: Reader>(
         Err(RenewError::NotFound) if may_wait => {
             return Ok(Dispatch::ReadIndex(ReadKind::LeaseRenew(id)));
         }
+        // A TTL of 0 tells the client that the lease does not exist.
         Err(RenewError::NotFound) => 0,
         Err(RenewError::NotPrimary) => return Err(Error::NotPrimaryLessor),
+        // The client learns of the expiry only once the revocation is applied.
         Err(RenewError::Expired) => return Ok(Dispatch::HoldRenewal(id)),
     };
 
@@ -239,6 +244,7 @@ fn extend<R: Reader>(
     Ok(ttl)
 }
 
+/// Proposes a checkpoint with a remaining TTL of 0, which restores the lease's full TTL.
 fn propose_reset<R: Reader>(
     turn: &mut Turn,
     state: &State<R>,
@@ -276,6 +282,8 @@ pub(crate) fn time_to_live<R: Reader>(
     Ok(Dispatch::ReadIndex(ReadKind::LeaseTimeToLive { id, keys }))
 }
 
+/// Builds the LeaseTimeToLive response, with the lease's keys if `keys` is true. As in etcd, an
+/// unknown lease has a TTL of -1.
 pub(crate) fn time_left<R: Reader>(
     turn: &Turn,
     state: &State<R>,
@@ -304,7 +312,7 @@ pub(crate) fn time_left<R: Reader>(
     Ok(Dispatch::Respond(writer.finish()))
 }
 
-/// Lists all leases.
+/// Lists all leases. The caller must be allowed to read the keys of every lease.
 pub(crate) fn list<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,

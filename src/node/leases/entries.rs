@@ -21,6 +21,7 @@ use crate::turn::counters::OpCounts;
 use crate::watch::watchers::Watchers;
 use crate::{Error, Reader};
 
+/// Creates and stores a lease. A grant over the quota is applied, and then returns an error.
 pub(crate) fn grant<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
@@ -41,7 +42,7 @@ pub(crate) fn grant<R: Reader>(
     let ttl = state.lessor.grant(request.id, request.ttl, turn.now);
     turn.counters.lease_granted(ttl);
     // The timer runs for at least this member's minimum TTL. The minimum depends on the member's
-    // flags, so the requested TTL is stored.
+    // flags, so the requested TTL is stored. A remaining TTL of 0 means no checkpoint.
     store_lease(&mut state.backend, LeaseId(request.id), request.ttl, 0);
 
     quota?;
@@ -87,6 +88,7 @@ impl Leases {
 
         let header = state.header();
         for call_id in self.waits.remove(&id).unwrap_or_default() {
+            // A TTL of 0 tells the client that the lease is gone.
             turn.reply(call_id, Ok(keep_alive_reply(&header, id, 0)));
         }
         Ok(convert::header_reply(&header))
@@ -107,9 +109,11 @@ impl Leases {
                 continue;
             };
 
+            // The lessor's TTL includes this member's minimum, so the row keeps its stored TTL.
             let granted = stored_ttl(&state.backend, LeaseId(id)).unwrap_or(ttl);
             store_lease(&mut state.backend, LeaseId(id), granted, remaining);
 
+            // A remaining TTL of 0 is the reset.
             if was_resetting && remaining == 0 && !state.lessor.is_expired(id, turn.now) {
                 for call_id in self.waits.remove(&LeaseId(id)).unwrap_or_default() {
                     turn.reply(call_id, Ok(keep_alive_reply(&header, LeaseId(id), ttl)));

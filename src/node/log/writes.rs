@@ -148,7 +148,8 @@ impl PendingBulkBatch {
     }
 
     /// Whether to write the batch now: a tick has passed, or there are enough bytes of applied
-    /// changes, or there is a part that should not wait.
+    /// changes, or there is a part that should not wait. `unwritten_bytes` is the limit at which
+    /// applying pauses.
     fn is_due(&self, unwritten_bytes: usize) -> bool {
         let may_wait = |part: &BulkPart| matches!(part, BulkPart::Appended(_));
         let enough = BULK_BYTES_MIN.get().min(unwritten_bytes / 2);
@@ -413,7 +414,8 @@ impl Log {
     }
 
     /// Replaces a corrupt WAL with one that starts at a durable checkpoint and has the stable
-    /// entries and hard state from memory. Returns whether it did.
+    /// entries and hard state from memory. The writes are added to `ops`. Returns false if no
+    /// rewrite is needed or possible.
     fn rewrite_wal(
         &mut self,
         turn: &mut Turn,
@@ -428,7 +430,7 @@ impl Log {
         let from = Index(checkpoint.index).next();
         let to = storage.last_index().next();
         // A checkpoint that started before the corruption was found may be too old. Another
-        // checkpoint follows.
+        // checkpoint follows. `u64::MAX` puts no limit on the bytes.
         let Ok(entries) = storage.entries(from, to, u64::MAX) else { return false };
         let entries: Vec<WalEntry> = entries.iter().map(wal_entry).collect();
         let saved = self.work.saved;
@@ -514,6 +516,9 @@ impl Log {
         }
     }
 
+    /// Handles the end of a WAL write, of whose operations `ran` have succeeded. Success records
+    /// what is durable, and a full disk schedules a retry. Any other error fails the node and
+    /// returns `None`.
     fn handle_log_completion(
         &mut self,
         turn: &mut Turn,
@@ -573,6 +578,7 @@ impl Log {
         if !append.entries.is_empty() {
             storage.append(append.entries);
         }
+        // The term is 0 if the hard state has not changed.
         if append.term.0 != 0 {
             storage.set_hard_state(HardState {
                 term: append.term,
@@ -585,6 +591,7 @@ impl Log {
             if response.to != self.raft.id() {
                 turn.out.messages.push(response);
             } else if let Some(install) = &mut self.work.install {
+                // Raft must not see the snapshot as applied before the state is replaced.
                 install.for_raft.push(response);
             } else {
                 self.step_self(turn, response);
@@ -592,6 +599,9 @@ impl Log {
         }
     }
 
+    /// Handles the end of a bulk batch, of whose operations `ran` have succeeded. On a full disk
+    /// the rest is retried, unless the batch writes a replacement state. Any other error fails the
+    /// node and returns `None`.
     fn handle_bulk_completion(
         &mut self,
         turn: &mut Turn,
@@ -684,6 +694,7 @@ impl WriteQueues {
 }
 
 impl AppendBatch {
+    /// Adds the entries, the hard state and the snapshot of one of raft's append messages.
     fn add(&mut self, append: &Message, snap_dir: &FileName) {
         for entry in &append.entries {
             // A new leader may have replaced what was queued and not written yet.
@@ -695,6 +706,7 @@ impl AppendBatch {
             self.entries.push(entry.clone());
         }
 
+        // The term is 0 if the hard state has not changed.
         if append.term.0 != 0 {
             self.state = Some(WalHardState {
                 term: append.term.0,
@@ -734,6 +746,7 @@ impl WriteQueues {
         self.changes.push_back(PendingConfChange { index, reply });
     }
 
+    /// Sends the held replies to the membership changes up to the synced index `commit`.
     fn release_durable_changes(&mut self, turn: &mut Turn, commit: Index) {
         while self.changes.front().is_some_and(|change| change.index <= commit) {
             let change = self.changes.pop_front().expect("checked above");
@@ -813,12 +826,12 @@ impl WriteQueues {
         failed.map(|write| &mut write.batch.ops)
     }
 
-    /// Whether a bulk batch is in flight.
+    /// Whether a bulk batch is in flight or waits for its retry.
     pub(crate) fn bulk_is_busy(&self) -> bool {
         self.bulk.is_some()
     }
 
-    /// Whether no write is in flight.
+    /// Whether no write is in flight or waits for its retry.
     pub(crate) fn is_idle(&self) -> bool {
         self.log.is_none() && self.bulk.is_none()
     }

@@ -29,7 +29,8 @@ pub(crate) fn context_with_limit(change: ChangeContext, learners_max: usize) -> 
     go_json(&LearnerContext { change, learners_max })
 }
 
-/// The limit that an entry carries. Other kinds of change are not limited.
+/// The limit that an entry carries, or `None` if it adds a learner without one. Other kinds of
+/// change are not limited, which `usize::MAX` expresses.
 pub(crate) fn limit_in_entry(change: &ConfChange) -> Option<usize> {
     if change.kind != ConfChangeKind::AddLearnerNode {
         return Some(usize::MAX);
@@ -72,6 +73,7 @@ impl LearnerEvidence {
             && members.member(id).is_some_and(|member| member.is_learner)
     }
 
+    /// Finds the IDs that the entries prove to have been accepted as learners.
     pub(crate) fn from_entries(entries: &[Entry]) -> LearnerEvidence {
         let changes = || {
             let changes = entries.iter().filter(|entry| entry.kind == EntryKind::ConfChange);
@@ -83,6 +85,8 @@ impl LearnerEvidence {
         }
 
         let mut evidence = LearnerEvidence::default();
+        // A promotion proves that the ID was a learner. IDs that were added as voters are noted
+        // first, so that `add_members` below does not take them for learners.
         for change in changes().filter(|change| change.kind == ConfChangeKind::AddNode) {
             if ChangeContext::read(&change.context).is_ok_and(|context| context.is_promote) {
                 evidence.accepted.insert(change.node_id.0);
@@ -101,7 +105,8 @@ impl LearnerEvidence {
         evidence
     }
 
-    /// Adds the members after the entry `index`, which the entries must reach.
+    /// Adds the learners of a checkpoint at the entry `index`. The entries given to `from_entries`
+    /// must reach that index: all other learners up to it then count as rejected.
     pub(crate) fn add_checkpoint(&mut self, index: Index, members: &ConfState) {
         self.add_learners(members.learners.iter().map(|id| id.0));
         self.complete_until = index;
@@ -111,7 +116,8 @@ impl LearnerEvidence {
         self.accepted.extend(ids);
     }
 
-    /// Adds members of either role, as of an entry that the entries reach.
+    /// Counts these members as accepted learners, except those that were added as voters. The
+    /// entries given to `from_entries` must reach the point at which they were members.
     pub(crate) fn add_members(&mut self, ids: impl Iterator<Item = u64>) {
         self.accepted.extend(ids.filter(|id| !self.added_as_voters.contains(id)));
     }
@@ -125,7 +131,8 @@ impl LearnerEvidence {
     }
 
     /// A limit that gives the change in the entry `index` the outcome that it has on the other
-    /// members. `None` if no record shows that outcome.
+    /// members. `usize::MAX` accepts the learner, and 0 rejects it. `None` if no record shows the
+    /// outcome.
     pub(crate) fn limit(&self, index: Index, change: &ConfChange) -> Option<usize> {
         if let Some(limit) = limit_in_entry(change) {
             Some(limit)

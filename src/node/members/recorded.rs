@@ -67,10 +67,12 @@ impl RecordedMembership {
 
     /// The members after the last entry, according to the log alone.
     pub(crate) fn known_members(&self) -> Members {
+        // `u64::MAX` replays all entries, and there is no database to supply members.
         self.members(u64::MAX, &Members::default()).ok().flatten().unwrap_or_default()
     }
 
-    /// The members after the entry `applied`. `None` if the log does not determine them.
+    /// The members after the entry `applied`. `None` if the log does not determine them. `stored`
+    /// are the database's members, which supply what the log lacks.
     fn members(&self, applied: u64, stored: &Members) -> Result<Option<Members>, BootError> {
         let Some(mut members) = self.members_of_snapshot(stored)? else { return Ok(None) };
 
@@ -80,8 +82,9 @@ impl RecordedMembership {
         evidence.add_members(stored.iter().map(|member| member.id).chain(stored.removed()));
 
         for entry in self.entries.iter().take_while(|entry| entry.index.0 <= applied) {
-            // A learner that even the database lacks was rejected, unless it was the only one:
-            // the database may be wrong.
+            // Without evidence, etcd's default limit of 1 applies. So a learner that even the
+            // database lacks counts as rejected, unless it was the only learner: the database may
+            // be wrong.
             let limit = |change: &ConfChange| evidence.limit(entry.index, change).or(Some(1));
             match entry.kind {
                 EntryKind::Normal => replay_attributes(entry, &mut members)?,
@@ -109,6 +112,8 @@ impl RecordedMembership {
         Ok(Some(Members::new(complete.collect::<Vec<_>>(), removed)))
     }
 
+    /// The members at the start of the log, with details from `stored` where the snapshot lacks
+    /// them. `None` if the log is empty, or if its snapshot names no voters.
     fn members_of_snapshot(&self, stored: &Members) -> Result<Option<Members>, BootError> {
         let Snapshot { data, index, conf_state, .. } = &self.snapshot;
         if self.snapshot.is_empty() {
@@ -165,6 +170,7 @@ pub(crate) fn v2_key_error(key: &str) -> String {
     )
 }
 
+/// Reads the current and the removed members from a database's rows.
 pub(crate) fn stored_members(tables: &[TableRecord]) -> Result<Members, BootError> {
     let mut members = BTreeMap::new();
     let mut removed = BTreeSet::new();

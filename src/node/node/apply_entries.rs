@@ -46,6 +46,7 @@ impl<R: Reader> Node<R> {
                 if self.turn.is_failed {
                     return;
                 }
+                // A message that was put back has entries that are applied already.
                 if entry.index <= self.state.applied {
                     continue;
                 }
@@ -95,6 +96,7 @@ impl<R: Reader> Node<R> {
         }
     }
 
+    /// Applies the next committed entry. `request` is its decoded v3 request, if it has one.
     fn apply_entry(&mut self, entry: &Entry, request: Option<DecodedRequest>) {
         let Node { turn, log, state, liveness, .. } = self;
         debug_assert!(!turn.is_failed, "a failed node applies entry {}", entry.index);
@@ -157,7 +159,9 @@ impl<R: Reader> Node<R> {
         match request {
             V2Request::Attributes { member, attributes } => {
                 let urls = attributes.client_urls.unwrap_or_default();
-                membership.apply_attributes(turn, state, member, attributes.name, urls, false);
+                // Norn never proposes a v2 request.
+                let is_own = false;
+                membership.apply_attributes(turn, state, member, attributes.name, urls, is_own);
             }
             V2Request::ClusterVersion(version) => membership.apply_version(turn, state, &version),
             V2Request::NoOp => {}
@@ -233,8 +237,8 @@ impl<R: Reader> Node<R> {
         }
     }
 
-    /// Applies a command that writes keys. `None` for any other. `is_local` is true if a client of
-    /// this member waits for the response.
+    /// Applies a command that writes keys. Returns `None` for any other command, unless an active
+    /// alarm rejects it. `is_local` is true if a client of this member waits for the response.
     fn apply_kv_command(
         &mut self,
         caller: &Caller,
@@ -266,7 +270,7 @@ impl<R: Reader> Node<R> {
     }
 
     /// Dispatches a command that writes no keys to the subsystem that it changes. `is_local` is
-    /// true if its caller waits on this member.
+    /// true if this member has a pending proposal for the command. `entry` is the encoded command.
     fn apply_command(
         &mut self,
         caller: &Caller,

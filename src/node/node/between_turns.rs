@@ -45,6 +45,7 @@ impl ShortRange {
     /// value is not in the page cache, permissions must be checked, or this member is a learner or
     /// has failed.
     pub fn try_serve<R: Reader>(&self, node: &Node<R>) -> Option<Result<Bytes, Error>> {
+        // A single value needs no byte limit, because the request size limit bounds it.
         let bytes_max = if self.is_single_key() { usize::MAX } else { BYTES_MAX.get() };
         self.try_serve_within(node, bytes_max)
     }

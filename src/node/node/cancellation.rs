@@ -16,6 +16,7 @@ impl<R: Reader> Node<R> {
         self.calls.ended.push(EndedCall { call_id, wants_reply: false });
     }
 
+    /// Removes a call from every queue in which it may wait, except from the proposals.
     fn remove_waiter(&mut self, call_id: CallId) {
         self.calls.awaiting_token.cancel(call_id);
         self.calls.prefetch.cancel(call_id);
@@ -72,7 +73,8 @@ impl<R: Reader> Node<R> {
         self.calls.ended = ended;
     }
 
-    /// Collects the errors for requests whose outcome is unknown.
+    /// Adds to `errors` the error of each timed-out call whose outcome is unknown, and detaches
+    /// those calls from their proposals. `find` looks up a call among those that have ended.
     fn collect_timeout_errors(
         &mut self,
         find: &impl Fn(CallId) -> Option<EndedCall>,

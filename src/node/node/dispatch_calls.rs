@@ -18,6 +18,8 @@ use crate::turn::dispatch::{Dispatch, ReadKind};
 use crate::{Error, Reader};
 
 impl<R: Reader> Node<R> {
+    /// Makes `credentials` the turn's, and dispatches the call. A call whose auth token is not
+    /// known yet waits first.
     pub(super) fn handle_call(
         &mut self,
         call_id: CallId,
@@ -37,7 +39,8 @@ impl<R: Reader> Node<R> {
         }
     }
 
-    /// Dispatches a call, or holds it while the values that it needs are prefetched.
+    /// Dispatches a call, or holds it while the values that it needs are prefetched. `retries` is
+    /// `None` at the first attempt.
     fn dispatch_or_hold(
         &mut self,
         call_id: CallId,
@@ -107,7 +110,10 @@ impl<R: Reader> Node<R> {
             }
             Method::LeaseTimeToLive => leases::time_to_live(turn, raft, state, body),
             Method::LeaseLeases => leases::list(turn, state, body),
-            Method::MemberAdd => changes.add(turn, state, liveness, call_id, decode(body)?, false),
+            Method::MemberAdd => {
+                let is_current = false;
+                changes.add(turn, state, liveness, call_id, decode(body)?, is_current)
+            }
             Method::MemberRemove => changes.remove(turn, state, liveness, call_id, decode(body)?),
             Method::MemberUpdate => changes.update(turn, call_id, decode(body)?),
             Method::MemberPromote => {
@@ -207,6 +213,7 @@ impl<R: Reader> Node<R> {
         }
     }
 
+    /// Continues a call whose index has been applied. The result may make it wait or propose.
     fn serve_read(&mut self, call_id: CallId, kind: ReadKind) -> Result<Dispatch, Error> {
         let Node { turn, log, state, liveness, calls, large_reads, .. } = self;
         let proposals = &mut calls.proposals;
@@ -228,13 +235,17 @@ impl<R: Reader> Node<R> {
             ReadKind::MemberList => Ok(Dispatch::Respond(changes::list_reply(state))),
             ReadKind::LearnerAdd(peer_ur_ls) => {
                 let request = pb::MemberAddRequest { peer_ur_ls, is_learner: true };
-                self.membership.changes.add(turn, state, liveness, call_id, request, true)
+                let is_current = true;
+                self.membership.changes.add(turn, state, liveness, call_id, request, is_current)
             }
             ReadKind::LeaseRenew(id) => {
-                leases::renew(turn, &log.raft, state, liveness, proposals, id, false)
+                // A ReadIndex round has just confirmed the leadership.
+                let may_wait = false;
+                leases::renew(turn, &log.raft, state, liveness, proposals, id, may_wait)
             }
             ReadKind::LeaseRenewApplied(id) => {
-                leases::renew(turn, &log.raft, state, liveness, proposals, id, true)
+                let may_wait = true;
+                leases::renew(turn, &log.raft, state, liveness, proposals, id, may_wait)
             }
             ReadKind::LeaseTimeToLive { id, keys } => leases::time_left(turn, state, id, keys),
             ReadKind::LeaseTimeToLiveApplied { id, keys } => {

@@ -62,6 +62,7 @@ impl<R: Reader> Node<R> {
 
         let State { store, backend, .. } = &self.state;
         loop {
+            // A step has no limit on its records, but may still stop at a page cache miss.
             if let Some(hash) = scan.step(store.index(), backend, usize::MAX)? {
                 return Ok(hash);
             }
@@ -247,7 +248,7 @@ impl<R: Reader> Node<R> {
     }
 
     /// False if this member's disk has stalled for seconds, or its WAL waits for space. Unlike
-    /// [`Node::serves_clients`], this also holds if no other member can commit either.
+    /// [`Node::serves_clients`], this is also false if no other member can commit either.
     pub fn can_write(&self) -> bool {
         self.health.can_write(&self.turn, &self.log)
     }

@@ -30,6 +30,8 @@ impl<R: Reader> Node<R> {
         }
     }
 
+    /// Swaps in the snapshot's state, resets the subsystems that used the old state, and lets raft
+    /// continue. After an error the node must stop.
     fn try_install<D: Disk>(
         &mut self,
         disk: &mut D,

@@ -20,7 +20,8 @@ pub(crate) struct AckFilter {
 }
 
 impl AckFilter {
-    /// Inspects a peer's message before raft does.
+    /// Notes whether an append only advances the commit index, which makes its acknowledgement
+    /// optional. Called before raft handles the message.
     pub(crate) fn observe(&mut self, raft: &RawNode, message: &Message) {
         if message.kind == MessageKind::App {
             let advances = message.commit.min(message.index) > raft.committed();
@@ -29,7 +30,8 @@ impl AckFilter {
         }
     }
 
-    /// Filters the responses that wait for a write.
+    /// Removes from `responses` an acknowledgement that is optional and repeats the last one. `own`
+    /// is this member's id.
     pub(crate) fn filter(&mut self, own: NodeId, responses: &mut Vec<Message>) {
         responses.retain(|response| {
             if response.kind != MessageKind::AppResp || response.reject || response.to == own {

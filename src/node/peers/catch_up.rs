@@ -100,6 +100,7 @@ impl WalCatchUp {
     pub(crate) fn update_retention(&mut self, turn: &Turn, log: &mut Log, database_bytes: u64) {
         self.track_snapshots(&log.raft);
 
+        // The index after which the newest `bytes` of the WAL can serve entries.
         let oldest_within = |bytes: u64| {
             let segments = usize::try_from(bytes / turn.config.wal_segment_bytes);
             let index = log.wal.index_before_newest(segments.unwrap_or(usize::MAX))?;
@@ -111,6 +112,7 @@ impl WalCatchUp {
         let limit =
             oldest_within(database_bytes.max(AFTER_SNAPSHOT_BYTES_MIN.get()) + partial_bytes);
 
+        // A member that was sent a snapshot may reach further back, up to `limit`.
         let recovering = positions(&log.raft)
             .filter(|(member, _)| self.after_snapshot.contains_key(member))
             .map(|(_, position)| position)
@@ -191,7 +193,8 @@ impl WalCatchUp {
         self.is_blocked = has_missed && !has_advanced;
     }
 
-    /// Reads for one message. Returns false if that has missed the page cache.
+    /// Reads one message's entries from `first` on, and passes them to raft. Returns false if the
+    /// read has missed the page cache. After an error, entries up to `first` are not read again.
     fn send_next<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -238,8 +241,8 @@ impl WalReader {
         }
     }
 
-    /// Reads the entries for one message, from `first` on. There are none while the step has not
-    /// reached them. `None` if the read would block.
+    /// Reads the entries for one message, from `first` on. The result is empty if this bounded read
+    /// has not reached `first` yet. `None` if the read would block.
     fn read<R: Reader>(
         &mut self,
         log: &Log,
@@ -247,7 +250,8 @@ impl WalReader {
         first: Index,
         bytes_max: u64,
     ) -> Result<Option<Vec<Entry>>, ReadError> {
-        // After a rejection, the cursor in use must still be the newest, or it would be forgotten.
+        // Drop the cursors after `first`, which a rejection leaves behind. Otherwise `forget_up_to`
+        // could drop the cursor in use as the oldest.
         self.cursors.split_off(&first.next());
 
         let mut cursor = self.cursor_before(log, first).ok_or(ReadError::Purged)?;

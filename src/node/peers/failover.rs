@@ -70,7 +70,8 @@ pub(crate) struct Failover {
 }
 
 impl Failover {
-    /// Handles evidence that the process of `peer` has ended.
+    /// Handles evidence that the process of `peer` has ended. If that peer is the leader, a voter
+    /// forgets it and schedules pre-votes. `campaigns_last` is true if this member is unhealthy.
     pub(crate) fn on_peer_down(
         &mut self,
         turn: &mut Turn,
@@ -110,7 +111,8 @@ impl Failover {
         });
     }
 
-    /// Inspects a peer's message before raft handles it.
+    /// Notes competing pre-votes and signs of a leadership transfer in a peer's message, before
+    /// raft handles it.
     pub(crate) fn observe(&mut self, turn: &Turn, raft: &mut RawNode, message: &Message) {
         if message.from == raft.leader() {
             let is_learner = raft.membership().learners.contains(&raft.id());
@@ -192,6 +194,7 @@ impl Failover {
 
         let reason = match std::mem::replace(&mut self.leader_term, term) {
             before if before == term => return false,
+            // Term 0 means that no leader was known since the start.
             Term(0) => Reason::Startup,
             _ => reason.unwrap_or(Reason::ElectionTimeout),
         };
@@ -206,6 +209,7 @@ impl Failover {
         true
     }
 
+    /// The recorded reason for the next leader change, unless it is too old to explain one.
     fn recent_reason(&self, turn: &Turn) -> Option<Reason> {
         let (reason, arose_at) = self.reason?;
         let timeout_ms = turn.config.election_ms();

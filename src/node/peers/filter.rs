@@ -68,6 +68,7 @@ pub enum LogOrigin {
     Restore,
 }
 
+/// What has created the log. `None` once a leader has written to it.
 pub(crate) fn log_origin(raft: &RawNode) -> Option<LogOrigin> {
     let log = raft.storage();
     let is_new = log.term(log.last_index()).is_ok_and(|term| term <= BOOTSTRAP_TERM);

@@ -65,7 +65,8 @@ impl Health {
         policy::campaigns_last(self.condition)
     }
 
-    /// Inspects a peer's message. Returns whether a follower has just run out of space.
+    /// Records a peer's vote request or health report. Returns whether a follower has just run out
+    /// of space.
     pub(crate) fn observe(&mut self, turn: &Turn, message: &Message) -> bool {
         if matches!(message.kind, MessageKind::PreVote | MessageKind::Vote) {
             // A voter without a leader repeats its request within two election timeouts.
@@ -101,7 +102,8 @@ impl Health {
         self.disk.lacks_space(turn) && log.work.wal_waits_for_space()
     }
 
-    /// What this member adds to a heartbeat response.
+    /// What this member adds to a heartbeat response. Resets `is_receiving`, which covers the time
+    /// between two reports.
     pub(crate) fn report(&mut self, turn: &Turn, log: &Log, applied: Index) -> Report {
         let is_busy = std::mem::take(&mut self.is_receiving)
             || log.raft.first_unstable() <= log.raft.last_index()
@@ -141,8 +143,8 @@ impl Health {
         self.followers.tick(&log.raft);
     }
 
-    /// Returns whether this member has just run out of space. Under load, the reserve does not last
-    /// until the next tick.
+    /// Updates the estimate of the free space, and returns whether this member has just run out.
+    /// Under load, the reserve does not last until the next tick.
     pub(crate) fn check_space<R: Reader>(
         &mut self,
         turn: &Turn,
@@ -249,6 +251,8 @@ impl Health {
 
         let timeout_ms = turn.config.election_ms();
         self.next_resignation = turn.now + RESIGN_RETRY_TIMEOUTS * timeout_ms;
+        // As a follower, this member cannot tell whether these faults persist. So it counts as slow
+        // for a probation, which doubles with each resignation.
         if matches!(fault, Reason::AppendsLost | Reason::DiskSlow) {
             if turn.now.since(self.probation_until) > BACKOFF_RESET_TIMEOUTS * timeout_ms {
                 self.doublings = 0;

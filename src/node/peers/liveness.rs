@@ -79,7 +79,8 @@ impl PeerLiveness {
         }
     }
 
-    /// Ticks raft if a tick is due. Returns whether it did.
+    /// Ticks raft if a tick is due. Returns whether it did. After a stall of this process, it also
+    /// sets the stall barrier.
     pub(crate) fn tick(&mut self, turn: &mut Turn, raft: &mut RawNode, members: &Members) -> bool {
         let tick_ms = turn.config.tick_ms;
         if turn.now < self.next_tick {
@@ -233,7 +234,8 @@ impl PeerLiveness {
         self.active_since(id).is_some_and(|since| now.since(since) >= for_ms)
     }
 
-    /// The error for a request that was submitted to a leader at `started` and has timed out.
+    /// The error for a request that was submitted to a leader at `started` and has timed out. It
+    /// blames an election that this member won soon after, or else a connection that was lost.
     pub(crate) fn timeout_cause(
         &self,
         turn: &Turn,

@@ -76,6 +76,7 @@ struct PeerQueue {
 
 impl PeerQueue {
     /// Whether to send an append. A large append that is probably still in flight is not sent.
+    /// Admitting a large append starts or doubles the backoff for its repetition.
     fn admit(&mut self, turn: &Turn, append: &Message) -> bool {
         if payload_bytes(append) < LARGE_APPEND_BYTES.get() {
             return true;
@@ -141,8 +142,8 @@ impl PeerQueue {
         Some(due.max(self.sent_at + pause_ms))
     }
 
-    /// Sends messages up to this many payload bytes, and the heartbeat. Returns the payload bytes
-    /// sent.
+    /// Moves messages to `out` until their payload reaches `bytes`, and then the heartbeat. Returns
+    /// the payload bytes sent.
     fn send(&mut self, bytes: u64, now: Time, out: &mut Vec<Message>) -> u64 {
         let mut sent = 0;
         while sent < bytes
@@ -185,7 +186,8 @@ impl Outbox {
         self.log_bytes += payload_bytes(append);
     }
 
-    /// Inspects a peer's message for what it tells about the last large append.
+    /// Ends the backoff of the last large append if the peer has responded to an append, and
+    /// restarts the backoff if the peer reports that it is still busy.
     pub(crate) fn observe(&mut self, now: Time, message: &Message) {
         let Some(queue) = self.queues.get_mut(&message.from) else { return };
         let is_busy = Report::read(message).is_some_and(|report| report.is_busy);
@@ -208,7 +210,7 @@ impl Outbox {
         self.queues.remove(&member);
     }
 
-    /// Sends everything queued for a member.
+    /// Moves everything queued for a member to `out`, without a byte limit (`u64::MAX`).
     pub(crate) fn flush(&mut self, member: NodeId, now: Time, out: &mut Vec<Message>) {
         if let Some(mut queue) = self.queues.remove(&member) {
             queue.send(u64::MAX, now, out);
@@ -234,6 +236,7 @@ impl Outbox {
         }
 
         let queue = self.queues.entry(message.to).or_default();
+        // A learner's budget must not grow while its queue is empty.
         if queue.since.is_none() {
             queue.log_bytes_at_send = self.log_bytes;
             queue.overshoot = 0;

@@ -79,7 +79,8 @@ impl PendingChanges {
         self.proposed.values().copied()
     }
 
-    /// Adds a member. `is_current` is true if the call has passed a ReadIndex barrier.
+    /// Checks the addition of a member, and queues it. `is_current` is true if the call has passed
+    /// a ReadIndex barrier.
     pub(crate) fn add<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -125,6 +126,8 @@ impl PendingChanges {
         }
     }
 
+    /// Queues the removal of a member. With the strict check, a voter's removal is refused if it
+    /// would cost the quorum.
     pub(crate) fn remove<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -143,6 +146,7 @@ impl PendingChanges {
             }
 
             let id = NodeId(request.id);
+            // A connection of any age (0 ms) counts. Removing a voter that is down costs no vote.
             let is_connected = id == state.id || liveness.is_connected(turn.now, id, 0);
             let voters = state.members.voters().count();
             let others = || connected_count(turn, state, liveness, Some(id));
@@ -270,6 +274,8 @@ impl PendingChanges {
         recorded.is_none()
     }
 
+    /// Applies a change to raft and to the members, or rejects it, and responds to its caller.
+    /// `recorded_limit` is the learner limit that the records prescribe, if they show one.
     #[allow(clippy::too_many_arguments)]
     fn apply_change<R: Reader>(
         &mut self,

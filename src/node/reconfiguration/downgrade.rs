@@ -143,6 +143,7 @@ fn parse_target(text: &str) -> Option<(u64, u64)> {
     parse_semantic(text).or_else(|| parse_semantic(&format!("{text}.0")))
 }
 
+/// Major and minor version of `X.Y.Z[-pre-release][+metadata]`. Each number must fit an `i64`.
 fn parse_semantic(text: &str) -> Option<(u64, u64)> {
     let is_plain = |part: &str| {
         part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'.')

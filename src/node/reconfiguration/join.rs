@@ -222,6 +222,8 @@ pub(crate) fn propose(turn: &mut Turn, raft: &mut RawNode, request: JoinRequest,
         JoinStep::AddLearner => {
             let member = Member { id, peer_urls, is_learner: true, ..Member::default() };
             let context = ChangeContext { member, is_promote: false };
+            // `decide` may not have counted every learner, so the entry's limit must admit one
+            // more.
             let limit = turn.config.learners_max.max(raft.conf_state().learners.len() + 1);
             let context = context_with_limit(context, limit);
             (ConfChangeKind::AddLearnerNode, id, context)

@@ -59,6 +59,7 @@ impl Membership {
         proposals.propose_internal(turn, &state.auth, &Command::ClusterVersionSet(set));
     }
 
+    /// Applies and stores a new cluster version. A version above this server's fails the node.
     pub(crate) fn apply_version<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -111,6 +112,7 @@ impl Membership {
 
 /// Records the version that the cluster had before its first upgrade, for a later rollback.
 fn record_original_version<R: Reader>(state: &mut State<R>, from: &str, to: &str) {
+    // A version below 3.5 only means that some member's version was not known yet.
     let is_upgrade = (Some((3, 5))..parse_version(to)).contains(&parse_version(from));
     let key = Bytes::from_static(ORIGINAL_VERSION_KEY.as_bytes());
     if is_upgrade && state.backend.get(Table::Meta, &key).is_none() {
@@ -139,6 +141,7 @@ fn decide_cluster_version<R: Reader>(
         (Some(known), Some(lowest), Some(target)) => {
             downgraded_version(turn, &target, known, lowest)?
         }
+        // Without a downgrade, the version only rises.
         (_, Some(lowest), None) if known < Some(lowest) => lowest,
         (None, Some(lowest), _) => lowest,
         (Some(_), Some(_), None) => return None,

@@ -89,6 +89,7 @@ impl Exports {
         self.queue.len() + usize::from(self.job.is_some())
     }
 
+    /// Whether the running export can take a step, or else whether the next one can begin.
     fn can_step<R: Reader>(&self, state: &State<R>) -> bool {
         let Some(job) = &self.job else {
             let can_begin = |next: &Request| next.in_parts || self.in_flight == 0;
@@ -119,6 +120,7 @@ impl Exports {
         Ok(Dispatch::Deferred)
     }
 
+    /// Queues a request. An urgent one goes ahead of all that are not urgent.
     fn enqueue(&mut self, request: Request) {
         let passed = self.queue.iter().position(|next| request.is_urgent && !next.is_urgent);
         self.queue.insert(passed.unwrap_or(self.queue.len()), request);
@@ -222,12 +224,14 @@ impl Exports {
         if job.is_complete() {
             self.pauses.on_exported(job.began, turn.now);
         }
+        // A complete stream ends here. A complete file stays until its writes are done.
         if job.has_file() || !job.is_complete() {
             self.job = Some(job);
         }
     }
 
-    /// Keeps a slow reader from delaying other exports and the reclamation of space.
+    /// Keeps a slow reader from delaying other exports and the reclamation of space. The rest of
+    /// the stream goes to a file if that fits. Otherwise the export is aborted after a longer wait.
     fn give_way<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -290,7 +294,8 @@ impl Exports {
         self.job.as_ref().is_some_and(ExportJob::has_file)
     }
 
-    /// Whether the running export is for a member, and lacks space for the first time.
+    /// Uses up the one retry that a member's export to a file gets on a full disk. Returns whether
+    /// the running export had that retry left.
     pub(crate) fn retry_for_member(&mut self) -> bool {
         self.job.as_mut().is_some_and(|job| {
             job.is_for_member
@@ -343,6 +348,8 @@ impl Exports {
         assert!(count <= QUEUE_MAX + 1, "{count} exports wait");
     }
 
+    /// Starts the first queued export. `None` if there is none, or after an error, which fails the
+    /// node.
     fn begin<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -372,6 +379,8 @@ impl Exports {
         }
     }
 
+    /// Chooses segments for a large store that is streamed to a member which accepts them, and
+    /// otherwise a database.
     fn format<R: Reader>(&self, turn: &Turn, state: &State<R>, request: &Request) -> Format {
         let accepts_segments = match &request.recipient {
             Recipient::Member(message) => self.segment_receivers.contains(&message.to),
@@ -407,7 +416,8 @@ fn abort(
     reject(turn, request, reason)
 }
 
-/// Fails a client's request, or returns the member of another.
+/// Fails a client's request. For a member's request, returns that member instead, so that the
+/// caller can report the failure to raft.
 fn reject(turn: &mut Turn, request: Request, reason: String) -> Option<NodeId> {
     match request.recipient {
         Recipient::Client(id) => turn.reply(id, Err(Error::Storage(reason))),

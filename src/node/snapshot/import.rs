@@ -41,6 +41,7 @@ pub(crate) fn check<R: Reader>(reader: &R, file: &FileName) -> Result<DatabaseSu
     }
 
     let mut next = Some(Bytes::new());
+    // This main and sub revision precede every valid one.
     let mut last = (0, -1);
     let mut revisions = 0;
     while let Some(from) = next {
@@ -87,10 +88,12 @@ fn read_small_tables<S: PageSource>(
     let mut term = 0;
     let mut tables = Vec::new();
     for table in TABLES.into_iter().filter(|table| *table != Table::Lease) {
+        // The table is read whole: from the empty key on, and without a limit.
         for row in read_rows(db, file, table, &[], usize::MAX)?.0 {
             match (table, &row.key[..]) {
                 (Table::Meta, b"consistent_index") => index = decode_u64(row.value),
                 (Table::Meta, b"term") => term = decode_u64(row.value),
+                // The members' table has the same information.
                 (Table::Meta, b"confState") => {}
                 _ => tables.push(row),
             }
@@ -148,6 +151,7 @@ impl<R: Reader> Import<R> {
 
         let file = file.clone();
         let stage = ImportStage::Leases(Bytes::new());
+        // This main and sub revision precede every valid one.
         let last = (0, -1);
         Ok((Import { reader, file, log, index, term, tables, stage, last }, notes))
     }
@@ -174,6 +178,7 @@ impl<R: Reader> Import<R> {
             }
         };
 
+        // Only the last batch has the applied index, so an interrupted import shows index 0.
         let is_last = matches!(next, ImportStage::Complete);
         let id = self.log.append(
             &Batch {
@@ -218,7 +223,8 @@ pub(crate) fn import<D: Disk, R: Reader>(
     let ticket =
         log.checkpoint(&mut ops).ok_or(BootError("checkpoint already in progress".into()))?;
     execute_ops(disk, &ops)?;
-    log.complete_checkpoint(ticket, true);
+    let has_succeeded = true;
+    log.complete_checkpoint(ticket, has_succeeded);
     Ok((log, notes))
 }
 
@@ -256,8 +262,8 @@ fn read_rows<S: PageSource>(
     }
 }
 
-/// Reads a batch of revisions from the key `from` on. They must come after the revision `last`.
-/// Also returns the next key, if there are more.
+/// Reads a batch of revisions from the key `from` on. They must come after the revision `last`,
+/// which is advanced to the last one read. Also returns the next key, if there are more.
 fn read_revisions<S: PageSource>(
     db: &BoltReader<S>,
     file: &FileName,
@@ -322,6 +328,7 @@ pub(crate) fn execute_ops<D: Disk>(disk: &mut D, ops: &[DiskOp]) -> Result<(), B
     Ok(())
 }
 
+/// Decodes a big-endian number. 0 if the value is absent or does not have eight bytes.
 fn decode_u64(value: Option<Bytes>) -> u64 {
     let bytes = value.unwrap_or_default();
     bytes[..].try_into().map_or(0, u64::from_be_bytes)

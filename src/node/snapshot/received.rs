@@ -67,6 +67,7 @@ impl ReceivedDatabases {
         let Some(snapshot) = &message.snapshot else { return };
         let index = snapshot.index.0;
         self.left.remove(&index);
+        // A repeated snapshot has the same file, which must stay for the pending one.
         if self.waiting.contains_key(&index) {
             if is_admitted {
                 log.step_peer(turn, message);
@@ -154,7 +155,8 @@ impl ReceivedDatabases {
         recorded: u64,
     ) {
         let mut ops = Vec::new();
-        // A file whose removal is pending may still be listed. A replay must not depend on that.
+        // A file whose removal is pending may or may not still be listed. It is skipped, so that
+        // the replay of a recording does not depend on the disk's timing.
         let is_left = |file: &FileName| {
             self.waiting.values().chain(&self.removing).any(|other| other == file)
         };

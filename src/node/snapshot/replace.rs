@@ -71,6 +71,8 @@ enum PendingWrite {
 }
 
 impl<R: Reader> Replacement<R> {
+    /// Starts building the next state. Adds to `ops` the removal of leftovers and, for a database,
+    /// the creation of an empty log. The notes describe corrections of the members.
     fn begin(
         reader: &R,
         config: &Config,
@@ -156,8 +158,9 @@ impl<R: Reader> Replacement<R> {
     fn on_step_written(&mut self) -> bool {
         match std::mem::replace(&mut self.writing, PendingWrite::Nothing) {
             PendingWrite::Checkpoint(ticket) => {
+                let has_succeeded = true;
                 // The checkpoint of the empty log has applied nothing.
-                let durable_index = self.source.log().complete_checkpoint(ticket, true);
+                let durable_index = self.source.log().complete_checkpoint(ticket, has_succeeded);
                 durable_index > 0
             }
             PendingWrite::Batch(id) => {

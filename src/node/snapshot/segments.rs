@@ -83,7 +83,8 @@ impl<R: Reader> ReceivedSegments<R> {
             disk.execute(op)?;
         }
 
-        log.complete_checkpoint(ticket, true);
+        let has_succeeded = true;
+        log.complete_checkpoint(ticket, has_succeeded);
         log.set_dir(config.rev_dir.clone());
         Ok(log)
     }

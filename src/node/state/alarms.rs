@@ -46,6 +46,7 @@ impl Alarms {
         Alarms { raised, ..Alarms::default() }
     }
 
+    /// Adds `change` to an alarm's counter. If there are too many, counters at zero are dropped.
     fn count(&mut self, alarm: Alarm, change: i64) {
         if self.counts.len() >= ALARM_COUNTS_MAX && !self.counts.contains_key(&alarm) {
             self.counts.retain(|_, count| *count != 0);

@@ -13,7 +13,8 @@ use crate::turn::Turn;
 use crate::{Error, Reader};
 
 impl<R: Reader> State<R> {
-    /// The user of the current call. Empty while authentication is off.
+    /// The user of the current call. Empty while authentication is off. Using a simple token
+    /// extends its lifetime.
     pub(crate) fn caller(&mut self, turn: &mut Turn) -> Result<Caller, Error> {
         if !self.auth.is_enabled() {
             return Ok(Caller::default());

@@ -35,6 +35,7 @@ impl<R: Reader> State<R> {
         writer.finish()
     }
 
+    /// Stores the start or the end of a downgrade as etcd's JSON. Returns the encoded response.
     pub(crate) fn apply_downgrade(
         &mut self,
         request: &membershippb::DowngradeInfoSetRequest,

@@ -24,7 +24,8 @@ use crate::state::lessor::Lessor;
 /// Version of this format. An image of another version is ignored, which only slows down startup.
 pub(crate) const VERSION: u8 = 2;
 
-/// Appends leased keys that follow `after`. Returns the last one, or `None` if there are no more.
+/// Appends the leased keys that follow `after` to `out`, until it has `step_bytes`. Returns the key
+/// after which to continue, or `None` if all keys are written.
 pub(crate) fn encode_leases(
     lessor: &Lessor,
     after: Option<Bytes>,
@@ -72,6 +73,8 @@ pub(crate) fn decode_outdated(
     Ok(index)
 }
 
+/// Splits an image into its sections, decodes the index with `decode_keys`, and attaches the leased
+/// keys in `lessor`. The image must not reach past the revision `last`.
 fn decode_with(
     image: &[u8],
     last: i64,
@@ -108,6 +111,7 @@ fn decode_with(
 
 /// The key index in an index image. `None` if this version cannot read the bytes as an image.
 pub fn decode_index_image(image: &[u8]) -> Option<KeyIndex> {
+    // There is no log whose end could limit the image, and the lessor is thrown away.
     decode(image, i64::MAX, &mut Lessor::new(1)).ok()
 }
 

@@ -60,6 +60,7 @@ struct Lease {
 }
 
 impl Lease {
+    /// The time with which a timer starts: that of the last checkpoint, or else the full TTL.
     fn remaining_ms(&self) -> u64 {
         let seconds = if self.remaining_ttl > 0 { self.remaining_ttl } else { self.ttl };
         seconds.unsigned_abs().saturating_mul(1000)
@@ -152,6 +153,7 @@ impl Lessor {
         assert!(!self.contains(id), "lease {id} is granted twice");
 
         let ttl = ttl.max(self.ttl_min);
+        // A remaining TTL of 0 means no checkpoint.
         self.restore(id, ttl, 0);
         if self.is_primary {
             self.start_timer(id, now);
@@ -343,6 +345,7 @@ impl Lessor {
         self.leases.get(&id).is_some_and(|lease| lease.checkpoint == CheckpointState::Resetting)
     }
 
+    /// A lease's remaining and granted seconds. A member without timers reports the full TTL.
     pub fn time_left(&self, id: i64, now: Time) -> Option<LeaseTime> {
         let lease = self.leases.get(&id)?;
         let remaining = match lease.expires {
@@ -362,7 +365,8 @@ impl Lessor {
         ids
     }
 
-    /// See `State::rows`. `checkpoints` has the stored remaining TTL of each lease.
+    /// Calls `add` with a name and a description for each lease and attached key, so that two
+    /// states can be compared. `checkpoints` has the stored remaining TTL of each lease.
     pub(crate) fn rows(
         &self,
         checkpoints: &BTreeMap<i64, i64>,
@@ -453,6 +457,7 @@ impl Lessor {
     /// leases. The TTLs take turns. One round takes the lease of each TTL that expired first, and
     /// the next round the lease that expired last.
     fn take_from_backlog(&mut self) -> Vec<i64> {
+        // The backlog is ordered by TTL, expiry and id, so this is the lower bound of one TTL.
         let first_of = |ttl: i64| (ttl, Time::default(), i64::MIN);
         let mut taken = Vec::new();
         let mut from_ttl = i64::MIN;
@@ -482,7 +487,7 @@ impl Lessor {
     }
 
     /// Leases whose checkpoint is due, with the seconds that they have left, at most
-    /// `CHECKPOINTS_MAX`.
+    /// `CHECKPOINTS_MAX`. Marks them as checkpointed, and schedules their next checkpoints.
     pub fn take_checkpoints(&mut self, now: Time) -> Vec<(i64, i64)> {
         let count = self.checkpoints_due.len();
         assert!(
@@ -511,14 +516,15 @@ impl Lessor {
     }
 
     /// Applies a checkpoint from the log. Returns the granted and the remaining seconds, to be
-    /// stored.
+    /// stored. A `remaining_ttl` of 0 is a reset. `None` if the lease does not exist.
     pub fn checkpoint(&mut self, id: i64, remaining_ttl: i64, now: Time) -> Option<(i64, i64)> {
         let lease = self.leases.get_mut(&id)?;
         lease.remaining_ttl = remaining_ttl;
         lease.checkpoint = match (lease.checkpoint, remaining_ttl) {
+            // This checkpoint precedes the proposed reset, which is still awaited.
             (CheckpointState::Resetting, 1..) => CheckpointState::Resetting,
             (_, 1..) => CheckpointState::Set,
-            // A repeated reset, which a newer checkpoint may follow.
+            // This reset is a repeated one, and the leader may have proposed a newer checkpoint.
             (CheckpointState::Set, _) if self.is_primary => CheckpointState::Set,
             _ => CheckpointState::None,
         };
@@ -539,6 +545,7 @@ impl Lessor {
         self.set_expiry(id, expires, now);
     }
 
+    /// Schedules a lease's expiry, and its next checkpoint if it lives long enough for one.
     fn set_expiry(&mut self, id: i64, expires: Time, now: Time) {
         debug_assert!(self.is_primary, "lease {id} gets an expiry on a member that does not lead");
 

@@ -50,13 +50,14 @@ impl LogId {
         self.committed.is_some()
     }
 
-    /// Writes the ID into a message for a peer.
+    /// Writes the ID into the `vote` field of a message for a peer, or 0 if it is unknown.
     pub(crate) fn stamp(self, raft: &RawNode, message: &mut Message) {
         message.vote = NodeId(self.in_role(raft, is_from_leader(message.kind)).unwrap_or(0));
     }
 
     /// Whether a message of this kind with this stamp comes from another log.
     pub(crate) fn conflicts(self, raft: &RawNode, kind: MessageKind, stamp: NodeId) -> bool {
+        // An unknown ID conflicts with none. This member has the opposite role of the sender.
         !stamp.is_none()
             && self.in_role(raft, !is_from_leader(kind)).is_some_and(|id| id != stamp.0)
     }

@@ -80,6 +80,7 @@ impl RestoredState {
         keys: KeyLoader,
     ) -> Result<RestoredState, BootError> {
         let meta = log.table(Table::Meta);
+        // As in etcd, -1 means that there was no compaction.
         let stored_revision = |key: &[u8]| {
             let stored = meta.get(key).and_then(|value| Revision::from_bytes(&value));
             stored.map_or(-1, |(revision, _)| revision.main)
@@ -213,11 +214,14 @@ impl KeyLoader {
         main: i64,
         image: &[u8],
     ) -> Result<(), &'static str> {
+        // An empty store is at revision 1.
         let last = log.last_main().max(1);
 
         self.index = if log.dead_records_since_index() == Some(0) {
             index_image::decode(image, last, &mut self.lessor)?
         } else {
+            // Records may have died since the image. Those are left out, and the rest must be all
+            // that the log has up to `main`.
             let mut live_count = 0;
             let mut is_live = |revision: Revision| {
                 let is_live = log.value_bytes(revision.main, revision.sub).is_some();
@@ -243,6 +247,7 @@ impl KeyLoader {
         Ok(())
     }
 
+    /// Adds a record to the index, and updates its key's lease. Records must come in order.
     pub(crate) fn add_revision(
         &mut self,
         revision: Revision,
@@ -266,7 +271,7 @@ impl KeyLoader {
         Ok(())
     }
 
-    /// Reads the log after the image's revision, or all of it for `None`.
+    /// Adds the revisions after `image`, or all for `None`, up to the end of the log (`i64::MAX`).
     fn replay_log<R: Reader>(
         &mut self,
         log: &RevisionLog<R>,

@@ -18,6 +18,7 @@ use crate::error::boot::BootError;
 use crate::members::Members;
 
 impl<R: Reader> State<R> {
+    /// A description of each part of the replicated state, by name.
     pub(crate) fn rows(&self) -> BTreeMap<String, String> {
         let State {
             backend,

@@ -158,6 +158,8 @@ impl Journal {
         }
     }
 
+    /// Completes the record of the current command with its result and the store's new `revision`,
+    /// and adds it to the events.
     pub(crate) fn end_command(&mut self, error: Option<&Error>, revision: i64) {
         let Some(mut current) = self.current.take() else { return };
 

@@ -25,6 +25,7 @@ impl RequestRate {
     }
 
     pub(crate) fn is_under_load(self, now: Time) -> bool {
+        // Scaling rounds down, so 1 remains 1 only at the full load.
         self.scale(now, 1) == 1
     }
 

@@ -126,6 +126,7 @@ impl<W> Node<W> {
     }
 }
 
+/// Adds a watcher to the node of its range. `priority` is used only if that node is new.
 fn insert<W: Ord>(tree: &mut Tree<W>, range: KeyRange, watcher: W, priority: u64) {
     let Some(node) = tree else {
         let max_end = RangeEnd::from_range(&range);
@@ -219,6 +220,8 @@ fn join<W>(left: Tree<W>, right: Tree<W>) -> Tree<W> {
     Some(root)
 }
 
+/// Visits the watchers of the ranges that contain `key`. Skips subtrees whose ranges all end by the
+/// key, or all start after it.
 fn visit_matches<W>(tree: &Tree<W>, key: &[u8], visit: &mut impl FnMut(&W)) {
     let Some(node) = tree.as_ref().filter(|node| node.max_end.is_after(key)) else { return };
 

@@ -67,6 +67,7 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
             encoder,
             source,
             may_stream,
+            // There is no limit unless the caller sets one.
             response_bytes_max: usize::MAX,
             encoded: Vec::new(),
             sent_events: 0,
@@ -74,7 +75,7 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
         }
     }
 
-    /// The positions in `by_key` of the events in a range.
+    /// The positions in `by_key` of the events in a range. The first call builds `by_key`.
     pub(super) fn find(&mut self, range: &KeyRange) -> std::ops::Range<usize> {
         let key = |i: &usize| &self.events[*i].event.key;
         if self.by_key.len() < self.events.len() {
@@ -122,6 +123,7 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
         debug_assert!(indexes.is_sorted(), "events are sent out of order");
 
         let mut bytes_left = to.responses.capacity(to.outbox).max(to.outbox.overshoot_max());
+        // Once less than this is left, the response has exceeded `response_bytes_max`.
         let left_min = bytes_left.saturating_sub(self.response_bytes_max);
         let reads_max = to.outbox.limits.catch_up_revisions / READS_DIVISOR;
         let mut rest = indexes;
@@ -153,16 +155,19 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
 
         // Start the prefetches of the next previous values too.
         if obstacle == Some(Obstacle::WouldBlock) {
+            let prev_kv = true;
+            let may_block = false;
             for i in rest.iter().take(PREFETCHES_MAX.get()) {
-                self.events[*i].encoded(true, self.source, false)?;
+                self.events[*i].encoded(prev_kv, self.source, may_block)?;
             }
         }
 
         // If not even the first revision could be encoded, it is streamed from history.
         let unsent = rest.first().map(|i| self.main_at(*i));
+        let waits_for_prefetch = may_wait && obstacle == Some(Obstacle::WouldBlock);
         if let Some(main) = unsent
             && self.encoded.is_empty()
-            && !(may_wait && obstacle == Some(Obstacle::WouldBlock))
+            && !waits_for_prefetch
         {
             self.stream(to, main);
             return Ok(rest.iter().map(|i| self.main_at(*i)).find(|other| *other > main));
@@ -185,7 +190,8 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
         self.events[i].event.revision.main
     }
 
-    /// Encodes the events of one revision.
+    /// Appends the wanted events of one revision to `self.encoded`, and deducts their size from
+    /// `bytes_left`. Returns the obstacle at which it stopped, or `None` if all were encoded.
     fn encode(
         &mut self,
         watcher: &Watcher,
@@ -223,7 +229,8 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
             StreamedResponse::new(encoder, filter, with_previous, watcher.fragment, main);
 
         // A filter may leave nothing, and then a progress notification is due.
-        if !watcher.filter.no_put && !watcher.filter.no_delete {
+        let is_filtered = watcher.filter.no_put || watcher.filter.no_delete;
+        if !is_filtered {
             watcher.had_events = true;
         }
         responses.change_backlog(stream, outbox, |backlog| {

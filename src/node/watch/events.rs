@@ -73,6 +73,7 @@ impl EncodedEvent {
         };
         let value = previous.map(read).transpose().map_err(storage_error)?;
 
+        // `Some(None)` means that there is a previous value, but not in the page cache.
         self.would_block = value == Some(None);
         if !self.would_block {
             self.with_prev = Some(encode_event(event, value.flatten().as_ref()));
@@ -82,7 +83,8 @@ impl EncodedEvent {
 }
 
 /// The events of a revision that watchers of these ranges need. A range with more than
-/// [`CATCH_UP_RECORDS_MAX`] events is streamed from history, so it gets only one event more.
+/// [`CATCH_UP_RECORDS_MAX`] events is streamed from history, so only one event beyond that limit is
+/// selected, to show that it is exceeded.
 pub(super) fn select_events<'a>(
     changes: &[Change],
     ranges: impl Iterator<Item = &'a KeyRange>,
@@ -185,6 +187,7 @@ pub(crate) fn read_history<V: Values<Error: std::fmt::Display>>(
     }
 }
 
+/// Encodes an `Event` message: its type (1 for a deletion), its pair, and the previous pair.
 pub(super) fn encode_event(event: &Event, prev_kv: Option<&Bytes>) -> Bytes {
     let len = encoded_len(event, prev_kv.map(Bytes::len));
     let mut writer = Writer::with_capacity(len);

@@ -41,6 +41,7 @@ pub(super) struct ReplayPacer {
     pub(super) prefers_newest: bool,
 }
 
+/// The bytes of history that a stream may queue before its replay pauses.
 pub(super) fn quantum_bytes(stream_bytes_max: usize, has_synced_watcher: bool) -> usize {
     let bytes = (stream_bytes_max / QUANTUM_DIVISOR).max(1);
     if has_synced_watcher { bytes.min(LIVE_QUANTUM_BYTES) } else { bytes }
@@ -51,7 +52,8 @@ impl ReplayPacer {
         self.responses_ahead > 0
     }
 
-    /// `in_flight` is the number of the stream's responses before the step.
+    /// Counts the history that a step has sent. After a full quantum, the replay pauses until the
+    /// client has consumed the `in_flight` responses that preceded the step.
     pub(super) fn record_step(&mut self, bytes: usize, in_flight: usize, quantum: usize) {
         self.bytes += bytes;
         if self.bytes >= quantum {

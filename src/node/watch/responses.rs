@@ -35,7 +35,8 @@ impl EventResponseEncoder {
         EventResponseEncoder { head: writer.finish(), fragment_bytes }
     }
 
-    /// The total length of events at which a response is fragmented.
+    /// The total length of events at which a response is fragmented. `u64::MAX`, which is never
+    /// reached, unless the watcher allows fragments (`may_split`).
     pub(super) fn event_bytes_max(&self, may_split: bool) -> u64 {
         let bytes = self.fragment_bytes.saturating_sub(RESPONSE_OVERHEAD_BYTES);
         if may_split { bytes as u64 } else { u64::MAX }
@@ -61,6 +62,7 @@ impl EventResponseEncoder {
         events: &[Bytes],
         mut emit: impl FnMut(Bytes),
     ) {
+        // Unless the watcher allows fragments, a response has no size limit.
         let fragment_bytes = if may_split { self.fragment_bytes } else { usize::MAX };
         let mut rest = events;
 
@@ -79,6 +81,7 @@ impl EventResponseEncoder {
         }
     }
 
+    /// Encodes a response for the watcher `id`. `is_fragment` is true if more fragments follow.
     fn response(&self, id: i64, events: &[Bytes], is_fragment: bool) -> Bytes {
         let field = |value: u64| if value == 0 { 0 } else { 1 + varint_len(value) };
         let sizes = events.iter().map(|event| 1 + varint_len(event.len() as u64) + event.len());

@@ -81,6 +81,7 @@ pub(super) struct WatchStream {
 }
 
 impl WatchStream {
+    /// Whether the stream may be sent more history now.
     pub(super) fn may_catch_up(&self, outbox: &Outbox) -> bool {
         // A streamed response is at least a quantum, so nothing may queue after it while the stream
         // has synced watchers.
@@ -229,7 +230,8 @@ impl StreamResponses {
         self.change_backlog(stream, outbox, |backlog| backlog.remove_watcher(watch_id));
     }
 
-    /// Changes the backlog, and sends the responses that then no longer wait.
+    /// Changes the backlog, and sends the responses that then no longer wait. Keeps the outbox's
+    /// byte count and its lists of streams up to date.
     pub(super) fn change_backlog(
         &mut self,
         stream: StreamId,
@@ -258,6 +260,7 @@ impl StreamResponses {
         }
     }
 
+    /// Returns the bytes of the `count` oldest responses in flight to the shared pool.
     pub(super) fn record_consumed(&mut self, count: usize, outbox: &mut Outbox) {
         let count = count.min(self.in_flight.len());
         let consumed = self.in_flight.drain(..count).sum::<usize>();

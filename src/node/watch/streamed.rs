@@ -94,8 +94,9 @@ impl StreamedResponse {
         if self.with_previous { self.main - 1 } else { self.main }
     }
 
-    /// Whether the response can continue although history before `purged` is gone. As in etcd,
-    /// previous values that are compacted are omitted.
+    /// Whether the response can continue although history before `purged` is gone. If only its
+    /// previous values are gone and nothing was sent yet, the response is reset to omit them, as in
+    /// etcd.
     pub(super) fn survives_purge(&mut self, purged: i64) -> bool {
         if self.oldest_main() < purged && self.main == purged && !self.has_begun {
             self.with_previous = false;
@@ -206,6 +207,7 @@ impl StreamedResponse {
     }
 
     /// Encodes events from `next` on into a part, up to the `left` bytes that the message lacks.
+    /// Updates `message.sent_of_event`, and caches in `split` the events that exceed a part.
     fn collect<V: Values<Error: std::fmt::Display>>(
         &mut self,
         source: (&Store, &V),
@@ -234,6 +236,7 @@ impl StreamedResponse {
 
             let value = previous.map(|revision| values.try_read(revision)).transpose();
             let value = value.map_err(storage_error)?;
+            // `Some(None)` means that the previous value is not in the page cache.
             if blocked_at.is_some() || value == Some(None) {
                 blocked_at.get_or_insert(event.revision.sub);
                 let len = previous.map(|revision| values.record_bytes(revision)).transpose();
@@ -348,7 +351,8 @@ struct Pieces {
 }
 
 impl Pieces {
-    /// Adds an event from the offset `sent` on, and breaks unless all of it fits.
+    /// Adds an event from the offset `sent` on, and breaks unless all of it fits. `sent` becomes
+    /// the offset at which to continue, or 0 once the event is complete.
     fn add(&mut self, field: &Bytes, sent: &mut usize) -> ControlFlow<()> {
         let most = (self.bytes_max - self.bytes).max(field.len().div_ceil(PARTS_PER_EVENT_MAX));
         let to = field.len().min(sent.saturating_add(most));

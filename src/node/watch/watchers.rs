@@ -121,13 +121,15 @@ impl Watchers {
             || self.graces.values().any(|grace| grace.compacted < compaction)
     }
 
-    /// Gives a [`Grace`] to the streams that a compaction overtakes although they are not full.
+    /// Gives a [`Grace`] to the streams that a compaction overtakes although they are not full. The
+    /// compacted revision has moved from `before` to `compacted`.
     pub(crate) fn on_compaction(&mut self, before: i64, compacted: i64) {
         if !self.may_stream {
             return;
         }
 
         for (stream, state) in &mut self.streams {
+            // `i64::MIN` is the lowest watch id, so the range selects by revision alone.
             let overtaken = (*stream, before, i64::MIN)..(*stream, compacted, i64::MIN);
             if state.responses.has_capacity(&self.outbox)
                 && self.catching_up.range(overtaken).next().is_some()
@@ -267,6 +269,7 @@ impl Watchers {
         let is_id_taken = request.watch_id != 0 && state.watchers.contains_key(&request.watch_id);
         if let Some(reason) = cancel_reason(request, &range, refused, is_id_taken) {
             let response = encode_response(header, WHOLE_STREAM, |writer| {
+                // The fields are `created`, `canceled` and `cancel_reason`.
                 writer.bool(3, true);
                 writer.bool(4, true);
                 writer.bytes(6, reason.as_bytes());
@@ -287,6 +290,7 @@ impl Watchers {
 
         let has_filter = |filter| request.filters.contains(&i32::from(filter));
         let current = header.revision;
+        // A start revision of 0 means from now on.
         let next = if request.start_revision == 0 { current + 1 } else { request.start_revision };
         let filter = EventFilter {
             range: range.clone(),
@@ -311,8 +315,8 @@ impl Watchers {
         let other = state.watchers.insert(id, watcher);
         assert!(other.is_none(), "watcher {id} of {stream:?} is replaced: {other:?}");
 
-        // A queued progress response would not hold for the new watcher. It stays if a client gave
-        // this id to a watcher, whose events must not be dropped.
+        // A queued progress response would not hold for the new watcher, so it is dropped. But if a
+        // client has given the id `WHOLE_STREAM` to a watcher, that would drop events too.
         if !state.watchers.contains_key(&WHOLE_STREAM) {
             state.responses.change_backlog(stream, &mut self.outbox, |backlog| {
                 backlog.remove_watcher(WHOLE_STREAM);
@@ -329,10 +333,12 @@ impl Watchers {
             self.can_catch_up.insert(stream);
         }
 
+        // Field 3 is `created`.
         let response = encode_response(header, id, |writer| writer.bool(3, true));
         self.send_now(stream, response);
     }
 
+    /// Removes a watcher with its queued responses, and confirms that. An unknown id is ignored.
     pub fn cancel(&mut self, stream: StreamId, id: i64, header: &Header) {
         let Some(state) = self.streams.get_mut(&stream) else { return };
         let Some(watcher) = state.watchers.remove(&id) else { return };
@@ -342,6 +348,7 @@ impl Watchers {
             state.synced_count -= 1;
         }
 
+        // Field 4 is `canceled`.
         let response = encode_response(header, id, |writer| writer.bool(4, true));
         state.responses.end_watcher((stream, id), response, &mut self.outbox);
         self.remove_from_indexes(&watcher, (stream, id));
@@ -437,6 +444,7 @@ impl Watchers {
 
     /// The next revisions and the ids of a stream's lagging watchers, oldest first.
     fn lagging(&self, stream: StreamId) -> impl Iterator<Item = (i64, i64)> + '_ {
+        // These bounds cover every revision and watch id of the stream.
         let all = (stream, i64::MIN, i64::MIN)..=(stream, i64::MAX, i64::MAX);
         self.catching_up.range(all).map(|(_, next, id)| (*next, *id))
     }

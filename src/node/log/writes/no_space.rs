@@ -33,6 +33,7 @@ impl Log {
     /// Unless the space is for an optional copy, it also gets the tail's preallocation. Returns
     /// false if there is nothing to free.
     pub(crate) fn release_wal_space(&mut self, turn: &mut Turn, is_for_copy: bool) -> bool {
+        // Keep one segment, unless `--max-wals` is 0, which turns purging off.
         let Some(has_files) = self.purge_before_retry(turn, turn.config.wals_max.min(1)) else {
             return false;
         };
@@ -54,6 +55,7 @@ impl Log {
     pub(crate) fn release_retained_segments(&mut self, turn: &Turn) -> bool {
         let wals_max = turn.config.wals_max;
         let before = self.wal.segment_count();
+        // A `--max-wals` of 0 keeps all segments.
         if (1..before).contains(&wals_max) {
             self.purge_before_retry(turn, wals_max);
         }

@@ -48,6 +48,7 @@ const LOW_ON_SPACE: u64 = 1 << 12;
 const INSTALLING: u64 = 1 << 13;
 
 impl Report {
+    /// Decodes the report in a heartbeat response. `None` for any other message.
     pub(crate) fn read(message: &Message) -> Option<Report> {
         use Condition::{Full, Healthy, Repairing, Slow, Stalled};
         if message.kind != MessageKind::HeartbeatResp {
@@ -68,6 +69,8 @@ impl Report {
         })
     }
 
+    /// Encodes the report into `reject_hint` and `index`, which a heartbeat response does not use
+    /// otherwise. A condition of 0 means none.
     pub(crate) fn write_to(self, response: &mut Message) {
         let flag = |is_set, flag| if is_set { flag } else { 0 };
         let flags = flag(self.lacks_space, LACKS_SPACE)

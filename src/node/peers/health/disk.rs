@@ -101,12 +101,14 @@ impl DiskMonitor {
         self.defer_spare(turn, SPACE_RETRY_MS_MIN);
     }
 
-    /// An export or the collector has taken the remaining space. It gives that back, so other
-    /// writes lack none.
+    /// Records that the copy of an export or of the collector has filled the disk. The copy's space
+    /// will be freed, so this does not count as a lack of space for other writes.
     pub(crate) fn on_no_space_for_copy(&mut self, turn: &Turn) {
         self.defer_spare(turn, SPACE_RETRY_MS_MAX);
     }
 
+    /// Marks the disk as full, and postpones the preallocation of the spare WAL segment by at least
+    /// `ms_min`. The longer the disk has been full, the longer the pause.
     fn defer_spare(&mut self, turn: &Turn, ms_min: u64) {
         let now = turn.now;
         let (since, retry_at) = match self.full {
@@ -140,6 +142,8 @@ impl DiskMonitor {
         self.no_space_at.is_some_and(|failed_at| turn.now.since(failed_at) < window_ms)
     }
 
+    /// Whether the disk has made no progress for an election timeout. That is at least two ticks,
+    /// because a healthy write may span one.
     pub(super) fn is_stalled(&self, turn: &Turn) -> bool {
         self.stall_ticks() >= turn.config.election_ticks.max(2)
     }
@@ -183,6 +187,8 @@ impl DiskMonitor {
         self.wal.ticks.max(self.bulk_stall_ticks).max(self.blocked_ticks)
     }
 
+    /// Counts the ticks for which writes and committed entries have waited for the disk, forgets
+    /// old slow writes, and logs a stall.
     pub(super) fn tick(&mut self, turn: &mut Turn, log: &Log, applied: Index) {
         let before = self.stall_ticks();
 
@@ -210,6 +216,8 @@ impl DiskMonitor {
         self.log_stall(turn, before);
     }
 
+    /// Logs a stall when it reaches an election timeout, at intervals after that, and at its end.
+    /// `ticks_before` is the length of the stall at the previous tick.
     fn log_stall(&self, turn: &mut Turn, ticks_before: u32) {
         let ticks = self.stall_ticks();
         let timeout = turn.config.election_ticks.max(1);

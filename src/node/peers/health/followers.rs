@@ -29,7 +29,8 @@ struct Follower {
 }
 
 impl Followers {
-    /// Inspects a peer's message. Returns whether the sender has just run out of space.
+    /// Records the report in a voter's heartbeat response. Returns whether that voter has just run
+    /// out of space.
     pub(crate) fn observe(&mut self, message: &Message) -> bool {
         let Some(report) = Report::read(message) else { return false };
         if message.term != self.term {
@@ -40,6 +41,7 @@ impl Followers {
         let was_out = voter.report.is_out_of_space;
         voter.report = report;
         voter.silent_ticks = Some(0);
+        // A busy voter is receiving entries, and etcd does not report whether it is.
         if report.is_busy || report.condition.is_none() {
             voter.starved_ticks = 0;
         }
@@ -51,6 +53,7 @@ impl Followers {
         self.voters.get(&id).is_some_and(|voter| voter.report.lacks_space)
     }
 
+    /// Updates the set of voters, and counts the ticks for which each was silent or starved.
     pub(super) fn tick(&mut self, raft: &RawNode) {
         // What was known in another term does not count.
         let mut before = std::mem::take(&mut self.voters);
@@ -77,6 +80,8 @@ impl Followers {
         self.committed = raft.committed();
     }
 
+    /// The other voters as the policy sees them. A report counts only if its voter is connected and
+    /// has responded within half an election timeout.
     pub(super) fn voters(&self, raft: &RawNode, liveness: &PeerLiveness) -> Vec<Voter> {
         let timeout = raft.config().election_ticks;
         let voters = other_voters(raft).map(|(id, progress)| {

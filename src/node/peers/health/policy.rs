@@ -100,6 +100,7 @@ pub(super) fn resignation(leader: &Leader, voters: &[Voter]) -> Option<(Reason, 
     let can_elect =
         |voter: &&Voter| voter.condition.is_some_and(|condition| condition < Condition::Stalled);
     let electors = || voters.iter().filter(can_elect);
+    // Appends count as lost if the leader and the voters that receive them are no quorum.
     let are_appends_lost = electors().filter(|voter| !voter.is_starved).count() + 1 < needed
         && electors().any(|voter| voter.is_starved);
     let fault = if are_appends_lost { Reason::AppendsLost } else { leader.fault? };
@@ -114,6 +115,7 @@ pub(super) fn resignation(leader: &Leader, voters: &[Voter]) -> Option<(Reason, 
         return None;
     }
 
+    // This is the worst condition that a successor may be in.
     let worst = match fault {
         Reason::DiskFull => Condition::Slow,
         Reason::DiskStalled => Condition::Full,
@@ -128,9 +130,10 @@ pub(super) fn resignation(leader: &Leader, voters: &[Voter]) -> Option<(Reason, 
     Some((fault, best(leader.id, fit)?))
 }
 
-/// The heartbeats of a blocked leader keep the others from electing one. But its write may only be
-/// slow, and an election that needs a slow vote never ends. So it resigns if the others can elect a
-/// leader by themselves, or if nothing is lost by trying.
+/// The successor of a leader that cannot write, or `None` if it stays. Its heartbeats keep the
+/// others from electing a leader. But its write may only be slow, and an election that needs a slow
+/// vote never ends. So it resigns if the others can elect a leader by themselves, or if nothing is
+/// lost by trying.
 fn successor_of_blocked(leader: &Leader, voters: &[Voter]) -> Option<NodeId> {
     let can_vote = |voter: &&Voter| {
         voter.condition != Some(Condition::Stalled)
@@ -161,6 +164,7 @@ pub(super) fn successor_at_shutdown(leader: NodeId, voters: &[Voter]) -> Option<
 /// The best successor. Among equals it is the next ID after the leader's, in a cycle, so that every
 /// member is tried.
 fn best<'a>(leader: NodeId, voters: impl Iterator<Item = &'a Voter>) -> Option<NodeId> {
+    // The lowest rank wins, and `false` sorts first: voters that respond and are caught up.
     let rank = |voter: &&Voter| {
         let distance = voter.id.0.wrapping_sub(leader.0);
         (

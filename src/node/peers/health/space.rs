@@ -32,6 +32,7 @@ struct Measurement {
 }
 
 impl SpaceMonitor {
+    /// Records a measurement of `free` bytes, on which the next estimates are based.
     pub(crate) fn on_free_space<R: Reader>(
         &mut self,
         turn: &Turn,
@@ -79,6 +80,7 @@ impl SpaceMonitor {
         let reserve = turn.config.wal_segment_bytes / RESERVE_DIVISOR;
         // A write that fails is found too late for the alarm's entry, so the space is estimated.
         // The margin keeps a spare segment that is being preallocated from ending the alarm.
+        // Without a measurement, the space counts as unlimited.
         let usable = self.usable_bytes(turn, state).unwrap_or(u64::MAX);
         let is_below = |limit, was_below| usable < limit + if was_below { reserve } else { 0 };
         // After a restart, only the alarm shows that the member was out of space.
@@ -99,6 +101,7 @@ impl SpaceMonitor {
         self.is_out && !was_out
     }
 
+    /// Estimates the usable bytes from the last measurement. `None` if there is no recent one.
     fn usable_bytes<R: Reader>(&self, turn: &Turn, state: &State<R>) -> Option<u64> {
         let last = self.measurement?;
         if turn.now.since(last.taken_at) >= MEASUREMENT_VALID_MS {

@@ -85,7 +85,8 @@ impl<O: Output> Encoder<O> {
         })
     }
 
-    /// Adds some of the leases. Returns whether more are left.
+    /// Adds some of the leases. Returns whether more are left. After the last lease, begins the
+    /// bucket of the keys.
     fn step_leases(&mut self) -> Result<bool, BoltError> {
         let Some(leases) = self.leases.take() else { return Ok(false) };
 
@@ -108,7 +109,7 @@ impl<O: Output> Encoder<O> {
 }
 
 impl Encoder<Layout> {
-    /// Returns whether all revisions are measured.
+    /// Measures the next leases or revisions. Returns whether everything is measured.
     pub(super) fn step<R: Reader>(&mut self, backend: &Backend<R>) -> Result<bool, BoltError> {
         if self.step_leases()? {
             return Ok(false);
@@ -149,6 +150,7 @@ impl Encoder<Content> {
         Ok(self.output.take_runs())
     }
 
+    /// Encodes up to `records_max` more revisions, and completes the output after the last one.
     fn step_revisions<R: Reader>(
         &mut self,
         backend: &Backend<R>,

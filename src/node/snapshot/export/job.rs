@@ -100,10 +100,10 @@ impl ExportJob {
         })
     }
 
-    /// About the bytes that compactions have freed since it began.
+    /// An estimate of the bytes that compactions have freed since the export began.
     pub(super) fn freed_bytes<R: Reader>(&self, state: &State<R>) -> u64 {
         let log = &state.backend.log;
-        // The headers of batches count as dead bytes too.
+        // Batch headers add dead bytes even without a compaction, and must not count.
         if log.dead_record_count() == self.dead_records_at_start {
             return 0;
         }
@@ -127,7 +127,7 @@ impl ExportJob {
         work: &mut WriteQueues,
         state: &State<R>,
     ) -> Result<(), EncodeError> {
-        // `Config::compact_records` can lower the number, for shorter pauses.
+        // `Config::compact_records` can lower the records per step, for shorter pauses.
         let backend = &state.backend;
         let records_max = turn.config.compact_records;
         match &mut self.stage {
@@ -137,7 +137,7 @@ impl ExportJob {
                 }
             }
             Stage::Streaming(stream) => {
-                let part = stream.part(turn.now, self.content.step(backend, records_max)?);
+                let part = stream.next_part(turn.now, self.content.step(backend, records_max)?);
                 if let Some(part) = part {
                     turn.out.exports.push((self.file.clone(), part));
                 }
@@ -158,6 +158,7 @@ impl ExportJob {
         records_max: usize,
     ) -> Result<(), EncodeError> {
         let runs = self.content.step(&state.backend, records_max)?;
+        // The `File` stage is only a placeholder while the layout is moved out.
         let stage = std::mem::replace(&mut self.stage, Stage::File { unsynced: None });
         let Stage::Measuring(layout) = stage else { unreachable!("a stream starts once") };
         let outline = layout.finish()?;
@@ -167,7 +168,7 @@ impl ExportJob {
         if let Outline::Segments(list) = outline {
             parts.push(ExportPart::Segments(list));
         }
-        if let Some(first) = stream.part(turn.now, runs) {
+        if let Some(first) = stream.next_part(turn.now, runs) {
             parts.push(first);
         }
         turn.out.exports.extend(parts.into_iter().map(|part| (self.file.clone(), part)));
@@ -183,12 +184,15 @@ impl ExportJob {
         self.stage = create_file(turn, work, &self.file, bytes);
     }
 
+    /// Records that the host has read a part. `began` moves forward by the time spent waiting for
+    /// that, so that the wait does not count towards the export's duration.
     pub(super) fn on_read(&mut self, now: Time) {
         if let Stage::Streaming(stream) = &mut self.stage {
             self.began = self.began + stream.on_read(now);
         }
     }
 
+    /// Queues the writes of one step. Syncs a large file periodically, and closes a complete one.
     fn write(&mut self, work: &mut WriteQueues, runs: Runs) {
         let file = &self.file;
         let ops = work.next_bulk.ops();
@@ -237,6 +241,8 @@ impl ExportJob {
     }
 }
 
+/// Queues the creation of the file for about `bytes`, and returns the stage that writes it. Only a
+/// large file counts its unsynced bytes.
 fn create_file(turn: &Turn, work: &mut WriteQueues, file: &FileName, bytes: u64) -> Stage {
     work.next_bulk.add(DiskOp::Create { file: file.clone() }, BulkPart::Other);
     Stage::File { unsynced: (bytes >= turn.config.limits.export_unsynced_bytes).then_some(0) }

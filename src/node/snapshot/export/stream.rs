@@ -48,8 +48,9 @@ impl Stream {
         self.blocked_since.is_some()
     }
 
-    /// The part with these bytes, if there is anything to send.
-    pub(super) fn part(&mut self, now: Time, runs: Runs) -> Option<ExportPart> {
+    /// Builds the next part from `runs`, and counts it as sent and in flight. The stream blocks if
+    /// too many parts are in flight. `None` if there is nothing to send.
+    pub(super) fn next_part(&mut self, now: Time, runs: Runs) -> Option<ExportPart> {
         let mut data = Vec::new();
         if self.sent < self.meta_pages.len() as u64 {
             self.sent = self.meta_pages.len() as u64;
@@ -79,19 +80,22 @@ impl Stream {
         Some(ExportPart::Data(data))
     }
 
-    /// Records that a part was read. Returns the milliseconds for which that has blocked steps.
+    /// Records that a part was read, which unblocks the stream. Returns the milliseconds for which
+    /// the stream was blocked.
     pub(super) fn on_read(&mut self, now: Time) -> u64 {
         self.in_flight = self.in_flight.saturating_sub(1);
         self.blocked_since.take().map_or(0, |since| now.since(since))
     }
 
-    /// Whether other work has waited long enough.
+    /// Records whether other work waits for this export. Returns whether that work has waited for
+    /// so long that the export must give way.
     pub(super) fn must_give_way(&mut self, now: Time, is_awaited: bool) -> bool {
         self.awaited_since = is_awaited.then(|| self.awaited_since.unwrap_or(now));
         self.awaited_since.is_some_and(|since| now.since(since) >= DELAY_MS_MAX.get())
     }
 
-    /// Whether a stream that cannot give way must fail.
+    /// Whether a stream that cannot give way must fail. That is so if its reader has stalled, or
+    /// urgent work has waited, for too long.
     pub(super) fn must_end(&self, now: Time, is_waiter_urgent: bool) -> bool {
         let since = [self.blocked_since, self.awaited_since.filter(|_| is_waiter_urgent)];
         since.into_iter().flatten().any(|since| now.since(since) >= STALL_MS_MAX.get())

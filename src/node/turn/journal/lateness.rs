@@ -18,7 +18,7 @@ pub(super) struct Lateness {
 }
 
 impl Lateness {
-    /// Inspects a peer's message. `last_index` is the end of this member's log.
+    /// Advances `until` by a leader's message. `last_index` is the end of this member's log.
     pub(super) fn observe(
         &mut self,
         now: Time,
@@ -37,6 +37,7 @@ impl Lateness {
                     self.catching_up = Some(now + election_ms / 2);
                 }
             }
+            // At the first contact with a leader, this member may be behind.
             _ => self.catching_up = self.catching_up.or(Some(now)),
         }
 

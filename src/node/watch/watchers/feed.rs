@@ -48,7 +48,8 @@ impl Watchers {
     where
         V::Error: std::fmt::Display,
     {
-        self.send_events(events, false, header, (store, values))
+        let is_selection = false;
+        self.send_events(events, is_selection, header, (store, values))
     }
 
     /// Like [`notify`](Self::notify). Of a large revision, it builds only the needed events.
@@ -93,6 +94,7 @@ impl Watchers {
             wanted.sort_unstable();
         } else {
             // There are too many matches to list. List the watchers, and search for their events.
+            // The event index 0 is then unused.
             wanted.clear();
             for (stream, state) in &self.streams {
                 let synced = state.watchers.iter().filter(|(_, watcher)| watcher.is_synced);
@@ -134,12 +136,13 @@ impl Watchers {
                 }
 
                 let target = Target { id, watcher: &mut *watcher, responses, outbox };
+                let may_wait = false;
                 let unsent = if is_complete {
                     indexes.clear();
                     indexes.extend(of_watcher.iter().map(|(_, i)| *i));
-                    delivery.send(target, &indexes, false)?
+                    delivery.send(target, &indexes, may_wait)?
                 } else {
-                    delivery.send_matching(target, false)?
+                    delivery.send_matching(target, may_wait)?
                 };
                 assert!(unsent.is_none(), "{id:?} is synced, and lacks revision {main}");
                 watcher.next = main + 1;
@@ -151,7 +154,8 @@ impl Watchers {
     }
 
     /// Pairs of a synced watcher and the index of an event that it wants, and whether these are all
-    /// such pairs. A watcher has only one range, so no pair comes twice.
+    /// such pairs. A watcher has only one range, so no pair comes twice. None are listed if the
+    /// events are only a selection of a large revision.
     fn match_events(
         &self,
         events: &[Event],
@@ -212,6 +216,8 @@ impl Watchers {
         let mut visits = 0;
         for _ in 0..streams_max {
             let state = self.streams.get_mut(&stream).expect("a listed stream exists");
+            // The chosen stream starts at `from`, and any other at its oldest watcher. `i64::MIN`
+            // and `i64::MAX` leave a bound open.
             let start = if stream == first { from } else { i64::MIN };
             let oldest = (stream, start, i64::MIN);
             let newest = (stream, i64::MAX, i64::MAX);
@@ -240,7 +246,8 @@ impl Watchers {
 
                 if watcher.next <= upto {
                     let target = Target { id, watcher: &mut *watcher, responses, outbox };
-                    let unsent = delivery.send_matching(target, true)?;
+                    let may_wait = true;
+                    let unsent = delivery.send_matching(target, may_wait)?;
                     watcher.next = unsent.unwrap_or(upto + 1);
                 }
 
@@ -300,7 +307,8 @@ impl Watchers {
         self.can_catch_up.remove(&stream)
     }
 
-    /// The oldest revision that a stream may be fed in this step.
+    /// The oldest revision that a stream may be fed in this step. Uses up one step of the stream's
+    /// grace, or ends a grace that is spent or not needed.
     fn oldest_readable(&mut self, stream: StreamId, store: &Store) -> i64 {
         let needs_grace =
             self.lagging(stream).next().is_some_and(|(next, _)| next < store.compacted());
@@ -347,6 +355,7 @@ impl Watchers {
 
     /// The first cursor of a stream's newest group. `None` if the stream has only one group.
     fn newest_group(&self, stream: StreamId) -> Option<i64> {
+        // Finds the newest cursor before the revision `end`, or the newest of all for `i64::MAX`.
         let below = |end| {
             let older = (stream, i64::MIN, i64::MIN)..(stream, end, i64::MIN);
             self.catching_up.range(older).next_back().map(|(_, next, _)| *next)
@@ -377,6 +386,7 @@ impl Watchers {
         self.catching_up.remove(&(stream, watcher.next, watch_id));
         self.synced.remove(&watcher.filter.range, &id);
 
+        // As in etcd, the header has no revision. The fields are `canceled` and `compact_revision`.
         encode_response(&Header { revision: 0, ..*header }, watch_id, |writer| {
             writer.bool(4, true);
             writer.int(5, compacted);
@@ -437,6 +447,7 @@ impl Watchers {
                     .change_backlog(stream, &mut self.outbox, |backlog| backlog.complete_first());
                 self.can_catch_up.insert(stream);
             }
+            // With no other stream to serve, the next step would miss the page cache again.
             if step.would_block && self.outbox.runnable.len() == 1 {
                 break;
             }
