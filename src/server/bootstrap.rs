@@ -41,7 +41,8 @@ const DOWNGRADE_QUERY_TIMEOUT: Duration = Duration::from_millis(300);
 /// Delay before querying an unresponsive member again. At most a tenth of an election timeout.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// Decides how the node starts.
+/// Decides how the node starts. `applicant` exists only with `auto` and `join`, and
+/// `is_initialized` is true if the data directory has a WAL.
 ///
 /// # Errors
 /// The flags or the other members rule out this start.
@@ -51,6 +52,7 @@ pub(crate) async fn choose_start(
     applicant: Option<&Applicant>,
     is_initialized: bool,
 ) -> Result<Entry, BootstrapError> {
+    // A restart uses these members only if its first start did not finish the bootstrap.
     if is_initialized {
         return Ok(new_cluster_start(config).into());
     }
@@ -142,7 +144,8 @@ enum PeerKnowledge {
     AddedToCluster(Vec<Member>),
 }
 
-/// Asks the member at `url` whether the member `id` has run before.
+/// Asks the member at `url` whether the member `id` has run before. `own` are the peer URLs of the
+/// member `id`.
 async fn query_peer(
     dialer: &Dialer,
     url: &str,
@@ -352,8 +355,8 @@ async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64, reported:
 }
 
 /// Handles an initial member at `url` whose log begins with another state. Returns an error if this
-/// member must stop: it has nothing to lose, or the cluster has already chosen the other state.
-/// Otherwise this member only keeps ignoring that peer.
+/// member must stop: this member has no data to lose, or the cluster has already chosen the other
+/// state. Otherwise this member only keeps ignoring that peer.
 fn on_other_initial_state(
     core: &Core,
     url: &str,
@@ -373,6 +376,7 @@ fn on_other_initial_state(
     }
 
     core.transport.encounters.record(core.transport.cluster_id(), Some(url.to_owned()));
+    // The peer ID is 0, because only the peer's URL is known here.
     core.transport.log_drop(&core.log, 0, &error.to_string());
     None
 }

@@ -141,6 +141,7 @@ pub async fn serve_removed_member(config: Rc<MemberConfig>, log: Rc<Log>) -> Pro
     serve_once(config, log, ProcessState { is_removed: true, ..ProcessState::default() }).await
 }
 
+/// Runs the server once. An outcome that needs another start becomes exit status 1.
 async fn serve_once(
     config: Rc<MemberConfig>,
     log: Rc<Log>,
@@ -159,6 +160,8 @@ async fn serve_once(
     }
 }
 
+/// Logs the error that ends the server, and returns exit status 1. The message is the one that etcd
+/// logs for a failed start, whatever the cause.
 fn fatal(log: &Log, error: &ServeError) -> ProcessExit {
     let error = error.to_string();
     let fields = [("error", (&error).into()), ("stacktrace", "".into())];

@@ -113,6 +113,7 @@ impl Applicant {
         self.config.auto_mode() == Some(AutoMode::BootstrapOrJoin)
     }
 
+    /// Replaces this server's member ID with a new random one, which no peer has claimed yet.
     fn generate_id(&self) -> u64 {
         let id = generate_member_id(runtime::seed());
         let text = "the data directory is empty; generated a member ID";
@@ -140,6 +141,8 @@ impl Applicant {
         }
     }
 
+    /// Returns the held report, or else reports an empty directory. Records that the query's URL
+    /// leads here, and the sender's claim, which may change this server's ID.
     async fn respond_to_query(&self, request: Request<Incoming>) -> Result<Report, Refusal> {
         let query: Query = protocol::read(request).await?;
         query.check(&self.config, self.held.borrow().as_ref())?;
@@ -251,6 +254,7 @@ impl Applicant {
         self.status.advise(advise(&situation));
     }
 
+    /// A survey of the listed members that ends soon after a leader has responded.
     fn survey<'a>(&'a self, dialer: &'a Dialer) -> Survey<'a> {
         let mut survey = Survey::of_list(&self.config, dialer);
         survey.ends_with_leader = true;
@@ -308,6 +312,7 @@ impl Applicant {
             let cluster = report::own_cluster(core, id);
             let member = |id| cluster.members.iter().find(|member| member.id == id);
             let step = async {
+                // A leader ID of 0 means that no leader is known.
                 if cluster.leader == 0 {
                     self.wait_for_leader(core).await;
                 } else if is_serving
@@ -329,6 +334,7 @@ impl Applicant {
     }
 
     /// Queries the list while the node has no leader, to find out whether it can still get one.
+    /// Stops the node if a peer has removed this member, or if the member must start over.
     async fn wait_for_leader(&self, core: &Core) {
         let id = core.transport.id();
         let round = self.survey(&core.transport.dialer).query(Sender { id, claims: false }).await;
@@ -357,7 +363,8 @@ impl Applicant {
         }
     }
 
-    /// Asks the leader for the next step. Returns whether the leader has agreed.
+    /// Asks the leader, at the URLs `leader`, for the next step of admitting the member `id` with
+    /// the URLs `own`. Shows the response in the status, and returns whether the leader has agreed.
     async fn ask(&self, dialer: &Dialer, leader: &[String], id: u64, own: &[String]) -> bool {
         let join = |_: &str| Join {
             id,
@@ -375,6 +382,7 @@ impl Applicant {
     }
 }
 
+/// Sleeps for `backoff`, and doubles it for the next time.
 async fn pause(backoff: &mut Duration) {
     time::sleep(*backoff).await;
     *backoff = (*backoff * 2).min(BACKOFF_MAX);

@@ -70,6 +70,8 @@ pub(crate) async fn resolve_initial_cluster(
     })
 }
 
+/// Builds the text of `--initial-cluster` from the domain's SRV records, one of which must be this
+/// member's.
 async fn discover_from_dns(
     config: &MemberConfig,
     domain: &str,
@@ -139,6 +141,7 @@ impl DiscoveryClient<'_> {
         format!("/_etcd/registry/{}/{rest}", self.registry.token)
     }
 
+    /// Reads from the discovery service, and retries with a backoff after any error.
     async fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, DiscoveryError> {
         let mut backoff = Duration::from_secs(1);
         for _ in 0..RETRIES_MAX {
@@ -193,6 +196,8 @@ impl DiscoveryClient<'_> {
     }
 }
 
+/// Registers this member with the discovery service, and waits until the cluster has its configured
+/// size. Returns the text of `--initial-cluster`.
 async fn discover_from_registry(
     config: &MemberConfig,
     registry: &Registry,

@@ -25,6 +25,7 @@ pub(crate) fn find<R: Reader>(node: &Node<R>) -> Option<u64> {
     }
 
     let revision = node.store().current();
+    // Both revisions start at 1.
     if revision <= 1 && node.auth_revision() <= 1 {
         return Some(EMPTY);
     }
@@ -37,6 +38,7 @@ pub(crate) fn find<R: Reader>(node: &Node<R>) -> Option<u64> {
 
     // The revision also reflects `--bump-revision`. Users and roles have a revision of their own.
     let revisions = revision.cast_unsigned() ^ node.auth_revision().rotate_left(24);
+    // Revision 0 means the current one. The result must differ from `EMPTY`.
     let keys = node.hash(0).ok()?.hash;
 
     Some((revisions.rotate_left(32) ^ u64::from(keys)).max(EMPTY + 1))

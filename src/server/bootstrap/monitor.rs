@@ -48,7 +48,8 @@ pub(crate) async fn run(core: Rc<Core>, config: Rc<MemberConfig>) {
         let is_leaderless = led_at.elapsed() > Duration::from_millis(election_timeout);
         let is_survey_due =
             surveyed_at.elapsed() >= STRANGERS_INTERVAL && lists_strangers(&core, &config);
-        if !is_leaderless && encounters.recent().is_empty() && !is_survey_due {
+        let needs_survey = is_leaderless || !encounters.recent().is_empty() || is_survey_due;
+        if !needs_survey {
             core.status.set_finding(None);
             continue;
         }
@@ -56,6 +57,7 @@ pub(crate) async fn run(core: Rc<Core>, config: Rc<MemberConfig>) {
         let situation = survey(&core, &config).await;
         surveyed_at = Instant::now();
 
+        // A successor that the operator has overridden does not stop the member again.
         let rejected = core.history.lineage.borrow().rejected;
         if let Some(successor) = find_successor(&situation, has_bootstrapped_alone(&core))
             && rejected != Some(successor.cluster)
@@ -86,12 +88,16 @@ fn lists_strangers(core: &Core, config: &MemberConfig) -> bool {
     config.auto_mode().is_some() && !config.initial_cluster.values().all(is_member)
 }
 
+/// Whether this member was its cluster's only initial member, under a generated ID. The cluster ID
+/// shows that, because it is a hash of the initial members' IDs.
 fn has_bootstrapped_alone(core: &Core) -> bool {
     let id = core.transport.id();
     is_generated_member_id(id) && cluster_id([id]) == core.transport.cluster_id()
 }
 
+/// Queries the listed servers and the members, and notes which of them are connected.
 async fn survey(core: &Core, config: &MemberConfig) -> Situation {
+    // No peer has asked for this report, so its sender ID is 0.
     let own_data = || data_of(&report::of_running(core, config, 0)).expect("the member has data");
     let before = own_data();
 

@@ -241,6 +241,7 @@ fn to_json(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value).expect("plain data has a JSON form").into()
 }
 
+/// Posts `body` as JSON. Returns the response's status, body and cluster ID.
 async fn exchange(
     dialer: &Dialer,
     url: &str,
@@ -257,16 +258,19 @@ pub(crate) async fn cluster_with_same_token(
     config: &MemberConfig,
     url: &str,
 ) -> Option<u64> {
+    // The sender ID 0 names no member.
     let sender = Sender { id: 0, claims: false };
     let query = Query { url: url.to_owned(), token: config.token.clone(), sender, origin: None };
 
     match exchange(dialer, url, QUERY_PATH, &query).await {
+        // Another token would give status 401, so even a refusal shows the same token.
         Ok((200 | 409, _, cluster)) => Some(cluster),
         _ => None,
     }
 }
 
-/// Sends a request to each URL of a member in turn, until one has a result.
+/// Sends a request to each URL of a member in turn, until one has a result. `body` builds the
+/// request for a URL.
 pub(crate) async fn post<Q: Serialize, R: DeserializeOwned>(
     dialer: &Dialer,
     urls: &[String],
@@ -304,6 +308,7 @@ pub(crate) async fn post<Q: Serialize, R: DeserializeOwned>(
     Err(error)
 }
 
+/// Asks the server at `urls` for its report. `origin` is the sender's cluster, if it has one.
 pub(crate) async fn query(
     dialer: &Dialer,
     config: &MemberConfig,

@@ -18,7 +18,8 @@ pub(crate) fn details(config: &MemberConfig) -> Details {
     }
 }
 
-/// The cluster of a running member, for the peer `sender`.
+/// The cluster of a running member, for the peer `sender`. Its leader is 0 if none is known. An
+/// unused store is at revision 1.
 pub(crate) fn own_cluster(core: &Core, sender: u64) -> Cluster {
     core.with_node(|node| Cluster {
         id: node.cluster_id(),
@@ -68,6 +69,7 @@ pub(crate) fn of_inspected<R: Reader>(
     let cluster = Cluster {
         id: cluster_id,
         members: members.iter().cloned().collect(),
+        // A node that is not open knows no leader.
         leader: 0,
         term,
         is_used: inspection.log_origin() != Some(LogOrigin::Bootstrap) || revision > 1,

@@ -85,6 +85,7 @@ impl<'a> Survey<'a> {
         let own_urls = own_urls(self.config);
 
         for ancestor in source.ancestors().filter(|ancestor| ancestor.had_member_at(&own_urls)) {
+            // No member has the ID 0, so none is left out by its ID.
             self.add_members(&ancestor.members, 0);
         }
     }
@@ -121,6 +122,7 @@ impl<'a> Survey<'a> {
     pub(crate) async fn run(&self, own: Directory) -> Situation {
         let id = match &own {
             Directory::Data(data) => data.member,
+            // A server without data sends the ID 0, which names no member.
             _ => 0,
         };
         let round = self.query(Sender { id, claims: false }).await;
@@ -164,6 +166,7 @@ impl<'a> Survey<'a> {
         situation
     }
 
+    /// Describes the peer `name` by its response to a query.
     fn peer(&self, name: &str, response: &Result<Report, PeerError>) -> Server {
         let directory = match response {
             Ok(report) => self.directory(report),
@@ -186,6 +189,7 @@ impl<'a> Survey<'a> {
         peer
     }
 
+    /// What a peer's report shows about its data directory. A leader ID of 0 means no leader.
     fn directory(&self, report: &Report) -> Directory {
         let Some(mut data) = data_of(report) else { return Directory::Empty { member: report.id } };
 

@@ -31,7 +31,8 @@ pub(super) struct Diagnostics {
 }
 
 impl Core {
-    /// Measures the load for `duration`. Returns `None` if too many measurements are running.
+    /// Measures the load for `duration`. Returns `None` if too many measurements are running. Keys
+    /// are grouped by prefixes of `depth` segments, and `limit` bounds the rows of the result.
     pub(crate) async fn measure_load(
         &self,
         duration: std::time::Duration,
@@ -80,11 +81,14 @@ impl Core {
         }
     }
 
+    /// Counts a client's unary response while the load is being measured. `response` is `None` if
+    /// the call has failed.
     pub(super) fn count_response(&self, info: &RequestInfo, response: Option<ResponseStats>) {
         let Some(ResponseStats { bytes, count, .. }) = response else { return };
         let method = info.method();
 
-        // These calls are steps of streams, whose messages are counted when they are sent.
+        // These calls are steps of streams, whose messages are counted when they are sent. So is a
+        // large response, which has 0 bytes here.
         let is_step = matches!(method, Method::LeaseKeepAlive | Method::Export) || bytes == 0;
         let is_client = *info.credentials() != Credentials::Server;
 
@@ -133,6 +137,7 @@ impl Core {
         }))
     }
 
+    /// Counts each watch response in a body part, which consists of gRPC frames.
     fn count_watch_responses(&self, origin: &Origin, by: &Credentials, frames: &Bytes) {
         let mut frame_start = 0;
         for len in frame_lengths(frames) {

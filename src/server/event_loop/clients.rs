@@ -52,7 +52,8 @@ impl Core {
         client
     }
 
-    /// The connection at this address. An HTTP/1.1 connection is only known while it is in use.
+    /// The connection at this address. An HTTP/1.1 connection is only known while it is in use. An
+    /// unknown address gets a new client, and `None` means the server itself.
     pub(crate) fn client_at(&self, remote: Option<SocketAddr>) -> Rc<Client> {
         let Clients { budget, server, by_address } = &self.clients;
         let Some(address) = remote else { return Rc::clone(server) };

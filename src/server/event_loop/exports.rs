@@ -15,6 +15,7 @@ use crate::platform::runtime::{task, time};
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Core {
+    /// Starts an export in parts, and returns its reader.
     pub(crate) async fn export(
         self: &Rc<Self>,
         context: CallContext,

@@ -66,6 +66,8 @@ impl Inbox {
     ) -> (Vec<NodeInput>, Vec<Rc<Client>>) {
         let mut inputs = std::mem::take(&mut self.urgent);
 
+        // Consumed watch responses are reported without a limit, unless a light connection is
+        // active.
         let mut left =
             if self.requests.is_contended() { CONTENDED_DRAINS_MAX.get() } else { usize::MAX };
         while left > 0

@@ -23,6 +23,7 @@ impl ReadService for Core {
         self.telemetry().is_none().then(|| self.shared_node())
     }
 
+    /// Runs a read barrier, and passes its result to `then`, or `None` if this member was removed.
     fn may_read(self: Rc<Self>, then: Box<dyn FnOnce(BarrierResult)>) {
         if self.is_removed() {
             then(None);
@@ -35,6 +36,7 @@ impl ReadService for Core {
         });
     }
 
+    /// Records the metrics, the slow log lines and the load of reads that an I/O thread has served.
     fn answered(&self, calls: Vec<ServedRead>) {
         let route = METHODS.iter().position(|known| known.route == Route::Unary(Method::Range));
         let route = route.expect("Range is a method");

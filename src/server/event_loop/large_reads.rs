@@ -112,6 +112,8 @@ enum Admitted {
     Long,
 }
 
+/// Waits for memory, and then sends the response: at once if it is short, and otherwise in chunks.
+/// Gives up if the caller leaves meanwhile.
 async fn read(core: &Rc<Core>, mut unread: UnreadResponse) {
     let UnreadResponse { waiter, client, range, .. } = &mut unread;
     let mut overhead = client.account.charge(Use::Streams, WAITING_BYTES);
@@ -214,6 +216,7 @@ async fn read_long(core: &Rc<Core>, unread: UnreadResponse) {
             }
             let code = match streamed.result {
                 Some(result) => match core.check_read_result(result) {
+                    // 0 is gRPC's code for OK.
                     Ok(()) => 0,
                     Err(error) => error.code() as u8,
                 },
@@ -260,6 +263,8 @@ impl Core {
     }
 }
 
+/// Runs the next step of `range` when `reader` allows it. A chunk stays charged to its connection
+/// until it is dropped.
 async fn next_step(
     reader: &mut ResponseReader,
     range: &mut LargeRange,
@@ -310,6 +315,7 @@ async fn stream_response(
             step = next_step(&mut reader, &mut range) => step,
             () = parts.closed() => break None,
         };
+        // The channel never fills up, so an error means that the client is gone.
         let Ok(slot) = parts.try_reserve() else { break None };
 
         match step {

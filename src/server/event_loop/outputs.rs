@@ -71,6 +71,8 @@ impl Ports for TurnOutputs {
         self.messages.extend(messages);
     }
 
+    /// Completes a call, and charges its client for the work. A task gets the result at once, and a
+    /// client at the end of the turn. The result of a call that is gone is dropped.
     fn reply(&mut self, call_id: CallId, result: Result<Bytes, Error>) {
         let Some((waiter, info, call)) = self.calls.take_with_client(call_id) else { return };
 
@@ -98,6 +100,7 @@ impl Ports for TurnOutputs {
         }
     }
 
+    /// Takes a call out of the table, and queues its large response to be read after the turn.
     fn range(&mut self, call_id: CallId, range: LargeRange) {
         let Some((waiter, info, Some(call))) = self.calls.take_with_client(call_id) else { return };
         let client = Rc::clone(call.client());

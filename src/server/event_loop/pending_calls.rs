@@ -136,6 +136,7 @@ impl PendingCalls {
         self.take_with_client(call_id).map(|(waiter, info, _)| (waiter, info))
     }
 
+    /// Removes a call with its deadline. `None` if it is gone, even if its slot has a newer call.
     pub(super) fn take_with_client(
         &mut self,
         call_id: CallId,
@@ -169,8 +170,8 @@ impl PendingCalls {
         }
     }
 
-    /// Returns the next call whose deadline has passed, once. The call stays in the table until the
-    /// node completes it.
+    /// Marks the next call whose deadline has passed as overdue, and returns it, once. The call
+    /// stays in the table until the node completes it.
     pub fn pop_overdue(&mut self, now: Time) -> Option<CallId> {
         let (deadline, call_id) = *self.deadlines.first()?;
         if deadline > now {

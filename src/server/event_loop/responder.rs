@@ -20,6 +20,7 @@ impl UnaryResponder {
     /// that the client is gone.
     pub fn finish(self, metrics: &RefCell<GrpcMetrics>, result: Result<Bytes, Status>) {
         let code = match &result {
+            // 0 is gRPC's code for OK.
             Ok(_) => 0,
             Err(status) => status.code,
         };

@@ -74,6 +74,7 @@ impl Core {
         self.count_responses(&replies.completed);
         for CompletedCall { call_id, info, result, is_complete } in replies.completed.drain(..) {
             if let Some((tracer, applied)) = traced {
+                // 0 is gRPC's code for OK.
                 let code = result.as_ref().err().map_or(0, |error| error.code() as u8);
                 tracer.finish(call_id, info.body(), (began, applied), code);
             }

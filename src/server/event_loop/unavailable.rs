@@ -85,7 +85,8 @@ impl Core {
         let Unavailability { is_active, closes_channels, ended } = &self.unavailability;
         let is_unavailable = !node.serves_clients();
         let was_unavailable = is_active.replace(is_unavailable);
-        if !was_unavailable && !is_unavailable {
+        let needs_update = was_unavailable || is_unavailable;
+        if !needs_update {
             return;
         }
 
@@ -101,7 +102,8 @@ impl Core {
         }
         ended.retain(|_, streams| now.since(streams.last) <= RETRY_GAP_MS);
 
-        // The server's own watches serve locks and elections, whose clients cannot resume them.
+        // The server's own watches serve locks and elections, whose clients cannot resume them. So
+        // those watches stay, unless the connections are closed too.
         let server = self.client_at(None);
         let (own, others) = std::mem::take(&mut outputs.streams)
             .into_iter()
@@ -113,6 +115,9 @@ impl Core {
             self.input_from(&sender.client, NodeInput::WatchClose { stream });
 
             let mut error = Error::TimeoutWaitAppliedIndex;
+            // A client that keeps coming back has found no other member, and a full disk lasts. If
+            // it requires a leader, it wants to learn that its watch is cut off. So it finally gets
+            // "no leader", which ends its retries.
             if sender.requires_leader && closes {
                 let streams = ended
                     .entry(sender.client.remote)

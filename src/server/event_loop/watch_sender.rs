@@ -159,7 +159,8 @@ impl WatchSender {
         is_first
     }
 
-    /// Adds a part of a response of the node.
+    /// Adds a part of a response of the node. After the last part, the server's own responses that
+    /// were held back follow.
     pub(super) fn push_part(&mut self, part: WatchPart) {
         self.flush();
 
@@ -215,6 +216,8 @@ impl WatchSender {
         }
     }
 
+    /// Passes a body part to the connection, counts it as unconsumed, and charges its memory to the
+    /// client. `kind` wraps the bytes as a body part.
     fn send(&mut self, kind: fn(Bytes) -> BodyPart, bytes: Bytes, content: Content) {
         self.queued += match content {
             Content::Node(count) => count,

@@ -119,7 +119,8 @@ impl Core {
 
     /// Opens a watch stream that delivers one response per body part.
     pub fn open_watch(&self, by: Credentials) -> (StreamId, mpsc::UnboundedReceiver<BodyPart>) {
-        self.open_watch_with(self.client_at(None), by, false)
+        let accepts_batches = false;
+        self.open_watch_with(self.client_at(None), by, accepts_batches)
     }
 
     fn open_watch_with(

@@ -38,7 +38,8 @@ pub(super) struct Gate<'a> {
 }
 
 impl Gate<'_> {
-    /// Waits until the member may start, which may be never. The caller must save `lineage`.
+    /// Waits until the member may start, which may be never. The outcome is recorded in `lineage`,
+    /// which the caller must save.
     pub(super) async fn pass(&self, lineage: &mut Lineage) -> Result<Admission, BootstrapError> {
         if self.is_removed
             && let Some(applicant) = self.applicant
@@ -49,6 +50,7 @@ impl Gate<'_> {
 
         let is_restored = self.inspection.log_origin() == Some(LogOrigin::Restore);
 
+        // The operator overrides the check, and any stop that an earlier start has recorded.
         if self.config.skips_cluster_check() {
             let text = format!("{OVERRIDE_FLAG} is set: remove it after this start");
             self.log.warn(&text, &[]);
@@ -168,6 +170,7 @@ impl Gate<'_> {
         let own =
             data_of(&self.report(lineage, Activity::Running)).expect("the directory has data");
         let is_only_voter = |member: &Member| member.id == own.member && member.role == Role::Voter;
+        // A member that is already alone leaves no cluster, so its recorded source stays.
         if own.members.iter().all(is_only_voter) && lineage.source.is_some() {
             return;
         }

@@ -91,6 +91,7 @@ pub(super) async fn enable(
     let hashed = hash_password(core, path).await;
     let hashed = hashed.map_err(|problem| PasswordFileError { path: path.into(), problem })?;
 
+    // An empty store is at revision 1.
     let has_data = core.with_node(|node| node.store().current() > 1);
     if !has_data || do_peers_agree(core, config, Unknown::Agrees).await {
         propose(core, &hashed).await;
@@ -121,7 +122,8 @@ enum Unknown {
     Objects,
 }
 
-/// Whether no member runs etcd or reports that it lacks the flag. Logs the members that do.
+/// Whether all other members have the flag. A member that runs etcd lacks it, and `unknown` says
+/// how a member counts that does not tell. Logs the members that count as lacking the flag.
 async fn do_peers_agree(core: &Core, config: &MemberConfig, unknown: Unknown) -> bool {
     let id = core.transport.id();
     let origin = Origin::of_cluster(core.transport.cluster_id());
@@ -133,12 +135,12 @@ async fn do_peers_agree(core: &Core, config: &MemberConfig, unknown: Unknown) ->
 
         let response =
             protocol::query(dialer, config, &member.peer_urls, sender, Some(&origin)).await;
-        let lacks_flag = match response {
-            Ok(Report { details: Some(details), .. }) => !details.enables_auth,
-            Err(error) if error.failure == Failure::Etcd => true,
-            _ => unknown == Unknown::Objects,
+        let has_flag = match response {
+            Ok(Report { details: Some(details), .. }) => details.enables_auth,
+            Err(error) if error.failure == Failure::Etcd => false,
+            _ => unknown == Unknown::Agrees,
         };
-        lacks_flag.then(|| member.name.clone())
+        if has_flag { None } else { Some(member.name.clone()) }
     });
 
     let names: Vec<String> = join_all(objections).await.into_iter().flatten().collect();
@@ -165,6 +167,7 @@ async fn propose(core: &Core, hashed: &str) {
     }
 }
 
+/// Reads the password from its file, warns of likely mistakes in it, and returns its hash.
 async fn hash_password(core: &Rc<Core>, path: &Path) -> Result<String, Problem> {
     let text = read_text(path)?;
     let password = parse_password(&text).map_err(Problem::Malformed)?;
@@ -184,6 +187,7 @@ async fn hash_password(core: &Rc<Core>, path: &Path) -> Result<String, Problem> 
 
 fn read_text(path: &Path) -> Result<String, Problem> {
     let mut bytes = Vec::new();
+    // One byte beyond the limit shows that the file is too long.
     File::open(path)?.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
     if bytes.len() > FILE_BYTES_MAX {
         return Err(Problem::Malformed(Malformed::LongFile));

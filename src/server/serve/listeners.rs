@@ -158,6 +158,7 @@ impl Acceptor {
     }
 }
 
+/// Binds a listener for each URL, except for URLs that another of these listeners serves.
 async fn open_listeners(
     urls: &[String],
     kind: ListenerKind,
@@ -202,6 +203,7 @@ async fn open_listeners(
 fn is_covered_by_wildcard(url: &str, urls: &[String]) -> bool {
     let Some((scheme, _)) = url.split_once("://[") else { return false };
     let Some((_, port)) = url.rsplit_once("]:") else { return false };
+    // With port 0, the system gives each listener a port of its own.
     port != "0" && urls.contains(&format!("{scheme}://0.0.0.0:{port}"))
 }
 

@@ -44,7 +44,8 @@ impl ShutdownTrigger<'_> {
         Ok(())
     }
 
-    /// Completes when the member is asked to stop. Returns the signal's number and name.
+    /// Completes when the member is asked to stop. Returns the signal's number and name, or `None`
+    /// if the embedding program has asked.
     pub(super) async fn requested(&mut self) -> Option<(i32, &'static str)> {
         match (self.owner, &mut *self.signals) {
             (Some(owner), _) => {
@@ -89,7 +90,8 @@ pub(super) async fn run_until_stopped(
         }
         () = core.repairs.restart.notified() => {
             shut_down(core, stop, config).await;
-            core.write_restart_markers(true)?;
+            let is_suspect = true;
+            core.write_restart_markers(is_suspect)?;
             return Ok(RunOutcome::Restart);
         }
     };
@@ -108,6 +110,7 @@ pub(super) async fn run_until_stopped(
 }
 
 /// Closes a server that has failed or was removed, and writes the markers for the next start.
+/// Returns `exit`, or exit status 1 if they cannot be written.
 pub(super) fn close_after_failure(core: &Core, exit: RunOutcome) -> RunOutcome {
     core.close();
 
@@ -124,7 +127,8 @@ pub(super) fn close_after_failure(core: &Core, exit: RunOutcome) -> RunOutcome {
 
 /// Leaves on the disk what the next start must know about the failure.
 fn record_failure(core: &Core, exit: &RunOutcome) -> Result<(), Box<dyn std::error::Error>> {
-    core.write_restart_markers(false)?;
+    let is_suspect = false;
+    core.write_restart_markers(is_suspect)?;
 
     if is_superseded(core) {
         let record = core.history.lineage.borrow();
@@ -139,7 +143,8 @@ fn is_superseded(core: &Core) -> bool {
     core.history.lineage.borrow().successor.is_some()
 }
 
-/// Logs a terminal phase and returns its outcome, or `None` if the server keeps running.
+/// Logs a terminal phase and returns its outcome, or `None` if the server keeps running. A removal
+/// or a fatal failure is also reported to the `owner` of an embedded server.
 pub(super) async fn outcome_for_phase(
     core: &Core,
     config: &MemberConfig,
@@ -227,6 +232,8 @@ async fn shut_down(core: &Rc<Core>, stop: &watch::Sender<bool>, config: &MemberC
     log.info("closed etcd server", &fields);
 }
 
+/// If this member leads other voters, hands the leadership over, and waits a limited time for the
+/// new leader.
 async fn transfer_leadership(core: &Core) {
     let log = &core.log;
     let local = format!("{:x}", core.transport.id());

@@ -117,7 +117,8 @@ impl Opening<'_> {
         let startup = Startup { config: &config, node_config: &base, dialer, log };
         let inspection = self.inspect(&startup, &mut disk, &wake).await?;
 
-        // A lineage counts only if it is about the cluster that is in the directory.
+        // A lineage counts only if it is about the cluster that is in the directory. An empty
+        // directory has the cluster ID 0.
         let cluster = inspection.ids().map(|(_, cluster)| cluster);
         let if_current = |record: Lineage| match cluster {
             Some(cluster) if cluster == record.cluster => record,
@@ -125,6 +126,7 @@ impl Opening<'_> {
         };
         let saved = if_current(on_disk);
         let mut lineage = if_current(recorded);
+        // A start without the flag allows it to take effect again.
         lineage.has_used_force &= config.flags.bool("force-new-cluster");
 
         let decide = self.decide(&startup, &inspection, &mut lineage);
@@ -162,8 +164,9 @@ impl Opening<'_> {
         Ok(Some(Prepared { disk, wake, inspection, config, entry, lineage }))
     }
 
-    /// With `auto` and `join`, `--force-new-cluster` takes effect once. If it is forgotten in the
-    /// configuration, it must not split the cluster at the next restart.
+    /// Returns the configuration without `--force-new-cluster` if that flag was already used. With
+    /// `auto` and `join`, the flag takes effect once. If it is forgotten in the configuration, it
+    /// must not split the cluster at the next restart.
     fn without_used_force(&self, config: Rc<MemberConfig>, recorded: &Lineage) -> Rc<MemberConfig> {
         let has_expired = recorded.has_used_force && self.applicant.is_some();
         if !config.force_new_cluster || !has_expired || config.skips_cluster_check() {
@@ -218,6 +221,7 @@ impl Opening<'_> {
     }
 
     /// Waits until it is clear how the node starts. Returns `None` if the start must begin again.
+    /// May change `lineage`, which the caller must save.
     async fn decide(
         &self,
         startup: &Startup<'_>,
@@ -327,8 +331,8 @@ impl Opening<'_> {
         Ok(OpenedMember { core, config, is_initialized, repair, applicant: applicant.clone() })
     }
 
-    /// Completes the lineage with what only a node that has just been opened can tell. Returns the
-    /// node's initial state.
+    /// Completes the lineage with what only a node that has just been opened can tell. Saves the
+    /// lineage if that has changed it, and returns the node's initial state.
     fn record_start(
         &self,
         node: &Node<Reader>,

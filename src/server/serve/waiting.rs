@@ -66,6 +66,7 @@ pub(super) async fn serve<'a>(
     future::pending().await
 }
 
+/// Serves one HTTP/1.1 request: a peer's query, or a status page. `None` if the connection fails.
 async fn serve_connection(
     stream: Stream,
     context: &ListenerContext,
@@ -106,6 +107,7 @@ fn status_page(path: &str, applicant: &Applicant) -> Response<Body> {
         ADVICE_PATH => page(200, JSON, applicant.status.advice_json()),
         "/metrics" => {
             let mut text = MetricsPage::default();
+            // Encounters with other clusters are reported as 0 while the member waits.
             applicant.status.write_metrics(0, &mut text);
             metrics::write_process(&mut text);
             page(200, "text/plain; version=0.0.4; charset=utf-8", text.finish())

@@ -125,6 +125,7 @@ fn find_added_member(own: &EmptyMember, round: &Round) -> Option<Decision> {
 
     let agrees = |other: &Cluster| other.id == cluster.id && other.members.contains(added);
     let peers = || reports.iter().filter(|(_, other)| other.id == cluster.id);
+    // A leader ID of 0 means that the peer knows no leader.
     let has_other_leader =
         reports.iter().any(|(_, other)| other.id != cluster.id && other.leader != 0);
     if has_other_leader || !peers().all(|(_, other)| agrees(other)) {
@@ -189,6 +190,7 @@ fn decide_without_cluster(
         return Decision::Blocked;
     }
 
+    // A member that has not responded may have data.
     let missing: Vec<_> = round.iter().filter(|(_, response)| response.is_err()).collect();
     if !missing.is_empty() {
         return Decision::Blocked;

@@ -111,6 +111,7 @@ impl Applicant {
                 contested_at = Some(Instant::now());
             }
 
+            // A peer that contested the start and is silent now may only be restarting.
             let silence = self.election_timeouts(SILENCE_TIMEOUTS);
             let is_silent = |peer: &Server| matches!(peer.directory, Directory::Unknown { .. });
             let has_lost_contact = contested_at.is_some_and(|at| at.elapsed() < silence)
@@ -118,7 +119,8 @@ impl Applicant {
 
             let must_wait =
                 has_lost_contact || (has_starting_peer && began.elapsed() < STARTING_PEER_TIMEOUT);
-            if obstacle.is_none() && !is_needless_force && !must_wait {
+            let is_blocked = obstacle.is_some() || is_needless_force || must_wait;
+            if !is_blocked {
                 if activity == Activity::Confirming {
                     let peers = situation.describe_peers();
                     self.log.info("starting a new cluster", &[("peers", (&peers).into())]);
@@ -152,6 +154,7 @@ impl Applicant {
             survey.add_replaced_members(source);
         }
 
+        // The sender ID 0 names no member, so no peer reports the sender as removed.
         let round = survey.query(Sender { id: 0, claims: false }).await;
         let mut errors = round.values().filter_map(|response| response.as_ref().err());
         let has_starting_peer = errors.any(|error| error.failure == Failure::Starting);
@@ -276,6 +279,7 @@ pub(crate) async fn survey_as_stopped(
     let mut survey = Survey::of_list(config, dialer);
     survey.origin = Some(Origin::of_cluster(data.cluster));
     survey.add_members(&data.members, data.member);
+    // A peer without a name is named after its URL.
     survey.add("", elsewhere);
 
     survey.run(Directory::Data(data)).await

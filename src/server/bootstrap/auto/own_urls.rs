@@ -51,6 +51,7 @@ impl OwnUrls {
         Ok(())
     }
 
+    /// Sends the nonce to `url`. Succeeds only if the request reaches this process.
     async fn dial(&self, dialer: &Dialer, url: &str) -> Result<(), PeerError> {
         let post = async |url: String| {
             protocol::post::<_, ()>(dialer, &[url], SELF_PATH, |_| self.nonce).await

@@ -44,6 +44,8 @@ pub(crate) async fn serve(
     response
 }
 
+/// Returns this member's report. A sender from another cluster is recorded as an encounter, even if
+/// its query is then refused.
 async fn respond_to_query(
     core: &Core,
     config: &MemberConfig,
@@ -98,7 +100,8 @@ async fn admit(
     };
 
     let download = PeerDownload::new("MemberJoin", &extensions, Some(join.id));
-    core.audit_download(&download, result, false);
+    let is_rejected = false;
+    core.audit_download(&download, result, is_rejected);
     core.enqueue(NodeInput::Join(request));
     Ok(())
 }
@@ -123,7 +126,8 @@ fn check_sender(core: &Core, config: &MemberConfig, join: &Join) -> Result<(), R
     Ok(())
 }
 
-/// Dials the sender's URLs. The request may be late, or come from a server that no longer has them.
+/// Checks that each of the sender's URLs leads to the sender. The request may be late, or come from
+/// a server that no longer has them.
 async fn call_back(core: &Core, config: &MemberConfig, join: &JoinRequest) -> Result<(), Refusal> {
     let sender = Sender { id: core.transport.id(), claims: false };
     for url in &join.peer_urls {

@@ -38,6 +38,8 @@ pub(crate) struct PrefetchBackoff {
 }
 
 impl PrefetchBackoff {
+    /// Waits before the next attempt to read: at first until the next turn ends, and later for a
+    /// quarter of the time waited so far.
     pub(crate) async fn wait(&mut self, node: &SharedNode) {
         self.retries = self.retries.saturating_add(1);
         if self.retries <= PROMPT_RETRIES {
