@@ -1,6 +1,6 @@
-# /etc/norn/nornd.yml for the hosts n1, n2 and n3. It is the same on all of them: each member finds its entry by its host name.
+# /etc/norn/nornd.yml for the hosts n1, n2 and n3. It is the same on all of them.
 data-dir: /var/lib/norn/data
-# Change it to `join` once the cluster runs, if an empty database would be worse than none.
+# Change this to `join` once the cluster is running.
 initial-cluster-state: auto
 initial-cluster: n1=https://n1:2380,n2=https://n2:2380,n3=https://n3:2380
 initial-cluster-token: norn-1
@@ -10,7 +10,8 @@ auto-compaction-retention: 1h
 # Two independent verifiers must accept each certificate.
 strict-cert-verification: true
 
-# The user norn must be able to read these files. The certificates are the host's own, and must be valid for its name.
+# The user norn must be able to read these files.
+# The certificates are the host's own, and must be valid for its name.
 initial-root-password-file: /etc/norn/root-password
 client-transport-security:
   cert-file: /etc/norn/tls/server.pem

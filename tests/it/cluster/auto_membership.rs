@@ -313,24 +313,23 @@ async fn existing_cluster_adopts_auto_and_keeps_its_etcd_member_and_its_learner(
 
 #[test]
 fn cluster_page() {
+    if !norn_tests::skip::require_program("curl") {
+        return;
+    }
+
     let mut page = Page::open("getting-started/local-cluster.md");
-    let clients = ["12379", "22379", "32379", "14379"].map(|port| {
+    for port in ["12379", "22379", "32379", "14379"] {
         let address = page.replace_address(&format!("127.0.0.1:{port}"));
         page.replace(&format!(" {port}"), &format!(" {}", address.rsplit_once(':').unwrap().1));
         page.replace_address(&format!("127.0.0.1:{}", port.replace("379", "380")));
-        address
-    });
+    }
     // Only the member of this test.
     page.replace("pkill -9 -f 'nornd .*cluster/n3 '", "kill -9 %3; wait %3 || true");
-    let ready = |index: usize| {
-        format!("until ETCDCTL_ENDPOINTS={} nornctl endpoint health; do :; done\n", clients[index])
-    };
+
     let script = [
         page.take("mkdir -p cluster"),
         page.take("pkill"),
-        ready(2),
         page.take("members=$members"),
-        ready(3),
         format!("until {}do :; done\n", page.take("id=")),
         "echo 'the page is done'; wait".to_owned(),
     ];

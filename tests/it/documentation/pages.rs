@@ -9,18 +9,32 @@ use norn_tests::command::{etcdctl, find_tool, nornbackup_path, nornctl_path, run
 use norn_tests::page::{self, Page, Terminal};
 use norn_tests::poll::until;
 
+use super::expected_output::{assert_output, assert_wording, shown_after};
+
 const TIMEOUT: Duration = Duration::from_secs(60);
+
+const FIRST_STEPS: &str = "getting-started/first-steps.md";
+const PRODUCTION: &str = "deploying/production.md";
+const SECURITY: &str = "deploying/security.md";
 
 fn fails(page: &Page, commands: &str) -> bool {
     !run(&mut page.command(commands), TIMEOUT).status.success()
 }
 
+/// Runs the next block of the page `name`, and compares its output with what the page shows.
+#[track_caller]
+fn run_and_compare(page: &mut Page, name: &str, start: &str) {
+    assert_output(name, start, &page.run(start));
+}
+
 #[test]
 fn getting_started() {
     let server = Server::start();
-    let mut page = Page::open("getting-started/first-steps.md");
+    let mut page = Page::open(FIRST_STEPS);
     page.sh(&format!("export ETCDCTL_ENDPOINTS={}", server.client_url()));
-    assert!(page.run("nornctl put config/color blue").ends_with("config/size\nlarge\n1\n"));
+    for start in ["nornctl put", "nornctl get config", "nornctl get --prefix", "nornctl del"] {
+        run_and_compare(&mut page, FIRST_STEPS, start);
+    }
 
     let watch = page.take("nornctl watch");
     let watch = page.spawn(&watch);
@@ -29,19 +43,24 @@ fn getting_started() {
         metrics.contains("etcd_debugging_mvcc_watcher_total 1").then_some(())
     });
     page.run("nornctl put config/color green");
-    watch.wait_for("PUT\nconfig/color\ngreen\n");
+    watch.wait_for(&shown_after(FIRST_STEPS, "nornctl put config/color green"));
 
-    let revisions = page.take("first=");
-    page.spawn(&revisions)
-        .wait_for("config/color\nblue\nPUT\nconfig/color\nblue\nPUT\nconfig/color\ngreen\n");
-    assert!(page.run("nornctl txn").starts_with("SUCCESS"));
+    run_and_compare(&mut page, FIRST_STEPS, "export first=");
+    let replay = page.take("nornctl watch config/color");
+    page.spawn(&replay).wait_for(&shown_after(FIRST_STEPS, &replay));
+
+    run_and_compare(&mut page, FIRST_STEPS, "nornctl txn");
 
     let lease = page.take("lease=");
-    page.spawn(&lease).wait_for("keepalived with TTL(30)");
+    assert_output(FIRST_STEPS, &lease, &page.spawn(&lease).wait_for("TTL(30)\n"));
 
-    page.replace("sleep 5", "-- sh -c 'mkdir held && sleep 1 && rmdir held'");
+    // `mkdir` fails if both commands hold the lock at once.
+    page.replace("sleep 5", "mkdir held && sleep 1 && rmdir held");
     let lock = page.take("nornctl lock");
-    [page.spawn(&lock), page.spawn(&lock)].into_iter().for_each(Terminal::join);
+    for terminal in [page.spawn(&lock), page.spawn(&lock)] {
+        terminal.wait_for(&shown_after(FIRST_STEPS, &lock));
+        terminal.join();
+    }
     page.finish();
 }
 
@@ -76,12 +95,50 @@ fn start_host(page: &Page, n: usize, config: &str) -> Terminal {
     ))
 }
 
+/// Runs the next block, which calls the shell functions of the path to production.
+fn issue_certificates(page: &mut Page, start: &str) {
+    let block = page.take(start);
+    page.sh(&format!("source ./functions\n{block}"));
+}
+
+fn connect(page: &mut Page) {
+    let probe = page.take("curl").replace("127.0.0.1:2381", "n1:2381");
+    assert_output(PRODUCTION, "curl", &page.sh(&probe));
+
+    let first_write = page.take("export ETCDCTL_ENDPOINTS");
+    assert_wording(PRODUCTION, &first_write, &page.sh(&format!("exec 2>&1\n{first_write}")));
+    assert!(fails(page, "ETCDCTL_USER= nornctl get greeting"));
+
+    run_and_compare(page, PRODUCTION, "sed -i");
+}
+
+fn back_up(page: &mut Page) {
+    page.run("install -d");
+    let follower = page.spawn("source /etc/norn/nornbackup.env\nnornbackup follow $TARGET $FLAGS");
+    follower.wait_for("saved a snapshot");
+    assert_wording(PRODUCTION, "nornbackup status", &page.run("nornbackup status"));
+
+    page.run("cp /usr/share/doc/norn");
+    let verify = page.sh("sed -n 's|^ExecStart=/usr/bin/||p' etc/nornbackup-verify.service");
+    page.sh(&format!("source /etc/norn/nornbackup.env\n{verify}"));
+}
+
+fn diagnose(page: &mut Page) {
+    let command = page.take("nornctl diagnose");
+    let report = run(&mut page.command(&command), TIMEOUT);
+
+    // A busy machine may cause warnings, which have the status 6.
+    if report.status.code() != Some(6) {
+        assert_wording(PRODUCTION, &command, &report.ok());
+    }
+}
+
 #[test]
 fn production_and_security() {
     if !["curl", "openssl"].into_iter().all(norn_tests::skip::require_program) {
         return;
     }
-    let mut page = Page::open("deploying/production.md");
+    let mut page = Page::open(PRODUCTION);
     page.install("nornbackup", nornbackup_path());
     for n in 1..=3 {
         for port in [2379, 2380, 2381] {
@@ -90,6 +147,7 @@ fn production_and_security() {
     }
     page.replace_address("0.0.0.0:2391");
     page.replace("/etc/norn", "etc");
+    page.replace("/etc/systemd/system", "etc");
     page.replace("/backup/norn", "backup");
     page.replace("/usr/share/doc/norn", concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
     // .ci/hosts runs the package with its user and its units.
@@ -97,38 +155,44 @@ fn production_and_security() {
     page.replace("systemctl ", "true ");
     page.take("apt install");
 
-    page.run("request()");
+    let functions = page.take("request()");
+    std::fs::write(page.dir().join("functions"), functions).expect("a file");
+    issue_certificates(&mut page, "hosts=");
+    run_and_compare(&mut page, PRODUCTION, "ls ");
+
     page.run("install -D");
     let config = std::fs::read_to_string(page.dir().join("etc/nornd.yml")).expect("the copy");
+    assert_eq!(page::blocks(&page::read(PRODUCTION), "yaml")[0], config);
+    page.run("systemctl enable");
     let hosts = [1, 2, 3].map(|n| start_host(&page, n, &config)).map(Terminal::ready);
-    assert!(page.run("export ETCDCTL_ENDPOINTS").ends_with("OK\n"));
-    assert!(fails(&page, "ETCDCTL_USER= nornctl get greeting"));
-    page.run("sed -i");
-    page.sh("grep '^initial-cluster-state: join' /etc/norn/nornd.yml");
-    page.run("install -d");
-    let follow = "source /etc/norn/nornbackup.env\nnornbackup follow $TARGET $FLAGS";
-    let follower = page.spawn(follow);
-    follower.wait_for("saved a snapshot");
-    page.run("nornbackup status");
-    drop(follower);
-    // A busy machine may cause warnings, which have the status 6.
-    let diagnose = page.take("nornctl diagnose");
-    page.sh(&format!("{} || test $? = 6", diagnose.trim()));
 
-    page.continue_with("deploying/security.md");
+    connect(&mut page);
+    back_up(&mut page);
+    diagnose(&mut page);
+
+    page.continue_with(SECURITY);
     assert!(page.run("nornctl user add alice").ends_with("OK\n"));
     assert!(fails(&page, "ETCDCTL_USER=alice:wonder nornctl put other x"));
     page.run("openssl genpkey");
+
+    // A client's certificate must already work before the members require it.
+    issue_certificates(&mut page, "for client");
+    page.run("export ETCDCTL_CERT");
+    page.sh("nornctl get greeting");
+
     let section = "client-transport-security:\n";
-    let mutual_tls = &page::blocks(&page::read("deploying/security.md"), "yaml")[0];
+    let mutual_tls = &page::blocks(&page::read(SECURITY), "yaml")[0];
     let config = config.replace(section, &format!("{section}{mutual_tls}"))
         + "auth-token: jwt,sign-method=EdDSA,priv-key=token.key\n";
     hosts.into_iter().for_each(Terminal::stop);
     let _hosts = [1, 2, 3].map(|n| start_host(&page, n, &config)).map(Terminal::ready);
-    assert!(fails(&page, "nornctl --command-timeout 1s get greeting"));
-    assert_eq!(page.run("issue tls/ca tls/alice"), "/app/color\nblue\n");
-    page.run("issue tls/ca tls/gateway");
-    page.sh("nornctl --cert tls/gateway.pem --key tls/gateway.key put k v");
+
+    page.sh("nornctl get greeting");
+    assert!(fails(&page, "ETCDCTL_CERT= ETCDCTL_KEY= nornctl --command-timeout 1s get greeting"));
+    run_and_compare(&mut page, SECURITY, "ETCDCTL_USER= ");
+
+    issue_certificates(&mut page, "issue tls/ca tls/gateway");
+    page.sh("ETCDCTL_CERT=tls/gateway.pem ETCDCTL_KEY=tls/gateway.key nornctl put k v");
     page.finish();
 
     let curl = |ca: &str, name: &str| {
