@@ -2,6 +2,7 @@
 //! members and the manual tell an operator to do.
 
 mod host;
+mod lost_quorum;
 mod operator;
 mod poll;
 mod remedies;

@@ -79,6 +79,21 @@ fn every_runbook_has_a_step() {
 }
 
 #[test]
+fn every_runbook_is_a_numbered_procedure_in_the_table_of_symptoms() {
+    let text = page::read(PAGE);
+    let (table, _) = text.split_once("\n## ").unwrap();
+
+    for runbook in Runbook::all() {
+        let title = runbook.title();
+        let anchor = title.to_lowercase().replace(' ', "-");
+
+        assert!(table.contains(&format!("(#{anchor})")), "the table lacks {title:?}");
+        assert!(runbook.0.contains("**Symptoms:**"), "{title:?} has no symptoms");
+        assert!(runbook.0.replace('*', "").contains("\n1. "), "{title:?} has no steps");
+    }
+}
+
+#[test]
 fn with_auto() {
     follow_all(Mode::Auto);
 }
@@ -178,6 +193,8 @@ fn member_was_replaced(site: &mut Site, runbook: &Runbook) {
     let steps = page::block("operating/cluster.md", "systemctl stop nornd");
     let steps = steps.replace("/var/lib/norn", site.hosts[0].server.dir().to_str().unwrap());
 
+    // A directory from an earlier replacement must not get in the way.
+    fs::create_dir_all(site.hosts[0].server.dir().join("data.old/member")).unwrap();
     site.hosts[0].stop();
     site.shell.sh(&steps.replace("systemctl", "true"));
 

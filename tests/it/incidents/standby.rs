@@ -34,10 +34,10 @@ fn localize(site: &Site, host: usize, text: &str) -> String {
 /// Runs a block that stops a member, changes its files, and starts it.
 fn run_with_restart(site: &mut Site, host: usize, start: &str) {
     let block = localize(site, host, &page::block(PAGE, start));
-    let steps: Vec<&str> = block.lines().filter(|line| !line.starts_with("systemctl")).collect();
+    let steps = block.replace("systemctl", "true");
 
     site.hosts[host].stop();
-    site.shell.sh(&format!("{{ {}\n}} <<< yes", steps.join("\n")));
+    site.shell.sh(&format!("{{ {steps}}} <<< yes"));
 
     // The commands have edited the configuration file, so it is not written again.
     site.hosts[host].server.launch();
