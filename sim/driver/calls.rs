@@ -5,6 +5,7 @@
 
 #[cfg(all(test, not(madsim)))]
 mod against_etcd;
+mod related;
 mod requests;
 mod users;
 
@@ -145,8 +146,8 @@ impl CallGenerator {
     ) -> Option<Call> {
         let running: Vec<_> = members.iter().filter(|member| member.status.is_some()).collect();
         let mut target = **running.get(self.rng.below(running.len().max(1) as u64) as usize)?;
-        let last = self.repeatable.take().filter(|_| self.is_burst);
-        let (request, caller) = match last.filter(|_| self.rng.chance_permille(REPEAT_PERMILLE)) {
+
+        let (request, caller) = match self.draw_repetition() {
             Some(last) => {
                 target = **running.iter().find(|member| member.node == last.target.node)?;
                 (last.request, last.caller)
@@ -159,6 +160,19 @@ impl CallGenerator {
         let is_unlogged = consistency(&call.request) != Consistency::Logged;
         self.repeatable = is_unlogged.then(|| call.clone());
         Some(call)
+    }
+
+    /// Decides whether the last read is sent again: with a variation, or unchanged in a burst.
+    fn draw_repetition(&mut self) -> Option<Call> {
+        let last = self.repeatable.take()?;
+        if !self.rng.chance_permille(REPEAT_PERMILLE) {
+            return None;
+        }
+
+        match related::vary(&last.request, &mut self.rng) {
+            Some(request) => Some(Call { request, ..last }),
+            None => self.is_burst.then_some(last),
+        }
     }
 
     /// Draws an inspection that a member of a healthy majority must serve.

@@ -29,7 +29,7 @@ impl CallGenerator {
         }
         let caller = self.draw_caller();
         let users = if self.abilities.guests > 0 { 8 } else { 0 };
-        let bulk = u64::from(options.has_inspector);
+        let bulk = if options.has_inspector { 3 } else { 0 };
         let request = match weighted_index(&mut self.rng, &[16, bulk, 4, 4, 4, users]) {
             0 => self.draw_key_request(options, model, &caller),
             1 => self.draw_bulk_request(options, model),
@@ -237,32 +237,57 @@ impl CallGenerator {
         }
     }
 
-    /// Writes, deletes or reads many keys with one request.
+    /// Any revision that has not been compacted, so that much may have changed since.
+    fn draw_readable_revision(&mut self, model: &Model) -> i64 {
+        let oldest = model.compacted.max(1);
+        let count = (model.revision - oldest).max(0).cast_unsigned() + 1;
+
+        oldest + self.rng.below(count).cast_signed()
+    }
+
+    /// Writes, deletes, watches or reads many keys with one request.
     fn draw_bulk_request(&mut self, options: &Options, model: &Model) -> Request {
         let key = |number: u64| Bytes::from(format!("c/{number:03}"));
-        let from = self.rng.below(BULK_KEYS);
+        // Half of the requests begin at the same key, so that they meet each other's keys.
+        let from = if self.rng.chance_permille(500) { 0 } else { self.rng.below(BULK_KEYS) };
         let number = self.drawn;
         let range_end = key(from + 1 + self.rng.below(BULK_KEYS / 4));
-        match self.rng.below(6) {
-            0..2 => {
-                let step = self.rng.between(1, 5);
+        match self.rng.below(10) {
+            0..3 => {
+                let step = *self.rng.pick(&[1, 1, 1, 2, 3, 5]);
+                let count_max =
+                    *self.rng.pick(&[BULK_PUTS_MAX / 5, BULK_PUTS_MAX / 5, BULK_PUTS_MAX]);
                 let long = if options.has_long_values { LONG_BYTES } else { 0 };
                 // A transaction may put each key only once.
-                let puts =
-                    (0..self.rng.between(1, BULK_PUTS_MAX).min(BULK_KEYS / step)).map(|at| {
-                        let value = Bytes::from(format!("many-{number}-{at}{:>long$}", ""));
-                        TxnOp::RequestPut(workload::put(
-                            &key((from + at * step) % BULK_KEYS),
-                            &value,
-                            0,
-                        ))
-                    });
+                let puts = (0..self.rng.between(1, count_max).min(BULK_KEYS / step)).map(|at| {
+                    let value = Bytes::from(format!("many-{number}-{at}{:>long$}", ""));
+                    TxnOp::RequestPut(workload::put(
+                        &key((from + at * step) % BULK_KEYS),
+                        &value,
+                        0,
+                    ))
+                });
                 Request::Txn(workload::txn(vec![], puts.collect(), vec![]))
             }
-            2 => Request::DeleteRange(pb::DeleteRangeRequest {
+            3 => Request::DeleteRange(pb::DeleteRangeRequest {
                 key: key(from),
                 range_end,
                 prev_kv: true,
+            }),
+            4 | 5 => Request::Watch(pb::WatchCreateRequest {
+                key: key(from),
+                range_end,
+                start_revision: self.draw_readable_revision(model),
+                prev_kv: self.rng.chance_permille(500),
+                ..Default::default()
+            }),
+            // The first page of a list.
+            6 | 7 => Request::Range(pb::RangeRequest {
+                key: key(from),
+                range_end,
+                limit: 2,
+                revision: self.draw_readable_revision(model),
+                ..Default::default()
             }),
             kind => {
                 let past = self.past(model);
@@ -271,7 +296,7 @@ impl CallGenerator {
                 let range = self.keys(&past, false).range();
                 let range =
                     pb::RangeRequest { key: key(from), range_end, limit, sort_target: 0, ..range };
-                if kind == 3 { Request::RangeStream(range) } else { Request::Range(range) }
+                if kind == 8 { Request::RangeStream(range) } else { Request::Range(range) }
             }
         }
     }
