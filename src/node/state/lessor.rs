@@ -394,6 +394,10 @@ impl Lessor {
                 due: _,
                 checkpoint_due: _,
             } = lease;
+            if *remaining_ttl > 0 && *checkpoint == CheckpointState::None {
+                add(format!("lease {id}, checkpoint"), "a renewal would not reset it".to_owned());
+            }
+
             // A leader clears a checkpoint before the entry that does so is applied.
             let is_renewed = *remaining_ttl == 0 && *checkpoint != CheckpointState::None;
             let remaining = match checkpoints.get(id) {
