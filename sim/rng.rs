@@ -1,6 +1,6 @@
 //! The only source of randomness: SplitMix64, which is small, fast, and the same on every machine.
 
-pub use norn_words::mix64 as mix;
+pub(crate) use norn_words::mix64 as mix;
 
 #[derive(Clone, Debug)]
 pub struct Rng(u64);

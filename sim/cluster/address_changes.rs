@@ -25,7 +25,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 const DOWN_US: u64 = 100_000;
 
 /// Moves a member several times, as long as there are faults. An overlap moves one by itself.
-pub async fn run(mut rng: Rng) {
+pub(super) async fn run(mut rng: Rng) {
     let state = state();
     let moves = state.options.setting.moves_members && state.options.overlap().is_none();
     while moves && !state.has_failed() {

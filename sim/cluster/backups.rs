@@ -23,13 +23,13 @@ use crate::rng::Rng;
 /// Timeout for saving a snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Token of the restored cluster.
-pub const TOKEN: &str = "restored";
-pub const MEMBERS: usize = 3;
+pub(super) const TOKEN: &str = "restored";
+pub(super) const MEMBERS: usize = 3;
 /// Bytes of a restored WAL's preallocated space that are copied, at least.
 const KEPT_ZEROS: usize = 4_096;
 
 /// Saves a snapshot of some member several times, as long as there are faults.
-pub async fn save(mut rng: Rng) {
+pub(super) async fn save(mut rng: Rng) {
     let state = state();
     while state.options.setting.has_backups && !state.is_healed.get() && !state.has_failed() {
         state.sleep_part_of_run(&mut rng).await;
@@ -69,7 +69,12 @@ fn check(state: &State, node: usize, file: &Path) -> CheckResult {
 
 /// Puts the data directory of a new cluster's member on the disk of a machine that runs nothing.
 /// `bump`: number added to the revisions.
-pub fn restore(state: &State, backup: &Backup, host: usize, bump: u64) -> Result<(), String> {
+pub(super) fn restore(
+    state: &State,
+    backup: &Backup,
+    host: usize,
+    bump: u64,
+) -> Result<(), String> {
     let database = Database::from_file(&backup.file).map_err(|error| error.to_string())?;
     let members = (0..MEMBERS).map(|host| (format!("n{}", host + 1), vec![peer_url(host)]));
     let name = format!("n{}", host + 1);

@@ -11,7 +11,7 @@ const STARTUP_US: u64 = 1_000_000;
 
 /// Rotates the certificate at random intervals, one file after the other, as scripts do. In
 /// between, the certificate and key do not match, and no handshake succeeds.
-pub async fn run(mut rng: Rng) {
+pub(super) async fn run(mut rng: Rng) {
     let state = state();
     while state.options.setting.has_tls && !state.has_failed() {
         state.sleep_part_of_run(&mut rng).await;

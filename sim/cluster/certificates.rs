@@ -16,7 +16,7 @@ use rcgen::{
     KeyUsagePurpose, PKCS_ED25519,
 };
 
-pub struct Certificates {
+pub(crate) struct Certificates {
     folder: PathBuf,
     issuer: CertifiedIssuer<'static, KeyPair>,
     machines: usize,
@@ -27,7 +27,7 @@ pub struct Certificates {
 impl Certificates {
     /// `folder`: where the files go. `machines`: the certificate covers the addresses of this many.
     /// `user`: its common name, or empty for none.
-    pub fn new(folder: &Path, machines: usize, user: &'static str) -> Certificates {
+    pub(crate) fn new(folder: &Path, machines: usize, user: &'static str) -> Certificates {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "simulation");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -49,7 +49,7 @@ impl Certificates {
         self.path(name).to_string_lossy().into_owned()
     }
 
-    pub fn write(&self, name: &str, text: &str) {
+    pub(crate) fn write(&self, name: &str, text: &str) {
         fs::write(self.path(name), text).expect("a certificate's file");
     }
 
@@ -61,7 +61,7 @@ impl Certificates {
     }
 
     /// A new certificate and its key, as text.
-    pub fn issue(&mut self) -> (String, String) {
+    pub(crate) fn issue(&mut self) -> (String, String) {
         self.issued += 1;
         let hosts = (0..self.machines).map(|host| address(host).to_string());
         let mut params = CertificateParams::new(hosts.collect::<Vec<_>>()).expect("addresses");
@@ -77,7 +77,7 @@ impl Certificates {
     }
 
     /// Flags of `nornd` for clients and for members.
-    pub fn flags(&self) -> Vec<String> {
+    pub(crate) fn flags(&self) -> Vec<String> {
         let [ca, cert, key] = ["ca.crt", "node.crt", "node.key"].map(|name| self.path_string(name));
         let mut flags = Vec::new();
         for whose in ["", "peer-"] {
@@ -90,7 +90,7 @@ impl Certificates {
     }
 
     /// Flags of `nornd grpc-proxy`, towards members and towards clients.
-    pub fn proxy_flags(&self) -> Vec<String> {
+    pub(crate) fn proxy_flags(&self) -> Vec<String> {
         let [ca, cert, key] = ["ca.crt", "node.crt", "node.key"].map(|name| self.path_string(name));
         vec![
             format!("--cacert={ca}"),
@@ -103,7 +103,7 @@ impl Certificates {
     }
 
     /// The TLS configuration for clients.
-    pub fn client_tls(&self) -> PeerTlsConnector {
+    pub(crate) fn client_tls(&self) -> PeerTlsConnector {
         let options = Options {
             own: KeyPairPaths {
                 cert: self.path_string("node.crt"),

@@ -21,9 +21,9 @@ use norn_server::platform::runtime::time::timeout;
 use prost::Message;
 use tokio::sync::mpsc;
 
-pub use self::error::CallError;
-pub use self::rpc::Rpc;
-pub use self::style::Style;
+pub(crate) use self::error::CallError;
+pub(crate) use self::rpc::Rpc;
+pub(crate) use self::style::Style;
 use self::style::{CallStyle, Entry};
 use super::credentials::{PASSWORD, ROOT};
 use super::state::try_state;
@@ -32,7 +32,7 @@ use crate::event_log::history::Failure;
 use crate::rng::Rng;
 use crate::workload::rpc::Request;
 
-pub const CLIENT_PORT: u16 = 2379;
+pub(crate) const CLIENT_PORT: u16 = 2379;
 /// Length of the SHA-256 at the end of a snapshot.
 const SNAPSHOT_CHECKSUM_BYTES: usize = 32;
 
@@ -43,7 +43,7 @@ enum Transport {
 }
 
 #[derive(Clone)]
-pub struct Channel {
+pub(crate) struct Channel {
     host: usize,
     transport: Transport,
     style: Style,
@@ -97,11 +97,11 @@ impl Channel {
     ///
     /// # Errors
     /// The member is unreachable.
-    pub async fn open(host: usize, within: Duration) -> Result<Channel, CallError> {
+    pub(crate) async fn open(host: usize, within: Duration) -> Result<Channel, CallError> {
         Channel::open_in_style(host, within, Style::PLAIN).await
     }
 
-    pub async fn open_in_style(
+    pub(crate) async fn open_in_style(
         host: usize,
         within: Duration,
         style: Style,
@@ -118,7 +118,7 @@ impl Channel {
     }
 
     /// Connects without credentials, and without a timeout.
-    pub async fn connect(host: usize, style: Style) -> Result<Channel, CallError> {
+    pub(crate) async fn connect(host: usize, style: Style) -> Result<Channel, CallError> {
         let wire = connect(host).await?;
         let transport = match style.entry {
             Entry::Grpc => Transport::Http2(grpc::handshake(wire, &style).await?),
@@ -128,12 +128,12 @@ impl Channel {
         Ok(Channel { host, transport, style, rng, token: Rc::default(), fetches_tokens: false })
     }
 
-    pub fn is_grpc(&self) -> bool {
+    pub(crate) fn is_grpc(&self) -> bool {
         self.style.entry == Entry::Grpc
     }
 
     /// The same connection, with another caller's token or none.
-    pub fn with_token(&self, token: Option<&str>) -> Channel {
+    pub(crate) fn with_token(&self, token: Option<&str>) -> Channel {
         let token = Rc::new(RefCell::new(token.map(str::to_owned)));
         Channel { token, fetches_tokens: false, ..self.clone() }
     }
@@ -163,7 +163,7 @@ impl Channel {
     ///
     /// # Errors
     /// There is no successful response.
-    pub async fn call(
+    pub(crate) async fn call(
         &self,
         method: Method,
         body: Bytes,
@@ -175,7 +175,7 @@ impl Channel {
     }
 
     /// Makes a unary call with typed messages, and without a timeout.
-    pub async fn request<R: Message + Default>(
+    pub(crate) async fn request<R: Message + Default>(
         &self,
         rpc: Rpc,
         request: &impl Message,
@@ -184,7 +184,7 @@ impl Channel {
     }
 
     /// If the token is rejected, this fetches a new one and retries once.
-    pub async fn call_rpc(
+    pub(crate) async fn call_rpc(
         &self,
         rpc: Rpc,
         body: Bytes,
@@ -262,7 +262,7 @@ impl Channel {
     }
 
     /// Starts a call with one request.
-    pub fn stream(&self, rpc: Rpc, body: Bytes, deadline: Option<Duration>) -> Responses {
+    pub(crate) fn stream(&self, rpc: Rpc, body: Bytes, deadline: Option<Duration>) -> Responses {
         let (requests, responses) = self.start(rpc, deadline);
         requests.send(body).expect("the call has not run yet");
         responses
@@ -320,13 +320,13 @@ impl Channel {
     }
 
     /// Creates a watch stream.
-    pub fn watch(&self) -> WatchStream {
+    pub(crate) fn watch(&self) -> WatchStream {
         let (requests, responses) = self.start(Rpc::WATCH, None);
         WatchStream { requests, responses }
     }
 
     /// Downloads a whole snapshot.
-    pub async fn snapshot(&self) -> Result<Vec<u8>, CallError> {
+    pub(crate) async fn snapshot(&self) -> Result<Vec<u8>, CallError> {
         let mut saved = Vec::new();
         let database = async {
             saved = self.download().await?;
@@ -361,37 +361,37 @@ impl Channel {
 }
 
 /// Decodes a response. One that is malformed fails the run.
-pub fn decode<M: Message + Default>(body: Bytes) -> M {
+pub(crate) fn decode<M: Message + Default>(body: Bytes) -> M {
     M::decode(body).expect("a response has the type of its method")
 }
 
 /// The responses of a call. Dropping them cancels it.
-pub struct Responses(mpsc::Receiver<Result<Bytes, CallError>>);
+pub(crate) struct Responses(mpsc::Receiver<Result<Bytes, CallError>>);
 
 impl Responses {
     /// Receives the next response, or `None` if the server ended the call with status OK.
     ///
     /// # Errors
     /// The server ended it with another status, or the connection broke.
-    pub async fn recv(&mut self) -> Result<Option<Bytes>, CallError> {
+    pub(crate) async fn recv(&mut self) -> Result<Option<Bytes>, CallError> {
         self.0.recv().await.transpose()
     }
 }
 
 /// A bidirectional watch stream.
-pub struct WatchStream {
+pub(crate) struct WatchStream {
     requests: mpsc::UnboundedSender<Bytes>,
     responses: Responses,
 }
 
 impl WatchStream {
     /// A stream that has ended reports why in [`WatchStream::recv`].
-    pub fn send(&self, message: &Bytes) {
+    pub(crate) fn send(&self, message: &Bytes) {
         let _ = self.requests.send(message.clone());
     }
 
     /// See [`Responses::recv`].
-    pub async fn recv(&mut self) -> Result<Option<pb::WatchResponse>, CallError> {
+    pub(crate) async fn recv(&mut self) -> Result<Option<pb::WatchResponse>, CallError> {
         Ok(self.responses.recv().await?.map(decode))
     }
 }

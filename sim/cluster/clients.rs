@@ -32,7 +32,7 @@ struct ClientMachine {
 }
 
 /// Starts a client on its machine.
-pub fn start(host: usize, number: usize, mut rng: Rng) {
+pub(super) fn start(host: usize, number: usize, mut rng: Rng) {
     world::start(host, &format!("client {number}"), move || {
         let state = state();
         let role = Client::new(number, &state.options, rng.fork(1));

@@ -16,21 +16,21 @@ const SHORT_LOG_ENTRIES: u64 = 20;
 const IDLE_TICK_MS: u64 = 500;
 
 /// The smallest `--memory-budget`.
-pub const SMALL_BUDGET_BYTES: usize = 16_000_000;
+pub(super) const SMALL_BUDGET_BYTES: usize = 16_000_000;
 /// A short keepalive interval and timeout.
-pub const KEEPALIVE_TIME: Duration = Duration::from_secs(4);
+pub(super) const KEEPALIVE_TIME: Duration = Duration::from_secs(4);
 
-pub fn has_small_budget(options: &Options) -> bool {
+pub(super) fn has_small_budget(options: &Options) -> bool {
     options.has_part("small budget", 8, &[Focus::Requests])
 }
 
 /// Never together with the small budget: pings would wake connections that must wake themselves.
-pub fn has_short_keepalive(options: &Options) -> bool {
+pub(super) fn has_short_keepalive(options: &Options) -> bool {
     options.has_part("short keepalive", 8, &[Focus::Requests]) && !has_small_budget(options)
 }
 
 /// The command line of a member.
-pub fn for_member(state: &State, host: usize) -> Vec<String> {
+pub(super) fn for_member(state: &State, host: usize) -> Vec<String> {
     let options = &state.options;
     let is_founder = host < options.nodes;
     let known = state.membership.borrow();

@@ -20,7 +20,7 @@ use crate::run_plan::profile::Profile;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// `client_host`: the machine of the operator.
-pub async fn run(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
+pub(super) async fn run(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
     let first = rng.below(4);
     for nth in first..first + 4 {
         match nth % 4 {
@@ -38,7 +38,7 @@ pub async fn run(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
 
 /// Whether the operator replaces the cluster during the fault phase, without waiting for it to
 /// recover. An address change, a certificate rotation or a scenario finishes first.
-pub fn is_cluster_abandoned(state: &State) -> bool {
+pub(super) fn is_cluster_abandoned(state: &State) -> bool {
     let options = &state.options;
     // Holders of locks would go on in the new cluster, a larger quota takes a restart, and no
     // member can join during a downgrade.

@@ -23,7 +23,7 @@ use crate::event_log::record::{EventKind, NodeStatus};
 use crate::rng::Rng;
 use crate::run_plan::options::{checkpoint_interval_ms, watch_limits};
 
-pub struct SeededEnvironment {
+pub(super) struct SeededEnvironment {
     state: Rc<State>,
     link: Rng,
     disk: Rng,
@@ -62,7 +62,7 @@ const RECORDED_STEP_RECORDS: usize = 8;
 const STOPPED_DOWN_US: u64 = 100_000;
 
 impl SeededEnvironment {
-    pub fn new(state: Rc<State>, rng: &mut Rng) -> SeededEnvironment {
+    pub(super) fn new(state: Rc<State>, rng: &mut Rng) -> SeededEnvironment {
         let link = rng.fork(10);
         let disk = rng.fork(11);
         let seeds = rng.fork(12);

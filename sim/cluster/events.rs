@@ -17,7 +17,7 @@ pub(super) struct DrivenCluster<'a> {
 }
 
 /// Advances time until `until_us` or a failure, handling the machines' events meanwhile.
-pub async fn run_until(state: &Rc<State>, rng: &mut Rng, until_us: u64) {
+pub(super) async fn run_until(state: &Rc<State>, rng: &mut Rng, until_us: u64) {
     loop {
         let events = std::mem::take(&mut *state.events.borrow_mut());
         for event in events {

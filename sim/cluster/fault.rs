@@ -13,7 +13,7 @@ const RATES: [u64; 3] = [20_000, 200_000, 2_000_000];
 const SET_BACK_US: u64 = 5_000_000;
 
 #[derive(Clone, Copy, Debug)]
-pub enum ClusterFault {
+pub(super) enum ClusterFault {
     Shared(Fault),
     /// All connections between two machines are reset.
     Sever {
@@ -76,7 +76,7 @@ pub enum ClusterFault {
 }
 
 impl ClusterFault {
-    pub fn kind(&self) -> FaultKind {
+    pub(super) fn kind(&self) -> FaultKind {
         match self {
             ClusterFault::Shared(fault) => fault.kind(),
             ClusterFault::Sever { .. } => FaultKind::Sever,
@@ -94,7 +94,7 @@ impl ClusterFault {
     }
 
     /// The member that it affects, if there is one.
-    pub fn node(&self) -> Option<usize> {
+    pub(super) fn node(&self) -> Option<usize> {
         match *self {
             ClusterFault::Shared(fault) => fault.node(),
             ClusterFault::Sever { a, .. } => Some(a),
@@ -114,7 +114,7 @@ impl ClusterFault {
 
 /// Draws the run's fault schedule, in time order. Also returns how many faults were drawn before
 /// shrinking.
-pub fn draw(
+pub(super) fn draw(
     options: &Options,
     shared: &mut Rng,
     own: &mut Rng,

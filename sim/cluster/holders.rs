@@ -6,7 +6,7 @@ use crate::event_log::history::Failure;
 
 /// Lock holders and elected leaders that have not been notified of a loss.
 #[derive(Default)]
-pub struct LockHolders {
+pub(crate) struct LockHolders {
     /// Per lock: the holder's machine and fencing token.
     held: BTreeMap<u64, (usize, i64)>,
     highest: BTreeMap<u64, i64>,
@@ -14,7 +14,7 @@ pub struct LockHolders {
 }
 
 impl LockHolders {
-    pub fn acquire(&mut self, lock: u64, holder: usize, fence: i64) -> Result<(), Failure> {
+    pub(crate) fn acquire(&mut self, lock: u64, holder: usize, fence: i64) -> Result<(), Failure> {
         self.taken += 1;
         let highest = self.highest.insert(lock, fence).unwrap_or(0);
         if fence <= highest {
@@ -30,7 +30,7 @@ impl LockHolders {
         Ok(())
     }
 
-    pub fn release(&mut self, lock: u64, holder: usize) {
+    pub(crate) fn release(&mut self, lock: u64, holder: usize) {
         if self.held.get(&lock).is_some_and(|(there, _)| *there == holder) {
             self.held.remove(&lock);
         }

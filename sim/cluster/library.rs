@@ -30,14 +30,14 @@ use crate::workload::lock::CLIENT_LOCK_PREFIX;
 use crate::workload::rpc::Request;
 
 /// Machines that take locks: enough for a queue on each lock.
-pub const HOLDERS: usize = 4;
+pub(super) const HOLDERS: usize = 4;
 const LOCKS: u64 = 2;
 /// The session TTL. Members round short TTLs up, according to their election timeout.
 const SESSION_TTL: Duration = Duration::from_secs(4);
 const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A client that knows every machine on which a member may run.
-pub fn new_client(state: &State, rng: &mut Rng) -> Client {
+pub(super) fn new_client(state: &State, rng: &mut Rng) -> Client {
     let machines = 0..state.options.machines();
     let endpoints = machines.map(|host| format!("http://{}:{CLIENT_PORT}", address(host)));
     let options = Options::new(endpoints.collect::<Vec<_>>());
@@ -48,7 +48,7 @@ pub fn new_client(state: &State, rng: &mut Rng) -> Client {
 }
 
 /// Runs one operation of the workload.
-pub async fn run_op(client: &Client, ask: &OpRequest, within: Duration) -> Outcome {
+pub(super) async fn run_op(client: &Client, ask: &OpRequest, within: Duration) -> Outcome {
     let client = client.with_timeout(within);
     let (method, body) = workload::encode(ask);
     let state = state();
@@ -126,7 +126,7 @@ async fn check_session(state: &State, session: &Session) {
 }
 
 /// Starts a machine that takes locks, one after the other.
-pub fn start_lock_holder(host: usize, rng: Rng) {
+pub(super) fn start_lock_holder(host: usize, rng: Rng) {
     world::start(host, &format!("holder {host}"), move || run(host, rng));
 }
 

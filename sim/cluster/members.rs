@@ -29,7 +29,7 @@ const PARTITION_STYLES: u64 = 6;
 const SILENT_TRANSFER_US: u64 = 40_000_000;
 
 /// Runs `nornd` with a command line.
-pub async fn run_nornd(args: Vec<String>) -> Result<ProcessExit, String> {
+pub(super) async fn run_nornd(args: Vec<String>) -> Result<ProcessExit, String> {
     let (config, log) = configure(&args)?;
     Ok(serve::serve_member(config, log).await)
 }
@@ -49,7 +49,7 @@ fn configure(args: &[String]) -> Result<(Rc<MemberConfig>, Rc<Log>), String> {
     Ok((Rc::new(config), Rc::new(log)))
 }
 
-pub fn start(state: &State, host: usize) {
+pub(super) fn start(state: &State, host: usize) {
     let mut members = state.members.borrow_mut();
     let member = &mut members[host];
     let belongs = member.is_member || (member.is_leaving && member.was_open);
@@ -79,7 +79,7 @@ pub fn start(state: &State, host: usize) {
     });
 }
 
-pub fn start_later(host: usize, after_us: u64) {
+pub(super) fn start_later(host: usize, after_us: u64) {
     let state = state();
     spawn_local(async move {
         madsim::time::sleep(Duration::from_micros(after_us)).await;
@@ -88,7 +88,7 @@ pub fn start_later(host: usize, after_us: u64) {
 }
 
 /// Kills the process, and restarts it after `down_us`.
-pub fn crash(state: &Rc<State>, rng: &mut Rng, host: usize, death: CrashKind, down_us: u64) {
+pub(super) fn crash(state: &Rc<State>, rng: &mut Rng, host: usize, death: CrashKind, down_us: u64) {
     let mut members = state.members.borrow_mut();
     state.record(EventKind::Crash { node: host, power: matches!(death, CrashKind::Power) });
     members[host].crash_in = None;
@@ -102,7 +102,7 @@ pub fn crash(state: &Rc<State>, rng: &mut Rng, host: usize, death: CrashKind, do
 }
 
 /// Handles a process that exited by itself.
-pub fn on_exit(state: &Rc<State>, rng: &mut Rng, host: usize, how: ProcessExit) {
+pub(super) fn on_exit(state: &Rc<State>, rng: &mut Rng, host: usize, how: ProcessExit) {
     let is_frozen = world::disk_of(host).is_frozen();
     let what = match is_frozen {
         true => EventKind::StartCut { node: host },
@@ -155,7 +155,7 @@ pub fn on_exit(state: &Rc<State>, rng: &mut Rng, host: usize, how: ProcessExit) 
 }
 
 /// Cuts links, and heals them after `for_us` unless another partition has started since.
-pub fn partition(state: &Rc<State>, links: Vec<(usize, usize)>, for_us: u64) {
+pub(super) fn partition(state: &Rc<State>, links: Vec<(usize, usize)>, for_us: u64) {
     for (from, to) in &links {
         state.record(EventKind::Cut { from: *from, to: *to });
     }
@@ -172,7 +172,7 @@ pub fn partition(state: &Rc<State>, links: Vec<(usize, usize)>, for_us: u64) {
     });
 }
 
-pub fn inject(state: &Rc<State>, rng: &mut Rng, strike: ClusterFault) {
+pub(super) fn inject(state: &Rc<State>, rng: &mut Rng, strike: ClusterFault) {
     let what = EventKind::Fault { kind: strike.kind(), node: strike.node() };
     state.record_with_detail(what, || format!("{strike:?}"));
     let nodes = state.options.machines();
@@ -243,7 +243,7 @@ fn random_links(
 }
 
 /// Pauses members for the duration of their slow turns.
-pub async fn run_slow_turns(state: Rc<State>) {
+pub(super) async fn run_slow_turns(state: Rc<State>) {
     loop {
         state.turn_bell.notified().await;
         for (host, for_us) in std::mem::take(&mut *state.in_turns.borrow_mut()) {
@@ -293,7 +293,7 @@ fn terminate(state: &State, host: usize) {
     world::terminate(host);
 }
 
-pub fn crash_kind(power: bool) -> CrashKind {
+pub(super) fn crash_kind(power: bool) -> CrashKind {
     if power { CrashKind::Power } else { CrashKind::Process }
 }
 
@@ -374,7 +374,7 @@ fn inject_partition(state: &Rc<State>, draw: u64, for_us: u64) {
 
 /// Called when a snapshot transfer starts. Breaks it with a chance of 30%, or always if
 /// it is to be lost. The connections are reset, or go silent.
-pub fn maybe_break_snapshot(state: &Rc<State>, from: usize, to: usize) {
+pub(super) fn maybe_break_snapshot(state: &Rc<State>, from: usize, to: usize) {
     let mut rng = Rng::new(state.options.seed ^ State::now_us());
     if !state.loses_next_snapshot.take() && (state.is_healed.get() || !rng.chance_permille(300)) {
         return;
@@ -421,14 +421,14 @@ async fn rolling_restart(state: Rc<State>, rest_us: u64) {
     }
 }
 
-pub fn on_crash_point(state: &Rc<State>, rng: &mut Rng, host: usize, point: CrashPoint) {
+pub(super) fn on_crash_point(state: &Rc<State>, rng: &mut Rng, host: usize, point: CrashPoint) {
     if world::is_running(host) {
         crash(state, rng, host, crash_kind(point.power), point.down_us);
     }
 }
 
 /// Ends all faults.
-pub fn heal(state: &Rc<State>, rng: &mut Rng) {
+pub(super) fn heal(state: &Rc<State>, rng: &mut Rng) {
     state.is_healed.set(true);
     state.record(EventKind::Heal);
     state.record(EventKind::Mend);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use norn_server::platform::runtime::net::address;
 
 /// The initial peer port of every member.
-pub const PEER_PORT: u16 = 2380;
+pub(super) const PEER_PORT: u16 = 2380;
 /// Started voters that must remain after a removal. A removed leader of two exits before the other
 /// is sure to learn of it, and so does the leader of three with a fourth that has not started.
 const VOTERS_MIN: usize = 3;
@@ -13,7 +13,7 @@ const VOTERS_MIN: usize = 3;
 const REMOVAL_US: u64 = 4_000_000;
 
 #[derive(Default)]
-pub struct Membership {
+pub(crate) struct Membership {
     pub applied: u64,
     pub members: Vec<norn_node::Member>,
     /// Voters whose removal was requested, and until when it may take effect.
@@ -21,17 +21,17 @@ pub struct Membership {
 }
 
 impl Membership {
-    pub fn has_member_on(&self, host: usize) -> bool {
+    pub(crate) fn has_member_on(&self, host: usize) -> bool {
         self.member_on(host).is_some()
     }
 
     /// The member on a machine, at whichever port.
-    pub fn member_on(&self, host: usize) -> Option<&norn_node::Member> {
+    pub(crate) fn member_on(&self, host: usize) -> Option<&norn_node::Member> {
         let at = |url: &String| norn_go::urls::host(url) == address(host).to_string();
         self.members.iter().find(|member| member.peer_urls.first().is_some_and(at))
     }
 
-    pub fn permit_removal(&mut self, id: u64, now_us: u64) -> bool {
+    pub(crate) fn permit_removal(&mut self, id: u64, now_us: u64) -> bool {
         self.leaving.retain(|_, until_us| *until_us > now_us);
         // A member has a name once it has started.
         let voters =

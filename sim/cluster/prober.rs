@@ -22,7 +22,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const PROBE_INTERVAL: Duration = Duration::from_millis(700);
 const IDLE_PROBE_INTERVAL: Duration = Duration::from_secs(30);
 
-pub fn start(host: usize) {
+pub(super) fn start(host: usize) {
     world::start(host, "prober", || async {
         let state = state();
         let pool = Rc::default();

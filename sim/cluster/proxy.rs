@@ -17,7 +17,7 @@ use crate::event_log::history::Failure;
 use crate::event_log::record::EventKind;
 
 /// Runs the proxy on its machine, and restarts it now and then during the faults.
-pub async fn run(state: Rc<State>, host: usize) {
+pub(super) async fn run(state: Rc<State>, host: usize) {
     state.proxy.set(Some(host));
     let options = &state.options;
     let mut rng = state.options.rng_for("proxy restarts");
@@ -62,6 +62,6 @@ fn start(state: &State, host: usize, members: usize) {
 }
 
 /// The proxy's machine, if the client or watcher with this number uses it.
-pub fn host_for_client(state: &State, number: usize) -> Option<usize> {
+pub(super) fn host_for_client(state: &State, number: usize) -> Option<usize> {
     state.proxy.get().filter(|_| number % 2 == 1)
 }

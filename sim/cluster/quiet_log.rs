@@ -25,7 +25,7 @@ const EXPECTED: [&str; 6] = [
     "took too long",
 ];
 
-pub async fn check_log(state: &Rc<State>, rng: &mut Rng) {
+pub(super) async fn check_log(state: &Rc<State>, rng: &mut Rng) {
     let voters = state.running_voters();
     if !has_default_limits(&state.options) || state.options.quota_bytes > 0 {
         return;

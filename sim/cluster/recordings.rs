@@ -20,7 +20,7 @@ fn folder(state: &State) -> PathBuf {
     state.folder().join("flight")
 }
 
-pub fn flags(state: &State) -> [String; 2] {
+pub(super) fn flags(state: &State) -> [String; 2] {
     [
         format!("--flight-recorder={}", folder(state).display()),
         format!("--flight-recorder-max-bytes={BYTES_MAX}"),
@@ -28,7 +28,7 @@ pub fn flags(state: &State) -> [String; 2] {
 }
 
 /// Checks a member's log line. Nothing in a run may make the recorder give up.
-pub fn check_line(host: usize, line: &str) -> CheckResult {
+pub(super) fn check_line(host: usize, line: &str) -> CheckResult {
     match line.contains("the flight recorder has stopped") {
         true => Err(Failure::new(INVARIANT, format!("n{}: {line}", host + 1))),
         false => Ok(()),
@@ -37,7 +37,7 @@ pub fn check_line(host: usize, line: &str) -> CheckResult {
 
 /// Replays each member from its first start. Then removes every second part and replays again, so
 /// that the remaining parts must stand alone.
-pub fn check(state: &State) -> CheckResult {
+pub(super) fn check(state: &State) -> CheckResult {
     if !state.options.setting.has_recorder {
         return Ok(());
     }

@@ -13,7 +13,7 @@ use crate::run_plan::profile::Profile;
 const VOTERS_MIN: usize = 3;
 
 /// Whether this member's disk may be corrupted now: the others must be able to continue without it.
-pub fn may_rot(state: &State, node: usize) -> bool {
+pub(super) fn may_rot(state: &State, node: usize) -> bool {
     let members = state.members.borrow();
     let voters = members.iter().filter(|member| member.is_member && !member.is_learner).count();
     let is_first = !members.iter().any(|member| member.is_rotten);
@@ -23,7 +23,7 @@ pub fn may_rot(state: &State, node: usize) -> bool {
 }
 
 /// Damages the disk of a member that does not run.
-pub fn damage_disk(state: &State, node: usize, draw: u64) {
+pub(super) fn damage_disk(state: &State, node: usize, draw: u64) {
     let Some(damage) = damage::inflict(&world::disk_of(node), draw) else { return };
     let mut members = state.members.borrow_mut();
     members[node].is_rotten = true;

@@ -32,14 +32,14 @@ use crate::run_plan::rules;
 /// A quiet period at the end, to check that nothing else happens.
 const QUIET_US: u64 = 1_500_000;
 
-pub struct Report {
+pub(super) struct Report {
     pub state: Rc<State>,
     pub effort: SearchStats,
     pub simulated_us: u64,
 }
 
 /// Runs a seed, in a process that ran none before.
-pub fn run(options: Options, keeps_records: bool) -> Report {
+pub(super) fn run(options: Options, keeps_records: bool) -> Report {
     let seed = options.seed;
     // Create the runtime first: it seeds this thread's hash maps, which is impossible once one
     // exists.

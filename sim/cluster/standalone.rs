@@ -51,7 +51,7 @@ pub(super) fn run_world<T: Send, F: Future<Output = T>>(
 }
 
 /// Starts a member of a cluster on these machines.
-pub fn start_member(member: Host, machines: Range<Host>) {
+pub(crate) fn start_member(member: Host, machines: Range<Host>) {
     let url = |member: usize, port: u16| format!("http://{}:{port}", address(member));
     let all: Vec<String> = machines.map(|n| format!("n{n}={}", url(n, 2380))).collect();
     let args = vec![
@@ -72,27 +72,27 @@ pub fn start_member(member: Host, machines: Range<Host>) {
 
 /// State of a member after its last turn.
 #[derive(Clone, Copy, Debug)]
-pub struct MemberStatus {
+pub(crate) struct MemberStatus {
     pub id: u64,
     pub term: u64,
     pub leader: u64,
 }
 
 #[derive(Debug, Default)]
-pub struct Observations {
+pub(crate) struct Observations {
     pub standings: BTreeMap<Host, MemberStatus>,
     pub logs: BTreeMap<Host, Vec<String>>,
     /// Notified after each turn of the first member.
     pub turned: Rc<Notify>,
 }
 
-pub struct SeededEnvironment {
+pub(crate) struct SeededEnvironment {
     rng: Rng,
     observations: Rc<RefCell<Observations>>,
 }
 
 impl SeededEnvironment {
-    pub fn new(rng: Rng, seen: Rc<RefCell<Observations>>) -> SeededEnvironment {
+    pub(crate) fn new(rng: Rng, seen: Rc<RefCell<Observations>>) -> SeededEnvironment {
         SeededEnvironment { rng, observations: seen }
     }
 }

@@ -42,14 +42,14 @@ use crate::run_plan::setting::Deployment;
 use crate::workload::rpc::Request;
 
 /// The wall clocks begin at this Unix time (2023-11-14).
-pub const WALL_CLOCK_START: Duration = Duration::from_secs(1_700_000_000);
+pub(super) const WALL_CLOCK_START: Duration = Duration::from_secs(1_700_000_000);
 /// Lines of a member's log that are kept for a report.
 const LOG_LINES: usize = 40;
 /// Maximum number of machines that are neither members nor workload clients.
 const EXTRA_MACHINES_MAX: usize = 16;
 
 #[derive(Default)]
-pub struct Member {
+pub(crate) struct Member {
     /// Its progress after its last turn.
     pub place: Option<MemberProgress>,
     /// Its ID in that turn.
@@ -97,14 +97,14 @@ pub struct Member {
 
 /// The last snapshot that was saved whole.
 #[derive(Clone, Debug)]
-pub struct Backup {
+pub(crate) struct Backup {
     pub file: PathBuf,
     pub revision: i64,
     pub index: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Counts {
+pub(crate) struct Counts {
     pub turns: u64,
     /// Faults drawn, whether or not they were injected.
     pub faults: usize,
@@ -130,7 +130,7 @@ pub struct Counts {
 
 /// An event that a machine reports to the run's main loop.
 #[derive(Clone, Debug)]
-pub enum Event {
+pub(crate) enum Event {
     /// Its process ended by itself.
     Ended {
         host: usize,
@@ -158,7 +158,7 @@ pub enum Event {
     ScenarioEnded,
 }
 
-pub struct State {
+pub(crate) struct State {
     pub options: Options,
     pub members: RefCell<Vec<Member>>,
     pub ops: RefCell<Vec<Op>>,
@@ -229,17 +229,17 @@ thread_local! {
 
 /// # Panics
 /// Outside of a run.
-pub fn state() -> Rc<State> {
+pub(super) fn state() -> Rc<State> {
     try_state().expect("a run is in progress")
 }
 
 /// `None` when simulating an application, which has no such state.
-pub fn try_state() -> Option<Rc<State>> {
+pub(super) fn try_state() -> Option<Rc<State>> {
     STATE.with_borrow(Option::clone)
 }
 
 impl State {
-    pub fn begin(options: Options, keeps_records: bool) -> Rc<State> {
+    pub(crate) fn begin(options: Options, keeps_records: bool) -> Rc<State> {
         let members = (0..options.machines())
             .map(|host| Member {
                 is_member: host < options.nodes,
@@ -320,38 +320,38 @@ impl State {
     }
 
     /// Real (undrifted) simulated time, in microseconds.
-    pub fn now_us() -> u64 {
+    pub(crate) fn now_us() -> u64 {
         world::now().as_micros() as u64
     }
 
     /// A timestamp that is later than all earlier ones.
-    pub fn timestamp(&self) -> (u64, u64) {
+    pub(crate) fn timestamp(&self) -> (u64, u64) {
         self.sequence.set(self.sequence.get() + 1);
         (State::now_us(), self.sequence.get())
     }
 
     /// # Panics
     /// After the end of the run.
-    pub fn folder(&self) -> PathBuf {
+    pub(crate) fn folder(&self) -> PathBuf {
         self.files.borrow().as_ref().expect("a run is in progress").path().to_owned()
     }
 
     /// Whether clients send auth tokens. They need none if their certificate names a user.
-    pub fn uses_tokens(&self) -> bool {
+    pub(crate) fn uses_tokens(&self) -> bool {
         let Deployment { has_users, has_tls, has_proxy, .. } = self.options.setting;
         has_users && (!has_tls || has_proxy)
     }
 
     /// Whether a member is being moved, or the certificate is being exchanged.
-    pub fn is_operator_busy(&self) -> bool {
+    pub(crate) fn is_operator_busy(&self) -> bool {
         self.is_moving.get() || State::now_us() < self.misfit_until_us.get()
     }
 
-    pub fn record(&self, what: EventKind) {
+    pub(crate) fn record(&self, what: EventKind) {
         self.trace.borrow_mut().record(State::now_us(), what);
     }
 
-    pub fn record_with_detail(&self, what: EventKind, more: impl FnOnce() -> String) {
+    pub(crate) fn record_with_detail(&self, what: EventKind, more: impl FnOnce() -> String) {
         self.trace.borrow_mut().record_with_detail(State::now_us(), what, more);
     }
 
@@ -365,7 +365,7 @@ impl State {
         self.trace.borrow_mut().faults.add_to_cluster(fault, State::now_us(), for_us);
     }
 
-    pub fn fail(&self, failure: Failure) {
+    pub(crate) fn fail(&self, failure: Failure) {
         self.failure.borrow_mut().get_or_insert(failure);
         self.bell.notify_one();
     }
@@ -488,17 +488,17 @@ impl State {
         madsim::time::sleep(Duration::from_micros(rng.between(run_us / 10, run_us / 2))).await;
     }
 
-    pub fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.failure.borrow().is_some()
     }
 
-    pub fn push_event(&self, event: Event) {
+    pub(crate) fn push_event(&self, event: Event) {
         self.events.borrow_mut().push(event);
         self.bell.notify_one();
     }
 
     /// Call it from the run's own task: one that a machine spawns would die with that machine.
-    pub fn push_event_later(self: &Rc<State>, after_us: u64, event: Event) {
+    pub(crate) fn push_event_later(self: &Rc<State>, after_us: u64, event: Event) {
         let state = Rc::clone(self);
         madsim::task::spawn_local(async move {
             madsim::time::sleep(Duration::from_micros(after_us)).await;
@@ -506,7 +506,7 @@ impl State {
         });
     }
 
-    pub fn push_log_line(&self, host: usize, line: &str) {
+    pub(crate) fn push_log_line(&self, host: usize, line: &str) {
         let mut members = self.members.borrow_mut();
         let Some(member) = members.get_mut(host) else { return };
         if member.log.len() == LOG_LINES {
@@ -530,30 +530,30 @@ impl State {
         })
     }
 
-    pub fn running_voters(&self) -> Vec<usize> {
+    pub(crate) fn running_voters(&self) -> Vec<usize> {
         let voters = self.member_views().into_iter().filter(|member| member.is_voter);
         voters.map(|member| member.node).filter(|host| world::is_running(*host)).collect()
     }
 
     /// A member's applied index. 0: it does not run.
-    pub fn applied(&self, host: usize) -> u64 {
+    pub(crate) fn applied(&self, host: usize) -> u64 {
         self.members.borrow()[host].place.map_or(0, |(applied, ..)| applied)
     }
 
     /// The machines of the current members.
-    pub fn endpoints(&self) -> Vec<usize> {
+    pub(crate) fn endpoints(&self) -> Vec<usize> {
         let members = self.members.borrow();
         (0..members.len()).filter(|host| members[*host].is_member).collect()
     }
 
     /// Picks a current member by a random number.
-    pub fn pick_member(&self, drawn: usize) -> usize {
+    pub(crate) fn pick_member(&self, drawn: usize) -> usize {
         let hosts = self.endpoints();
         hosts[drawn % hosts.len()]
     }
 
     /// The leader of the highest term in which any member has one.
-    pub fn leader(&self) -> Option<usize> {
+    pub(crate) fn leader(&self) -> Option<usize> {
         let members = self.members.borrow();
         let led = members.iter().filter_map(|m| m.place).filter(|(.., leader)| *leader != 0);
         self.raft.borrow().leader_of(led.map(|(_, term, _)| term).max()?)
@@ -561,6 +561,6 @@ impl State {
 }
 
 /// Adds a machine whose clock keeps true time.
-pub fn add_exact_machine() -> usize {
+pub(super) fn add_exact_machine() -> usize {
     world::add_machine(world::Clock::new(Duration::from_millis(1), 0, WALL_CLOCK_START))
 }

@@ -6,7 +6,7 @@ use crate::rng::mix;
 use crate::run_plan::options::TOKEN_TTL_S;
 
 /// Flags of `nornd`. The cheapest hash suffices for a hard-coded password.
-pub fn flags(state: &State) -> [String; 2] {
+pub(super) fn flags(state: &State) -> [String; 2] {
     let tokens = match mix(state.options.seed ^ 0x004a_5754).is_multiple_of(3) {
         false => format!("--auth-token-ttl={TOKEN_TTL_S}"),
         true => {

@@ -30,7 +30,7 @@ struct WatcherMachine {
     rng: Rng,
 }
 
-pub fn start(host: usize, number: usize, mut rng: Rng) {
+pub(super) fn start(host: usize, number: usize, mut rng: Rng) {
     world::start(host, &format!("watcher {number}"), move || {
         let role = Watcher::new(number, rng.fork(1));
         WatcherMachine { state: state(), number, role, rng }.run()
@@ -112,7 +112,7 @@ impl WatcherMachine {
             match self.consume(response).await {
                 Reaction::Reopen => return Ok(()),
                 reaction => {
-                    reaction.request(watch_id).iter().for_each(|request| stream.send(request))
+                    reaction.request(watch_id).iter().for_each(|request| stream.send(request));
                 }
             }
             is_response_due = self.role.has_partial_response();

@@ -87,7 +87,7 @@ mod jobs {
         }
     }
 
-    pub struct Scenario {
+    pub(crate) struct Scenario {
         pub is_mended: bool,
         /// Whether the run is without faults.
         pub is_calm: bool,
@@ -95,7 +95,7 @@ mod jobs {
 
     impl Scenario {
         /// Lets some workers share a job.
-        pub async fn run(&self, cluster: Cluster) {
+        pub(crate) async fn run(&self, cluster: Cluster) {
             cluster.wait_for("a leader", async |cluster| cluster.leader()).await;
             // Turns that began, in order. Only the test knows them, not the application.
             let turns = Rc::new(RefCell::new(Vec::<JobLease>::new()));

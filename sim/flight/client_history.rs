@@ -23,7 +23,7 @@ use crate::workload;
 const HISTORY_MAX: usize = 1_000_000;
 
 /// Time of an event: microseconds since the first start, and the number of the turn.
-pub type Timestamp = (u64, u64);
+pub(super) type Timestamp = (u64, u64);
 
 /// Numbers for clients or watchers. Calls that overlap get different numbers, so that they do not
 /// cover each other on a page.
@@ -54,7 +54,7 @@ struct Stream {
 
 /// The clients' calls and watches, with their responses.
 #[derive(Default)]
-pub struct ClientHistory {
+pub(super) struct ClientHistory {
     ops: Vec<Op>,
     spans: Vec<WatchHistory>,
     /// Spans whose watches did not request previous values.
@@ -62,7 +62,7 @@ pub struct ClientHistory {
 }
 
 #[derive(Default)]
-pub struct HistoryRecorder {
+pub(super) struct HistoryRecorder {
     history: ClientHistory,
     open: BTreeMap<(usize, CallId), usize>,
     clients: LaneAllocator,
@@ -96,16 +96,16 @@ fn to_client_op(method: Method, body: &Bytes) -> Option<OpRequest> {
 }
 
 impl HistoryRecorder {
-    pub fn clients(&self) -> usize {
+    pub(super) fn clients(&self) -> usize {
         self.clients.count
     }
 
-    pub fn watchers(&self) -> usize {
+    pub(super) fn watchers(&self) -> usize {
         self.watchers.count
     }
 
     /// Records an input of a member. `node`: the member and its incarnation.
-    pub fn on_input(
+    pub(super) fn on_input(
         &mut self,
         at: Timestamp,
         node: (usize, u64),
@@ -192,7 +192,7 @@ impl HistoryRecorder {
         });
     }
 
-    pub fn on_response(
+    pub(super) fn on_response(
         &mut self,
         at: Timestamp,
         node: usize,
@@ -212,7 +212,7 @@ impl HistoryRecorder {
 
     /// Records the end of a call whose response was not recorded. `revision`: the member's, if the
     /// call succeeded.
-    pub fn on_response_digest(
+    pub(super) fn on_response_digest(
         &mut self,
         at: Timestamp,
         node: usize,
@@ -227,7 +227,7 @@ impl HistoryRecorder {
         self.clients.free.insert(client);
     }
 
-    pub fn on_watch_response(
+    pub(super) fn on_watch_response(
         &mut self,
         at: Timestamp,
         node: usize,
@@ -254,7 +254,7 @@ impl HistoryRecorder {
     }
 
     /// Records the exit of a member's process, which closes all its connections.
-    pub fn on_exit(&mut self, at: Timestamp, node: usize, trace: &mut Trace) {
+    pub(super) fn on_exit(&mut self, at: Timestamp, node: usize, trace: &mut Trace) {
         self.open.retain(|(of, _), op| {
             let is_gone = *of == node;
             if is_gone {
@@ -274,7 +274,7 @@ impl HistoryRecorder {
 
     /// Takes the history since the last call. Calls and watches that are still open are not checked
     /// later.
-    pub fn take_history(&mut self) -> ClientHistory {
+    pub(super) fn take_history(&mut self) -> ClientHistory {
         let open = std::mem::take(&mut self.open);
         self.clients.free.extend(open.into_values().map(|op| self.history.ops[op].client));
         for stream in self.streams.values_mut() {
@@ -286,13 +286,13 @@ impl HistoryRecorder {
 }
 
 impl ClientHistory {
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.ops.len()
     }
 
     /// Checks every response and event against the model. `clock_skew_us`: the largest difference
     /// between the members' clocks.
-    pub fn check(mut self, model: &Model, clock_skew_us: u64) -> CheckResult {
+    pub(super) fn check(mut self, model: &Model, clock_skew_us: u64) -> CheckResult {
         for op in &mut self.ops {
             if let Some((at, _)) = &mut op.returned {
                 *at += clock_skew_us;

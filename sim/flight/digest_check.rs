@@ -8,7 +8,7 @@ use norn_raft::Role;
 use crate::event_log::history::{CheckResult, Failure};
 
 #[derive(Default)]
-pub struct DigestCheck {
+pub(super) struct DigestCheck {
     /// Leader by term.
     leaders: BTreeMap<u64, usize>,
     /// By applied index: the revision after it, and the first member that reported it.
@@ -17,11 +17,11 @@ pub struct DigestCheck {
 }
 
 impl DigestCheck {
-    pub fn on_start(&mut self, node: usize) {
+    pub(super) fn on_start(&mut self, node: usize) {
         self.last.remove(&node);
     }
 
-    pub fn observe(&mut self, node: usize, now: &NodeStatus) -> CheckResult {
+    pub(super) fn observe(&mut self, node: usize, now: &NodeStatus) -> CheckResult {
         if now.role == Role::Leader as u8 {
             let first = *self.leaders.entry(now.term).or_insert(node);
             if first != node {

@@ -28,7 +28,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 
 /// Outputs of the member's last turn.
 #[derive(Default)]
-pub struct TurnOutputs {
+pub(crate) struct TurnOutputs {
     pub sent: Vec<Message>,
     pub replies: Vec<(CallId, Result<Bytes, Error>)>,
     pub watch: Vec<(StreamId, Bytes)>,
@@ -126,7 +126,7 @@ struct RunningNode {
     _scratch: TempDir,
 }
 
-pub struct RecordedMember {
+pub(crate) struct RecordedMember {
     lives: VecDeque<RecordedRun>,
     /// Position in the current incarnation's recording. `None`: the member is down.
     cursor: Option<Cursor>,
@@ -145,7 +145,7 @@ pub struct RecordedMember {
 }
 
 /// A step of the replay.
-pub enum ReplayStep {
+pub(crate) enum ReplayStep {
     /// The member started. `goes_on`: with the files that it had left.
     Started {
         unix_us: u64,
@@ -180,7 +180,7 @@ pub enum ReplayStep {
 impl RecordedMember {
     /// # Errors
     /// There is no recording, or it cannot be read.
-    pub fn read(dir: &Path) -> Result<RecordedMember, String> {
+    pub(crate) fn read(dir: &Path) -> Result<RecordedMember, String> {
         let lives = open_runs(dir).map_err(|error| error.to_string())?.into();
         Ok(RecordedMember {
             lives,
@@ -194,18 +194,18 @@ impl RecordedMember {
         })
     }
 
-    pub fn node(&self) -> Option<&Node<LayeredReader>> {
+    pub(crate) fn node(&self) -> Option<&Node<LayeredReader>> {
         self.running.as_ref().map(|running| running.host.node())
     }
 
     /// The outputs of the last turn, as text.
-    pub fn describe_outputs(&self) -> String {
+    pub(crate) fn describe_outputs(&self) -> String {
         let TurnOutputs { sent, replies, watch, .. } = &self.outputs;
         format!("responses {replies:?}, messages {sent:?}, responses to watchers {watch:?}")
     }
 
     /// Takes the outputs of the last turn.
-    pub fn take_outputs(&mut self) -> TurnOutputs {
+    pub(crate) fn take_outputs(&mut self) -> TurnOutputs {
         let TurnOutputs { ranges, readers, witness, watch_parts, .. } = &mut self.outputs;
         let kept = TurnOutputs {
             ranges: std::mem::take(ranges),
@@ -218,17 +218,17 @@ impl RecordedMember {
     }
 
     /// The member's name, from its next incarnation, if there is one.
-    pub fn name(&self) -> Option<&str> {
+    pub(crate) fn name(&self) -> Option<&str> {
         self.lives.front().map(|life| life.begin.config.name.as_str())
     }
 
-    pub fn build(&self) -> Option<&str> {
+    pub(crate) fn build(&self) -> Option<&str> {
         self.lives.front().map(|life| life.build.as_str())
     }
 
     /// Time of the member's next step, in Unix microseconds. 0: immediately. `None`: there are no
     /// more steps.
-    pub fn next_step_time(&self) -> Option<u64> {
+    pub(crate) fn next_step_time(&self) -> Option<u64> {
         if let Some(cursor) = &self.cursor {
             let zero = cursor.zero_unix_us;
             return match &cursor.next {
@@ -244,7 +244,7 @@ impl RecordedMember {
     }
 
     /// The inputs of the next step, if it is a turn.
-    pub fn next_input(&self) -> Option<&RecordedTurn> {
+    pub(crate) fn next_input(&self) -> Option<&RecordedTurn> {
         match self.cursor.as_ref()?.next.as_ref()? {
             Ok(RunEvent::Turn(given, _)) => Some(given),
             _ => None,
@@ -253,7 +253,7 @@ impl RecordedMember {
 
     /// # Errors
     /// The recording is damaged, or its files do not open as they did.
-    pub fn step(&mut self) -> Result<ReplayStep, String> {
+    pub(crate) fn step(&mut self) -> Result<ReplayStep, String> {
         let Some(cursor) = &mut self.cursor else {
             let life = self.lives.pop_front().ok_or("there is no further incarnation")?;
             return self.start(life);

@@ -12,14 +12,14 @@ use crate::event_log::history::{OpRequest, Outcome};
 const ELEMENTS_MAX: usize = 80;
 
 #[derive(Default)]
-pub struct AppendWorkload {
+pub(crate) struct AppendWorkload {
     list: u64,
     value: Bytes,
     revision: i64,
 }
 
 /// Whether a key belongs to a list.
-pub fn is_list(key: &[u8]) -> bool {
+pub(crate) fn is_list(key: &[u8]) -> bool {
     key.starts_with(b"a")
 }
 
@@ -44,7 +44,7 @@ impl AppendWorkload {
         Bytes::from(format!("a{}", self.list))
     }
 
-    pub fn observe(&mut self, request: &OpRequest, outcome: &Outcome) {
+    pub(crate) fn observe(&mut self, request: &OpRequest, outcome: &Outcome) {
         let key = self.key();
         if let Some(kv) = returned_kvs(outcome).find(|kv| kv.key == key) {
             self.value = kv.value.clone();

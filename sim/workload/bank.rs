@@ -12,17 +12,17 @@ use crate::event_log::history::{OpRequest, Outcome};
 
 const ACCOUNTS: u64 = 5;
 /// Prefix of the accounts' keys.
-pub const PREFIX: &[u8] = b"b";
+pub(crate) const PREFIX: &[u8] = b"b";
 const END: &[u8] = b"c";
 
 #[derive(Default)]
-pub struct BankWorkload {
+pub(crate) struct BankWorkload {
     /// Last known balance and revision of each account.
     seen: BTreeMap<Bytes, (i64, i64)>,
 }
 
 /// The balance in an account's value, or `None` if it is not a number.
-pub fn balance(value: &[u8]) -> Option<i64> {
+pub(crate) fn balance(value: &[u8]) -> Option<i64> {
     std::str::from_utf8(value).ok()?.parse().ok()
 }
 
@@ -57,7 +57,7 @@ impl BankWorkload {
         ))
     }
 
-    pub fn observe(&mut self, outcome: &Outcome) {
+    pub(crate) fn observe(&mut self, outcome: &Outcome) {
         let mut kvs = returned_kvs(outcome).peekable();
         if kvs.peek().is_some() {
             self.seen = kvs

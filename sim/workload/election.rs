@@ -11,10 +11,10 @@ use super::queue::{QueueState, WaitQueue};
 use super::{GeneratorContext, returned_kvs, wire};
 use crate::event_log::history::{OpRequest, OpResponse, Outcome};
 
-pub const PREFIX: &[u8] = b"elect/";
-pub const END: &[u8] = b"elect0";
+pub(crate) const PREFIX: &[u8] = b"elect/";
+pub(crate) const END: &[u8] = b"elect0";
 
-pub struct ElectionWorkload(WaitQueue);
+pub(crate) struct ElectionWorkload(WaitQueue);
 
 impl Default for ElectionWorkload {
     fn default() -> ElectionWorkload {
@@ -74,7 +74,7 @@ impl ElectionWorkload {
         }
     }
 
-    pub fn observe(&mut self, request: &OpRequest, outcome: &Outcome) {
+    pub(crate) fn observe(&mut self, request: &OpRequest, outcome: &Outcome) {
         match (request, self.0.step) {
             // No older key is left in the queue, and none will be added. The first proclamation
             // shows whether its own key still exists.
@@ -92,7 +92,7 @@ impl ElectionWorkload {
 
 /// Create revision of the leader's key according to this response. `None` if there was no leader,
 /// or the response does not show it.
-pub fn observed_leader(request: &OpRequest, outcome: &Outcome) -> Option<i64> {
+pub(crate) fn observed_leader(request: &OpRequest, outcome: &Outcome) -> Option<i64> {
     match (request, outcome) {
         (OpRequest::Query(r), Outcome::Ok { answer: OpResponse::Listed(listed), .. })
             if r.key == PREFIX && r.limit == 1 && r.max_create_revision == 0 =>

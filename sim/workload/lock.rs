@@ -9,15 +9,15 @@ use super::queue::{QueueState, WaitQueue};
 use super::{GeneratorContext, wire};
 use crate::event_log::history::{OpRequest, Outcome};
 
-pub const PREFIX: &[u8] = b"lock/";
-pub const END: &[u8] = b"lock0";
+pub(crate) const PREFIX: &[u8] = b"lock/";
+pub(crate) const END: &[u8] = b"lock0";
 /// The key that only holders write to. Its value ends with the holder's lock key.
-pub const FENCED: &[u8] = b"fenced";
+pub(crate) const FENCED: &[u8] = b"fenced";
 
 /// Prefix of the locks that `norn-client` takes in the `client` profile.
-pub const CLIENT_LOCK_PREFIX: &str = "held/";
+pub(crate) const CLIENT_LOCK_PREFIX: &str = "held/";
 
-pub struct LockWorkload(WaitQueue);
+pub(crate) struct LockWorkload(WaitQueue);
 
 impl Default for LockWorkload {
     fn default() -> LockWorkload {
@@ -48,7 +48,7 @@ impl LockWorkload {
         }
     }
 
-    pub fn observe(&mut self, request: &OpRequest, outcome: &Outcome) {
+    pub(crate) fn observe(&mut self, request: &OpRequest, outcome: &Outcome) {
         self.0.observe(request, outcome);
     }
 }

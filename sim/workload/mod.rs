@@ -1,17 +1,17 @@
 //! Client workloads: single keys, transactions, and multi-step patterns in which a request depends
 //! on earlier responses.
 
-pub mod append;
-pub mod bank;
-pub mod election;
+pub(crate) mod append;
+pub(crate) mod bank;
+pub(crate) mod election;
 pub(crate) mod key_requests;
-pub mod lock;
+pub(crate) mod lock;
 mod pods;
 mod queue;
 mod register;
-pub mod retries;
+pub(crate) mod retries;
 pub(crate) mod rpc;
-pub mod wire;
+pub(crate) mod wire;
 
 use bytes::Bytes;
 use norn_proto::etcdserverpb::request_op::Request;
@@ -21,7 +21,7 @@ use self::key_requests::{KeyRequests, Past};
 use crate::event_log::history::{OpRequest, OpResponse, Outcome};
 use crate::rng::Rng;
 use crate::run_plan::options::Options;
-pub use wire::{decode_outcome, encode, put, txn, watch, watch_cancel, watch_progress};
+pub(crate) use wire::{decode_outcome, encode, put, txn, watch, watch_cancel, watch_progress};
 
 /// The workload that a request belongs to. Each has its own keys, so that none breaks the
 /// assumptions of another.
@@ -52,7 +52,7 @@ const PAIRS_MAX: usize = 8;
 
 /// A simulated client. It sends a request, waits for the response or the deadline, pauses, and
 /// repeats.
-pub struct Client {
+pub(crate) struct Client {
     rng: Rng,
     number: usize,
     requests_sent: u64,
@@ -115,7 +115,7 @@ impl GeneratorContext<'_> {
 }
 
 impl Client {
-    pub fn new(number: usize, options: &Options, mut rng: Rng) -> Client {
+    pub(crate) fn new(number: usize, options: &Options, mut rng: Rng) -> Client {
         let node = rng.below(options.nodes as u64) as usize;
         let sticks_to = rng.chance_permille(500).then_some(node);
         Client {
@@ -135,22 +135,22 @@ impl Client {
         }
     }
 
-    pub fn think_us(&mut self, options: &Options) -> u64 {
+    pub(crate) fn think_us(&mut self, options: &Options) -> u64 {
         self.rng.between(options.think_us / 4, options.think_us * 2)
     }
 
-    pub fn choose_node(&mut self, machines: usize) -> usize {
+    pub(crate) fn choose_node(&mut self, machines: usize) -> usize {
         let any = self.rng.below(machines as u64) as usize;
         self.sticks_to.unwrap_or(any)
     }
 
     /// Number of the next request among those of all clients. It is stable when parts of a run are
     /// removed by shrinking.
-    pub fn next_number(&self, options: &Options) -> usize {
+    pub(crate) fn next_number(&self, options: &Options) -> usize {
         self.requests_sent as usize * options.clients + self.number
     }
 
-    pub fn next_request(&mut self, options: &Options) -> OpRequest {
+    pub(crate) fn next_request(&mut self, options: &Options) -> OpRequest {
         self.requests_sent += 1;
         self.workload = WORKLOADS[weighted_index(&mut self.rng, &options.stories)];
         let mut ctx = GeneratorContext {
@@ -176,7 +176,7 @@ impl Client {
     }
 
     /// Records a response, on which later requests depend.
-    pub fn observe(&mut self, request: &OpRequest, outcome: &Outcome) {
+    pub(crate) fn observe(&mut self, request: &OpRequest, outcome: &Outcome) {
         if let Outcome::Ok { revision, .. } = outcome {
             self.revision_seen = self.revision_seen.max(*revision);
         }

@@ -15,7 +15,7 @@ const PAGE: i64 = 3;
 const END: &[u8] = b"p0";
 
 #[derive(Default)]
-pub struct PodsWorkload {
+pub(super) struct PodsWorkload {
     /// Last known revision of each object.
     seen: BTreeMap<Bytes, i64>,
     /// The next page of a list: its first key, and the list's revision. `None` if no list is in
@@ -47,7 +47,7 @@ impl PodsWorkload {
         OpRequest::Txn(wire::txn(compare, vec![change], vec![get]))
     }
 
-    pub fn observe(&mut self, request: &OpRequest, outcome: &Outcome) {
+    pub(super) fn observe(&mut self, request: &OpRequest, outcome: &Outcome) {
         match (request, outcome) {
             (OpRequest::Txn(txn), Outcome::Ok { revision, answer: OpResponse::Txn(response) }) => {
                 let key = &txn.compare[0].key;

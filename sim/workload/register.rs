@@ -8,7 +8,7 @@ use crate::event_log::history::{OpRequest, OpResponse, Outcome};
 use crate::rng::mix;
 use crate::run_plan::options::Options;
 
-pub struct RegisterWorkload {
+pub(super) struct RegisterWorkload {
     /// Last value read or written for each key, for compare-and-swap.
     seen: Vec<Option<Bytes>>,
     lease: Option<i64>,
@@ -17,7 +17,7 @@ pub struct RegisterWorkload {
 }
 
 impl RegisterWorkload {
-    pub fn new(options: &Options) -> RegisterWorkload {
+    pub(super) fn new(options: &Options) -> RegisterWorkload {
         RegisterWorkload { seen: vec![None; options.keys as usize], lease: None, deleted_at: 0 }
     }
 
@@ -81,7 +81,7 @@ impl RegisterWorkload {
         }
     }
 
-    pub fn observe(&mut self, request: &OpRequest, outcome: &Outcome) {
+    pub(super) fn observe(&mut self, request: &OpRequest, outcome: &Outcome) {
         let Outcome::Ok { answer: response, revision } = outcome else {
             if matches!(outcome, Outcome::Refused(_)) {
                 self.lease = None;

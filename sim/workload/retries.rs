@@ -8,13 +8,13 @@ use norn_node::{Code, Error};
 use crate::event_log::history::{OpRequest, Outcome};
 
 /// Maximum number of attempts per call.
-pub const ATTEMPTS_MAX: usize = 100;
+pub(crate) const ATTEMPTS_MAX: usize = 100;
 /// Backoff after a quorum of the members has been tried, in microseconds.
-pub const BACKOFF_US: u64 = 25_000;
+pub(crate) const BACKOFF_US: u64 = 25_000;
 
 /// Failure of an attempt.
 #[derive(Clone, Debug)]
-pub enum AttemptError {
+pub(crate) enum AttemptError {
     /// The server returned an error.
     Said(Error),
     /// The connection broke.
@@ -23,7 +23,7 @@ pub enum AttemptError {
 
 /// Whether the client retries an operation after this failure, provided that the caller's deadline
 /// has not passed.
-pub fn should_retry(request: &OpRequest, failure: &AttemptError) -> bool {
+pub(crate) fn should_retry(request: &OpRequest, failure: &AttemptError) -> bool {
     // Renewals use a stream, which has other rules.
     if matches!(request, OpRequest::KeepAlive { .. }) {
         return false;
@@ -47,14 +47,14 @@ fn is_idempotent(request: &OpRequest) -> bool {
 }
 
 /// Backoff before the next attempt, in microseconds. `attempts` is the number of attempts so far.
-pub fn backoff_us(attempts: usize, members: usize) -> u64 {
+pub(crate) fn backoff_us(attempts: usize, members: usize) -> u64 {
     let quorum = members / 2 + 1;
     if attempts.is_multiple_of(quorum) { BACKOFF_US } else { 0 }
 }
 
 /// Outcome of a call after its last attempt. If a write is rejected, an earlier attempt may still
 /// have taken effect.
-pub fn final_outcome(attempts: usize, request: &OpRequest, outcome: Outcome) -> Outcome {
+pub(crate) fn final_outcome(attempts: usize, request: &OpRequest, outcome: Outcome) -> Outcome {
     match outcome {
         Outcome::Refused(_) if attempts > 1 && request.is_write() => Outcome::Unknown,
         outcome => outcome,

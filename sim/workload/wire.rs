@@ -9,17 +9,17 @@ use prost::Message;
 use crate::event_log::history::{OpRequest, OpResponse, Outcome};
 use crate::event_log::watch_history::WatchHistory;
 
-pub fn put(key: &Bytes, value: &Bytes, lease: i64) -> pb::PutRequest {
+pub(crate) fn put(key: &Bytes, value: &Bytes, lease: i64) -> pb::PutRequest {
     pb::PutRequest { key: key.clone(), value: value.clone(), lease, ..Default::default() }
 }
 
 /// Compares that a key was last modified at this revision, or does not exist if it is 0.
-pub fn compare_mod_revision(key: &Bytes, revision: i64) -> pb::Compare {
+pub(crate) fn compare_mod_revision(key: &Bytes, revision: i64) -> pb::Compare {
     compare_equal(key, TargetUnion::ModRevision(revision))
 }
 
 /// Compares that a property of a key has this value.
-pub fn compare_equal(key: &Bytes, union: TargetUnion) -> pb::Compare {
+pub(crate) fn compare_equal(key: &Bytes, union: TargetUnion) -> pb::Compare {
     let target = match union {
         TargetUnion::Version(_) => CompareTarget::Version,
         TargetUnion::CreateRevision(_) => CompareTarget::Create,
@@ -36,7 +36,7 @@ pub fn compare_equal(key: &Bytes, union: TargetUnion) -> pb::Compare {
     }
 }
 
-pub fn txn(
+pub(crate) fn txn(
     compare: Vec<pb::Compare>,
     success: Vec<pb::request_op::Request>,
     failure: Vec<pb::request_op::Request>,
@@ -49,7 +49,12 @@ pub fn txn(
 
 /// A request that creates a watch with ID `watch_id` on its stream. 0 lets the server choose the
 /// ID.
-pub fn watch(span: &WatchHistory, progress_notify: bool, watch_id: i64, fragment: bool) -> Bytes {
+pub(crate) fn watch(
+    span: &WatchHistory,
+    progress_notify: bool,
+    watch_id: i64,
+    fragment: bool,
+) -> Bytes {
     use pb::watch_create_request::FilterType;
     let all = Bytes::from_static(&[0]);
     let filters =
@@ -69,19 +74,19 @@ pub fn watch(span: &WatchHistory, progress_notify: bool, watch_id: i64, fragment
 }
 
 /// A request that cancels a watch.
-pub fn watch_cancel(watch_id: i64) -> Bytes {
+pub(crate) fn watch_cancel(watch_id: i64) -> Bytes {
     let request = pb::WatchCancelRequest { watch_id };
     let union = pb::watch_request::RequestUnion::CancelRequest(request);
     pb::WatchRequest { request_union: Some(union) }.encode_to_vec().into()
 }
 
 /// Request for the progress of all watches on a stream.
-pub fn watch_progress() -> Bytes {
+pub(crate) fn watch_progress() -> Bytes {
     let request = pb::watch_request::RequestUnion::ProgressRequest(Default::default());
     pb::WatchRequest { request_union: Some(request) }.encode_to_vec().into()
 }
 
-pub fn encode(request: &OpRequest) -> (Method, Bytes) {
+pub(crate) fn encode(request: &OpRequest) -> (Method, Bytes) {
     let (method, body) = match request {
         OpRequest::Put { key, value, lease } => {
             (Method::Put, put(key, value, *lease).encode_to_vec())
@@ -137,7 +142,7 @@ fn encode_swap(key: &Bytes, expect: &Option<Bytes>, value: &Bytes) -> Vec<u8> {
 }
 
 /// Adds a message of a streamed range to the response so far. The last one has the header.
-pub fn append_chunk(whole: &mut pb::RangeResponse, message: Bytes) {
+pub(crate) fn append_chunk(whole: &mut pb::RangeResponse, message: Bytes) {
     let message = pb::RangeStreamResponse::decode(message).expect("a chunk");
     let mut chunk = message.range_response.unwrap_or_default();
     whole.kvs.append(&mut chunk.kvs);
@@ -155,7 +160,7 @@ pub(crate) const DECIDED_BY_MODEL: [Error; 6] = [
     Error::FutureRevision,
 ];
 
-pub fn decode_outcome(request: &OpRequest, result: Result<Bytes, Error>) -> Outcome {
+pub(crate) fn decode_outcome(request: &OpRequest, result: Result<Bytes, Error>) -> Outcome {
     match result {
         Ok(body) => decode_response(request, body),
         Err(error) if DECIDED_BY_MODEL.contains(&error) => Outcome::Refused(error.to_string()),

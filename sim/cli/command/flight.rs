@@ -11,7 +11,7 @@ use crate::event_log::page;
 use crate::event_log::report::{RunStatus, collapse_padding, exit_status_for};
 use crate::flight::{Summary, TimeWindow, replay};
 
-pub fn flight(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
+pub(super) fn flight(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
     if mutant.is_some() && !norn_planted::is_switchable() {
         return rerun_with_mutants();
     }

@@ -6,7 +6,7 @@ use crate::cli::mutant_list;
 use crate::cli::runner::{self, CaseResult};
 use crate::event_log::report::RunStatus;
 
-pub fn run_one(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
+pub(super) fn run_one(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
     let case = args.cases.first().ok_or("no case")?;
     mutant_list::enable(mutant)?;
     crate::cli::launch::limit_cpu_time()?;

@@ -6,7 +6,7 @@ use crate::cli::runner::Runner;
 use crate::event_log::page;
 use crate::event_log::report::RunStatus;
 
-pub fn write_report(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
+pub(super) fn write_report(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
     let experiment = selected_experiment(args, mutant)?;
     let case = &experiment.case;
     let replay = match &args.file {

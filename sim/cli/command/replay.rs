@@ -9,7 +9,7 @@ use crate::cli::failure_file::SavedFailure;
 use crate::cli::runner::Runner;
 use crate::event_log::report::RunStatus;
 
-pub fn replay(args: &Args) -> Result<RunStatus, String> {
+pub(super) fn replay(args: &Args) -> Result<RunStatus, String> {
     let file = args.file.as_ref().ok_or("no file")?;
     let saved = SavedFailure::read(Path::new(file))?;
     let experiment = saved.experiment().map_err(|error| format!("{file}: {error}"))?;

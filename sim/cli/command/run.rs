@@ -6,7 +6,7 @@ use crate::cli::runner::Runner;
 use crate::event_log::report::RunStatus;
 use crate::run_plan::description::CaseDescription;
 
-pub fn run(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
+pub(super) fn run(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
     let case = args.cases.first().ok_or("no case")?;
     let runner = Runner::with_mutant([case], mutant)?;
     println!("commit {}, profile {:?}, seed {}", git_commit(), case.profile, case.seed);

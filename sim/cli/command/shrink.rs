@@ -10,7 +10,7 @@ use crate::cli::runner::Runner;
 use crate::cli::shrink::{Budget, Shrinker};
 use crate::event_log::report::RunStatus;
 
-pub fn shrink(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
+pub(super) fn shrink(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
     let experiment = selected_experiment(args, mutant)?;
     let runner = Runner::for_experiment(&experiment)?;
     println!("commit {}, {}", git_commit(), experiment.command_line());

@@ -35,7 +35,7 @@ struct SweepTotals {
     exit: Option<RunStatus>,
 }
 
-pub fn sweep(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
+pub(super) fn sweep(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
     let runner = Runner::with_mutant(&args.cases, mutant)?;
     let first = args.cases.first();
     let last = args.cases.last();

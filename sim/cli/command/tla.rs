@@ -19,7 +19,7 @@ const UNMODELED_FAULTS: &str = "off=pre-votes,duplicates,late-replies";
 
 /// # Errors
 /// The build that writes traces cannot be made, or a file cannot be written.
-pub fn write(args: &Args, dir: &str) -> Result<RunStatus, String> {
+pub(super) fn write(args: &Args, dir: &str) -> Result<RunStatus, String> {
     if args.cases.iter().any(|case| case.tier != Tier::Core) {
         return Err("--tla is for the core tier".to_owned());
     }

@@ -292,7 +292,7 @@ impl Deployment {
         world::kill(host, kind, seed);
         pod.status = None;
         pod.may_fail = false;
-        pod.incarnation = pod.incarnation + 1;
+        pod.incarnation += 1;
     }
 
     pub(super) fn start_after(&self, host: Host, delay: Duration) {

@@ -18,7 +18,7 @@ const PROTOCOL_ERRORS: [Reason; 4] = [
 ];
 
 #[derive(Clone, Debug)]
-pub enum CallError {
+pub(crate) enum CallError {
     /// The server returned an error status with this message.
     Status(String),
     /// The server reset the stream without a status.
@@ -84,7 +84,7 @@ impl CallError {
     }
 
     /// The node's error, if the status carries one. Otherwise a timeout.
-    pub fn error(&self) -> Error {
+    pub(crate) fn error(&self) -> Error {
         let CallError::Status(text) = self else { return Error::Timeout };
         let known = Error::FIXED.iter().find(|error| error.to_string() == *text);
         known.cloned().unwrap_or(Error::Timeout)
@@ -100,7 +100,7 @@ impl CallError {
     }
 
     /// Whether the server timed the request out, so that its outcome is unknown.
-    pub fn is_timeout(&self) -> bool {
+    pub(crate) fn is_timeout(&self) -> bool {
         matches!(self, CallError::Status(text) if text.contains("request timed out"))
     }
 

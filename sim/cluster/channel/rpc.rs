@@ -3,7 +3,7 @@
 use norn_node::{AuthCall, Method};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Rpc {
+pub(crate) struct Rpc {
     pub(super) package: &'static str,
     pub(super) service: &'static str,
     pub(super) method: &'static str,
@@ -14,19 +14,19 @@ pub struct Rpc {
 }
 
 impl Rpc {
-    pub const WATCH: Rpc = Rpc::etcd("Watch", "Watch", "watch");
+    pub(crate) const WATCH: Rpc = Rpc::etcd("Watch", "Watch", "watch");
     /// The gateway does not have these three.
-    pub const RANGE_STREAM: Rpc = Rpc::etcd("KV", "RangeStream", "");
+    pub(crate) const RANGE_STREAM: Rpc = Rpc::etcd("KV", "RangeStream", "");
     pub(crate) const SCRUB: Rpc =
         Rpc { package: "nornpb", ..Rpc::etcd("Maintenance", "Scrub", "") };
     pub(crate) const TOP: Rpc = Rpc { package: "nornpb", ..Rpc::etcd("Diagnostics", "Top", "") };
-    pub const LOCK: Rpc = Rpc::lock("Lock", "lock/lock");
-    pub const UNLOCK: Rpc = Rpc::lock("Unlock", "lock/unlock");
-    pub const CAMPAIGN: Rpc = Rpc::election("Campaign", "election/campaign");
-    pub const PROCLAIM: Rpc = Rpc::election("Proclaim", "election/proclaim");
-    pub const LEADER: Rpc = Rpc::election("Leader", "election/leader");
-    pub const OBSERVE: Rpc = Rpc::election("Observe", "election/observe");
-    pub const RESIGN: Rpc = Rpc::election("Resign", "election/resign");
+    pub(crate) const LOCK: Rpc = Rpc::lock("Lock", "lock/lock");
+    pub(crate) const UNLOCK: Rpc = Rpc::lock("Unlock", "lock/unlock");
+    pub(crate) const CAMPAIGN: Rpc = Rpc::election("Campaign", "election/campaign");
+    pub(crate) const PROCLAIM: Rpc = Rpc::election("Proclaim", "election/proclaim");
+    pub(crate) const LEADER: Rpc = Rpc::election("Leader", "election/leader");
+    pub(crate) const OBSERVE: Rpc = Rpc::election("Observe", "election/observe");
+    pub(crate) const RESIGN: Rpc = Rpc::election("Resign", "election/resign");
 
     const fn etcd(service: &'static str, method: &'static str, path: &'static str) -> Rpc {
         Rpc { package: "etcdserverpb", service, method, path, modelled_as: None }
@@ -42,7 +42,7 @@ impl Rpc {
 
     /// # Panics
     /// The method is internal to the node.
-    pub fn of(method: Method) -> Rpc {
+    pub(crate) fn of(method: Method) -> Rpc {
         let rpc = match method {
             Method::Range => Rpc::etcd("KV", "Range", "kv/range"),
             Method::Put => Rpc::etcd("KV", "Put", "kv/put"),

@@ -15,7 +15,7 @@ pub(super) enum Entry {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Style {
+pub(crate) struct Style {
     pub(super) entry: Entry,
     /// The client's HTTP/2 settings.
     pub(super) stream_window: u32,
@@ -42,7 +42,7 @@ pub(super) struct CallStyle {
 }
 
 impl Style {
-    pub const PLAIN: Style = Style {
+    pub(crate) const PLAIN: Style = Style {
         entry: Entry::Grpc,
         stream_window: 65_535,
         connection_window: 65_535,
@@ -51,10 +51,10 @@ impl Style {
         varies_calls: false,
         seed: 0,
     };
-    pub const JSON: Style = Style { entry: Entry::Json, ..Style::PLAIN };
+    pub(crate) const JSON: Style = Style { entry: Entry::Json, ..Style::PLAIN };
 
     /// Draws the style of a connection to a machine.
-    pub fn draw(state: &State, host: usize) -> Style {
+    pub(crate) fn draw(state: &State, host: usize) -> Style {
         let options = &state.options;
         let mut rng = state.styles.borrow_mut();
         // The gateway rejects certificates that name a user, and these clients offer only HTTP/2.
@@ -76,7 +76,7 @@ impl Style {
     }
 
     /// For calls that the JSON gateway does not have, and for concurrent calls.
-    pub fn over_grpc(self) -> Style {
+    pub(crate) fn over_grpc(self) -> Style {
         Style { entry: Entry::Grpc, ..self }
     }
 
@@ -101,7 +101,7 @@ impl Style {
 
 impl CallStyle {
     /// Divides a request, also inside its length prefix.
-    pub fn split(&self, mut whole: bytes::Bytes) -> Vec<bytes::Bytes> {
+    pub(super) fn split(&self, mut whole: bytes::Bytes) -> Vec<bytes::Bytes> {
         let mut rng = Rng::new(self.variant);
         let mut parts: Vec<_> = (0..self.splits)
             .map(|_| whole.split_to(rng.below(whole.len() as u64 / 2 + 1) as usize))
@@ -111,14 +111,14 @@ impl CallStyle {
         parts
     }
 
-    pub async fn pause_between_parts(&self) {
+    pub(super) async fn pause_between_parts(&self) {
         if self.pauses {
             madsim::time::sleep(std::time::Duration::from_millis(1)).await;
         }
     }
 
     /// A header's value, of all printable characters but the space.
-    pub fn metadata(&self) -> Option<String> {
+    pub(super) fn metadata(&self) -> Option<String> {
         let mut rng = Rng::new(self.variant);
         let text = (0..self.metadata_bytes).map(|_| char::from(rng.between(33, 126) as u8));
         (self.metadata_bytes > 0).then(|| text.collect())

@@ -24,11 +24,11 @@ use crate::workload;
 /// How long an operator retries a request.
 const RETRY_TIMEOUT_US: u64 = 90_000_000;
 /// The incarnation number of new members in events. Those of the checked cluster count from 1.
-pub const NEW_INCARNATION: u64 = 0;
+pub(super) const NEW_INCARNATION: u64 = 0;
 
 /// The cluster that a member bootstraps or joins, as given by its flags.
 #[derive(Clone, Copy)]
-pub struct InitialCluster<'a> {
+pub(super) struct InitialCluster<'a> {
     pub token: &'a str,
     pub hosts: &'a [usize],
     /// Whether the cluster exists, and the member joins it.
@@ -37,11 +37,11 @@ pub struct InitialCluster<'a> {
 
 impl InitialCluster<'_> {
     /// The first three machines bootstrap a cluster.
-    pub fn three_members(token: &str) -> InitialCluster<'_> {
+    pub(super) fn three_members(token: &str) -> InitialCluster<'_> {
         InitialCluster { token, hosts: &[0, 1, 2], is_joined: false }
     }
 
-    pub fn command_line(&self, host: usize) -> Vec<String> {
+    pub(super) fn command_line(&self, host: usize) -> Vec<String> {
         let mut args = command_line::for_member(&state(), host);
         // The history of the old cluster must stay, to be compared.
         let left_out = ["--quota", "--initial-cluster", "--auto-compaction"];
@@ -59,7 +59,7 @@ impl InitialCluster<'_> {
 }
 
 /// Stops the checked cluster's faults and clients. Its members run until they are killed.
-pub fn abandon_old_cluster(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
+pub(super) fn abandon_old_cluster(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
     state.is_over.set(true);
     if !state.is_healed.get() {
         members::heal(state, rng);
@@ -70,7 +70,7 @@ pub fn abandon_old_cluster(state: &Rc<State>, rng: &mut Rng, client_host: usize)
 }
 
 /// Starts a member on the disk that it has.
-pub fn start_member(host: usize, args: Vec<String>) {
+pub(super) fn start_member(host: usize, args: Vec<String>) {
     state().record(EventKind::Start { node: host, life: NEW_INCARNATION });
     world::start(host, &format!("new n{}", host + 1), move || async move {
         let how = members::run_nornd(args).await.expect("the harness' own command line");
@@ -78,13 +78,13 @@ pub fn start_member(host: usize, args: Vec<String>) {
     });
 }
 
-pub fn unexpected_exit_failure(host: usize, how: ProcessExit) -> Failure {
+pub(super) fn unexpected_exit_failure(host: usize, how: ProcessExit) -> Failure {
     let detail = format!("n{}: {how:?}", host + 1);
     Failure::new("A member of a new cluster never exits unexpectedly.", detail)
 }
 
 /// Retries a request until a member responds. `None`: it responded with the `expected` error.
-pub async fn call_with_retries<M: Message + Default>(
+pub(super) async fn call_with_retries<M: Message + Default>(
     host: usize,
     method: Method,
     request: &impl Message,
@@ -116,7 +116,7 @@ pub async fn call_with_retries<M: Message + Default>(
 
 /// Writes to a member as soon as it accepts writes. The old cluster may have left a NOSPACE alarm,
 /// or one of a generated call.
-pub async fn check_writable(host: usize, value: &'static str) -> CheckResult {
+pub(super) async fn check_writable(host: usize, value: &'static str) -> CheckResult {
     let raised = call_with_retries(host, Method::Alarm, &pb::AlarmRequest::default(), None).await?;
     let raised: pb::AlarmResponse = raised.unwrap_or_default();
     for pb::AlarmMember { member_id, alarm } in raised.alarms {
@@ -133,7 +133,7 @@ pub async fn check_writable(host: usize, value: &'static str) -> CheckResult {
 }
 
 /// Compares the keys of a new cluster with those that the checked one had at a revision.
-pub fn check_matches_old_cluster(
+pub(super) fn check_matches_old_cluster(
     host: usize,
     revision: i64,
     all: &pb::RangeResponse,
@@ -142,7 +142,10 @@ pub fn check_matches_old_cluster(
 }
 
 /// All keys at a revision. `None`: it is compacted.
-pub async fn read_all(host: usize, revision: i64) -> Result<Option<pb::RangeResponse>, Failure> {
+pub(super) async fn read_all(
+    host: usize,
+    revision: i64,
+) -> Result<Option<pb::RangeResponse>, Failure> {
     let key = Bytes::from_static(&[0]);
     let range_end = Bytes::from_static(&[0]);
     let all = pb::RangeRequest { key, range_end, revision, ..Default::default() };

@@ -35,7 +35,7 @@ const START_SYNCS_MAX: u64 = 24;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
-pub struct RebuildFaults {
+pub(super) struct RebuildFaults {
     /// Command lines of the new members, by machine.
     members: RefCell<BTreeMap<usize, Vec<String>>>,
     faults_left: Cell<u32>,
@@ -46,7 +46,7 @@ pub struct RebuildFaults {
 }
 
 impl RebuildFaults {
-    pub fn begin(rng: &mut Rng) -> Rc<RebuildFaults> {
+    pub(super) fn begin(rng: &mut Rng) -> Rc<RebuildFaults> {
         let troubles = Rc::<RebuildFaults>::default();
         spawn_local(Rc::clone(&troubles).supervise(rng.fork(1)));
         spawn_local(Rc::clone(&troubles).write(rng.fork(2)));
@@ -54,7 +54,7 @@ impl RebuildFaults {
     }
 
     /// Keeps a member running with this command line from now on.
-    pub fn run(&self, host: usize, args: Vec<String>) {
+    pub(super) fn run(&self, host: usize, args: Vec<String>) {
         self.members.borrow_mut().insert(host, args);
         if !state().options.profile.is_fault_free() {
             self.faults_left.set(FAULTS_PER_STEP);
@@ -62,14 +62,14 @@ impl RebuildFaults {
     }
 
     /// Cuts a machine's power during one startup after another, a little later each time.
-    pub fn interrupt_starts(&self, host: usize) {
+    pub(super) fn interrupt_starts(&self, host: usize) {
         if !state().options.profile.is_fault_free() {
             self.interrupted.set(Some((host, 1)));
         }
     }
 
     /// Checks that every member takes writes, and has all that were acknowledged.
-    pub async fn check(&self) -> CheckResult {
+    pub(super) async fn check(&self) -> CheckResult {
         for host in self.hosts() {
             check_writable(host, "at last").await?;
             let acknowledged = self.acknowledged.borrow().clone();
@@ -159,7 +159,7 @@ impl RebuildFaults {
 
 /// Kills a machine's process, and discards any exit that it has just reported, which must not count
 /// for the next one.
-pub fn crash(host: usize, death: CrashKind, rng: &mut Rng) {
+pub(super) fn crash(host: usize, death: CrashKind, rng: &mut Rng) {
     let is_its_end = |event: &Event| matches!(event, Event::Ended { host: of, .. } if *of == host);
     state().events.borrow_mut().retain(|event| !is_its_end(event));
     state().record(EventKind::Crash { node: host, power: death == CrashKind::Power });

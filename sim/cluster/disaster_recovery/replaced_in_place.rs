@@ -20,7 +20,7 @@ const CORRUPTION_CHECK_PERIOD: Duration = Duration::from_secs(4);
 /// Replaces a cluster in place: two members of the next cluster find the last member of the old one
 /// at their third member's address. Both clusters are fresh, because the earlier members have
 /// compacted what could be compared. Nothing is checked after this.
-pub async fn replace_in_place(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
+pub(super) async fn replace_in_place(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
     if !state.options.has_part("replaced", 4, &[Focus::Membership]) || state.options.nodes != 3 {
         return;
     }

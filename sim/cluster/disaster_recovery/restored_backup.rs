@@ -25,7 +25,7 @@ const REVISION_BUMP: i64 = 1_000_000;
 
 /// Restores a new cluster from the last snapshot saved during the fault phase. It must have the
 /// snapshot's data, accept writes, and serve no older revision. Nothing is checked after this.
-pub async fn restore_backup(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
+pub(super) async fn restore_backup(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
     let backup = state.backup.borrow().clone();
     let is_wanted = state.options.has_part("restore", 1, &[Focus::Membership, Focus::Storage]);
     let Some(backup) = backup.filter(|_| is_wanted) else {

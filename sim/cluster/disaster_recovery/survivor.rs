@@ -23,7 +23,7 @@ use crate::run_plan::focus::Focus;
 /// durable.
 const OPERATOR_DELAY: Duration = Duration::from_secs(5);
 
-pub async fn force_new_cluster(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
+pub(super) async fn force_new_cluster(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
     let is_followed = state.raft.borrow().lost_at.is_none();
     if !state.options.has_part("survivor", 8, &[Focus::Membership])
         || !is_followed

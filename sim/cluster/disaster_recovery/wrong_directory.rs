@@ -27,7 +27,7 @@ const LAST_VALUE: &str = "before its return";
 
 /// The member must stop or catch up, and the others must not be harmed. Nothing is checked after
 /// this.
-pub async fn return_member(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
+pub(super) async fn return_member(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
     let voters = state.running_voters();
     // Nothing restarts a member that an earlier fault ends.
     let is_stable = voters.iter().all(|host| !state.members.borrow()[*host].may_end);

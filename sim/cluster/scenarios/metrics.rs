@@ -11,7 +11,7 @@ use crate::cluster::channel::{CallError, connect_http2};
 pub(super) struct Metrics(BTreeMap<String, f64>);
 
 impl Metrics {
-    pub async fn scrape(member: usize) -> Result<Metrics, String> {
+    pub(super) async fn scrape(member: usize) -> Result<Metrics, String> {
         let page = timeout(REQUEST_TIMEOUT, fetch(member)).await;
         let page = page.map_err(|_| "no metrics")?.map_err(|error| format!("{error:?}"))?;
         let page = String::from_utf8_lossy(&page);
@@ -28,13 +28,13 @@ impl Metrics {
     }
 
     /// The series of a family, each with its labels.
-    pub fn series(&self, family: &'static str) -> impl Iterator<Item = (&str, f64)> {
+    pub(super) fn series(&self, family: &'static str) -> impl Iterator<Item = (&str, f64)> {
         let labels = move |name| str::strip_prefix(name, family)?.strip_prefix('{');
         self.0.iter().filter_map(move |(name, value)| Some((labels(name)?, *value)))
     }
 
     /// The sum of the series of a family whose labels contain `part`.
-    pub fn sum(&self, family: &'static str, part: &str) -> f64 {
+    pub(super) fn sum(&self, family: &'static str, part: &str) -> f64 {
         self.series(family)
             .filter(|(labels, _)| labels.contains(part))
             .map(|(_, value)| value)
@@ -42,7 +42,7 @@ impl Metrics {
     }
 
     /// Bytes of the memory budget that have this use, or any if it is empty.
-    pub fn budget_used(&self, what: &str) -> usize {
+    pub(super) fn budget_used(&self, what: &str) -> usize {
         self.sum("norn_memory_budget_used_bytes", what) as usize
     }
 }

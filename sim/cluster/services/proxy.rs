@@ -297,7 +297,7 @@ impl Episode {
             let stored = put(&self.setup.stored_key(key), &value, 0);
             call::<()>(&self.setup.member, Method::Put, &stored).await?;
             call::<()>(&self.twin, Method::Put, &put(&key.into(), &value, 0)).await?;
-            self.revision = self.revision + 1;
+            self.revision += 1;
             self.is_bypassed = true;
         }
         Ok(())

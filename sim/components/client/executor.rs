@@ -50,7 +50,7 @@ pub(super) struct World {
 pub(super) struct SharedWorld(Arc<Mutex<World>>);
 
 impl SharedWorld {
-    pub fn lock(&self) -> MutexGuard<'_, World> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, World> {
         self.0.lock().expect("a panic ends the run")
     }
 }
@@ -162,11 +162,11 @@ pub(super) struct Task<T> {
 }
 
 impl<T> Task<T> {
-    pub fn is_done(&self) -> bool {
+    pub(super) fn is_done(&self) -> bool {
         self.output.borrow().is_some()
     }
 
-    pub fn take(&self) -> Option<T> {
+    pub(super) fn take(&self) -> Option<T> {
         self.output.take()
     }
 }
@@ -186,7 +186,10 @@ pub(super) struct Executor {
 }
 
 impl Executor {
-    pub fn spawn<T: 'static>(&mut self, future: impl IntoFuture<Output = T> + 'static) -> Task<T> {
+    pub(super) fn spawn<T: 'static>(
+        &mut self,
+        future: impl IntoFuture<Output = T> + 'static,
+    ) -> Task<T> {
         let output = Rc::new(RefCell::new(None));
         let mut future = Box::pin(future.into_future());
         let slot = Rc::downgrade(&output);
@@ -203,12 +206,12 @@ impl Executor {
         woken
     }
 
-    pub fn task_count(&self) -> usize {
+    pub(super) fn task_count(&self) -> usize {
         self.tasks.len()
     }
 
     /// Polls every task that was woken. Returns whether there was one.
-    pub fn poll(&mut self) -> bool {
+    pub(super) fn poll(&mut self) -> bool {
         let spawned = std::mem::take(&mut self.world.lock().spawned);
         for task in spawned {
             self.add(task);
@@ -224,7 +227,7 @@ impl Executor {
     }
 
     /// Advances the time to the next timer, but not beyond `limit`.
-    pub fn advance(&self, limit: Duration) {
+    pub(super) fn advance(&self, limit: Duration) {
         let mut world = self.world.lock();
         let next = world.timers.first_entry().filter(|timer| *timer.key() <= limit);
         let (now, wakers) = next.map_or((limit, Vec::new()), |timer| timer.remove_entry());

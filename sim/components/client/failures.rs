@@ -114,7 +114,7 @@ pub(super) const HTTP: [(u16, ErrorStatus); 7] = [
 ];
 
 impl ErrorStatus {
-    pub fn is_token_rejection(&self) -> bool {
+    pub(super) fn is_token_rejection(&self) -> bool {
         matches!(self.known_as, Some(InvalidAuthToken | UserEmpty | AuthOldRevision))
     }
 }

@@ -47,7 +47,7 @@ pub(super) struct Call {
 }
 
 impl Call {
-    pub fn header(&self, name: &str) -> Option<&str> {
+    pub(super) fn header(&self, name: &str) -> Option<&str> {
         std::str::from_utf8(self.head.get(name.as_bytes())?).ok()
     }
 }
@@ -69,7 +69,7 @@ pub(super) fn header(revision: i64) -> Option<pb::ResponseHeader> {
 }
 
 impl<'a> Members<'a> {
-    pub fn new(mut rng: Rng, steps: &'a mut Vec<String>) -> Members<'a> {
+    pub(super) fn new(mut rng: Rng, steps: &'a mut Vec<String>) -> Members<'a> {
         let executor = Executor::default();
         let count = rng.between(1, 3) as usize;
         executor.world.lock().ports = vec![Port::Accepts; count];
@@ -91,7 +91,7 @@ impl<'a> Members<'a> {
     }
 
     /// Creates the client, with its endpoints in any spelling.
-    pub fn client(&mut self, configure: impl FnOnce(Options) -> Options) -> Check<Client> {
+    pub(super) fn client(&mut self, configure: impl FnOnce(Options) -> Options) -> Check<Client> {
         let spell = |member| {
             let scheme = self.rng.pick(&["", "http://"]);
             let end = self.rng.pick(&["", "/", " "]);
@@ -108,17 +108,17 @@ impl<'a> Members<'a> {
         configure(options).client().map_err(|error| error.to_string())
     }
 
-    pub fn now(&self) -> Duration {
+    pub(super) fn now(&self) -> Duration {
         self.executor.world.lock().now
     }
 
     /// Expects the client to abandon its current member.
-    pub fn expect_failover(&mut self) {
+    pub(super) fn expect_failover(&mut self) {
         self.order.rotate_left(1);
     }
 
     /// Runs until nothing more happens at this instant.
-    pub fn settle(&mut self) -> Check {
+    pub(super) fn settle(&mut self) -> Check {
         for _ in 0..ROUNDS_MAX {
             if !(self.executor.poll() | self.transfer()?) {
                 return Ok(());
@@ -177,7 +177,7 @@ impl<'a> Members<'a> {
     }
 
     /// Runs until the condition holds or a request arrives, but not beyond `limit`.
-    pub fn run_until(&mut self, limit: Duration, is_done: impl Fn(&Self) -> bool) -> Check {
+    pub(super) fn run_until(&mut self, limit: Duration, is_done: impl Fn(&Self) -> bool) -> Check {
         loop {
             self.settle()?;
             if is_done(self) || !self.arrived.is_empty() || self.now() >= limit {
@@ -188,7 +188,7 @@ impl<'a> Members<'a> {
     }
 
     /// Lets time pass, in which no request may arrive.
-    pub fn expect_silence(&mut self, length: Duration) -> Check {
+    pub(super) fn expect_silence(&mut self, length: Duration) -> Check {
         self.run_until(self.now() + length, |_| false)?;
         require_eq!(
             self.arrived.front().map(|call| call.head.path().escape_ascii().to_string()),
@@ -198,14 +198,14 @@ impl<'a> Members<'a> {
     }
 
     /// Demands a call at the current member, exactly after `delay`.
-    pub fn expect_call(&mut self, method: &str, delay: Duration) -> Check<Call> {
+    pub(super) fn expect_call(&mut self, method: &str, delay: Duration) -> Check<Call> {
         let due = self.now() + delay;
         let call = self.expect_call_within(method, delay)?;
         require_eq!((self.now(), call.member), (due, self.order[0]));
         Ok(call)
     }
 
-    pub fn expect_call_within(&mut self, method: &str, timeout: Duration) -> Check<Call> {
+    pub(super) fn expect_call_within(&mut self, method: &str, timeout: Duration) -> Check<Call> {
         self.steps.push(format!("{:?}: {method} is due within {timeout:?}", self.now()));
         self.run_until(self.now() + timeout, |_| false)?;
         let call = self.arrived.pop_front().ok_or("the request is missing")?;
@@ -220,7 +220,7 @@ impl<'a> Members<'a> {
     }
 
     /// Demands that the task ends exactly after `delay`, without a further request.
-    pub fn expect_result<T>(&mut self, task: &Task<T>, delay: Duration) -> Check<T> {
+    pub(super) fn expect_result<T>(&mut self, task: &Task<T>, delay: Duration) -> Check<T> {
         let due = self.now() + delay;
         self.run_until(due, |_| task.is_done())?;
         require_eq!((self.now(), task.is_done()), (due, true));
@@ -228,7 +228,7 @@ impl<'a> Members<'a> {
     }
 
     /// The next request of a call, if one has arrived.
-    pub fn read_bytes(&mut self, call: &mut Call) -> Check<Option<Bytes>> {
+    pub(super) fn read_bytes(&mut self, call: &mut Call) -> Check<Option<Bytes>> {
         self.settle()?;
         loop {
             match self.links[call.link].server.read_data(call.stream) {
@@ -241,13 +241,13 @@ impl<'a> Members<'a> {
         }
     }
 
-    pub fn read<M: Message + Default>(&mut self, call: &mut Call) -> Check<M> {
+    pub(super) fn read<M: Message + Default>(&mut self, call: &mut Call) -> Check<M> {
         let bytes = self.read_bytes(call)?.ok_or("the call has no request")?;
         M::decode(bytes).map_err(|error| error.to_string())
     }
 
     /// Sends part of a response body, in frames of any size.
-    pub fn send_bytes(&mut self, call: &mut Call, mut bytes: Bytes) {
+    pub(super) fn send_bytes(&mut self, call: &mut Call, mut bytes: Bytes) {
         let server = &mut self.links[call.link].server;
         if !std::mem::replace(&mut call.has_headers, true) {
             server.send_headers(call.stream, 200, GRPC, false);
@@ -257,11 +257,11 @@ impl<'a> Members<'a> {
         }
     }
 
-    pub fn send(&mut self, call: &mut Call, response: &impl Message) {
+    pub(super) fn send(&mut self, call: &mut Call, response: &impl Message) {
         self.send_bytes(call, message::framed(&response.encode_to_vec()));
     }
 
-    pub fn finish(&mut self, call: &Call, code: u8, text: &str) {
+    pub(super) fn finish(&mut self, call: &Call, code: u8, text: &str) {
         self.steps.push(format!("status {code} {text:?}"));
         let code = code.to_string();
         let text = percent_encoded(text);
@@ -273,13 +273,13 @@ impl<'a> Members<'a> {
         }
     }
 
-    pub fn respond(&mut self, call: &mut Call, response: &impl Message) {
+    pub(super) fn respond(&mut self, call: &mut Call, response: &impl Message) {
         self.send(call, response);
         self.finish(call, 0, "");
     }
 
     /// Demands a unary call at once, responds to it, and returns its request.
-    pub fn serve<M: Message + Default>(
+    pub(super) fn serve<M: Message + Default>(
         &mut self,
         method: &str,
         response: &impl Message,
@@ -291,7 +291,7 @@ impl<'a> Members<'a> {
     }
 
     /// Responds to an Authenticate call with a new token, and returns that.
-    pub fn issue_token(&mut self, call: &mut Call) -> Check<String> {
+    pub(super) fn issue_token(&mut self, call: &mut Call) -> Check<String> {
         let request: pb::AuthenticateRequest = self.read(call)?;
         require_eq!((&request.name[..], &request.password[..]), (USER, PASSWORD));
         require_eq!((call.header("token"), call.header("hasleader")), (None, Some("true")));
@@ -301,7 +301,7 @@ impl<'a> Members<'a> {
         Ok(token)
     }
 
-    pub fn close(&mut self, link: usize) {
+    pub(super) fn close(&mut self, link: usize) {
         self.steps.push(format!("connection {link} is closed"));
         let pipe = &mut self.executor.world.lock().pipes[link];
         pipe.is_closed = true;
@@ -309,7 +309,12 @@ impl<'a> Members<'a> {
     }
 
     /// Demands a ping on this connection within a window from now.
-    pub fn expect_ping(&mut self, link: usize, earliest: Duration, latest: Duration) -> Check {
+    pub(super) fn expect_ping(
+        &mut self,
+        link: usize,
+        earliest: Duration,
+        latest: Duration,
+    ) -> Check {
         let start = self.now();
         let count = self.links[link].pings.len();
         self.run_until(start + latest, |members| members.links[link].pings.len() > count)?;
@@ -319,7 +324,7 @@ impl<'a> Members<'a> {
     }
 
     /// Checks that a client that was dropped has left no task and no connection.
-    pub fn check_released(&self) -> Check {
+    pub(super) fn check_released(&self) -> Check {
         require_eq!(self.executor.task_count(), 0);
         require!(self.executor.world.lock().pipes.iter().all(|pipe| pipe.is_closed));
         Ok(())

@@ -42,7 +42,7 @@ fn pack(words: impl IntoIterator<Item = (u32, u32)>) -> Vec<u8> {
     let mut count = 0;
     for (code, bits) in words {
         pending = pending << bits | u64::from(code);
-        count = count + bits;
+        count += bits;
         while count >= 8 {
             count -= 8;
             bytes.push((pending >> count) as u8);
@@ -97,19 +97,19 @@ impl Default for Encoder {
 
 impl Encoder {
     /// The lowest index that is in neither table.
-    pub fn first_unused_index(&self) -> usize {
+    pub(super) fn first_unused_index(&self) -> usize {
         STATIC_TABLE.len() + self.table.len() + 1
     }
 
     /// The regular field that is evicted next, and the free bytes of the table.
-    pub fn oldest(&self) -> (Option<&Field>, usize) {
+    pub(super) fn oldest(&self) -> (Option<&Field>, usize) {
         let is_valid =
             |value: &[u8]| value.iter().all(|byte| *byte == b'\t' || !byte.is_ascii_control());
         let regular = self.table.back().filter(|(name, value)| name == b"x-ok" && is_valid(value));
         (regular, self.table_bytes_max - size(&self.table))
     }
 
-    pub fn encode(&mut self, rng: &mut Rng, fields: &[Field]) -> Vec<u8> {
+    pub(super) fn encode(&mut self, rng: &mut Rng, fields: &[Field]) -> Vec<u8> {
         let mut out = Vec::new();
         while rng.chance_permille(80) {
             let limit = *rng.pick(&[TABLE_BYTES, TABLE_BYTES, size(&self.table)]);

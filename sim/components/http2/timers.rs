@@ -37,7 +37,7 @@ pub(super) struct Timers {
 }
 
 impl Timers {
-    pub fn new(now: Duration) -> Timers {
+    pub(super) fn new(now: Duration) -> Timers {
         Timers {
             last_received: now,
             ping_deadline: None,
@@ -48,7 +48,7 @@ impl Timers {
         }
     }
 
-    pub fn on_receive(&mut self, now: Duration) {
+    pub(super) fn on_receive(&mut self, now: Duration) {
         self.last_received = now;
         self.ping_deadline = None;
     }

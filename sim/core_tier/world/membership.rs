@@ -24,21 +24,21 @@ pub(super) struct Membership {
 }
 
 impl Membership {
-    pub fn new(rng: Rng) -> Membership {
+    pub(super) fn new(rng: Rng) -> Membership {
         Membership { rng, applied: 0, cluster_id: 0, members: Vec::new() }
     }
 
-    pub fn has(&self, id: u64) -> bool {
+    pub(super) fn has(&self, id: u64) -> bool {
         self.members.iter().any(|member| member.id == id)
     }
 
-    pub fn is_learner(&self, id: u64) -> bool {
+    pub(super) fn is_learner(&self, id: u64) -> bool {
         self.members.iter().any(|member| member.id == id && member.is_learner)
     }
 
     /// How a machine with an empty disk starts. Returns `None` if it no longer belongs to the
     /// cluster.
-    pub fn join(&self, id: u64) -> Option<Start> {
+    pub(super) fn join(&self, id: u64) -> Option<Start> {
         let cluster_id = self.cluster_id;
         let members = self.members.clone();
         self.has(id).then_some(Start::Join { cluster_id, member_id: id, members })

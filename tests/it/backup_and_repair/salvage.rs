@@ -62,7 +62,7 @@ fn remove_wal(server: &Server) {
 }
 
 /// The values of the live keys in a snapshot.
-pub fn snapshot_keys(snapshot: &Path) -> BTreeMap<Bytes, Bytes> {
+pub(crate) fn snapshot_keys(snapshot: &Path) -> BTreeMap<Bytes, Bytes> {
     let database = BoltReader::open(Bytes::from(fs::read(snapshot).unwrap())).unwrap();
     let mut keys = BTreeMap::new();
     let mut visit = |revision: &Bytes, record: &Bytes| {
@@ -82,7 +82,7 @@ async fn served_keys(client: &Client) -> BTreeMap<Bytes, Bytes> {
 }
 
 /// Salvages into a new file.
-pub fn salvage(server: &Server, flags: &[&str]) -> (Output, PathBuf) {
+pub(crate) fn salvage(server: &Server, flags: &[&str]) -> (Output, PathBuf) {
     let mut names = (0..).map(|n| server.dir().join(format!("salvaged-{n}.db")));
     let file = names.find(|file| !file.exists()).unwrap();
     let dir = server.data_dir();

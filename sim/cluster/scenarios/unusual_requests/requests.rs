@@ -151,7 +151,7 @@ pub(super) fn draw(rng: &mut Rng, has_gateway: bool) -> Request {
 }
 
 impl Request {
-    pub fn head(&self) -> http::Request<()> {
+    pub(super) fn head(&self) -> http::Request<()> {
         let mut head = http::Request::builder().method(self.method);
         head = head.uri(format!("http://norn{}", self.path));
         if self.code.is_some() && self.headers.iter().all(|(name, _)| *name != "content-type") {
@@ -161,7 +161,7 @@ impl Request {
         head.body(()).expect("the request is valid HTTP")
     }
 
-    pub fn accepts(&self, response: &Response) -> bool {
+    pub(super) fn accepts(&self, response: &Response) -> bool {
         let text = |value: &http::HeaderValue| value.to_str().unwrap_or_default().to_owned();
         let code = response.headers.get("grpc-status").and_then(|code| text(code).parse().ok());
         let headers =

@@ -56,7 +56,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub fn new(from: Host, to: Host) -> Connection {
+    pub(super) fn new(from: Host, to: Host) -> Connection {
         Connection {
             directions: [Direction::new(from, to), Direction::new(to, from)],
             sides: [Side::Open; 2],
@@ -65,7 +65,13 @@ impl Connection {
     }
 
     /// Sends a segment from one side.
-    pub fn push(&mut self, side: usize, is_cut: bool, env: &mut dyn Environment, segment: Segment) {
+    pub(super) fn push(
+        &mut self,
+        side: usize,
+        is_cut: bool,
+        env: &mut dyn Environment,
+        segment: Segment,
+    ) {
         if let Segment::Data(data) = &segment
             && (side, self.directions[0].sent) == (0, 0)
         {
@@ -82,7 +88,7 @@ impl Connection {
 
     /// Like [`Connection::push`], but corrupts the data. Returns false and sends nothing if the
     /// reader could not detect that.
-    pub fn push_corrupted(
+    pub(super) fn push_corrupted(
         &mut self,
         side: usize,
         is_cut: bool,
@@ -148,7 +154,7 @@ impl Direction {
     }
 
     /// Drops everything in flight and resets the reader immediately.
-    pub fn reset(&mut self) {
+    pub(super) fn reset(&mut self) {
         self.segments.clear();
         self.bytes = 0;
         self.segments.push_back((Some(now()), Segment::Reset));
@@ -158,7 +164,7 @@ impl Direction {
 
     /// Counts a fully read segment. Returns how many were read since the first corrupt one, if
     /// there was one.
-    pub fn record_read(&mut self) -> Option<u64> {
+    pub(super) fn record_read(&mut self) -> Option<u64> {
         self.taken += 1;
         self.taken.checked_sub(self.first_corrupt? + 1)
     }
