@@ -45,6 +45,7 @@ fn run(seed: u64) -> Result<u64, Failure> {
                 0 => ("restart", restart),
                 1 => ("damaged record", damage_record),
                 2 => ("damaged file", damage_file),
+                3 => ("pinned scan", scan_pinned),
                 _ => ("write", |store| store.step().expect("the disk is intact")),
             };
             steps.push(name);
@@ -82,6 +83,23 @@ fn cold_copy(store: &mut Workload) -> (MemDisk, RevisionLog<MemDisk>) {
     let mut disk = store.disk.snapshot_image();
     let (log, _) = open(&mut disk).expect("the disk is intact");
     (disk, log)
+}
+
+/// Compacts revisions after they were pinned, as during an export. The scan must still find them.
+fn scan_pinned(store: &mut Workload) {
+    let (_, mut log) = cold_copy(store);
+    let live = store.model.live(store.model.applied, &store.model.dead);
+    let pinned = log.pin();
+
+    for (main, sub) in live.keys() {
+        if store.rng.one_in(2) {
+            log.mark_dead(*main, *sub);
+        }
+    }
+
+    let scanned = log.scan_pinned_lengths(&pinned, (0, 0));
+    let found: Vec<Revision> = scanned.map(|(main, sub, ..)| (main, sub)).collect();
+    assert_eq!(found, live.into_keys().collect::<Vec<_>>(), "the pinned revisions");
 }
 
 /// The segment and the offset of a revision's record, found by the revision in its header.

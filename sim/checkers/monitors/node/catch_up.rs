@@ -25,6 +25,8 @@ pub(super) struct Monitor {
     wal_bytes_when_applied: Option<u64>,
     /// The last entry that the member had trimmed from its memory before this turn.
     trimmed: Index,
+    /// By term: the first entry of that term that was the applied index after a turn.
+    term_starts: BTreeMap<Term, Index>,
     /// Whether the member has had a reason to give up a part of its WAL.
     is_excused: bool,
     /// By follower: the catch-up in progress. A catch-up that has failed is removed.
@@ -89,6 +91,7 @@ impl Monitor {
             self.track_followers(turn);
         }
 
+        self.check_archived_terms(turn)?;
         self.trimmed = raft.storage().first_index().prev();
         if turn.node.applied() == raft.last_index().0 {
             self.wal_bytes_when_applied = Some(self.wal_bytes);
@@ -100,6 +103,29 @@ impl Monitor {
                 catch_up.transfers <= 1 || self.is_excused || written > RETAINED_BYTES_MIN,
                 "A member that has received a snapshot catches up without a second one.",
                 "member {follower:x} gets another snapshot after only {written} bytes of WAL"
+            );
+        }
+        Ok(())
+    }
+
+    /// A leader picks the entries in its WAL by their terms, so it must remember those exactly.
+    fn check_archived_terms<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
+        if !turn.has_applied {
+            return Ok(());
+        }
+
+        let raft = turn.node.raft();
+        let applied = Index(turn.node.applied());
+        if let Some(term) = raft.term_at(applied) {
+            self.term_starts.entry(term).or_insert(applied);
+        }
+
+        for (term, index) in &self.term_starts {
+            let archived = raft.archived_term(*index);
+            demand!(
+                archived.is_none_or(|archived| archived == *term),
+                "An entry keeps its term when it leaves the memory.",
+                "entry {index} of term {term} now has {archived:?}"
             );
         }
         Ok(())
