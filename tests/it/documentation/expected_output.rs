@@ -14,7 +14,7 @@ const MEMBER_LISTS: &str = r"\bn\d( (and )?n\d)+\b";
 
 /// The output that a page shows after the `sh` block that starts with `start`.
 #[track_caller]
-pub fn shown_after(name: &str, start: &str) -> String {
+pub(crate) fn shown_after(name: &str, start: &str) -> String {
     let text = page::read(name);
     let section = text.split("```sh\n").find(|section| section.starts_with(start));
 
@@ -24,13 +24,13 @@ pub fn shown_after(name: &str, start: &str) -> String {
 
 /// Checks that `actual` is the output that the page shows, apart from IDs.
 #[track_caller]
-pub fn assert_output(name: &str, start: &str, actual: &str) {
+pub(crate) fn assert_output(name: &str, start: &str, actual: &str) {
     assert_matches(&shown_after(name, start), actual, IDS);
 }
 
 /// Like [`assert_output`], for output whose figures depend on the machine or on the load.
 #[track_caller]
-pub fn assert_wording(name: &str, start: &str, actual: &str) {
+pub(crate) fn assert_wording(name: &str, start: &str, actual: &str) {
     let variable = [IDS, TIMES, ADDRESSES, NUMBERS, MEMBER_LISTS].join("|");
     assert_matches(&shown_after(name, start), actual, &variable);
 }
