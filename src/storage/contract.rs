@@ -89,6 +89,7 @@ fn after<D: Disk>(ops: &[DiskOp], open: &mut impl FnMut() -> D) -> D {
     disk
 }
 
+/// Tests reads of absent files, and reads at and beyond the end of a file.
 fn check_reads<D: Disk>(open: &mut impl FnMut() -> D) {
     let disk = fixture(open);
     assert_eq!(listing(&disk), FIXTURE_LISTING);
@@ -121,6 +122,7 @@ fn check_no_ops<D: Disk>(open: &mut impl FnMut() -> D) {
     }
 }
 
+/// Tests the bytes that each operation leaves in a file.
 fn check_contents<D: Disk>(open: &mut impl FnMut() -> D) {
     let read = |disk: &D, file: &str| disk.read_at(&name(file), 0, 99).expect("a file");
     let file = || name("d/file");
@@ -145,6 +147,7 @@ fn check_contents<D: Disk>(open: &mut impl FnMut() -> D) {
     assert_eq!(read(&after(&cut, open), "d/file"), &b"t\0\0"[..]);
 }
 
+/// Tests the directory entries that renames and removals leave.
 fn check_names<D: Disk>(open: &mut impl FnMut() -> D) {
     for (ops, expected) in [
         (vec![rename("d/full", "d/new")], vec!["d/empty", "d/file 4", "d/new", "d/new/f 6"]),

@@ -116,6 +116,7 @@ pub(crate) fn copy(
     copied
 }
 
+/// Copies `from`, beginning at byte `start`, into the new file `to`, and syncs the copy.
 fn copy_bytes(
     disk: &mut impl Disk,
     from: &FileName,

@@ -170,7 +170,7 @@ pub fn load_newest(
 }
 
 /// Emits the removal of all but the newest `max` `.snap` files, and likewise of `.snap.db` files.
-/// Files for which `is_wanted` is true stay. 0: keep all.
+/// Files for which `is_wanted` is true stay. If `max` is 0, all files stay.
 pub fn purge(
     disk: &impl DiskRead,
     dir: &FileName,
@@ -178,11 +178,13 @@ pub fn purge(
     is_wanted: &dyn Fn(&FileName) -> bool,
     ops: &mut Vec<DiskOp>,
 ) -> Result<(), DiskError> {
+    // No index is beyond `u64::MAX`, so every file is counted.
     purge_up_to(disk, dir, u64::MAX, max, is_wanted, ops)
 }
 
 /// Like [`purge`], but files beyond the log index `last` are kept and not counted. Their writes may
-/// be in flight, and the result must not depend on the disk's progress.
+/// be in flight, and the result must not depend on the disk's progress. If `max` is 0, all files
+/// stay.
 pub fn purge_up_to(
     disk: &impl DiskRead,
     dir: &FileName,

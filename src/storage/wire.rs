@@ -64,6 +64,7 @@ impl Fields {
         Ok(())
     }
 
+    /// Consumes a varint. Fails if it is truncated or exceeds 64 bits.
     fn varint(&mut self) -> Result<u64, Malformed> {
         let mut value = 0u64;
         for (at, byte) in self.rest.iter().take(10).enumerate() {

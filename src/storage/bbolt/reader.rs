@@ -131,6 +131,7 @@ impl<S: PageSource> BoltReader<S> {
 
         match &bucket.inline {
             Some(bytes) => {
+                // An inline page has no number. Errors report it as page 0.
                 let page = parse_page(0, bytes.clone())?;
                 walk_leaf(&page, from, &mut visit_pair).map(drop)
             }
@@ -150,6 +151,7 @@ impl<S: PageSource> BoltReader<S> {
         Ok(found)
     }
 
+    /// Decodes a bucket from a leaf's value. Root page 0 means that the bucket's leaf is inline.
     fn parse_bucket(&self, value: &Bytes) -> Result<Bucket, BoltError> {
         if value.len() < BUCKET_BYTES {
             return Err(corrupt(self.root, "a bucket is too short"));
@@ -163,6 +165,7 @@ impl<S: PageSource> BoltReader<S> {
 
     /// Reads a branch or leaf page, with its overflow pages.
     fn page(&self, id: u64) -> Result<Page, BoltError> {
+        // Pages 0 and 1 are the meta pages.
         if id < 2 || id >= self.pages {
             return Err(corrupt(id, "page number out of range"));
         }
@@ -292,6 +295,7 @@ fn seek_branch(page: &Page, from: &[u8]) -> Result<usize, BoltError> {
     Ok(low.saturating_sub(1))
 }
 
+/// Checks that `bytes` are a branch or leaf page that is long enough for its element headers.
 fn parse_page(id: u64, bytes: Bytes) -> Result<Page, BoltError> {
     if bytes.len() < PAGE_HEADER_BYTES {
         return Err(corrupt(id, "the page is too short"));
@@ -318,6 +322,7 @@ fn leaf_element(page: &Page, at: usize) -> Result<LeafElement, BoltError> {
 /// An element, and where its key and value begin and end in the page.
 fn leaf_element_at(page: &Page, at: usize) -> Result<(LeafElement, usize, usize), BoltError> {
     let element = PAGE_HEADER_BYTES + at * ELEMENT_BYTES;
+    // The four words are the flags, the key's position, the key's length and the value's length.
     let word = |n: usize| u32_at(&page.bytes, element + 4 * n);
     let key_at = element + word(1) as usize;
     let value_at = key_at + word(2) as usize;
@@ -345,7 +350,8 @@ fn branch_element(page: &Page, at: usize) -> Result<(&[u8], u64), BoltError> {
     Ok((key, child))
 }
 
-/// The meta page at `offset`, if it is valid.
+/// The meta page at `offset`, if it is valid. The result is a reader without a source. The parent
+/// module documents the offsets of the fields.
 fn parse_meta(
     source: &impl PageSource,
     id: u64,

@@ -189,6 +189,7 @@ impl<K: PageSink> BoltWriter<K> {
         Ok((self.pages.sink, bytes))
     }
 
+    /// Writes the rest of the open bucket, if there is one, and remembers its root page.
     fn end_bucket(&mut self) -> Result<(), BoltError> {
         if let Some((name, tree)) = self.open.take() {
             let root = tree.finish(&mut self.pages)?;
@@ -215,7 +216,8 @@ impl TreeBuilder {
         Ok(())
     }
 
-    /// Adds an element without the bytes of its value.
+    /// Adds an element without the bytes of its value. A full leaf is written first. `flags` is
+    /// `LEAF_IS_BUCKET`, or 0 for an ordinary pair.
     fn put_key<K: PageSink>(
         &mut self,
         pages: &mut PageWriter<K>,
@@ -341,6 +343,8 @@ impl<K: PageSink> PageWriter<K> {
         Ok(id)
     }
 
+    /// Writes the meta page of transaction `txid`, for a file of `used` pages. The parent module
+    /// documents the fields.
     fn write_meta(&mut self, txid: u64, root: u64, used: u64) -> Result<(), BoltError> {
         assert!((2..used).contains(&root), "the root is page {root} of {used}");
         let id = txid % 2;

@@ -53,7 +53,8 @@ impl MediaFaults {
         }
     }
 
-    /// The operation to run instead, if this is the write to misdirect.
+    /// Counts `op` towards the planned misdirected write. If that write is due, records a report
+    /// and returns the operation to run instead.
     pub(super) fn misdirect(&mut self, op: &DiskOp, tree: &FileTree) -> Option<DiskOp> {
         let DiskOp::Write { file, offset, data } = op else { return None };
         let plan = self.planned_misdirect.as_mut()?;

@@ -279,6 +279,8 @@ impl MemDisk {
 }
 
 impl State {
+    /// Invalidates all handles, and clears the queues and the planned faults. Returns the number of
+    /// the new incarnation.
     fn next_incarnation(&mut self) -> u64 {
         self.incarnation += 1;
         self.queues = [VecDeque::new(), VecDeque::new()];
@@ -372,6 +374,7 @@ impl State {
             return Err(injected_error(target(op), "operation on"));
         }
 
+        // A disk without a capacity has unlimited room.
         let room =
             self.capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(self.tree.used));
         let result = match self.damage.misdirect(op, &self.tree) {
@@ -380,6 +383,7 @@ impl State {
             None => self.tree.run(op, room),
         };
 
+        // A full disk is the only failure after which operations may continue.
         if !matches!(result, Ok(()) | Err(DiskError::NoSpace { .. })) {
             self.latched = true;
         }

@@ -19,7 +19,8 @@ pub(super) struct PageCache {
 }
 
 impl PageCache {
-    /// Whether this non-blocking read misses the cache. A retry of a read that missed does not.
+    /// Counts a non-blocking read, and returns whether it misses the cache. A miss is remembered,
+    /// so that a retry succeeds.
     pub(super) fn misses(&mut self, file: &FileName, offset: u64) -> bool {
         self.reads += 1;
         let is_due = self.miss_one_in > 0 && self.reads.is_multiple_of(self.miss_one_in);

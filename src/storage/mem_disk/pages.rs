@@ -58,6 +58,7 @@ impl Pages {
         self.zero(from as usize, to as usize);
     }
 
+    /// Fills `from..to` with zeros, and frees the pages that the range covers entirely.
     fn zero(&mut self, mut from: usize, to: usize) {
         assert!(to <= self.len, "zeroes beyond the end of the file");
         while from < to {

@@ -264,6 +264,8 @@ impl FileTree {
         }
     }
 
+    /// Makes a directory change visible, but not yet durable. If too many changes are pending, the
+    /// older half becomes durable.
     fn apply_name_change(&mut self, change: NameChange) {
         // The replaced file no longer counts as used. The file that gets the name is counted
         // already, or is empty.
@@ -286,6 +288,7 @@ impl FileTree {
         }
     }
 
+    /// Recomputes `used` from the files that are reachable from the root.
     fn count_used(&mut self) {
         let mut used = 0;
         let mut dirs = vec![ROOT];
@@ -300,6 +303,7 @@ impl FileTree {
         self.used = used;
     }
 
+    /// Makes a change of file `id` visible to reads. The change is pending until a sync.
     fn apply_data_change(&mut self, id: u64, change: DataChange) {
         self.clock += 1;
         let file = self.files.get_mut(&id).expect("a named file has bytes");
@@ -323,6 +327,7 @@ impl FileTree {
         self.file(file).ok().map(|id| &self.files[&id].live)
     }
 
+    /// Flips a bit in the live and the durable bytes. Returns false if neither has that offset.
     pub(super) fn flip_bit(&mut self, file: &FileName, offset: u64, bit: u8) -> bool {
         let Ok(id) = self.file(file) else {
             return false;
@@ -393,11 +398,13 @@ impl FileTree {
         }
     }
 
+    /// How many of `len` bytes can be written at `offset`, if file `id` may grow by `room` bytes.
     fn bytes_that_fit(&self, id: u64, offset: u64, len: u64, room: u64) -> u64 {
         let reachable_len = self.files[&id].live.len().saturating_add(room);
         len.min(reachable_len.saturating_sub(offset))
     }
 
+    /// Creates `dir` and its missing parents.
     fn make_dir(&mut self, dir: &FileName) -> Result<(), DiskError> {
         let mut parent = ROOT;
         for part in dir.as_str().split('/').filter(|part| !part.is_empty()) {
@@ -424,6 +431,7 @@ impl FileTree {
         Ok(())
     }
 
+    /// Creates an empty file, or truncates the existing one.
     fn create(&mut self, file: &FileName) -> Result<(), DiskError> {
         let (dir, name) = self.parent(file)?;
         match self.live[&dir].get(&name) {
@@ -443,6 +451,7 @@ impl FileTree {
         Ok(())
     }
 
+    /// Renames a file or directory. A file may replace a file, and a directory an empty directory.
     fn rename(&mut self, from: &FileName, to: &FileName) -> Result<(), DiskError> {
         let source = self.parent(from)?;
         let target = self.parent(to)?;
@@ -487,6 +496,7 @@ impl FileTree {
         }
     }
 
+    /// Makes the pending changes of directory `id` durable, and frees files that are left unnamed.
     fn sync_dir(&mut self, id: u64) {
         let durable = &mut self.durable;
         let mut may_unlink = false;
@@ -547,6 +557,7 @@ impl FileTree {
         self.files[&id].pending.last().map(|change| change.span().1)
     }
 
+    /// The ID of the file with the newest unsynced change.
     fn last_touched(&self) -> Option<u64> {
         let unsynced = self.files.iter().filter(|(_, file)| !file.pending.is_empty());
         unsynced.max_by_key(|(_, file)| file.touched).map(|(id, _)| *id)
@@ -643,6 +654,7 @@ impl FileTree {
         self.restart_from_durable();
     }
 
+    /// Resets the live state to the durable one, and drops the files that no path reaches.
     fn restart_from_durable(&mut self) {
         self.live = self.durable.clone();
         self.pending.clear();

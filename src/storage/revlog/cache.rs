@@ -112,6 +112,7 @@ impl BlockCache {
         }
     }
 
+    /// Caches a block, whose records all count as unverified. A full cache evicts another block.
     pub(super) fn insert(&mut self, key: BlockKey, bytes: Bytes) {
         assert!(
             bytes.len() <= BLOCK_BYTES.get() as usize,
@@ -136,6 +137,7 @@ impl BlockCache {
             self.hand = (self.hand + 1) % self.frames.len();
         }
 
+        // The entry 0 marks the evicted block as not cached.
         self.set_frame_index(self.frames[self.hand].key, 0);
         self.set_frame_index(key, self.hand as u32 + 1);
         self.frames[self.hand] = frame;
@@ -153,6 +155,7 @@ impl BlockCache {
         }
     }
 
+    /// The position of a cached block in `frames`. The map stores it plus one, and 0 for none.
     fn frame_index(&self, key: BlockKey) -> Option<usize> {
         let (uid, block) = key;
         let entry = *self.frame_indexes.get(&uid)?.get(block as usize)?;

@@ -269,6 +269,8 @@ impl<R: DiskRead> RevisionLog<R> {
         self.has_outdated_live_files()
     }
 
+    /// Emits the beginning of a `.live` file for the first segment that needs one, if any, and
+    /// stores the writer in `live_file_write`.
     fn start_live_file(&mut self, ops: &mut Vec<DiskOp>) {
         assert_eq!(
             self.live_file_write.as_ref().map(|write| write.uid),
@@ -384,16 +386,19 @@ impl<R: DiskRead> RevisionLog<R> {
         let pending = self.pending.take().expect("a checkpoint is in flight");
         assert_eq!(pending.ticket, ticket.0, "the ticket belongs to another checkpoint");
 
+        // The collector leaves all segments alone during a checkpoint, so it may have work again.
         self.is_gc_idle = false;
         if ok {
             self.durable_index = pending.applied_index;
             self.durable_segment = pending.active;
             self.checkpoint_bytes = pending.bytes;
         } else {
+            // These syncs may not have run, so the next checkpoint repeats them.
             self.dirty.extend(&pending.synced);
         }
 
         for segment in &mut self.segments {
+            // A segment that was created after the checkpoint began has no saved state.
             let Some(saved) = pending.segments.get(&segment.uid) else {
                 continue;
             };
@@ -414,7 +419,9 @@ impl<R: DiskRead> RevisionLog<R> {
                 segment.live_version = saved.live_version;
                 segment.live_durable = Some(saved.live_records);
             } else if segment.live_version_emitted != segment.live_version {
-                // The new `.live` file may be missing or incomplete, so it must not be relied on.
+                // The new `.live` file may be missing or incomplete, so the next checkpoint must
+                // write another. No dead-record count equals `u64::MAX`, which makes
+                // `needs_live_file` true.
                 segment.dead_count_saved = u64::MAX;
                 segment.live_covers = 0;
             }

@@ -192,6 +192,7 @@ impl<R: DiskRead> RevisionLog<R> {
             return false;
         }
 
+        // The copy consists of the temporary segment and version 0 of its `.live` file.
         let files = [run.tmp.clone(), run.target.live_file(&self.dir, 0)];
         left.retain(|op| !is_commit(op) && op.file().is_none_or(|file| !files.contains(file)));
         left.splice(..0, files.map(|file| DiskOp::Remove { file }));
@@ -216,10 +217,12 @@ impl<R: DiskRead> RevisionLog<R> {
         self.segments.iter().filter(is_due).any(|segment| !self.may_copy(segment.live_bytes))
     }
 
+    /// Whether a copy of `bytes` is within the limit that was set when the disk was full.
     fn may_copy(&self, bytes: u64) -> bool {
         self.gc_bytes_max.is_none_or(|max| bytes <= max)
     }
 
+    /// Whether a segment is worth rewriting by itself: it is damaged, or enough of it is dead.
     fn is_sparse(&self, segment: &Segment) -> bool {
         let divisor = if self.is_gc_aggressive { AGGRESSIVE_DEAD_DIVISOR } else { 2 };
         segment.needs_rewrite || segment.dead_bytes() * divisor > segment.bytes
@@ -304,7 +307,8 @@ impl<R: DiskRead> RevisionLog<R> {
         let is_collectable = |segment: &&Segment| self.is_collectable(segment);
 
         for (at, first) in self.segments.iter().enumerate() {
-            if !is_collectable(&first) || !(is_sparse(first) || is_small(first)) {
+            let can_begin_run = is_collectable(&first) && (is_sparse(first) || is_small(first));
+            if !can_begin_run {
                 continue;
             }
 
@@ -364,6 +368,7 @@ impl<R: DiskRead> RevisionLog<R> {
     }
 
     /// Emits the copies of about `budget` bytes of records. Returns whether all are copied.
+    /// Advances `run` past the copied records.
     fn copy(
         &self,
         run: &mut GcRun,
@@ -396,7 +401,8 @@ impl<R: DiskRead> RevisionLog<R> {
                 continue;
             }
 
-            // A record that is being prefetched ends this step. The next step tries it again.
+            // A record that is being prefetched ends this step. The next step tries it again. With
+            // `i64::MAX`, no revision limits the read-ahead.
             let Some(record) =
                 self.scan_record(segment, slot, i64::MAX, &mut chunk, OnMiss::Prefetch)?
             else {
@@ -443,6 +449,8 @@ impl<R: DiskRead> RevisionLog<R> {
         let (mut file, next) = match run.live_file.take() {
             Some(started) => started,
             None => {
+                // A collected segment begins with version 0 of its `.live` file. The segment has no
+                // batches, so its chain value is 0 as well.
                 let name = run.target.live_file(&self.dir, 0);
                 let mut file = sealed::SealedWriter::create(name, ops);
                 file.write(segment::live_head(run.target, 0, run.bytes, 0, run.slots.len()), ops);
@@ -473,7 +481,8 @@ impl<R: DiskRead> RevisionLog<R> {
         run.stage = GcStage::Finishing;
     }
 
-    /// The segment that a finished run has written.
+    /// Builds the segment that a finished run has written, with a new uid and version 0 of its
+    /// `.live` file. Takes the slots out of `run`.
     fn collected_segment(&mut self, run: &mut GcRun) -> Segment {
         let (first, _) = run.sources[0];
         let first_source = self.segments.iter().find(|segment| segment.uid == first);
@@ -491,6 +500,7 @@ impl<R: DiskRead> RevisionLog<R> {
         segment
     }
 
+    /// Puts the segment of a finished run in the place of its sources, whose files become garbage.
     fn replace_sources(&mut self, mut run: GcRun) {
         debug_assert!(run.is_finishing(), "{}: an unfinished copy replaces its sources", run.tmp);
 

@@ -161,6 +161,7 @@ const CACHED_RECORD_BYTES_MAX: Knob<usize> = Knob::new(64 << 10, 40..=400);
 const RECORD_BYTES_GUESS: Knob<u64> = Knob::new(256, 24..=64);
 
 impl<R: DiskRead> RevisionLog<R> {
+    /// A log without segments or files. The caller must add the active segment.
     pub(super) fn empty(reader: R, dir: FileName, opts: RevLogOptions) -> RevisionLog<R> {
         assert!(
             opts.segment_bytes <= 1 << 30,
@@ -177,6 +178,7 @@ impl<R: DiskRead> RevisionLog<R> {
             tables: Table::ALL.map(Rows::new),
             applied_index: 0,
             term: 0,
+            // This is below every valid revision.
             last: (0, -1),
             dead_count: 0,
             checkpoint_dead_count: 0,
@@ -325,7 +327,7 @@ impl<R: DiskRead> RevisionLog<R> {
         &self.tables[table as usize]
     }
 
-    /// Index and term of the last batch appended.
+    /// Applied index of the last batch appended.
     pub fn applied_index(&self) -> u64 {
         self.applied_index
     }
@@ -500,6 +502,9 @@ impl<R: DiskRead> RevisionLog<R> {
         *self.has_missed.get_mut() = false;
     }
 
+    /// Appends the values of `revisions` to `out`, and subtracts their lengths from `bytes_left`.
+    /// Unless the outcome is `Complete`, `out` gets only some of the values. Each group of
+    /// revisions is handled in several passes, so that its CPU cache misses overlap.
     fn read_values(
         &self,
         revisions: impl IntoIterator<Item = (i64, i64)>,
@@ -642,6 +647,7 @@ impl<R: DiskRead> RevisionLog<R> {
         self.damage.take()
     }
 
+    /// Remembers `error` if it is the first damage found, and returns it unchanged.
     fn record_if_corrupt(&self, error: RevLogError) -> RevLogError {
         if error.is_damage() {
             self.damage.get_or_init(|| error.clone());
@@ -682,6 +688,7 @@ impl<R: DiskRead> RevisionLog<R> {
         let key = (segment.uid, block as u32);
         let cached = self.cache().record(key, start, end);
         let record = match cached {
+            // The flag says whether the record has been verified.
             Some((mut record, true)) => {
                 record.advance(RECORD_HEADER_BYTES);
                 return Ok(Some(record));
@@ -698,7 +705,8 @@ impl<R: DiskRead> RevisionLog<R> {
         Ok(Some(value))
     }
 
-    /// Reads a record that spans several blocks.
+    /// Reads a record that spans several blocks. The record begins at byte `start` of `block`.
+    /// Returns `None` if a block is being prefetched.
     fn read_across_blocks(
         &self,
         segment: &Segment,
@@ -723,7 +731,8 @@ impl<R: DiskRead> RevisionLog<R> {
         Ok((record.len() == len).then(|| record.freeze()))
     }
 
-    /// A block of the written part of a segment, at least its first `len` bytes.
+    /// A block of the written part of a segment, at least its first `len` bytes. Reads and caches
+    /// the block if necessary. Returns `None` if it is being prefetched.
     fn block(
         &self,
         segment: &Segment,
@@ -787,7 +796,8 @@ impl<R: DiskRead> RevisionLog<R> {
         Ok(Some(bytes))
     }
 
-    /// Reads a record or its value. A large value is a write of its own, after that of its header.
+    /// Reads a record or its value from the writes that have not completed. A large value is a
+    /// write of its own, after that of its header.
     fn read_from_tail(&self, segment: &Segment, offset: u64, len: usize) -> Bytes {
         // Segments fill one after the other, and uids ascend with them.
         let at =

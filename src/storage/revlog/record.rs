@@ -76,6 +76,7 @@ impl Slot {
         Slot { offset, ..self }
     }
 
+    /// The slot as a `.live` file stores it. The dead flag exists only in memory.
     pub(super) fn encoded(&self) -> [u8; SLOT_BYTES] {
         let words = [self.main_high, self.main_low, self.sub, self.offset, self.len & !DEAD];
         let mut bytes = [0; SLOT_BYTES];
@@ -175,6 +176,7 @@ pub(super) fn table_record_len(change: &TableRecord) -> usize {
     TABLE_HEADER_BYTES + change.key.len() + change.value.as_ref().map_or(0, Bytes::len)
 }
 
+/// Appends a table record to `out`. A record without a value removes the key.
 pub(super) fn encode_table_record(
     table: Table,
     key: &Bytes,
@@ -244,7 +246,7 @@ pub(super) fn check_chain(chain: u32, batch: &[u8]) -> Option<u32> {
 }
 
 /// Decodes the records of a complete batch at offset `at` of its segment. `None` if they do not
-/// match the header.
+/// match the header. Revisions go to `on_slot`, and table records to `change`.
 pub(super) fn decode_batch(
     mut batch: Bytes,
     at: u64,

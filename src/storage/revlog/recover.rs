@@ -102,7 +102,8 @@ impl<R: DiskRead> InspectedLog<R> {
 
     /// Prepares the log for appending: truncates its torn tail and removes unreferenced files. Torn
     /// and corrupt bytes are kept in the directory `quarantine`; their new names are returned. The
-    /// files must not have changed since they were read.
+    /// files must not have changed since they were read. A full disk ends the quarantine early, and
+    /// is not an error.
     pub fn open(
         self,
         disk: &mut impl Disk,
@@ -135,7 +136,8 @@ impl<R: DiskRead> InspectedLog<R> {
         Ok((self.log, kept))
     }
 
-    /// Quarantines the torn tail, the segments after it, and corrupt index images.
+    /// Quarantines the torn tail, the segments after it, and corrupt index images. Appends their
+    /// new names to `kept`.
     fn quarantine_discarded(
         &self,
         disk: &mut impl Disk,
@@ -173,6 +175,7 @@ impl<R: DiskRead> RevisionLog<R> {
     ) -> Result<(RevisionLog<R>, Recovered), RevLogError> {
         let file = checkpoint::checkpoint_file(&dir);
         if disk.len(&file)?.is_none() {
+            // The salt 0 means that the log has no salt.
             let log = RevisionLog::create(disk, reader, dir, opts, 0)?;
             return Ok((log, Recovered::default()));
         }
@@ -202,13 +205,14 @@ impl<R: DiskRead> RevisionLog<R> {
         let mut ops = Vec::new();
         let (mut log, ticket) = RevisionLog::begin_create_salted(reader, dir, opts, salt, &mut ops);
         ops.iter().try_for_each(|op| disk.execute(op))?;
-        log.complete_checkpoint(ticket, true);
+        let has_succeeded = true;
+        log.complete_checkpoint(ticket, has_succeeded);
         Ok(log)
     }
 
     /// Emits the creation of an empty log in the new directory `dir`. It accepts appends
     /// immediately. When the operations complete, pass the ticket to
-    /// [`RevisionLog::complete_checkpoint`].
+    /// [`RevisionLog::complete_checkpoint`]. The log has the salt 0, which means none.
     pub fn begin_create(
         reader: R,
         dir: FileName,
@@ -233,6 +237,7 @@ impl<R: DiskRead> RevisionLog<R> {
         (log, ticket)
     }
 
+    /// Adds the empty segment 0 to the log, and emits its file and the first checkpoint.
     fn emit_initial_files(&mut self, ops: &mut Vec<DiskOp>) -> CheckpointTicket {
         let chain = self.salt;
         let first = SegmentName::appended(0);
@@ -262,7 +267,8 @@ impl<R: DiskRead> RevisionLog<R> {
         self.dir = dir;
     }
 
-    /// Finds the file of every segment the checkpoint lists, and its live records.
+    /// Adds the segments that the checkpoint lists to the log, with their live records. `files` are
+    /// the segments in the directory, and `file` names the checkpoint in errors.
     fn load_segments(
         &mut self,
         disk: &impl DiskRead,
@@ -286,6 +292,7 @@ impl<R: DiskRead> RevisionLog<R> {
             let newer = files.iter().filter(|name| name.supersedes(listed.name));
             if let Some(newer) = newer.max_by_key(|name| name.generation) {
                 covered = Some(newer.last);
+                // The collector writes version 0 of a `.live` file.
                 let segment = self.load_segment(disk, listed, *newer, 0)?;
                 self.segments.push(segment);
             } else if listed.live_records == 0 && listed.name.last != manifest.segment {
@@ -305,6 +312,8 @@ impl<R: DiskRead> RevisionLog<R> {
         }
     }
 
+    /// Checks the header of the segment `name`, which is `listed` or its replacement, and loads the
+    /// slots from its `.live` file. With `NO_VERSION` there is no such file, and no slot is loaded.
     fn load_segment(
         &mut self,
         disk: &impl DiskRead,
@@ -340,17 +349,20 @@ impl<R: DiskRead> RevisionLog<R> {
     /// Whether the segment after the loaded ones may have this chain value in its header.
     fn is_own_segment(&self, name: SegmentName, chain: u32) -> bool {
         if name.generation > 0 || name.first == 0 {
-            // An older version, which writes 0, may have run in between.
+            // These headers hold the log's salt. An older version of Norn, which writes 0, may have
+            // run in between.
             return chain == self.salt || chain == 0 || self.salt == 0;
         }
 
         let previous_name = SegmentName::appended(name.first - 1);
         match self.segments.last() {
             Some(previous) if previous.name == previous_name => previous.chain == chain,
+            // The preceding segment was collected or removed, so its chain value is unknown.
             _ => true,
         }
     }
 
+    /// Takes the tables, the counters and the applied position from the checkpoint.
     fn load_state(&mut self, manifest: &Manifest) {
         for change in &manifest.tables {
             self.change_table(change);
@@ -365,8 +377,10 @@ impl<R: DiskRead> RevisionLog<R> {
         self.last = manifest.last;
     }
 
-    /// Replays the active segment up to the checkpoint's position, where any error is corruption,
-    /// and then as far as the chain is valid. Returns the torn tail to truncate.
+    /// Replays the checkpoint's active segment up to the checkpoint's position, where any error is
+    /// corruption. Then replays the rest of that segment, and adds later segments to the log, as
+    /// far as the chain is valid. Appends the byte ranges after the checkpoint to `unsynced`,
+    /// because they may not be durable. Returns the torn tail to truncate, if any.
     fn replay_batches(
         &mut self,
         disk: &impl DiskRead,
@@ -414,6 +428,7 @@ impl<R: DiskRead> RevisionLog<R> {
             active.written = end;
             active.chain = chain;
             unsynced.push((active.file.clone(), unproven_from..end));
+            // The checkpoint covers no byte of a later segment.
             unproven_from = 0;
 
             if let Some(slot) = active.slots.last() {
@@ -447,7 +462,9 @@ impl<R: DiskRead> RevisionLog<R> {
         }
     }
 
-    /// Finds the newest usable index image. Returns the files of the damaged images that it met.
+    /// Loads the newest usable index image into `recovered`, and registers its file with the log.
+    /// `dead_count` is the checkpoint's count. Returns the damaged images that were tried, and
+    /// stores the last of their errors in `recovered`.
     fn load_image(
         &mut self,
         disk: &impl DiskRead,
@@ -477,11 +494,13 @@ impl<R: DiskRead> RevisionLog<R> {
             };
 
             let bytes = (body.len() + sealed::HEADER_BYTES) as u64;
+            // The body begins with the main revision and the salted dead-record count.
             if body.len() < 16 || body.get_i64_le() != main {
                 continue;
             }
 
             let image_dead_count = checkpoint::salted(body.get_u64_le(), self.salt);
+            // An image with a higher count lacks revisions that are live in the checkpoint.
             if image_dead_count <= dead_count {
                 self.images.files.push(file);
                 self.images.bytes = bytes;
@@ -649,7 +668,8 @@ impl BatchReader {
         Ok(Some((header, batch)))
     }
 
-    /// The next `len` bytes of the file, if it has that many.
+    /// The next `len` bytes of the file, if it has that many. Refills the buffer if necessary, but
+    /// does not advance `offset`.
     fn bytes(&mut self, disk: &impl DiskRead, len: u64) -> Result<Option<Bytes>, RevLogError> {
         if len > self.file_bytes.saturating_sub(self.offset) {
             return Ok(None);

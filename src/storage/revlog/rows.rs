@@ -158,11 +158,13 @@ fn parse_row(chunk: &[u8], start: usize) -> (&[u8], std::ops::Range<usize>) {
         let word = chunk[start + at..start + at + 4].try_into().expect("four bytes");
         u32::from_le_bytes(word) as usize
     };
+    // The header has the key's length at byte 4, and the value's length at byte 8.
     let key = start + TABLE_HEADER_BYTES;
     let value = key + word(4);
     (&chunk[key..value], value..value + word(8))
 }
 
+/// The span of the row with `key`, or an empty span where that row would be inserted.
 fn find(chunk: &[u8], key: &[u8]) -> RowSpan {
     let mut start = 0;
     while start < chunk.len() {

@@ -31,8 +31,8 @@ fn encode_header(magic: [u8; 8], len: u64, crc: u32) -> Bytes {
     header.freeze()
 }
 
-/// Emits the operations that make a sealed file under its final name, and sync it. The parts are
-/// written one by one.
+/// Emits the creation and the sync of a sealed file whose body consists of `parts`. Returns the
+/// length of the file.
 pub(super) fn write(
     file: &FileName,
     magic: [u8; 8],
@@ -102,6 +102,7 @@ pub(super) fn read(
     magic: [u8; 8],
 ) -> Result<Bytes, RevLogError> {
     let mut body = Bytes::new();
+    // Without a limit on the chunk size, the body arrives as one chunk.
     visit_body(disk, file, magic, usize::MAX, &mut |whole| body = whole)?;
     Ok(body)
 }

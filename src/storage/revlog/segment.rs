@@ -36,6 +36,7 @@ impl SegmentName {
         SegmentName::parse_stem(name.strip_suffix(".seg")?)
     }
 
+    /// Parses `<first>-<last>-<generation>`, which have 16, 16 and 8 hexadecimal digits.
     pub(super) fn parse_stem(stem: &str) -> Option<SegmentName> {
         let mut parts = stem.split('-');
         let mut hex = |len: usize| {
@@ -65,6 +66,8 @@ impl SegmentName {
         self.first <= other.first && other.last <= self.last && self.generation > other.generation
     }
 
+    /// Encodes the header of this segment. `chain` is the chain value before its first batch, or
+    /// the log's salt.
     pub(super) fn header(self, chain: u32) -> Bytes {
         let mut header = BytesMut::with_capacity(SEGMENT_HEADER_BYTES as usize);
         header.put_slice(&MAGIC);
@@ -174,7 +177,8 @@ impl Segment {
         self.slots = Arc::new(slots);
     }
 
-    /// The slot index of a live revision.
+    /// The slot index of a live revision. The slot after the previous result is tried first,
+    /// because callers often read in order.
     pub(super) fn find(&self, revision: (i64, i64)) -> Option<usize> {
         let next = self.last_found.load(Ordering::Relaxed) as usize + 1;
         let at = match self.slots.get(next) {
@@ -293,7 +297,7 @@ impl Segment {
         live_slots(&self.slots[slots])
     }
 
-    /// A whole `.live` file, in chunks.
+    /// Drops dead slots, and returns the body of a `.live` file for the rest, in chunks.
     pub(super) fn live_body(&mut self, version: u32) -> Vec<Bytes> {
         let head = self.live_head(version);
         let count = self.slots.len();
@@ -302,8 +306,8 @@ impl Segment {
         std::iter::once(head).chain(slots).collect()
     }
 
-    /// Takes over the contents of a `.live` file. `None` if it belongs to another segment or
-    /// version.
+    /// Takes over the contents of a `.live` file. `None` if the file is malformed, or belongs to
+    /// another segment or version.
     pub(super) fn load_live(&mut self, version: u32, mut body: Bytes) -> Option<()> {
         assert_eq!(self.slots.len(), 0, "{}: list {version} is added to other slots", self.file);
 

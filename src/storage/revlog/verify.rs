@@ -93,6 +93,7 @@ impl<R: DiskRead> RevisionLog<R> {
 }
 
 impl FileCheck {
+    /// Reads `file` and verifies its checksums, including those that cover dead records.
     pub(crate) fn verify(&self, disk: &impl DiskRead, file: &FileName) -> Result<(), RevLogError> {
         let (name, written, last_chain) = match self.0 {
             Content::Sealed { magic } => {
@@ -131,6 +132,7 @@ impl FileCheck {
         Ok(())
     }
 
+    /// Verifies only the live records whose writes have completed. Files other than segments pass.
     pub(crate) fn verify_live_revisions(
         &self,
         disk: &impl DiskRead,
@@ -160,6 +162,7 @@ impl<'a, D: DiskRead> ChunkedReader<'a, D> {
         ChunkedReader { disk, file, end, chunk: Bytes::new(), chunk_at: 0 }
     }
 
+    /// Reads exactly `len` bytes at `at`, which must not be below the offset of an earlier call.
     fn bytes(&mut self, at: u64, len: u64) -> Result<Bytes, RevLogError> {
         if at + len > self.end {
             return Err(corrupt(self.file, at, "a length reaches beyond what was written"));

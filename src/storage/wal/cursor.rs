@@ -97,6 +97,7 @@ impl Wal {
         Ok(WalRead::Advanced)
     }
 
+    /// The file of the segment `sequence`. An absent segment is reported as a gap.
     fn file_of(&self, sequence: u64) -> Result<FileName, WalError> {
         let Some(name) = self.segments().iter().rfind(|name| name.sequence == sequence) else {
             let before = sequence.saturating_sub(1);
@@ -155,6 +156,8 @@ fn take_frame(bytes: &mut Bytes, cursor: WalCursor) -> Option<(Option<WalEntry>,
     let record = frame::parse_record(body)?;
 
     let is_intact = match RecordKind::parse(record.kind)? {
+        // A checksum record supplies the running checksum, and is valid only at the start of a
+        // file.
         RecordKind::Crc => cursor.offset == 0,
         _ => record.crc == crc32c::crc32c_append(cursor.crc, &record.data),
     };

@@ -73,6 +73,7 @@ impl Encoder {
         self.frame(RecordKind::Crc, None, |_| {});
     }
 
+    /// Appends a record with `data` to the buffer, and advances the running checksum.
     pub(super) fn record(&mut self, kind: RecordKind, data: &[u8]) {
         self.crc = crc32c::crc32c_append(self.crc, data);
         self.frame(kind, Some(data.len()), |out| out.copied.put_slice(data));
@@ -98,6 +99,7 @@ impl Encoder {
         self.scratch = head;
     }
 
+    /// Appends a record with a `raftpb.HardState` to the buffer.
     pub(super) fn state(&mut self, state: &WalHardState) {
         let mut data = std::mem::take(&mut self.scratch);
         data.clear();
@@ -110,6 +112,7 @@ impl Encoder {
         self.scratch = data;
     }
 
+    /// Appends a record with a `walpb.Snapshot` to the buffer.
     pub(super) fn snapshot(&mut self, snapshot: &WalSnapshot) {
         let mut data = std::mem::take(&mut self.scratch);
 
@@ -192,6 +195,8 @@ pub(super) struct FrameHeader {
 }
 
 impl FrameHeader {
+    /// Splits a header. The low 56 bits are the length. If the record is padded to a multiple of 8
+    /// bytes, the top byte is 0x80 plus the padding.
     pub(super) fn parse(raw: u64) -> FrameHeader {
         let len = raw & ((1 << 56) - 1);
         let top = raw >> 56;
@@ -211,6 +216,7 @@ pub(super) struct RawRecord {
     pub(super) data: Bytes,
 }
 
+/// Decodes a `walpb.Record` without verifying its checksum. `None` if it is malformed.
 pub(super) fn parse_record(record: Bytes) -> Option<RawRecord> {
     let mut kind = None;
     let mut crc = None;

@@ -111,6 +111,7 @@ pub(super) fn newest_snapshot(
     for segment in segments.chunks(1).rev() {
         let (found, last_commit) = snapshots_in(disk, dir, segment)?;
         snapshots.extend(found);
+        // The newest segment that has a state gives the commit index.
         commit = commit.or(last_commit);
         if let Some(commit) = commit {
             snapshots.retain(|snapshot| snapshot.index <= commit.min(index));
@@ -120,6 +121,7 @@ pub(super) fn newest_snapshot(
         }
     }
 
+    // Without any state, only the empty snapshot at index 0 counts as committed.
     snapshots.retain(|snapshot| snapshot.index <= commit.unwrap_or(0));
     Ok(snapshots.into_iter().max_by_key(|snapshot| snapshot.index))
 }

@@ -272,6 +272,7 @@ impl Wal {
         disk: &impl DiskRead,
         dir: &FileName,
     ) -> Result<Option<WalSnapshot>, WalError> {
+        // With `u64::MAX`, only the commit index limits the choice.
         Wal::newest_snapshot_up_to(disk, dir, u64::MAX)
     }
 
@@ -529,6 +530,7 @@ impl Wal {
     pub fn prepare(&mut self, ops: &mut Vec<DiskOp>) -> bool {
         let segment_bytes = self.opts.segment_bytes;
 
+        // The arms that do not return yield the file to zero, and the offset at which to continue.
         let (file, zeroed) = match std::mem::replace(&mut self.spare, SpareSegment::Absent) {
             SpareSegment::Absent if self.sync_bytes >= LARGE_SYNC_BYTES.get() => {
                 // A spare that is not zeroed must be a new file, because a recycled file has old
@@ -647,7 +649,7 @@ impl Wal {
     }
 
     /// Reports that entries up to `index` are not needed any more. The segments before the one that
-    /// may hold it are released.
+    /// may hold entry `index` are released.
     pub fn release_to(&mut self, index: u64) {
         let held = &self.segments[self.released..];
         let newly_released = match held.iter().position(|segment| segment.index >= index) {
@@ -760,6 +762,7 @@ impl Wal {
         self.segments.last().expect("there is a tail").file(&self.dir)
     }
 
+    /// Allocates a new `.tmp` name. The caller creates the file.
     fn next_spare(&mut self) -> FileName {
         let number = self.spares;
         self.spares += 1;
@@ -768,6 +771,7 @@ impl Wal {
     }
 }
 
+/// Emits the zeroing of `offset..to`, in chunks, so that no operation takes long.
 fn emit_zeroes(file: &FileName, mut offset: u64, to: u64, ops: &mut Vec<DiskOp>) {
     while offset < to {
         let len = (to - offset).min(ZERO_CHUNK_BYTES.get());

@@ -78,6 +78,7 @@ struct Scanner {
 }
 
 impl Scanner {
+    /// Takes the intact records of one segment, and reports each run of damaged frames once.
     fn scan_file(&mut self, file: &FileName, bytes: &Bytes) {
         // The zeros at the end are preallocated space.
         let used = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
@@ -111,11 +112,13 @@ impl Scanner {
         self.commit_before_damage.get_or_insert(self.wal.commit);
     }
 
-    /// Takes a record. Returns whether it is intact.
+    /// Verifies a record against both candidate checksums, updates them, and adds the record to the
+    /// salvaged WAL if it is intact. Returns whether it is. `is_first`: the record begins its file.
     fn take(&mut self, file: &FileName, record: RawRecord, is_first: bool) -> bool {
         let kind = RecordKind::parse(record.kind);
         if kind == Some(RecordKind::Crc) && is_first {
             let continues_chain = self.wal.metadata.is_none() || self.crcs.contains(&record.crc);
+            // Damage at the end of the previous file explains a mismatch, and is reported already.
             if !continues_chain && !self.wal.is_end_damaged {
                 let what = "does not continue the file before it";
                 self.wal.damage.push(Damage::whole_file(file, what));
@@ -186,7 +189,8 @@ impl Scanner {
     }
 
     /// Handles the first term read after damage. If it is a new term, its leader may have replaced
-    /// uncommitted entries in the lost records.
+    /// uncommitted entries in the lost records. The entries that were uncommitted before the damage
+    /// are then dropped.
     fn resume_in(&mut self, term: u64) {
         if let Some(commit) = self.commit_before_damage.take()
             && self.wal.entries.last_key_value().is_some_and(|(_, last)| last.term != term)

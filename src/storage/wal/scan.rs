@@ -66,6 +66,7 @@ struct UnprovenTail {
 }
 
 impl UnprovenTail {
+    /// Takes the next record. If it follows a run of states, `from` moves to the start of that run.
     fn observe(&mut self, record: &Record) {
         if record.kind == RecordKind::State {
             self.states_from.get_or_insert(record.offset);
@@ -144,7 +145,10 @@ pub(crate) fn verify_segment(
     file: &FileName,
     until: Option<WalMark>,
 ) -> Result<(), WalError> {
-    let mut reader = Reader::open(disk, file.clone(), false, 0)?;
+    // Only synced records are read, so none may be torn. The checksum 0 makes the reader adopt the
+    // one in the file's first record.
+    let may_be_torn = false;
+    let mut reader = Reader::open(disk, file.clone(), may_be_torn, 0)?;
     while let ReadStep::Record(record) = reader.next()? {
         // Checksums do not cover the type of a record.
         let data = record.data.clone();
@@ -199,6 +203,7 @@ impl ReplayBuilder {
         }
     }
 
+    /// Adds the next record to the replay. Fails if the record contradicts earlier ones.
     pub(super) fn take(&mut self, record: Record) -> Result<(), WalError> {
         match record.kind {
             RecordKind::Crc => {}
@@ -215,6 +220,7 @@ impl ReplayBuilder {
         Ok(())
     }
 
+    /// Checks a snapshot record at the start position, or remembers one after that position.
     fn take_snapshot(&mut self, record: Record) -> Result<(), WalError> {
         let snapshot = frame::parse_snapshot(record.data.clone());
         let snapshot = snapshot.ok_or_else(|| record.corrupt("unreadable snapshot record"))?;
@@ -260,6 +266,8 @@ impl ReplayBuilder {
         Ok(())
     }
 
+    /// Adds an entry, which replaces all entries from its index on. Only entries after the start
+    /// position are kept.
     fn take_entry(&mut self, record: Record) -> Result<(), WalError> {
         let parsed = frame::parse_entry(record.data.clone());
         let (term, index) = parsed.ok_or_else(|| record.corrupt("unreadable entry"))?;
@@ -298,6 +306,7 @@ impl ReplayBuilder {
         Ok(())
     }
 
+    /// Returns the replay, which describes the repair that a torn `tail` needs. Nothing is written.
     pub(super) fn finish(self, tail: &Tail) -> Result<Replay, WalError> {
         let Some(metadata) = self.metadata else {
             let file = tail.file.clone();
@@ -342,6 +351,8 @@ struct Reader<'a, D> {
 const CHUNK_BYTES: Knob<usize> = Knob::new(256 << 10, 64..=1_000);
 
 impl<'a, D: DiskRead> Reader<'a, D> {
+    /// Begins at the start of `file`. Only the last segment (`is_last`) may end in a torn record.
+    /// `crc` is the running checksum before the file, or 0 if that is unknown.
     fn open(disk: &'a D, file: FileName, is_last: bool, crc: u32) -> Result<Self, WalError> {
         let file_bytes = disk.len(&file)?.unwrap_or(0);
         Ok(Reader {
@@ -356,6 +367,8 @@ impl<'a, D: DiskRead> Reader<'a, D> {
         })
     }
 
+    /// Reads and verifies the next record, and advances past it. At the end of the records, at a
+    /// torn record and on an error, `offset` stays at the start of the frame.
     fn next(&mut self) -> Result<ReadStep, WalError> {
         let left = self.file_bytes - self.offset;
         if left == 0 {
@@ -484,6 +497,7 @@ impl<'a, D: DiskRead> Reader<'a, D> {
     fn intact_record_len(&mut self) -> Result<Option<u64>, WalError> {
         let body_at = self.offset + FRAME_HEADER_BYTES;
         let left = self.file_bytes - body_at;
+        // The fields that precede a record's data fit into 32 bytes.
         let Some(start) = self.bytes(body_at, left.min(32))? else {
             return Ok(None);
         };
@@ -507,6 +521,7 @@ impl<'a, D: DiskRead> Reader<'a, D> {
         Ok(is_intact.then_some(len))
     }
 
+    /// Classifies an incomplete record. Segments before the last were synced, and cannot be torn.
     fn torn_or_corrupt(&self, what: &'static str) -> Result<ReadStep, WalError> {
         if self.is_last { Ok(ReadStep::Torn(what)) } else { Err(self.corrupt(what)) }
     }

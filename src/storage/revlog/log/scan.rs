@@ -46,7 +46,8 @@ impl PinnedRevisions {
 impl<R: DiskRead> RevisionLog<R> {
     /// Visits live revisions with `from <= (main, sub)` and `main <= to_main`, in order, until
     /// `visit` breaks. Bypasses the cache and reads large chunks. Values are slices of those
-    /// chunks, so copy any that you keep for long.
+    /// chunks, so copy any that you keep for long. `visit` gets the main and sub revision, the
+    /// tombstone flag and the value.
     pub fn scan(
         &self,
         from: (i64, i64),
@@ -93,7 +94,7 @@ impl<R: DiskRead> RevisionLog<R> {
         PinnedRevisions { segments: self.segments.iter().map(share).collect() }
     }
 
-    /// Like [`RevisionLog::try_scan`], for pinned revisions.
+    /// Like [`RevisionLog::try_scan`], for pinned revisions. The scan has no upper bound.
     pub fn try_scan_pinned(
         &self,
         pinned: &PinnedRevisions,
@@ -103,7 +104,7 @@ impl<R: DiskRead> RevisionLog<R> {
         self.scan_values(Some(pinned), from, i64::MAX, visit, OnMiss::Prefetch)
     }
 
-    /// Like [`RevisionLog::scan_lengths`], for pinned revisions.
+    /// Like [`RevisionLog::scan_lengths`], for pinned revisions. The scan has no upper bound.
     pub fn scan_pinned_lengths<'a>(
         &'a self,
         pinned: &'a PinnedRevisions,
@@ -112,6 +113,8 @@ impl<R: DiskRead> RevisionLog<R> {
         self.live_slots(Some(pinned), from, i64::MAX).map(|(_, slot)| describe(slot))
     }
 
+    /// The live slots from revision `from` through main revision `to_main`, in order. With
+    /// `pinned`, they are the slots that were live when the log was pinned.
     fn live_slots<'a>(
         &'a self,
         pinned: Option<&'a PinnedRevisions>,
@@ -131,6 +134,8 @@ impl<R: DiskRead> RevisionLog<R> {
         slots.filter(|(_, slot)| !slot.is_dead())
     }
 
+    /// Verifies and visits the records of `live_slots` until `visit` breaks. Returns the revision
+    /// at which a page cache miss has stopped the scan, if any.
     fn scan_values(
         &self,
         pinned: Option<&PinnedRevisions>,

@@ -163,6 +163,7 @@ impl SalvagedLog {
             expected_number = name.last.saturating_add(1);
         }
 
+        // No record follows, so an open gap or collected range has an unknown end: `i64::MAX`.
         scanner.close_gap((i64::MAX, i64::MAX));
         if scanner.is_after_collected {
             scanner.log.collected_up_to = i64::MAX;
@@ -242,6 +243,7 @@ impl<D: DiskRead> Scanner<'_, D> {
         self.begin_gap(Bytes::new());
     }
 
+    /// Adds the records, gaps, recovery points and damage of one segment to the salvaged log.
     fn scan_segment(&mut self, name: SegmentName) {
         let file = name.file(self.dir);
         let bytes = read_file(self.disk, &file, &mut self.log.damage);
@@ -262,6 +264,7 @@ impl<D: DiskRead> Scanner<'_, D> {
         let checkpoint_at = manifest
             .filter(|manifest| name == SegmentName::appended(manifest.segment))
             .map(|manifest| manifest.offset as usize);
+        // The live records before this offset are known. `usize::MAX` stands for the whole file.
         let covers = match &dead_records {
             DeadRecords::Listed { covers, .. } => *covers,
             DeadRecords::All => usize::MAX,
@@ -317,7 +320,8 @@ impl<D: DiskRead> Scanner<'_, D> {
         self.is_after_collected |= lacks_dead_records;
     }
 
-    /// Begins a gap if a segment's header does not continue the checksum chain.
+    /// Begins a gap if a segment's header does not continue the checksum chain. A collected segment
+    /// has no chain and no table records, so it only marks the tables as incomplete.
     fn check_continuity(&mut self, name: SegmentName, file: &FileName, first_chain: Option<u32>) {
         if name.generation > 0 {
             self.has_all_tables = false;
@@ -329,6 +333,7 @@ impl<D: DiskRead> Scanner<'_, D> {
         }
     }
 
+    /// Adds one finding of a segment's scan to the salvaged log. Items must come in file order.
     fn process_item(&mut self, item: ScanItem, liveness: impl Fn(&Slot) -> Liveness) {
         match item {
             ScanItem::Record(slot) if self.advance_to(slot.revision()) => {
@@ -365,11 +370,13 @@ impl<D: DiskRead> Scanner<'_, D> {
                 self.close_gap(last);
                 self.last = self.last.max(last);
                 self.has_all_tables = true;
-                self.add_point(index, term, true, rows);
+                let is_after_checkpoint = true;
+                self.add_point(index, term, is_after_checkpoint, rows);
             }
         }
     }
 
+    /// Records the state at the scan's position as a recovery point.
     fn add_point(
         &mut self,
         applied_index: u64,
@@ -397,6 +404,8 @@ impl<D: DiskRead> Scanner<'_, D> {
         }
 
         let (main, sub) = revision;
+        // An open gap ends just before `revision`. `i64::MAX` stands for an unknown last sub
+        // revision.
         self.close_gap(if sub > 0 { (main, sub - 1) } else { (main - 1, i64::MAX) });
         if std::mem::take(&mut self.is_after_collected) {
             self.log.collected_up_to = main;
@@ -405,6 +414,7 @@ impl<D: DiskRead> Scanner<'_, D> {
         true
     }
 
+    /// Opens a gap after the last known revision, unless a gap is open already.
     fn begin_gap(&mut self, remnant: Bytes) {
         // The first revision of a store is 2.
         let first = (self.last.0, self.last.1 + 1).max((2, 0));
@@ -412,6 +422,7 @@ impl<D: DiskRead> Scanner<'_, D> {
         self.open_gap.get_or_insert(Gap { first, last: first, is_tombstone: None, remnant, point });
     }
 
+    /// Ends the open gap, if any, at `last`, and records the gap unless it is empty.
     fn close_gap(&mut self, last: Revision) {
         if let Some(gap) = self.open_gap.take()
             && gap.first <= last
@@ -453,10 +464,12 @@ impl<D: DiskRead> Scanner<'_, D> {
         })
     }
 
+    /// Reads one version of a segment's `.live` file.
     fn read_live(&self, name: SegmentName, version: u32) -> Result<DeadRecords, Damage> {
         let file = name.live_file(self.dir, version);
         let body = read_sealed(self.disk, &file, LIVE_MAGIC)?;
 
+        // This segment only serves to parse the file, so its uid, lower bound and chain are zero.
         let mut segment = Segment::new(self.dir, name, 0, (0, 0), 0);
         if segment.load_live(version, body).is_none() {
             return Err(Damage::whole_file(&file, "belongs to another segment"));

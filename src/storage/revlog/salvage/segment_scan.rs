@@ -70,7 +70,8 @@ impl SegmentScan {
         scan
     }
 
-    /// Takes a batch whose structure is sound. Returns its end.
+    /// Verifies a well-formed batch, and adds its items to the scan. If the chain value is wrong,
+    /// only records with a good checksum of their own count as intact. Returns the batch's end.
     fn take_batch(&mut self, bytes: &Bytes, at: usize, batch: ParsedBatch) -> usize {
         let ParsedBatch { header, end, slots, changes } = batch;
         let stored = u32_at(bytes, at + BATCH_CHAIN_AT);
@@ -185,6 +186,7 @@ fn batch_at(bytes: &Bytes, at: usize) -> Option<ParsedBatch> {
     Some(ParsedBatch { header, end, slots, changes })
 }
 
+/// The slot of the record at `at`, if an intact record begins there.
 fn record_at(bytes: &Bytes, at: usize) -> Option<Slot> {
     let slot = record::decode_record_header(&bytes[at..], at as u64)?;
     (slot.revision().0 > 0 && is_intact_record(bytes, &slot)).then_some(slot)

@@ -142,9 +142,13 @@ impl SegmentEncoder {
             return None;
         }
 
+        // Only the last batch has an applied index and a term, so an incomplete log has applied
+        // nothing.
         Some(self.encode_batch(0, 0))
     }
 
+    /// Ends the open batch and returns its bytes, after a segment header if the batch begins a
+    /// segment. File offsets are not needed here, so they count from 0.
     fn encode_batch(&mut self, applied_index: u64, term: u64) -> Bytes {
         if let Some(segment) = self.framing.end_batch() {
             self.buffer.copied.put_slice(&segment.header(self.chain));

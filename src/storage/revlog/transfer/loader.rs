@@ -115,6 +115,7 @@ impl<R: DiskRead> SegmentLoader<R> {
             return Err(corrupt(&file, 0, "damaged segment header"));
         };
         match self.log.segments.last() {
+            // The chain of the first segment begins with the log's salt.
             None => self.log.salt = chain,
             Some(previous) if previous.chain == chain => {}
             Some(_) => return Err(corrupt(&file, 0, "the segment is another store's")),
@@ -126,6 +127,7 @@ impl<R: DiskRead> SegmentLoader<R> {
         Ok(batches)
     }
 
+    /// Fails unless the batch loaded last has the transfer's applied index.
     fn check_complete(&self) -> Result<(), RevLogError> {
         if self.log.applied_index == self.index {
             return Ok(());
