@@ -33,6 +33,7 @@ pub(crate) struct Block {
 }
 
 impl Block {
+    /// A block with one key. The whole key is the prefix, so its suffix is empty.
     pub(crate) fn new(key: &[u8], history: KeyHistory) -> Block {
         Block {
             prefix: key.into(),
@@ -121,6 +122,8 @@ impl Block {
         self.assert_lengths();
     }
 
+    /// Removes key `i` and its history. The prefix stays, even if the other keys share a longer
+    /// one.
     pub(crate) fn remove(&mut self, i: usize) {
         let start = self.start(i);
         let end = self.ends[i] as usize;

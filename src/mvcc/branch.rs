@@ -106,6 +106,7 @@ impl<T: Clone + Summary> Branch<T> {
         self.assert_lengths();
     }
 
+    /// Removes child `i` and returns it, as a copy if a clone of the index shares it.
     pub(crate) fn remove(&mut self, i: usize) -> T {
         // Remove the fence before the child. The first child has only a fence after it.
         if self.len() > 1 {
@@ -204,6 +205,7 @@ impl Fences {
         low
     }
 
+    /// Inserts `fence` as fence `i`, and shifts the later fences.
     fn insert(&mut self, i: usize, fence: &[u8]) {
         let start = self.start(i);
         self.bytes.splice(start..start, fence.iter().copied());
@@ -223,6 +225,7 @@ impl Fences {
         }
     }
 
+    /// Removes the fences from `i` on and returns them, with offsets that begin at 0.
     fn split_off(&mut self, i: usize) -> Fences {
         let start = self.start(i);
         let bytes = self.bytes.split_off(start);

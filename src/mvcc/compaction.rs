@@ -123,7 +123,9 @@ impl Compaction {
             }
         }
 
-        // This follows the last removal at once, so that a small compaction takes only two steps.
+        // The kept records are hashed right after the last removal, so that a small compaction
+        // takes only two calls. `NEVER_COMPACTED` is below all revisions, so it selects every stale
+        // digest.
         if let Stage::HashingKept { new_records } = self.stage
             && target.refresh_digests_after(NEVER_COMPACTED, values, records_max)?
         {
@@ -135,7 +137,8 @@ impl Compaction {
         Ok(outcome)
     }
 
-    /// Chooses the first stage, which depends on what earlier compactions have left.
+    /// Enters the first working stage, which depends on what earlier compactions have left. A newly
+    /// accepted compaction also extends the digests to its revision. Later calls do nothing.
     fn begin(&mut self, target: &mut Target<'_>) {
         match self.stage {
             Stage::Accepted => {
@@ -155,6 +158,8 @@ impl Compaction {
         }
     }
 
+    /// Combines the records that remain up to the previous compaction with `new_records`, the
+    /// digest of all records between the two compactions.
     fn hash(&self, digests: &DigestCache, new_records: Digest) -> KvHash {
         let kept_records = digests.digest_up_to(self.previous);
         let all = Digest::of(HASH_PREFIX).concat(kept_records).concat(new_records);
@@ -164,7 +169,9 @@ impl Compaction {
 }
 
 impl Target<'_> {
-    /// Compacts the index from the key `from` on. Returns the key to continue at, if any.
+    /// Compacts the index from the key `from` on. Returns the key to continue at, if any. Also
+    /// raises `purged`, and marks the digest of each removed revision as stale before passing the
+    /// revision to `dead`.
     pub(crate) fn remove(
         &mut self,
         main: i64,
@@ -180,6 +187,8 @@ impl Target<'_> {
         })
     }
 
+    /// Recomputes stale digests after `main`, from about `records_max` records. Returns whether all
+    /// of those digests are now current.
     fn refresh_digests_after<V: Values>(
         &mut self,
         main: i64,

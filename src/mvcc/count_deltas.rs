@@ -37,6 +37,8 @@ impl KeyCountDeltas {
         KeyCountDeltas { since: main, ..KeyCountDeltas::default() }
     }
 
+    /// Records that `key` was created (`is_create`) or deleted at `main`. If that evicts old
+    /// changes, `since` advances to the newest of them.
     pub(crate) fn record(&mut self, main: i64, key: &[u8], is_create: bool) {
         let newest = self.changes.back().map_or(self.since, |change| change.main);
         assert!(main >= newest, "a change at {main} is noted after {newest}");

@@ -23,6 +23,7 @@ impl Digest {
 
     /// The digest of `len` bytes whose checksum is `crc`.
     pub(crate) fn new(crc: u32, len: usize) -> Digest {
+        // This computes `x^(8 * len)` by repeated squaring.
         let mut factor = ONE;
         let mut power = X_TO_THE_8;
         let mut exponent = len;
@@ -59,6 +60,8 @@ impl Digest {
 fn multiply(left: u32, mut right: u32) -> u32 {
     let mut product = 0;
 
+    // Each round adds `right` if `left` has the next coefficient, and then multiplies `right` by
+    // `x`. A multiplication by 0 or 1 takes the place of a branch.
     for bit in (0..u32::BITS).rev() {
         product ^= right * (left >> bit & 1);
         right = (right >> 1) ^ (POLYNOMIAL * (right & 1));

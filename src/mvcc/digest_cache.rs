@@ -77,7 +77,7 @@ impl DigestCache {
         self.groups.push(Group { chunks: vec![Chunk::stale(end)], digest: None });
     }
 
-    /// Records that a revision was removed.
+    /// Marks the chunk and the group of a removed revision as stale, if the cache covers it.
     pub(crate) fn invalidate(&mut self, revision: Revision) {
         let position = self.groups.partition_point(|group| group.end() <= revision);
         let Some(group) = self.groups.get_mut(position) else { return };
@@ -112,6 +112,7 @@ impl DigestCache {
             let chunks = group.refreshed_chunks(start, records, &mut budget)?;
             is_complete &= chunks.iter().all(|chunk| chunk.digest.is_some());
 
+            // Reading can split a stale chunk into many, so the group may become several.
             let groups: Vec<Group> =
                 chunks.chunks(GROUP_CHUNKS_MAX.get()).map(Group::new).collect();
             let count = groups.len();
@@ -149,6 +150,7 @@ impl DigestCache {
         });
     }
 
+    /// The number of groups that cover no revision after `main`.
     fn groups_up_to(&self, main: i64) -> usize {
         self.groups.partition_point(|group| group.end() <= after(main))
     }
@@ -171,7 +173,7 @@ impl Group {
     }
 
     /// The group's chunks, with the stale ones read as far as the budget lasts. The group begins at
-    /// `start`.
+    /// `start`. The cost of the reads is subtracted from `budget`.
     fn refreshed_chunks<V: Values>(
         &self,
         mut start: Revision,
@@ -182,6 +184,7 @@ impl Group {
             |left: &Chunk, right: &Chunk| left.digest.is_none() && right.digest.is_none();
         let mut chunks = Vec::new();
 
+        // A run is either one current chunk, or adjacent stale chunks, which are read in one scan.
         for run in self.chunks.chunk_by(are_both_stale) {
             let last = *run.last().expect("no run is empty");
             if last.digest.is_some() || *budget == 0 {
@@ -206,7 +209,7 @@ impl Chunk {
 
 impl<V: Values> Records<'_, V> {
     /// Appends the chunks of `start..end`. If the budget ends or a read would block, the rest is a
-    /// stale chunk.
+    /// stale chunk. The cost of the reads is subtracted from `budget`.
     fn read_chunks(
         &self,
         start: Revision,
@@ -214,6 +217,7 @@ impl<V: Values> Records<'_, V> {
         budget: &mut usize,
         chunks: &mut Vec<Chunk>,
     ) -> Result<(), Error<V::Error>> {
+        // `end` is exclusive, but a scan takes an inclusive main revision.
         let last_main = if end.sub == 0 { end.main - 1 } else { end.main };
         let mut current = ChunkBuilder::default();
         let mut current_start = start;
@@ -265,6 +269,7 @@ impl<V: Values> Records<'_, V> {
         Ok(())
     }
 
+    /// Whether the index still has this record. Only records up to `removed_up_to` need a lookup.
     fn is_in_index(&self, revision: Revision, record: &Bytes) -> Result<bool, crate::CodecError> {
         if revision.main > self.removed_up_to {
             return Ok(true);
@@ -283,6 +288,7 @@ struct ChunkBuilder {
 }
 
 impl ChunkBuilder {
+    /// Adds a record to the checksum as etcd hashes it: the encoded revision, and then the record.
     fn add(&mut self, revision: Revision, is_tombstone: bool, record: &Bytes) {
         let (key, key_len) = revision.to_bytes(is_tombstone);
 

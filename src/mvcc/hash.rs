@@ -156,6 +156,7 @@ impl HashScan {
         values: &V,
     ) -> Result<KvHash, Error<V::Error>> {
         loop {
+            // Even without a limit on records, a step ends early if a read would block.
             if let Some(hash) = self.step(index, values, usize::MAX)? {
                 return Ok(hash);
             }

@@ -35,7 +35,7 @@ pub struct KeyMeta {
 pub enum TombstonePolicy {
     /// The tombstone counts as kept.
     Kept,
-    /// The tombstone is omitted.
+    /// The tombstone is left out: it does not count as kept.
     #[doc(alias = "Omitted")]
     Left,
 }
@@ -108,6 +108,7 @@ impl KeyHistory {
     /// Creates a history that starts with this put. The create revision and version come from the
     /// record, because older revisions may have been compacted before the log is replayed.
     pub fn new(modified: Revision, created: i64, version: i64) -> KeyHistory {
+        // Version 0 would mark the key as deleted.
         let version = version.max(1);
         KeyHistory { newest: KeyMeta { modified, created, version }, older: None }
     }
@@ -257,7 +258,8 @@ impl KeyHistory {
         (now.is_some() || !finished.is_empty()).then_some(Generations { finished, older, now })
     }
 
-    /// Records a put. Panics unless `revision` is newer than all others.
+    /// Records a put, and returns the key's new metadata. Panics unless `revision` is newer than
+    /// all others.
     pub fn put(&mut self, revision: Revision) -> KeyMeta {
         assert!(revision > self.last(), "put {revision} after {}", self.last());
 
@@ -282,6 +284,7 @@ impl KeyHistory {
     /// because compaction may have dropped earlier puts of this generation.
     pub fn restore(&mut self, meta: KeyMeta) {
         self.put(meta.modified);
+        // Version 0 would mark the key as deleted.
         self.newest = KeyMeta { version: meta.version.max(1), ..meta };
     }
 
@@ -365,8 +368,8 @@ impl KeyHistory {
         !self.is_live()
     }
 
-    /// The revision at or below `main` that a compaction at `main` would keep. HashKV passes
-    /// `Left`, which omits a tombstone that ends a generation.
+    /// The revision at or below `main` that a compaction at `main` would keep. HashKV passes `Left`
+    /// (for "left out"), which omits a tombstone that ends a generation.
     pub fn kept(&self, main: i64, tombstones: TombstonePolicy) -> Option<Revision> {
         match self.finished().iter().find(|generation| generation.tombstone().main >= main) {
             Some(generation) => {
@@ -428,7 +431,8 @@ impl KeyHistory {
     }
 }
 
-/// The value of `KeyHistory::newest` for a key that was deleted at `revision`.
+/// The value of `KeyHistory::newest` for a key that was deleted at `revision`. Version 0 marks the
+/// key as deleted.
 fn tombstone(revision: Revision) -> KeyMeta {
     KeyMeta { modified: revision, created: 0, version: 0 }
 }

@@ -86,6 +86,8 @@ impl KeyIndex {
         KeyIndex::decode_with(bytes, |history| history.retain(is_kept))
     }
 
+    /// Decodes an image, and passes each history through `filter`, which drops the key by returning
+    /// `None`. Returns `None` if the bytes are malformed.
     fn decode_with(
         mut bytes: &[u8],
         mut filter: impl FnMut(KeyHistory) -> Option<KeyHistory>,
@@ -121,6 +123,7 @@ impl KeyIndex {
     }
 }
 
+/// Appends the fields `generations` and `history` of an entry. A leading 0 marks the short form.
 fn encode_history(generations: &Generations<'_>, out: &mut Vec<u8>) {
     // Most keys have a single revision, for which there is a short form.
     if let Some(meta) = generations.now
@@ -153,6 +156,8 @@ fn encode_history(generations: &Generations<'_>, out: &mut Vec<u8>) {
     }
 }
 
+/// Appends one generation. `newest` is the last revision of a live key, which the index stores
+/// apart from the other `revisions`.
 fn encode_generation(
     created: i64,
     version: i64,
@@ -172,8 +177,10 @@ fn encode_generation(
     }
 }
 
+/// Consumes one key's history. Returns `None` if the bytes are malformed.
 fn decode_history(from: &mut &[u8]) -> Option<KeyHistory> {
     let generations = take_varint(from)?;
+    // 0 marks the short form, for a live key with a single revision.
     if generations == 0 {
         let main = take_i64(from)?;
         let sub = take_i64(from)?;
@@ -195,6 +202,7 @@ fn decode_history(from: &mut &[u8]) -> Option<KeyHistory> {
     KeyHistory::from_generations(finished, current)
 }
 
+/// Consumes one generation. Returns `None` if it is malformed or its revisions do not ascend.
 fn decode_generation(from: &mut &[u8]) -> Option<Generation> {
     let created = take_i64(from)?;
     let version = take_i64(from)?;

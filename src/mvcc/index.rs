@@ -71,7 +71,8 @@ impl KeyIndex {
         self.history(key)?.at(main)
     }
 
-    /// Records a put at `revision`, which must be newer than the key's other revisions.
+    /// Records a put at `revision`, which must be newer than the key's other revisions. Returns the
+    /// key's new metadata.
     pub fn put(&mut self, key: &[u8], revision: Revision) -> KeyMeta {
         // This is the result for a new key.
         let mut meta = KeyMeta { modified: revision, created: revision.main, version: 1 };
@@ -154,7 +155,7 @@ impl KeyIndex {
 
     /// Like [`KeyIndex::visit`], but examines at most `keys_max` keys, live or not. `each` receives
     /// the key bytes only if `needs_key`. Returns the key to resume from, or `None` if the range is
-    /// exhausted or `each` stopped.
+    /// exhausted or `each` stopped. Keys are seen as they were after the change `last`.
     pub(crate) fn visit_bounded(
         &self,
         range: &KeyRange,
@@ -232,7 +233,7 @@ impl KeyIndex {
 
     /// Compacts blocks starting at `from` (`None`: the first key), until the keys examined and the
     /// revisions removed add up to `records_max`. Returns the key to resume from, or `None` when
-    /// done.
+    /// done. Each removed revision is passed to `dead`.
     pub fn compact(
         &mut self,
         main: i64,
@@ -254,6 +255,7 @@ impl KeyIndex {
             seen += self.compact_block(main, found, dead);
 
             position = Position { slot: self.block(found).len(), ..found };
+            // A block that has lost keys may be empty, or small enough to merge.
             if position.slot < key_count {
                 position = self.rebalance(position);
                 self.assert_counts();
@@ -385,6 +387,8 @@ impl KeyIndex {
         }
     }
 
+    /// Inserts a new key at `position`, and splits a full block or group. Updates `live_count`,
+    /// whereas the caller must already have raised `key_count`.
     fn insert(&mut self, position: Position, key: &[u8], history: KeyHistory) {
         if history.is_live() {
             self.live_count += 1;
@@ -473,7 +477,8 @@ impl KeyIndex {
         Position { slot: len, ..position }
     }
 
-    /// The positions of the first key in the range and of the first key after it.
+    /// The positions of the first key in the range and of the first key after it. `None` if the
+    /// index is empty.
     fn bounds(&self, range: &KeyRange) -> Option<(Position, Position)> {
         let (start, found) = self.locate(range.start())?;
         let end = match range {

@@ -103,6 +103,8 @@ enum Field {
     Range(usize, usize),
 }
 
+/// Passes the number and the value of each field to `each`. Fixed-width fields are skipped, because
+/// a `KeyValue` has none.
 fn visit_fields(bytes: &[u8], mut each: impl FnMut(u64, Field)) -> Result<(), CodecError> {
     let mut position = 0;
     while position < bytes.len() {
@@ -131,6 +133,7 @@ fn visit_fields(bytes: &[u8], mut each: impl FnMut(u64, Field)) -> Result<(), Co
             _ => return Err(CodecError { offset: position }),
         }
 
+        // Protobuf's field numbers begin at 1.
         if field == 0 {
             return Err(CodecError { offset: position });
         }

@@ -44,6 +44,7 @@ impl SortSpec {
         SortSpec { target: request.sort_target, is_descending }
     }
 
+    /// A number that ascends in the order of the response. Sorts by key or value do not use it.
     fn numeric_key(self, item: &MatchedKey) -> i64 {
         let number = match self.target {
             SortTarget::Version => item.meta.version,
@@ -55,7 +56,8 @@ impl SortSpec {
         if self.is_descending { !number } else { number }
     }
 
-    /// Moves the value out of the item: nothing needs it after the merge.
+    /// The sort key of `item`. A sort by value moves the value out of the item, so that the merged
+    /// run does not hold it.
     fn take_sort_key(self, item: &mut MatchedKey) -> SortKey {
         match (self.target, self.is_descending) {
             (SortTarget::Value, false) => SortKey::Value(take(&mut item.bytes)),
@@ -64,6 +66,7 @@ impl SortSpec {
         }
     }
 
+    /// Sorts a run, which must be in index order, into the order of the response.
     pub(crate) fn sort(self, run: &mut [MatchedKey]) {
         match (self.target, self.is_descending) {
             (SortTarget::Key, true) => run.reverse(),
@@ -117,6 +120,7 @@ impl Ord for Head {
 }
 
 impl Merge {
+    /// Begins a merge of sorted runs that yields at most `limit` keys.
     pub(crate) fn new(order: SortSpec, runs: Vec<ChunkedRun>, limit: usize) -> Merge {
         assert_ne!(order.target, SortTarget::Key, "keys have no rank to be merged by");
         Merge {

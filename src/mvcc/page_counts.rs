@@ -71,7 +71,8 @@ impl PageCounts {
         let between = KeyRange::Between(earlier.start.clone(), start.clone());
         let mut skipped = 0;
         let last = Revision::last_of(main);
-        let rest = index.visit_bounded(&between, last, PAGE_KEYS_MAX.get(), false, |_, _| {
+        let needs_key = false;
+        let rest = index.visit_bounded(&between, last, PAGE_KEYS_MAX.get(), needs_key, |_, _| {
             skipped += 1;
             ControlFlow::Continue(())
         });
@@ -98,7 +99,8 @@ impl PageCounts {
     }
 }
 
-/// The start and the end of a range that can have several pages.
+/// The start and the end of a range that can have several pages. `None` for other ranges, and if a
+/// bound is too long to remember.
 fn bounds(range: &KeyRange) -> Option<(&Bytes, Option<&Bytes>)> {
     let (start, end) = match range {
         KeyRange::From(start) => (start, None),

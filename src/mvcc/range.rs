@@ -141,7 +141,8 @@ impl<F, E> View<'_, F>
 where
     F: Fn(&[Revision], &mut Vec<Bytes>) -> Result<(), E>,
 {
-    /// The main revision at which a request with `revision` reads.
+    /// The main revision at which a request with `revision` reads. 0 or below means the current
+    /// one. Fails for a future or compacted revision.
     pub(crate) fn read_revision(&self, revision: i64) -> Result<i64, Error<E>> {
         if revision > self.current {
             return Err(Error::Future);

@@ -107,6 +107,7 @@ impl Budget {
         self.0 == 0
     }
 
+    /// Deducts `records`, unless the budget is unlimited (`usize::MAX`).
     fn spend(&mut self, records: usize) {
         if self.0 != usize::MAX {
             self.0 = self.0.saturating_sub(records);
@@ -201,6 +202,7 @@ impl<F, E> View<'_, F>
 where
     F: Fn(&[Revision], &mut Vec<Bytes>) -> Result<(), E>,
 {
+    /// Reads a whole range in one step, with an unlimited budget.
     pub(crate) fn range(&self, request: &RangeRequest) -> Result<RangeResult, Error<E>> {
         if let KeyRange::Key(key) = &request.range
             && !request.count_only
@@ -217,6 +219,7 @@ where
         Ok(RangeResult { kvs, more: scan.more(), count: scan.count(), revision: scan.revision() })
     }
 
+    /// Reads one key directly from the index, which is cheaper than a scan.
     fn read_single_key(
         &self,
         key: &Bytes,
@@ -239,6 +242,8 @@ where
 }
 
 impl RangeScan {
+    /// Checks the request's revision, and plans how many keys to visit and whether to sort them.
+    /// Reads no value. In all limits of the scan, `usize::MAX` means unlimited.
     pub(crate) fn new<F, E>(
         view: &View<'_, F>,
         request: &RangeRequest,
@@ -394,6 +399,8 @@ impl RangeScan {
     fn derive_count(&mut self, store: &Store) {
         let ScanPhase::InOrder(walk) = &mut self.phase else { return };
         let has_begun = walk.remaining.as_ref() != Some(&self.request.range);
+        // The cached counts are those of complete revisions, so a scan within a transaction cannot
+        // use them.
         if !self.walks_to_count || self.last_sub.is_some() || has_begun {
             return;
         }
@@ -434,6 +441,7 @@ impl RangeScan {
     }
 
     /// Returns the number of values that have been read, and the revisions whose values are next.
+    /// Nothing is prefetched during a merge.
     fn upcoming_values(&self, index: &KeyIndex) -> (usize, Vec<Revision>) {
         let keys_max = PREFETCH_KEYS.get();
         let room = keys_max.min(self.limit - self.returned);
@@ -513,6 +521,8 @@ impl RangeScan {
         self.read_view(&store.view(fetch), records_max, out)
     }
 
+    /// Sorts as far as necessary, and then appends encoded `KeyValue`s to `out`, within a budget of
+    /// about `records_max` records. Returns whether the response is complete.
     pub(crate) fn read_view<F, E>(
         &mut self,
         view: &View<'_, F>,
@@ -559,6 +569,7 @@ impl RangeScan {
     /// Frees about `runs_max` sorted runs. Returns `true` when the rest is cheap to drop. Dropping
     /// millions of keys at once would take as long as a hundred puts.
     pub fn free_incrementally(&mut self, runs_max: usize) -> bool {
+        // A long run is large, so freeing one is a whole step.
         if self.long_runs.runs.pop().is_some() {
             return false;
         }
@@ -576,10 +587,12 @@ impl RangeScan {
         }
     }
 
+    /// Whether no sorting remains, so that keys can be returned.
     fn is_prepared(&self) -> bool {
         matches!(self.phase, ScanPhase::InOrder(_) | ScanPhase::Sorted { .. })
     }
 
+    /// Whether all keys of the response have been returned, and the count is final.
     fn is_done(&self) -> bool {
         match &self.phase {
             ScanPhase::InOrder(walk) => walk.remaining.is_none(),
@@ -590,7 +603,7 @@ impl RangeScan {
         }
     }
 
-    /// Passes the next keys of the response to `take`, and moves past them unless it fails. The
+    /// Passes the next keys of the response to `take`, and moves past them unless `take` fails. The
     /// scan must be prepared.
     fn next<E>(
         &mut self,
@@ -715,6 +728,7 @@ impl RangeScan {
                 ScanPhase::Merging(walk, merge) => {
                     let keys_max = budget.keys(BATCH_MAX.get());
                     budget.spend(keys_max);
+                    // These runs already hold their sort keys, so there is nothing to load.
                     let Ok(merged) = merge.step(order, keys_max, |_| Ok::<_, Infallible>(0));
                     let Some(merged) = merged else { continue };
 
@@ -751,6 +765,7 @@ impl RangeScan {
     }
 }
 
+/// The phase that returns the keys of `runs`, which must be in the order of the response.
 fn sorted_phase(mut runs: Vec<Vec<MatchedKey>>, visited: usize) -> ScanPhase {
     runs.retain(|run| !run.is_empty());
     ScanPhase::Sorted { runs: Arc::new(runs), run: 0, at: 0, visited }

@@ -92,7 +92,7 @@ impl Store {
 
     /// Creates a store from an index that was rebuilt from the log. `finished` and `scheduled` are
     /// the last finished and the last accepted compaction, or -1. An interrupted compaction
-    /// resumes.
+    /// resumes. `last` is the log's last main revision.
     pub fn restore(index: KeyIndex, last: i64, finished: i64, scheduled: i64) -> Store {
         let current = last.max(finished).max(scheduled).max(1);
         let count_deltas = KeyCountDeltas::starting_after(current);
@@ -121,6 +121,7 @@ impl Store {
         };
 
         let mut target = Target { index, digests, purged };
+        // The removal begins at the first key, and has no limit on records.
         let rest = target.remove(compaction.main, None, usize::MAX, dead);
         assert_eq!(rest, None, "a compaction without a budget has stopped");
         compactions.pop_front();
@@ -134,6 +135,8 @@ impl Store {
         values: &V,
         records_max: usize,
     ) -> Result<bool, Error<V::Error>> {
+        // `NEVER_COMPACTED` is below all revisions: no record needs a lookup in the index, and
+        // every stale digest is selected.
         let records = Records { values, index: &self.index, removed_up_to: NEVER_COMPACTED };
 
         self.digests.refresh_after(NEVER_COMPACTED, &records, records_max)
@@ -176,6 +179,7 @@ impl Store {
 
     /// Starts an incremental range read.
     pub fn range_scan<E>(&self, request: &RangeRequest) -> Result<RangeScan, Error<E>> {
+        // Starting a scan reads no value, so the view needs no way to fetch one.
         RangeScan::new(&self.view(|_: &[Revision], _: &mut Vec<Bytes>| Ok(())), request)
     }
 
@@ -241,7 +245,8 @@ impl Store {
     }
 
     /// Advances the oldest accepted compaction by about `records_max` revisions or keys. Each
-    /// removed revision is passed to `dead`.
+    /// removed revision is passed to `dead`. The compaction's hash is stored as soon as it is
+    /// known.
     pub fn compact_step<V: Values>(
         &mut self,
         values: &V,
@@ -324,17 +329,18 @@ impl Store {
     }
 
     /// Whether identical data can have two different hashes at `main` with the same compacted
-    /// revision. As in etcd, this happens if `main` deleted the last key. A compaction at `main`
-    /// then keeps the tombstone, whereas a scan keeps nothing, so the two omit different compacted
-    /// records.
+    /// revision. As in etcd, this happens if no key remains after the deletes of `main`. A
+    /// compaction at `main` then keeps the tombstone, whereas a scan keeps nothing, so the two omit
+    /// different compacted records.
     pub fn is_hash_ambiguous(&self, main: i64, compacted: i64) -> bool {
+        // `Left` leaves the tombstones at `main` out, as a scan does. `Kept` counts them.
         (1..main).contains(&compacted)
             && !keeps_any(&self.index, main, TombstonePolicy::Left)
             && keeps_any(&self.index, main, TombstonePolicy::Kept)
     }
 
-    /// Prepares HashKV at `revision` (0: the current one). Returns either a cached hash or a scan
-    /// to run.
+    /// Prepares HashKV at `revision` (0: the current one). The inner result is `Ok` with a cached
+    /// hash, or `Err` with a scan to run.
     pub fn hash<E>(&self, revision: i64) -> Result<Result<KvHash, HashScan>, Error<E>> {
         // As in etcd, revision 0 means the current one, unless a compaction at 0 has left a hash:
         // then it means that hash.
@@ -350,6 +356,7 @@ impl Store {
         }
 
         let main = if revision == 0 { self.current } else { revision };
+        // Unlike a compaction, HashKV leaves tombstones out of the records that count as kept.
         Ok(Err(HashScan::new(main, self.compacted, TombstonePolicy::Left)))
     }
 
@@ -408,7 +415,7 @@ impl WriteTxn<'_> {
         let meta = self.store.index.put(&key, revision);
         let is_create = meta.version == 1;
         if is_create {
-            self.store.count_deltas.record(revision.main, &key, true);
+            self.store.count_deltas.record(revision.main, &key, is_create);
         }
 
         let record = KeyValue {
@@ -447,6 +454,7 @@ impl WriteTxn<'_> {
                     add(key);
                 }
             }
+            // `i64::MAX` selects the newest state, which includes this transaction's changes.
             _ => self.store.index.visit(range, i64::MAX, |key, _| {
                 add(key);
                 ControlFlow::Continue(())
@@ -488,6 +496,7 @@ impl WriteTxn<'_> {
     pub fn range_scan<E>(&self, request: &RangeRequest) -> Result<RangeScan, Error<E>> {
         self.check_revision(request)?;
 
+        // Starting a scan reads no value, so the view needs no way to fetch one.
         let view = self.view(|_: &[Revision], _: &mut Vec<Bytes>| Ok(()));
         let mut scan = RangeScan::new(&view, request)?;
 
@@ -537,10 +546,12 @@ impl WriteTxn<'_> {
         Revision::new(self.next_main(), self.changes.len() as i64)
     }
 
+    /// Deletes a live key from the index, and adds its tombstone `record` to the changes.
     fn delete_live(&mut self, key: Bytes, record: Bytes) {
         let revision = self.next_revision();
         self.store.index.delete(&key, revision);
-        self.store.count_deltas.record(revision.main, &key, false);
+        let is_create = false;
+        self.store.count_deltas.record(revision.main, &key, is_create);
 
         self.changes.push(Change {
             revision,

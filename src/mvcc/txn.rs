@@ -403,6 +403,7 @@ impl TxnRequest {
 
         let succeeded = all_compares_hold(store, values, &self.compare)?;
         let path = BranchPath { succeeded, nested: Vec::new() };
+        // A read-only transaction has no puts, so the lease check is never called.
         self.check_state(&path, store, &|_| true)?;
 
         let ranges = self.ops(&path).iter().filter_map(|op| match op {
@@ -497,6 +498,8 @@ impl TxnRequest {
         Ok(())
     }
 
+    /// Runs the operations of the branches on `path` in `txn`, and returns their results. Ranges
+    /// have empty results unless `reads` is `Immediate`.
     fn run<V: Values>(
         &self,
         path: &BranchPath,
@@ -541,6 +544,7 @@ struct BranchPath {
 }
 
 impl BranchPath {
+    /// Evaluates the comparisons of `txn`, and recursively those in the chosen branch.
     fn choose<V: Values>(
         txn: &TxnRequest,
         store: &Store,
@@ -572,6 +576,7 @@ fn all_compares_hold<V: Values>(
     Ok(true)
 }
 
+/// Whether the comparison holds for every live key in its range.
 fn compare_holds<V: Values>(
     store: &Store,
     values: &V,
@@ -584,6 +589,7 @@ fn compare_holds<V: Values>(
                 versions.push(meta);
             }
         }
+        // `i64::MAX` selects the newest version of each key.
         range => store.index().visit_versions(range, i64::MAX, |meta| {
             versions.push(meta);
             ControlFlow::Continue(())
@@ -644,6 +650,8 @@ pub fn check_txn(txn: &TxnRequest, ops_max: usize) -> Result<(), CheckError> {
     Ok(())
 }
 
+/// Checks the number of operations and each operation by itself. Nested transactions may use what
+/// the longest list of this level leaves of `ops_max`.
 fn check_ops(txn: &TxnRequest, ops_max: usize) -> Result<(), CheckError> {
     let widest = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     if widest > ops_max {
@@ -677,6 +685,7 @@ struct WriteSet {
 }
 
 impl WriteSet {
+    /// Whether one of the deletes covers `key`, as etcd's overlap check sees it.
     fn deletes(&self, key: &[u8]) -> bool {
         self.deletes.iter().any(|range| match range {
             // etcd's interval for "this key and all after it" is inverted and intersects nothing.
