@@ -72,6 +72,7 @@ impl RawNode {
 }
 
 impl Raft {
+    /// The term of a compacted entry, if it is known and `index` is not before `archived_after`.
     pub(crate) fn archived_term(&self, index: Index) -> Option<Term> {
         let is_promised = self.archived_after.is_some_and(|after| after <= index);
 
@@ -90,8 +91,9 @@ impl Raft {
     }
 
     /// Takes the place of an append for a follower whose next entry is archived, which only the
-    /// application can send. If the window is full, this sends an empty append, whose response
-    /// shows whether the appends in flight were lost. Returns whether it was sent.
+    /// application can send. If the window is full and `even_empty` is set, this sends an empty
+    /// append, whose response shows whether the appends in flight were lost. Returns whether the
+    /// empty append was sent.
     pub(crate) fn maybe_probe_full_window(&mut self, to: NodeId, even_empty: bool) -> bool {
         let must_probe = even_empty && self.tracker.progress(to).is_some_and(is_window_full);
         if must_probe {
@@ -101,6 +103,8 @@ impl Raft {
         must_probe
     }
 
+    /// Sends an append with archived entries, or an empty one, and records it in the follower's
+    /// progress.
     fn send_archived(&mut self, to: NodeId, entries: Vec<Entry>) {
         let commit = self.log.committed();
         let progress = self.tracker.progress_mut(to).expect("the caller has seen its progress");

@@ -109,6 +109,7 @@ fn put_bytes(out: &mut Vec<u8>, field: u8, bytes: &[u8]) {
     }
 }
 
+/// Writes the tag and the length that precede the `len` bytes of a field.
 fn put_header(out: &mut Vec<u8>, field: u8, len: usize) {
     put_tag(out, field, LENGTH_DELIMITED);
     put_varint(out, len as u64);
@@ -162,6 +163,7 @@ pub fn encode_hard_state_into(state: &HardState, out: &mut Vec<u8>) {
     put_u64(out, 3, state.commit.0);
 }
 
+/// The lists of a `raftpb.ConfState`, in the order of their field numbers 1 to 4.
 fn id_lists(state: &ConfState) -> [&[NodeId]; 4] {
     [&state.voters, &state.learners, &state.voters_outgoing, &state.learners_next]
 }
@@ -339,6 +341,7 @@ impl Reader {
         Reader { bytes, position: 0 }
     }
 
+    /// Consumes a variable-length integer. Fails if it is truncated or exceeds 64 bits.
     fn varint(&mut self) -> Result<u64, CodecError> {
         let mut value = 0u64;
         for shift in (0..64).step_by(7) {
@@ -366,7 +369,7 @@ impl Reader {
         Ok(())
     }
 
-    /// The next field, or `None` at the end.
+    /// Consumes the next field, and returns its number and value. `None` at the end.
     fn field(&mut self) -> Result<Option<(u64, Value)>, CodecError> {
         if self.position == self.bytes.len() {
             return Ok(None);

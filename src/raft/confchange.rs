@@ -135,9 +135,11 @@ impl Changer<'_> {
         draft.finish()
     }
 
+    /// Copies the tracker's membership and progress for a change, and checks their invariants.
     fn draft(&self) -> Result<Draft<'_>, ChangeError> {
         let draft = Draft {
             tracker: self.tracker,
+            // `next` must exceed `matched`, which is 0 for a new member.
             next: self.last_index.max(Index(1)),
             membership: self.tracker.membership.clone(),
             progress: self.tracker.progress.clone(),
@@ -199,6 +201,7 @@ struct Draft<'a> {
 }
 
 impl Draft<'_> {
+    /// Applies the changes in order. Fails if no incoming voter remains.
     fn apply(&mut self, changes: &[ConfChangeSingle]) -> Result<(), ChangeError> {
         for change in changes {
             // The application rejected the change by clearing its node ID.
@@ -219,6 +222,7 @@ impl Draft<'_> {
         Ok(())
     }
 
+    /// Adds `id` to the incoming voters, as a new member or by promotion.
     fn make_voter(&mut self, id: NodeId) {
         self.progress_or_new(id).is_learner = false;
         sorted_remove(&mut self.membership.learners, id);
@@ -226,6 +230,7 @@ impl Draft<'_> {
         sorted_insert(&mut self.membership.voters.incoming, id);
     }
 
+    /// Adds `id` as a learner, or demotes it if it is a voter.
     fn make_learner(&mut self, id: NodeId) {
         if self.membership.learners.contains(&id) {
             return;
@@ -243,6 +248,8 @@ impl Draft<'_> {
         }
     }
 
+    /// Removes `id` from the incoming voters and the learners. An outgoing voter keeps its
+    /// progress, because it counts until the joint configuration is left.
     fn remove(&mut self, id: NodeId) {
         sorted_remove(&mut self.membership.voters.incoming, id);
         sorted_remove(&mut self.membership.learners, id);
@@ -256,11 +263,14 @@ impl Draft<'_> {
         self.progress.iter_mut().find(|(member, _)| *member == id).map(|(_, progress)| progress)
     }
 
+    /// The progress of `id`. For a new member, the progress of a voter is inserted first.
     fn progress_or_new(&mut self, id: NodeId) -> &mut Progress {
         let position = match self.progress.binary_search_by_key(&id, |(member, _)| *member) {
             Ok(position) => position,
             Err(position) => {
-                let mut progress = Progress::new(self.next, self.tracker.new_inflights(), false);
+                let is_learner = false;
+                let mut progress =
+                    Progress::new(self.next, self.tracker.new_inflights(), is_learner);
                 // Count a new member as active until the next quorum check.
                 progress.recent_active = true;
                 self.progress.insert(position, (id, progress));
@@ -280,6 +290,7 @@ impl Draft<'_> {
         Ok((self.membership, self.progress))
     }
 
+    /// Checks that every member has a progress, and that the roles do not contradict each other.
     fn check(&self) -> Result<(), ChangeError> {
         let Membership { voters, learners, learners_next, auto_leave } = &self.membership;
         let progress = |id: &NodeId| {

@@ -22,6 +22,8 @@ enum Campaign {
 }
 
 impl Raft {
+    /// Counts a tick on a node that is not the leader, and campaigns if the election timeout
+    /// expires.
     pub(crate) fn tick_election(&mut self) {
         self.election_elapsed += 1;
         if self.is_promotable() && self.election_elapsed >= self.randomized_election_ticks {
@@ -40,6 +42,7 @@ impl Raft {
         self.is_known_voter(self.id)
     }
 
+    /// Starts an election if this node may, with a pre-vote if that is configured.
     pub(crate) fn on_hup(&mut self) {
         let kind = if self.config.pre_vote { Campaign::PreElection } else { Campaign::Election };
         self.hup(kind);
@@ -49,6 +52,8 @@ impl Raft {
         self.hup(Campaign::PreElection);
     }
 
+    /// Campaigns, unless this node leads already, may not lead, or has yet to apply a committed
+    /// membership change. The name is that of etcd's `MsgHup`.
     fn hup(&mut self, kind: Campaign) {
         if self.role == Role::Leader {
             note!(self.sink, Debug, "{} ignoring MsgHup because already leader", self.id);
@@ -77,6 +82,8 @@ impl Raft {
         self.campaign(kind);
     }
 
+    /// Becomes a candidate or pre-candidate, and requests the votes of all voters. A pre-vote asks
+    /// about the next term without entering it.
     fn campaign(&mut self, kind: Campaign) {
         let (request, response, term) = if kind == Campaign::PreElection {
             self.become_pre_candidate();
@@ -114,7 +121,7 @@ impl Raft {
     }
 
     /// Whether the leader lease prevents voting: we have heard from a leader within the election
-    /// timeout.
+    /// timeout. A request that is part of a leadership transfer is exempt.
     pub(crate) fn is_lease_in_force(&self, request: &Message) -> bool {
         self.config.check_quorum
             && !self.leader.is_none()
@@ -122,6 +129,7 @@ impl Raft {
             && request.context != CAMPAIGN_TRANSFER
     }
 
+    /// Grants or rejects a vote or pre-vote, and sends the response. Only a real vote is recorded.
     pub(crate) fn on_vote_request(&mut self, message: &Message) {
         let is_pre_vote = message.kind == MessageKind::PreVote;
         let response = if is_pre_vote { MessageKind::PreVoteResp } else { MessageKind::VoteResp };
@@ -295,6 +303,8 @@ impl Raft {
         self.tracker.reset_activity(self.id);
     }
 
+    /// Follower: forgets the leader, so that it may vote at once. Lease-based reads forbid this,
+    /// because they rely on followers not voting during the lease.
     pub(crate) fn on_forget_leader(&mut self) {
         if self.uses_leases() {
             note!(self.sink, Error, "ignoring MsgForgetLeader due to ReadOnlyLeaseBased");
@@ -316,6 +326,7 @@ impl Raft {
 
     // ---- leadership transfer ----
 
+    /// Follower: passes a transfer request on to the leader, or drops it if no leader is known.
     pub(crate) fn forward_transfer(&mut self, message: Message) {
         if self.leader.is_none() {
             note!(
@@ -332,6 +343,8 @@ impl Raft {
         self.send(Message { to: self.leader, term: Term(0), ..message });
     }
 
+    /// Leader: begins a transfer to the voter `to`, which is told to campaign once it has the whole
+    /// log. A transfer to another voter is aborted, even if `to` is the leader itself.
     pub(crate) fn on_transfer_leader(&mut self, to: NodeId) {
         let Some(progress) = self.tracker.progress(to) else {
             return;
@@ -417,6 +430,7 @@ impl Raft {
     pub(crate) fn nominate(&mut self, successor: NodeId) {
         let has_no_leader = self.role == Role::Follower && self.leader.is_none();
         let is_other_voter = successor != self.id && self.is_known_voter(successor);
+        // The former leader of this term has voted for itself in it.
         if has_no_leader && self.vote == self.id && is_other_voter {
             self.send(Message::new(MessageKind::TimeoutNow, successor));
         }

@@ -32,6 +32,8 @@ pub(crate) struct Log {
 }
 
 impl Log {
+    /// A log whose cursors all begin just before the first stored entry. Earlier entries were
+    /// compacted, so they are committed and applied.
     pub(crate) fn new(storage: MemStorage, applying_bytes_max: u64) -> Log {
         let base = storage.first_index().prev();
         Log {
@@ -222,6 +224,7 @@ impl Log {
     }
 
     /// Leader: commits up to `index` if that entry is of its own `term` (thesis section 3.6.2).
+    /// Returns whether the commit index has advanced.
     pub(crate) fn maybe_commit(&mut self, index: Index, term: Term) -> bool {
         let is_own = self.matches(index, term);
         if index <= self.committed || !is_own {
@@ -331,7 +334,8 @@ impl Log {
         self.unstable.snapshot().is_some()
     }
 
-    /// Committed entries that the application has not been handed yet.
+    /// Committed entries that the application has not been handed yet. With `applies_unstable`,
+    /// they may include entries that are not durable here.
     pub(crate) fn next_committed(&self, applies_unstable: bool) -> Vec<Entry> {
         if !self.has_next_committed(applies_unstable) {
             return Vec::new();
@@ -343,6 +347,7 @@ impl Log {
             .expect("entries are not compacted before they are applied")
     }
 
+    /// Whether committed entries can be handed to the application now.
     pub(crate) fn has_next_committed(&self, applies_unstable: bool) -> bool {
         // A pending snapshot must be applied first, and may cover the committed entries.
         !self.applying_paused
@@ -363,7 +368,8 @@ impl Log {
         self.unstable.accept_in_progress();
     }
 
-    /// Notes that entries up to `last` have been handed to the application.
+    /// Notes that entries up to `last` have been handed to the application. Their encoded `bytes`
+    /// count against the limit, which may pause further batches.
     pub(crate) fn accept_applying(&mut self, last: Index, bytes: u64, applies_unstable: bool) {
         assert!(last > self.applying, "{last} is handed out after {}", self.applying);
         assert!(last <= self.committed, "applying {last} beyond committed {}", self.committed);
@@ -379,7 +385,8 @@ impl Log {
             || last < self.max_appliable(applies_unstable);
     }
 
-    /// Notes that the application has applied everything up to `index`.
+    /// Notes that the application has applied everything up to `index`. The encoded `bytes` of
+    /// those entries no longer count against the limit.
     pub(crate) fn applied_to(&mut self, index: Index, bytes: u64) {
         assert!(
             self.applied <= index && index <= self.committed,

@@ -74,6 +74,7 @@ impl Progress {
         self.flow_paused || self.state == ProgressState::Snapshot
     }
 
+    /// Enters `state`, unpaused, and forgets the appends and the snapshot in flight.
     fn reset_state(&mut self, state: ProgressState) {
         self.state = state;
         self.flow_paused = false;
@@ -81,6 +82,7 @@ impl Progress {
         self.inflights.reset();
     }
 
+    /// Returns to sending one append at a time, from the end of what the member is thought to have.
     pub(crate) fn become_probe(&mut self) {
         // The snapshot may have arrived: probe after it, not below it.
         let after_snapshot = self.pending_snapshot.next();
@@ -101,6 +103,7 @@ impl Progress {
         self.assert_order();
     }
 
+    /// Pauses appends while a snapshot up to `index` is in flight.
     pub(crate) fn become_snapshot(&mut self, index: Index) {
         let matched = self.matched;
         assert!(index > matched, "a snapshot of {index} for a log that matches to {matched}");
@@ -131,7 +134,8 @@ impl Progress {
         }
     }
 
-    /// Whether sending `commit` could advance the follower's commit index.
+    /// Whether sending `commit` could advance the follower's commit index. A follower commits only
+    /// entries that it has, so a commit index that covers all entries sent cannot be improved.
     pub(crate) fn can_bump_commit(&self, commit: Index) -> bool {
         commit > self.sent_commit && self.sent_commit < self.next.prev()
     }
@@ -168,6 +172,8 @@ impl Progress {
             return false;
         }
 
+        // Move back to the hint, by at least one entry, but not into the entries that are known to
+        // match.
         self.next = rejected.min(probe.next()).max(self.matched.next());
         self.sent_commit = self.sent_commit.min(self.next.prev());
         self.flow_paused = false;
@@ -366,6 +372,7 @@ impl Tracker {
         self.membership.voters.vote(active) == VoteResult::Won
     }
 
+    /// Begins a new period of the quorum check, in which only this node counts as active so far.
     pub(crate) fn reset_activity(&mut self, own_id: NodeId) {
         for (id, progress) in self.iter_mut() {
             progress.recent_active = id == own_id;

@@ -80,6 +80,7 @@ impl Voters {
 /// Groups up to this size are counted without an allocation.
 const STACK_VOTERS: usize = 8;
 
+/// The highest index that a majority of one half has acknowledged. An empty half sets no limit.
 fn majority_committed(voters: &[NodeId], acked: impl Fn(NodeId) -> Option<Index>) -> Index {
     let count = voters.len();
     if count == 0 {
@@ -105,6 +106,7 @@ fn majority_committed(voters: &[NodeId], acked: impl Fn(NodeId) -> Option<Index>
     indexes[at]
 }
 
+/// The outcome of a vote in one half. An empty half agrees, so that the other half decides.
 fn majority_vote(voters: &[NodeId], votes: impl Fn(NodeId) -> Option<bool>) -> VoteResult {
     if voters.is_empty() {
         return VoteResult::Won;

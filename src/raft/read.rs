@@ -13,7 +13,8 @@ use crate::sink::note;
 use crate::types::{Entry, Index, NodeId, ReadState};
 
 impl Raft {
-    /// Leader: handles a read request, its own or that of a follower.
+    /// Leader: handles a read request, its own or that of a follower. A request that finds its
+    /// queue full is dropped.
     pub(crate) fn on_read_index(&mut self, message: Message) {
         // Before its first commit, a new leader may not know what is committed. etcd lets a sole
         // voter respond immediately. We do not, because the commit index on disk may trail what was
@@ -78,6 +79,8 @@ impl Raft {
         }
     }
 
+    /// Delivers a read index: in the next Ready if the request is local, and otherwise in a
+    /// message. The first of `entries` holds the request's context.
     fn respond_to_read(&mut self, from: NodeId, entries: Vec<Entry>, index: Index) {
         if from.is_none() || from == self.id {
             let context = entries.into_iter().next().unwrap_or_default().data;

@@ -186,7 +186,8 @@ impl MemStorage {
         assert_eq!(self.ends.len(), self.entries.len(), "each entry has an end");
     }
 
-    /// Replaces everything by `snapshot`.
+    /// Replaces everything by `snapshot`. The hard state stays. Fails unless `snapshot` is newer
+    /// than the log's own, where index 0 means that the log has none.
     pub fn apply_snapshot(&mut self, snapshot: Snapshot) -> Result<(), StorageError> {
         if self.snapshot.index != Index::ZERO && self.snapshot.index >= snapshot.index {
             return Err(StorageError::SnapshotOutOfDate);
@@ -227,7 +228,8 @@ impl MemStorage {
         let term = self.term(index)?;
         let dropped = index.distance_from(self.base_index);
 
-        // Remember the terms of the dropped entries.
+        // Remember the terms of the dropped entries. Terms never fall, so if the last entry has the
+        // base's term, all of them do.
         self.compacted_terms.push(self.base_index, self.base_term);
         if term != self.base_term {
             for entry in self.entries.range(0..dropped) {
@@ -316,6 +318,7 @@ pub(crate) fn take_limited<'a>(
     bytes_max: u64,
     out: &mut Vec<Entry>,
 ) -> u64 {
+    // `u64::MAX` means no limit, so all entries will be taken.
     if bytes_max == u64::MAX {
         out.reserve(entries.len());
     }

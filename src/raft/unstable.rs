@@ -86,6 +86,7 @@ impl Unstable {
         self.entries.range(low.distance_from(self.offset)..high.distance_from(self.offset))
     }
 
+    /// Copies of the entries that have not been handed to storage yet.
     pub(crate) fn next_entries(&self) -> Vec<Entry> {
         self.range(self.offset_in_progress, self.end()).cloned().collect()
     }
@@ -94,6 +95,7 @@ impl Unstable {
         self.offset_in_progress < self.end()
     }
 
+    /// The snapshot, unless it has been handed to storage already.
     pub(crate) fn next_snapshot(&self) -> Option<&Snapshot> {
         if self.snapshot_in_progress { None } else { self.snapshot.as_ref() }
     }
