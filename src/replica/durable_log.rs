@@ -21,7 +21,8 @@ pub(crate) struct DurableLog {
 }
 
 impl DurableLog {
-    /// Opens or creates the log. `initial` is the membership before its first entry.
+    /// Opens or creates the log. `initial` is the membership before its first entry. Also returns
+    /// the recovered snapshot, hard state and entries, as Raft's storage.
     pub(crate) fn open(
         disk: &mut impl Disk,
         id: NodeId,
@@ -57,6 +58,7 @@ impl DurableLog {
         Ok((DurableLog { wal }, MemStorage::recovered(snapshot, state, entries)))
     }
 
+    /// Writes entries and a changed hard state to the WAL. With `sync`, they are durable on return.
     pub(crate) fn append(
         &mut self,
         disk: &mut impl Disk,
@@ -136,7 +138,8 @@ impl DurableLog {
         write_record(&mut self.wal, WalSnapshot { index, term, conf_state }, &mut ops);
         execute(disk, &ops)?;
 
-        // The snapshot is durable, so older segments and snapshots can go.
+        // The snapshot is durable, so older segments and snapshots can go. Each purge keeps at
+        // least the one newest file.
         let mut ops = Vec::new();
         self.wal.release_to(index);
         self.wal.purge(1, &mut ops);
@@ -156,6 +159,7 @@ fn read_newest_snapshot(disk: &impl Disk, wal_dir: &FileName) -> Result<Option<S
     let Some(WalSnapshot { index, term, .. }) = record else { return Ok(None) };
 
     let file = SnapName { term, index }.file(&FileName::new(SNAPSHOT_DIR));
+    // A read stops at the end of the file, so this reads the whole file.
     let content = disk.read_at(&file, 0, usize::MAX)?;
     let encoded = snap_file::decode(&file, &content)?;
     Ok(Some(codec::decode_snapshot(encoded)?))

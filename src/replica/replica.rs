@@ -167,7 +167,8 @@ impl<M: StateMachine> Replica<M> {
         self.raft.read_index(context.into());
     }
 
-    /// Does the work that the other methods have caused. It blocks until that is durable.
+    /// Does the work that the other methods have caused. It blocks until that is durable. Returns
+    /// the messages to send, the applied commands and the completed reads.
     pub fn poll(&mut self, disk: &mut impl Disk) -> Result<Vec<Event<M::Output>>, Error> {
         if self.is_snapshot_due() {
             self.take_snapshot(disk)?;
@@ -190,7 +191,8 @@ impl<M: StateMachine> Replica<M> {
                 // The leader pauses replication to the follower until it gets this report. If the
                 // snapshot is lost, the follower rejects the next append, and gets a new snapshot.
                 if message.kind == MessageKind::Snap {
-                    self.raft.report_snapshot(message.to, true);
+                    let is_delivered = true;
+                    self.raft.report_snapshot(message.to, is_delivered);
                 }
                 events.push(Event::Send(message));
             }
@@ -215,6 +217,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
+    /// Writes a Ready's snapshot, entries and hard state to the disk and to Raft's storage. Takes
+    /// the snapshot and the entries out of `ready`. A snapshot also replaces the state machine.
     fn persist(&mut self, disk: &mut impl Disk, ready: &mut Ready) -> Result<(), Error> {
         let storage = self.raft.storage_mut();
         let state = ready.hard_state.unwrap_or(storage.hard_state());
@@ -231,6 +235,8 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
+    /// Applies a committed entry: a membership change to Raft, or a command to the state machine.
+    /// Only a command adds an event.
     fn apply(&mut self, entry: Entry, events: &mut Vec<Event<M::Output>>) -> Result<(), Error> {
         let Entry { kind, index, data: command, .. } = entry;
 
@@ -249,6 +255,8 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
+    /// Whether enough entries or bytes were applied since the last snapshot, or the members
+    /// changed.
     fn is_snapshot_due(&self) -> bool {
         let storage = self.raft.storage();
         let applied = self.raft.applied();
@@ -260,6 +268,7 @@ impl<M: StateMachine> Replica<M> {
             || (applied > last.index && !last.conf_state.is_equivalent(&self.raft.conf_state()))
     }
 
+    /// Saves the state machine at the applied index, and compacts the log on disk and in memory.
     fn take_snapshot(&mut self, disk: &mut impl Disk) -> Result<(), Error> {
         let index = self.raft.applied();
         let members = self.raft.conf_state();
