@@ -211,6 +211,8 @@ impl ResponseCheck {
         self.claimed.keys().last().copied().unwrap_or(0)
     }
 
+    /// Checks a successful response and its header, and records the use of its token. Returns the
+    /// allowances that the response needs.
     fn check_response(
         &mut self,
         call: &Call<'_>,
@@ -234,6 +236,8 @@ impl ResponseCheck {
         Ok(allowances)
     }
 
+    /// Checks that the log or a cause outside it explains a failed call. Returns the allowances
+    /// used.
     fn check_failure(
         &mut self,
         call: &Call<'_>,
@@ -260,7 +264,8 @@ impl ResponseCheck {
         Err(call.failure("Every error has a cause.", &detail))
     }
 
-    /// Looks for a state or an entry of the log that gives this outcome.
+    /// Looks for a state or an entry of the log that gives this outcome. An entry that is found is
+    /// claimed, so that it explains no other response.
     fn explain(&mut self, call: &Call<'_>, actual: &Outcome) -> Explanation {
         let Call { exchange, model, .. } = *call;
 
@@ -327,8 +332,8 @@ impl ResponseCheck {
         Err(closest.map(Box::new))
     }
 
-    /// Records that a member has restarted the TTL of a simple token. It certainly has if it has
-    /// served a read or a write of keys while authentication was enabled.
+    /// Records that a member has restarted the TTL of a simple token. That is certain if the member
+    /// has served a read or a write of keys while authentication was enabled.
     fn record_token_use(&mut self, call: &Call<'_>) {
         let exchange = call.exchange;
         let Credentials::Token(text) = &exchange.credentials else { return };
@@ -386,14 +391,16 @@ impl ResponseCheck {
         errors
     }
 
-    /// The outcome of a request that needs no entry, if it is served from this state.
+    /// The outcome of a request that needs no entry, if it is served from this state. `is_served`
+    /// says whether the actual call has succeeded.
     fn read(&self, state: &ModelState<'_>, exchange: &Exchange, is_served: bool) -> Outcome {
         let was_permitted = |earlier: ModelState<'_>| {
             let user = self.identify(&earlier, exchange);
             user.is_ok_and(|user| earlier.check_permissions(&exchange.request, &user).is_ok())
         };
         use Request::{Downgrade, Hash, HashKv, MemberList, RangeStream, Snapshot};
-        // Some are authorized on arrival, and may be served much later.
+        // Some requests are authorized on arrival, and may be served much later. They are evaluated
+        // as root, so that later changes of permissions do not affect them.
         let is_authorized = match exchange.request {
             MemberList(_) | Downgrade(_) | Hash(_) | HashKv(_) | Snapshot(_) => true,
             RangeStream(_) if is_served && exchange.path == Path::Node => {
@@ -410,7 +417,8 @@ impl ResponseCheck {
         Ok(response)
     }
 
-    /// The user that the credentials stand for in a state.
+    /// The user that the credentials stand for in a state. Fails for a token that is unknown, not
+    /// issued yet or invalidated.
     fn identify(&self, state: &ModelState<'_>, exchange: &Exchange) -> Result<User, Error> {
         let auth = &state.tables.auth;
         let user = |name: &str| Ok(User { name: name.to_owned(), revision: auth.revision });
@@ -438,6 +446,8 @@ impl ResponseCheck {
         if has_ended || *issued > state.index { Err(Error::InvalidAuthToken) } else { user(name) }
     }
 
+    /// Whether a header names the cluster, the call's member and a term during the call. The first
+    /// header sets the expected cluster ID. `norn-client` drops these fields, so its calls pass.
     fn is_valid_header(&mut self, call: &Call<'_>, header: &pb::ResponseHeader) -> bool {
         let Call { exchange, model, .. } = *call;
         if exchange.path == Path::Library {
@@ -492,12 +502,15 @@ impl Exchange {
         matches!(self.request, Request::LeaseKeepAlive(_) | Request::LeaseTimeToLive(_))
     }
 
+    /// The oldest applied index at which the call may have been examined. A forwarded call reaches
+    /// another member, which may be the slowest.
     fn first_local_index(&self) -> u64 {
         let reaches_leader = self.is_forwarded() && self.path != Path::Node;
 
         if reaches_leader { self.slowest.min(self.applied) } else { self.applied }
     }
 
+    /// Whether the header must have the revision of the state that the request was served from.
     /// Other headers may have any revision that the member had during the call.
     fn has_exact_revision(&self) -> bool {
         use Request::{DeleteRange, Put, Range, RangeStream, Txn, Watch};
@@ -518,7 +531,8 @@ fn is_jwt(token: &str) -> bool {
     token.matches('.').count() == 2
 }
 
-/// `None` if the response is malformed. A watch is rejected in its first response.
+/// Decodes a response. `None` if it is malformed. A rejected watch becomes an error: its first
+/// response is both created and canceled, with the watch ID -1.
 fn outcome_of(request: &Request, body: &Bytes) -> Option<Outcome> {
     Some(match request.decode_response(body.clone())? {
         Response::Watch(r) if r.created && r.canceled && r.watch_id == -1 => {

@@ -25,9 +25,11 @@ pub struct RunHistory<'a> {
     pub quiet_revision: Option<i64>,
 }
 
-/// The checks that no single response decides.
+/// The checks that no single response decides. Stores the statistics of the linearizability search
+/// in `stats`.
 pub(crate) fn check_run(history: &RunHistory<'_>, stats: &mut SearchStats) -> CheckResult {
     *stats = linearizable::check(history.ops)?;
+    // The other checks need the model, which is incomplete if an entry was not observed.
     if history.raft.lost_at.is_some() {
         return Ok(());
     }

@@ -16,6 +16,7 @@ pub struct ClusterStatus {
 }
 
 impl ClusterStatus {
+    /// Whether every member runs, has served a write, and has the same progress as the others.
     pub fn is_converged(&self) -> bool {
         let first = self.members.first().and_then(|member| member.1);
         self.members
@@ -24,6 +25,7 @@ impl ClusterStatus {
     }
 }
 
+/// Fails if the cluster has not converged after more than `bound_us` without faults.
 pub fn check(status: &ClusterStatus, bound_us: u64) -> CheckResult {
     if status.is_converged() || status.waited_us <= bound_us {
         return Ok(());

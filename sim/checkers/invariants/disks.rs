@@ -73,6 +73,7 @@ impl DurableStateCheck {
         self.unobserved.insert(id);
     }
 
+    /// Notes a start, so that the member's next state is checked for what the restart has lost.
     pub fn on_restart(&mut self, id: u64) {
         self.unobserved.remove(&id);
         let disk = self.members.entry(id).or_default();
@@ -80,12 +81,13 @@ impl DurableStateCheck {
         disk.led = None;
     }
 
-    /// Checks a member. Call it after every turn. `is_elected`: it leads, and this term had no
-    /// leader before.
+    /// Checks a member. Call it after every turn. `is_elected`: the member leads, and this term had
+    /// no leader before.
     pub fn observe<R: Reader>(&mut self, node: &Node<R>, is_elected: bool) -> CheckResult {
         self.observe_raft(node.raft(), node.applied(), is_elected)
     }
 
+    /// Records a node's durable state after a turn, and checks its election and its commit index.
     pub(crate) fn observe_raft(
         &mut self,
         raft: &RawNode,
@@ -118,6 +120,8 @@ impl DurableStateCheck {
         Ok(())
     }
 
+    /// Checks that a new leader has the durable votes of a majority, including its own, and the
+    /// entries that were committed in earlier terms.
     fn check_election(&self, id: u64, raft: &RawNode) -> CheckResult {
         let term = raft.term().0;
         // A member that is in a later term by now may have voted in this one.
@@ -169,6 +173,9 @@ impl DurableStateCheck {
         Ok(())
     }
 
+    /// Checks a member's commit index against the known committed entries. If no member has
+    /// committed that far, records the new entries, and checks that a majority has the last on
+    /// disk.
     fn check_commit(&mut self, id: u64, raft: &RawNode) -> CheckResult {
         let commit = raft.committed().0;
         let Some(term) = raft.term_at(Index(commit)).map(|term| term.0) else { return Ok(()) };
@@ -230,7 +237,8 @@ impl DurableState {
         index <= self.base || self.terms.get(&index) == Some(&term)
     }
 
-    /// Reads the durable state, and compares it with the last one. Returns whether the log changed.
+    /// Replaces this record with the member's present durable state. Fails if the member has lost a
+    /// term, a vote or entries that it had to keep. Returns whether the log changed.
     fn update(
         &mut self,
         id: u64,
@@ -245,7 +253,8 @@ impl DurableState {
         let last_term = storage.term(Index(last)).map_or(0, |term| term.0);
         let now = (term, vote, (last_term, last));
 
-        // Index of the first entry on the disk that was about to be replaced by a queued one.
+        // Index of the first entry on the disk that was about to be replaced by a queued one. If
+        // there is none, `u64::MAX` is above every index.
         let replaced_from = self.replaced_from().unwrap_or(u64::MAX);
         // A crash may write only the first of the entries that were to replace others. The log is
         // shorter then, and nothing was forgotten.
@@ -311,6 +320,7 @@ impl DurableState {
     /// Index of the first durable entry that a queued one will replace. Queued entries past the end
     /// of the durable log replace nothing.
     fn replaced_from(&self) -> Option<u64> {
+        // The bound includes the last durable index with any term.
         let mut overlapping = self.in_flight.range(..=(self.last.1, u64::MAX));
         overlapping.find(|(index, term)| self.conflicts(*index, *term)).map(|(index, _)| *index)
     }
@@ -374,6 +384,7 @@ impl DurableState {
             committed.terms.get(*index) == Some(*term) && !is_late(**index)
         };
 
+        // Without an earlier conflict, all durable entries from `from` on are checked.
         let upto = diverged_before.unwrap_or(u64::MAX);
         // A conflict that is not new was checked in an earlier turn. Only the disk has advanced.
         let is_new = new_from <= from && from < upto;
@@ -393,10 +404,12 @@ fn check_single_pending_conf_change(id: u64, raft: &RawNode) -> CheckResult {
     let storage = raft.storage();
     let from = raft.committed().0.max(storage.first_index().0 - 1) + 1;
     let end = storage.last_index().next();
+    // `u64::MAX` lifts the limit on bytes.
     let Ok(uncommitted) = storage.entries(Index(from), end, u64::MAX) else { return Ok(()) };
 
     let changes: Vec<_> =
         uncommitted.iter().filter(|entry| entry.kind != EntryKind::Normal).collect();
+    // Term 1 is exempt, because the bootstrap writes one change for each initial member.
     if raft.term().0 > 1 && changes.len() > 1 {
         let detail = format!("{id:x} leads term {}: {changes:?}", raft.term());
         return Err(Failure::new("At most one membership change is pending.", detail));
@@ -404,6 +417,7 @@ fn check_single_pending_conf_change(id: u64, raft: &RawNode) -> CheckResult {
     Ok(())
 }
 
+/// Whether `has` holds for a majority of the voters, in both halves of a joint configuration.
 fn is_majority(voters: &Voters, has: impl Fn(NodeId) -> bool) -> bool {
     [&voters.incoming, &voters.outgoing]
         .into_iter()

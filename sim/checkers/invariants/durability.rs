@@ -10,6 +10,7 @@ use crate::checkers::model::Model;
 use crate::event_log::history::{CheckResult, Failure, Op, OpRequest, OpResponse, Outcome};
 use crate::workload::{bank, key_requests, lock};
 
+/// Checks that no write is applied twice, every acknowledged one is applied, and no refused one is.
 pub fn check(ops: &[Op], model: &Model) -> CheckResult {
     let is_unique = |kv: &&KeyValue| kv.version > 0 && is_unique(kv);
     let mut written = BTreeSet::new();
@@ -50,7 +51,9 @@ fn is_unique(kv: &KeyValue) -> bool {
     !kv.value.is_empty() && !repeating.iter().any(|prefix| kv.key.starts_with(prefix))
 }
 
+/// Checks that a successful put, swap or delete has its event at the revision of its response.
 fn check_acknowledged(op: &Op, revision: i64, response: &OpResponse, model: &Model) -> CheckResult {
+    // Without a value, this looks for a deletion, which has version 0.
     let has = |key: &Bytes, value: Option<&Bytes>| {
         model.events.get(&revision).is_some_and(|events| {
             events.iter().any(|kv| {

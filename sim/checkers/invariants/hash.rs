@@ -24,6 +24,8 @@ pub struct HashCheck {
 }
 
 impl HashCheck {
+    /// Records the first hash of a state, and compares each later hash of that state with the
+    /// first.
     pub fn check_hash(&mut self, node: usize, hashed: HashPoint, hash: u32) -> CheckResult {
         let (first, first_node) = *self.hashes.entry(hashed).or_insert((hash, node));
         self.compared += u64::from(first_node != node);
@@ -39,7 +41,8 @@ impl HashCheck {
         Ok(())
     }
 
-    /// Compares the non-key tables at a log index with those of other members.
+    /// Compares the non-key tables at a log index with those of other members. The first report for
+    /// an index is kept as the reference.
     pub fn check_tables(
         &mut self,
         node: usize,
@@ -56,6 +59,7 @@ impl HashCheck {
         Err(Failure::new("Members with equal applied indexes have equal state.", detail))
     }
 
+    /// Checks that `kvs`, all keys of a member at `revision`, equal those of the model.
     pub fn check_content(
         node: usize,
         revision: i64,

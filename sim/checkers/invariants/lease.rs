@@ -31,6 +31,7 @@ impl ApplyTimes {
         self.applied_us.partition_point(|applied| *applied <= at_us) as u64
     }
 
+    /// When a member first applied entry `index`, in microseconds. Indexes begin at 1.
     pub(crate) fn time_of(&self, index: u64) -> Option<u64> {
         self.applied_us.get(index as usize - 1).copied()
     }
@@ -58,6 +59,7 @@ pub fn check(ops: &[Op], model: &Model, times: &ApplyTimes, drift_ppm: Option<u6
         let Outcome::Ok { answer: OpResponse::Ttl(ttl), .. } = op.outcome else { continue };
         let Some(returned) = op.returned else { continue };
         let life = model.lives.get(&id);
+        // An ID that was granted twice has no single lifetime to compare with.
         if life.is_some_and(|life| life.is_again) {
             continue;
         }

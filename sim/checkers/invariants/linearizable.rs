@@ -30,6 +30,8 @@ struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
+    /// The key and the register call of an operation. `None` if the operation was refused, is a
+    /// read without a linearizable result, or does not act on a register.
     fn new(op: &'a Op) -> Option<(&'a Bytes, Call<'a>)> {
         let response = match &op.outcome {
             Outcome::Ok { answer: response, .. } => Some(response),
@@ -88,6 +90,7 @@ pub struct SearchStats {
     pub given_up: usize,
 }
 
+/// Searches for a valid order of each key's operations. A search that is given up is only counted.
 pub fn check(ops: &[Op]) -> Result<SearchStats, Failure> {
     let mut keys: BTreeMap<&Bytes, Vec<Call>> = BTreeMap::new();
     for (key, call) in ops.iter().filter_map(Call::new) {
@@ -145,6 +148,7 @@ impl<'a, 'b> Search<'a, 'b> {
             state: None,
             digest: 0,
             visited: HashSet::new(),
+            // Any count is lower, so the first frame sets `stuck_at`.
             best: usize::MAX,
             stuck_at: None,
         }
@@ -172,12 +176,16 @@ impl<'a, 'b> Search<'a, 'b> {
             frame.next += 1;
 
             let Some(after) = self.calls[candidate].apply(self.state) else { continue };
+            // A call without a response may be left out, so placing it without an effect gains
+            // nothing.
             if self.calls[candidate].returned.is_none() && after == self.state {
                 continue;
             }
 
             frame.made = Some((candidate, self.state));
             self.linearize(candidate, after);
+            // The same set of calls with the same value has the same continuations: search them
+            // once.
             if self.visited.insert((self.digest, state_digest(self.state))) {
                 frames.push(self.next_frame());
             }
@@ -185,6 +193,7 @@ impl<'a, 'b> Search<'a, 'b> {
         Some(Ok(()))
     }
 
+    /// Appends `call` to the order that is being tried. `after` is the key's resulting value.
     fn linearize(&mut self, call: usize, after: Option<&'a Bytes>) {
         self.is_done[call] = true;
         self.digest ^= call_digest(call);
@@ -195,6 +204,7 @@ impl<'a, 'b> Search<'a, 'b> {
         }
     }
 
+    /// Reverts `linearize`, and restores the key's value to `before`.
     fn undo(&mut self, call: usize, before: Option<&'a Bytes>) {
         self.is_done[call] = false;
         self.digest ^= call_digest(call);
@@ -204,6 +214,7 @@ impl<'a, 'b> Search<'a, 'b> {
     }
 
     /// Candidates for the next call: all open calls that began before the first of them returned.
+    /// Also records the search's furthest point, for the failure's message.
     fn next_frame(&mut self) -> SearchFrame<'a> {
         let mut first_return: Option<(Timestamp, usize)> = None;
         let mut candidates = Vec::new();
@@ -238,6 +249,7 @@ impl<'a, 'b> Search<'a, 'b> {
         SearchFrame { candidates, next: 0, made: None }
     }
 
+    /// Describes the call that the search could not get past, with the calls around it.
     fn failure(&self) -> Failure {
         let Some(at) = self.stuck_at else {
             return Failure::new("Each key is a linearizable register.", "nowhere to begin");
@@ -256,6 +268,7 @@ impl<'a, 'b> Search<'a, 'b> {
     }
 }
 
+/// A pseudo-random number for a call. The XOR of such numbers identifies a set of calls.
 fn call_digest(call: usize) -> u128 {
     let call = call as u64 + 1;
     (u128::from(mix(call)) << 64) | u128::from(mix(call ^ 0xabcd_ef01_2345))

@@ -12,6 +12,7 @@ pub(crate) fn violation(detail: String) -> CheckResult {
 
 /// The oldest key of a queue.
 fn first(model: &Model, name: &[u8], revision: i64) -> Option<KeyValue> {
+    // `0` is the byte after `/`, so the range has all keys with the prefix `<name>/`.
     let queue = model.in_range(&[name, b"/"].concat(), &[name, b"0"].concat(), revision);
     queue.into_iter().min_by_key(|kv| kv.create_revision)
 }
@@ -52,6 +53,7 @@ pub(crate) fn check_elected(
     }
 }
 
+/// Checks that the reported leader is the oldest key of the queue, or that neither exists.
 pub(crate) fn check_leader(
     model: &Model,
     name: &[u8],

@@ -151,7 +151,8 @@ impl RaftCheck {
         self.hosts.get(self.leaders.get(&term)?).copied()
     }
 
-    /// Checks a member. Call it after every turn.
+    /// Checks a member, records its progress, and advances the model by the entries that the member
+    /// has applied. Call this after every turn.
     pub fn observe<R: Reader>(&mut self, node: &Node<R>) -> CheckResult {
         let id = node.id();
         let raft = node.raft();
@@ -231,10 +232,12 @@ impl RaftCheck {
         Ok(())
     }
 
+    /// Schedules a comparison of each observed member's whole state for its next turn.
     pub(crate) fn compare_states_again(&mut self) {
         self.due.extend(self.last.keys());
     }
 
+    /// Records a request. If it may move the leadership, adds that to `faults`.
     pub(crate) fn on_request_sent(&mut self, exchange: &Exchange, faults: &mut FaultLog) {
         self.responses.on_sent(exchange);
 
@@ -261,8 +264,11 @@ impl RaftCheck {
         self.responses.check(&self.model, circumstances, exchange, result)
     }
 
+    /// Compares a member's applied entry with the cluster's log, or adds the entry to that log if
+    /// no member has shown it before. An entry that is no longer available is skipped.
     fn compare_entry<R: Reader>(&mut self, node: &Node<R>, index: u64) -> CheckResult {
         let storage = node.raft().storage();
+        // `u64::MAX` lifts the limit on bytes.
         let stored = storage.entries(Index(index), Index(index + 1), u64::MAX).ok();
         let stored = stored.and_then(|found| found.into_iter().next());
         let remembered = || {
@@ -301,6 +307,8 @@ impl RaftCheck {
         node.applied() + (node.applied() + 1..).take_while(is_same).count() as u64
     }
 
+    /// Updates the copy of a member's unapplied entries. The member may apply and drop them within
+    /// one turn, after which only this copy can be compared.
     fn record_unapplied_entries<R: Reader>(&mut self, node: &Node<R>) {
         let raft = node.raft();
         let unapplied = self.unapplied.entry(node.id()).or_default();
@@ -329,6 +337,7 @@ impl RaftCheck {
         }
     }
 
+    /// Applies the consecutive known entries to the model. A gap before later ones sets `lost_at`.
     fn advance_model(&mut self) {
         while let Some(entry) = self.log.get(&(self.model.applied + 1)) {
             self.model.apply_entry(self.model.applied + 1, entry);
@@ -340,6 +349,8 @@ impl RaftCheck {
         }
     }
 
+    /// Compares a member's revision with the first one reported for its applied index, and its
+    /// revision and cluster version with the model's.
     fn compare_revision<R: Reader>(&mut self, node: &Node<R>) -> CheckResult {
         let index = node.applied();
         let revision = node.store().current();

@@ -119,9 +119,11 @@ fn check_compaction(ops: &[Op]) -> CheckResult {
     Ok(())
 }
 
+/// Replays a successful operation on the model, and compares its response and its changes.
 fn check_response(op: &Op, model: &Model) -> CheckResult {
     let Outcome::Ok { revision, answer: actual } = &op.outcome else { return Ok(()) };
     let revision = *revision;
+    // A write reports the revision that it created, so it ran on the revision before.
     let base = revision - i64::from(actual.wrote(&op.ask));
     let mut view = ModelView::at(model, base);
 

@@ -23,11 +23,11 @@ const SUSPECTS_MAX: usize = 5;
 pub(crate) enum Step {
     Start,
     Snapshot,
-    /// It has applied the entries after this index.
+    /// The member has applied the entries after this index.
     EntriesAfter(u64),
 }
 
-/// Like [`check`], but a failure also names the step that has caused it.
+/// Like [`check`], but a failure also names `step`, which has led to the wrong state.
 pub(crate) fn check_after<R: Reader>(
     step: Step,
     host: usize,
@@ -47,6 +47,7 @@ pub(crate) fn check_after<R: Reader>(
 /// Lists the entries since the last match. Those that name the differing row's subject come first.
 fn describe_suspects(failure: &Failure, model: &Model, matched_at: u64, applied: u64) -> String {
     let row = failure.detail.lines().next().unwrap_or_default();
+    // The line reads `n1 at entry 7, user alice`. The subject is the last word of the row's name.
     let subject = row.split(", ").nth(1).and_then(|name| name.rsplit(' ').next()).unwrap_or(row);
 
     let entries = model.requests.range(matched_at + 1..).take_while(|(at, _)| **at <= applied);
@@ -59,7 +60,9 @@ fn describe_suspects(failure: &Failure, model: &Model, matched_at: u64, applied:
     format!("\nThe state matched at entry {matched_at}. Likely causes:{}", suspects.concat())
 }
 
-/// Checks a member, unless it has applied more than the model.
+/// Checks a member's count of log bytes, and that its index and its disk have equally many
+/// revisions, except during a compaction. Then compares the member's state with the model's. Only
+/// that comparison is skipped if the member has applied more than the model.
 pub fn check<R: Reader>(host: usize, node: &Node<R>, model: &Model) -> CheckResult {
     check_log_bytes(host, node)?;
 
@@ -84,10 +87,13 @@ pub(crate) fn check_data<R: Reader>(
         .at_index
         .get(&index)
         .is_some_and(|(_, compacted)| *compacted == node.store().compacted());
+    // The first kind has the keys' histories, which are comparable only at the same compaction.
     let kinds = &DATA_ROWS[usize::from(!has_history)..];
     compare(host, node, model, index, |name| kinds.iter().any(|kind| name.starts_with(kind)))
 }
 
+/// Compares the member's rows that `is_compared` selects with the model's rows after entry `index`.
+/// Passes if the model has not reached that entry.
 fn compare<R: Reader>(
     host: usize,
     node: &Node<R>,
@@ -113,7 +119,8 @@ fn compare<R: Reader>(
     Err(Failure::new("A member's state matches the committed log.", detail))
 }
 
-/// See [`Node::state_rows`]. A row that only the node has is a difference too.
+/// The rows that [`Node::state_rows`] must return in this state of the model. A row that only the
+/// node has is a difference too.
 fn expected_rows(state: &ModelState<'_>, ttl_min: i64) -> Rows {
     let ModelState { model, index, revision, compacted, tables } = state;
     let mut rows = Rows::new();
@@ -184,7 +191,8 @@ fn expected_rows(state: &ModelState<'_>, ttl_min: i64) -> Rows {
     rows
 }
 
-/// The limits on memory rely on a running sum of the entries' sizes.
+/// Checks the log's running sum of payload bytes, on which the limits on memory rely, against all
+/// of its entries. They are read without a limit on bytes.
 fn check_log_bytes<R: Reader>(host: usize, node: &Node<R>) -> CheckResult {
     let log = node.raft().storage();
     let entries =

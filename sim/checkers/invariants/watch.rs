@@ -7,7 +7,7 @@ use crate::checkers::model::Model;
 use crate::event_log::history::{CheckResult, Failure};
 use crate::event_log::watch_history::{WatchHistory, header_revision};
 
-/// Checks all responses to a watcher. `until`: it must have received everything up to this
+/// Checks all responses to a watcher. `until`: the watcher must have received everything up to this
 /// revision.
 pub fn check(watch: &WatchHistory, model: &Model, until: Option<i64>) -> CheckResult {
     check_with_compactions(watch, model, until, |_| model.compacted)
@@ -32,6 +32,7 @@ pub(crate) fn check_with_compactions(
             None => Ok(()),
         };
     };
+    // Start revision 0 asks for the changes after the watch's creation.
     let start = if watch.start == 0 { header_revision(created) + 1 } else { watch.start };
 
     // A watcher may begin with the compacted revision itself. Of that revision, a compaction keeps
@@ -111,8 +112,10 @@ pub(crate) fn check_with_compactions(
             }
 
             let before = model.previous_of(&got);
+            // A compaction may have removed the previous value before the event was sent.
             let may_miss = before.is_none() || got.mod_revision <= compacted_at(at);
-            if event.prev_kv != before && !(event.prev_kv.is_none() && may_miss) {
+            let is_valid = event.prev_kv == before || (event.prev_kv.is_none() && may_miss);
+            if !is_valid {
                 let problem = format!("{:?}, expected {before:?}", event.prev_kv);
                 return violated("An event's prev_kv is the key's previous value.", problem);
             }
@@ -158,6 +161,7 @@ fn is_replaced(kv: &KeyValue, revision: &[KeyValue]) -> bool {
     of_key.is_some_and(|last| last != kv)
 }
 
+/// A failure that shows the watch's response number `at` and the two responses before it.
 fn violation(
     invariant: &'static str,
     watch: &WatchHistory,

@@ -85,6 +85,7 @@ pub struct LeaseLifetime {
 }
 
 impl Model {
+    /// The state of a new cluster: revision 1, and compacted revision -1, which means none.
     pub fn new() -> Model {
         Model {
             revision: 1,
@@ -154,6 +155,8 @@ impl Model {
             .collect()
     }
 
+    /// Applies the next committed entry, and records the state after it. For a client's request,
+    /// also records the result that the client must get.
     pub fn apply_entry(&mut self, index: u64, entry: &Entry) {
         assert_eq!(index, self.applied + 1, "entries are applied without gaps");
         self.applied = index;
@@ -228,6 +231,7 @@ impl Model {
         None
     }
 
+    /// Checks alarms and permissions, applies a logged request, and returns its response.
     fn execute(&mut self, request: &Request, user: &User) -> Result<Response, Error> {
         self.tables.check_alarms(request)?;
         self.present().check_permissions(request, user)?;
@@ -248,6 +252,7 @@ impl Model {
         Ok(self.present().with_header(response))
     }
 
+    /// Applies a permitted request other than a put, a delete or a transaction.
     fn execute_other(&mut self, request: &Request, user: &User) -> Result<Response, Error> {
         match request {
             Request::Compact(compact) if compact.revision <= self.compacted => {
@@ -260,6 +265,7 @@ impl Model {
             Request::LeaseGrant(grant) => return self.grant(*grant).map(Response::LeaseGrant),
             Request::LeaseRevoke(revoke) => self.revoke(revoke.id)?,
             _ => {
+                // A request for which the tables give no response is answered like a read.
                 let Some(response) = self.tables.change(request)? else {
                     return self.present().read(request, user);
                 };
@@ -275,6 +281,7 @@ impl Model {
         let user = match request {
             Request::UserDelete(delete) => Some(delete.name.clone()),
             Request::UserChangePassword(change) => Some(change.name.clone()),
+            // `self.users` is still the state before this entry. `None` stands for all users.
             Request::AuthDisable(_) if self.users.is_enabled => None,
             _ => return,
         };
@@ -289,10 +296,12 @@ impl Model {
         first.into_iter().chain(later)
     }
 
+    /// Records a lease's state as of the current entry. `None` means that the lease has ended.
     fn set_lease(&mut self, id: i64, lease: Option<Lease>) {
         self.lease_states.entry(id).or_default().insert(self.applied, lease);
     }
 
+    /// Creates a lease without keys or a checkpoint. ID 0 is invalid, because it means "no lease".
     fn grant(&mut self, request: pb::LeaseGrantRequest) -> Result<pb::LeaseGrantResponse, Error> {
         let pb::LeaseGrantRequest { id, ttl } = request;
         if id == 0 {
@@ -312,6 +321,7 @@ impl Model {
         Ok(pb::LeaseGrantResponse { id, ttl, ..Default::default() })
     }
 
+    /// Ends a lease, and deletes its keys in one revision.
     fn revoke(&mut self, id: i64) -> Result<(), Error> {
         let keys = self.leases.remove(&id).ok_or(Error::LeaseNotFound)?;
         self.set_lease(id, None);
@@ -323,6 +333,8 @@ impl Model {
         Ok(())
     }
 
+    /// Records `changes`, if there are any, as the next revision, and moves their keys to their new
+    /// leases. A change with version 0 is a deletion.
     fn commit(&mut self, changes: Vec<KeyValue>) {
         if changes.is_empty() {
             return;
@@ -369,6 +381,7 @@ fn client_request(request: AuthRequest) -> Request {
     }
 }
 
+/// The key-value pair of a state that was found, unless that state is a deletion (version 0).
 fn newest_value(found: Option<(&i64, &KeyValue)>) -> Option<KeyValue> {
     found.map(|(_, kv)| kv).filter(|kv| kv.version > 0).cloned()
 }

@@ -38,6 +38,8 @@ impl ModelState<'_> {
         self.model.lease_states.keys().filter_map(|id| Some((*id, self.lease(*id)?)))
     }
 
+    /// The keys attached to a lease. The model lists them only for its newest state, so older
+    /// states search all keys.
     pub(crate) fn keys_of(&self, lease: i64) -> BTreeSet<Bytes> {
         match self.lease(lease) {
             None => BTreeSet::new(),
@@ -68,6 +70,7 @@ impl ModelState<'_> {
         match request {
             Compact(_) | Defragment(_) | Hash(_) | HashKv(_) | Snapshot(_) | MoveLeader(_)
             | Downgrade(_) => auth.check_root(&user.name),
+            // Action 0 only lists the alarms.
             Alarm(request) if request.action != 0 => auth.check_root(&user.name),
             _ if request.is_membership_change() => auth.check_root(&user.name),
             LeaseGrant(_) | LeaseRevoke(_) | LeaseLeases(_) | MemberList(_) | Alarm(_)
@@ -127,6 +130,7 @@ impl ModelState<'_> {
         };
 
         for need in &needs {
+            // An anonymous caller has auth revision 0.
             require(user.revision > 0, Error::UserEmpty)?;
             require(user.revision >= auth.revision, Error::AuthOldRevision)?;
             require(auth.is_permitted(&user.name, need), Error::PermissionDenied)?;
@@ -137,6 +141,7 @@ impl ModelState<'_> {
     /// The response to a request that changes nothing. Fields that the state does not decide are
     /// left empty.
     pub(crate) fn read(&self, request: &Request, user: &User) -> Result<Response, Error> {
+        // The permissions of these two calls are checked on arrival, by `admit`.
         if !matches!(request, Request::LeaseKeepAlive(_) | Request::LeaseTimeToLive(_)) {
             self.check_permissions(request, user)?;
         }
@@ -161,6 +166,8 @@ impl ModelState<'_> {
                 })
             }
             Request::LeaseTimeToLive(request) => {
+                // An unknown lease has TTL -1. That of a live lease depends on the time, and is
+                // left at 0.
                 let (ttl, granted_ttl) =
                     self.lease(request.id).map_or((-1, 0), |lease| (0, lease.ttl.max(1)));
                 let keys = self.keys_of(request.id).into_iter().filter(|_| request.keys).collect();
@@ -216,6 +223,8 @@ impl ModelState<'_> {
         Ok(self.with_header(response))
     }
 
+    /// The response to a login, or to a read of the auth state. Other requests get an empty
+    /// response.
     fn read_users(&self, request: &Request) -> Result<Response, Error> {
         let auth = &self.tables.auth;
         let header = None;
@@ -258,6 +267,7 @@ impl ModelState<'_> {
         })
     }
 
+    /// The fields of a status response that follow from the log. The others have their defaults.
     fn status(&self) -> pb::StatusResponse {
         let Tables { term, alarms, downgrade, .. } = self.tables;
         let describe = |(kind, member): &(i32, u64)| {

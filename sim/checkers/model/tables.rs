@@ -54,7 +54,8 @@ impl Tables {
         }
     }
 
-    /// Applies a permitted request. Returns `None` if the request only reads.
+    /// Applies a permitted request. Returns `None` if the caller must compute the response as for a
+    /// read. That includes a login, which is only counted here.
     pub(super) fn change(&mut self, request: &Request) -> Result<Option<Response>, Error> {
         let hash = |text: &str| BASE64_STANDARD.decode(text).map_err(|_| Error::NoPasswordUser);
         let users = &self.auth.users;
@@ -87,6 +88,8 @@ impl Tables {
         Ok(is_change.then(|| request.empty_response()))
     }
 
+    /// Lists, raises or clears alarms, and responds with those affected. Alarm kind 0 lists all
+    /// kinds, and cannot be raised.
     fn change_alarms(&mut self, request: pb::AlarmRequest) -> Response {
         let alarm = (request.alarm, request.member_id);
         let shown = match request.action() {
@@ -118,7 +121,8 @@ impl Tables {
         pb::MemberListResponse { header: Some(Default::default()), members }
     }
 
-    /// Applies the entry of a membership change.
+    /// Applies the entry of a membership change. Returns the client's request that the entry stands
+    /// for, with its result, or `None` if the entry cannot be decoded.
     pub(super) fn change_members(&mut self, entry: &Bytes) -> Option<LoggedRequest> {
         let change = codec::decode_conf_change(entry.clone()).ok()?;
         let json: serde_json::Value = serde_json::from_slice(&change.context).unwrap_or_default();
@@ -149,6 +153,8 @@ impl Tables {
         Some(LoggedRequest { request, user: String::new(), result })
     }
 
+    /// Adds, removes, updates or promotes the member `new.id`, or returns the error that forbids
+    /// it.
     fn change_member(
         &mut self,
         request: &Request,
@@ -193,6 +199,7 @@ impl Tables {
                 member.peer_ur_ls = new.peer_ur_ls;
                 return Ok(Response::MemberUpdate(self.member_list()));
             }
+            // Only a promotion gets this far.
             (_, Some(member)) if member.is_learner => member.is_learner = false,
             _ => return Err(Error::MemberNotLearner),
         }

@@ -45,6 +45,7 @@ impl AuthModel {
         self.users.get(name).is_some_and(|roles| roles.contains(ROOT))
     }
 
+    /// Fails if authentication is enabled and the user lacks the root role.
     pub(crate) fn check_root(&self, name: &str) -> Result<(), Error> {
         match name {
             _ if !self.is_enabled || self.is_root(name) => Ok(()),
@@ -98,6 +99,7 @@ impl AuthModel {
     /// Whether a user's log entry may be applied. A request authenticated before the last auth
     /// change is rejected, and its client must retry.
     pub fn may_apply(&self, name: &str, revision: u64, needs: &[RequiredPermission]) -> bool {
+        // An anonymous caller has auth revision 0.
         let is_late = revision == 0 || revision < self.revision;
         !self.is_enabled || needs.iter().all(|need| !is_late && self.is_permitted(name, need))
     }
@@ -152,6 +154,7 @@ impl AuthModel {
                 increments_revision = roles.insert(request.role.clone());
             }
             Request::UserRevokeRole(request) => {
+                // Only the root role of the root user is protected.
                 protect_root(if request.name == ROOT { &request.role } else { "" })?;
                 let roles = self.users.get_mut(&request.name).ok_or(Error::UserNotFound)?;
                 require(roles.remove(&request.role), Error::RoleNotGranted)?;
@@ -170,6 +173,7 @@ impl AuthModel {
             }
             Request::RoleGrantPermission(request) => {
                 let new = request.perm.as_ref().ok_or(Error::PermissionNotGiven)?;
+                // An empty end means a single key, and a zero byte means no upper bound.
                 let is_range = matches!(new.range_end[..], [] | [0]) || new.key < new.range_end;
                 require(is_range && !new.key.is_empty(), Error::InvalidAuthMgmt)?;
                 grant(self.roles.get_mut(&request.name).ok_or(Error::RoleNotFound)?, new);

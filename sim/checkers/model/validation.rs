@@ -24,6 +24,8 @@ pub(crate) enum Consistency {
     Logged,
 }
 
+/// The state from which a request is served. A transaction needs the log unless it has only ranges,
+/// and is local if all of those are serializable.
 pub(crate) fn consistency(request: &Request) -> Consistency {
     use Request::*;
     let is_local = match request {
@@ -66,12 +68,14 @@ pub(super) fn require(holds: bool, otherwise: Error) -> Result<(), Error> {
     if holds { Ok(()) } else { Err(otherwise) }
 }
 
+/// Returns the error of a request that is invalid in every state.
 pub(crate) fn validate(request: &Request) -> Result<(), Error> {
     match request {
         Request::Range(request) => validate_range(request),
         Request::RangeStream(request) => {
             validate_range(request)?;
             require(
+                // A stream has no sort order (0), or ascends (1) by key (0).
                 matches!((request.sort_order, request.sort_target), (0, _) | (1, 0)),
                 Error::RangeStreamSort,
             )?;
@@ -124,6 +128,7 @@ pub(crate) fn minor_version(text: &str) -> Option<(u64, u64)> {
     }
 }
 
+/// Requires a key, one of the API's three sort orders, and one of its five sort targets.
 fn validate_range(request: &pb::RangeRequest) -> Result<(), Error> {
     require(!request.key.is_empty(), Error::EmptyKey)?;
     require(
@@ -138,6 +143,8 @@ fn validate_put(request: &pb::PutRequest) -> Result<(), Error> {
     require(!request.ignore_lease || request.lease == 0, Error::LeaseProvided)
 }
 
+/// Checks the number of operations and each operation by itself. Nested transactions may use what
+/// the longest list of this level leaves of `ops_max`.
 fn validate_txn(request: &pb::TxnRequest, ops_max: usize) -> Result<(), Error> {
     let widest = request.compare.len().max(request.success.len()).max(request.failure.len());
     require(widest <= ops_max, Error::TooManyOps)?;
@@ -209,6 +216,7 @@ fn written_keys(branch: &[pb::RequestOp]) -> Result<Writes<'_>, Error> {
     Ok(writes)
 }
 
+/// Whether a range has a bound on revisions. A bound of 0 is not set.
 pub(super) fn has_filters(request: &pb::RangeRequest) -> bool {
     [
         request.min_mod_revision,

@@ -93,6 +93,7 @@ impl<'a> ModelView<'a> {
         }
     }
 
+    /// The live keys of a range, in order, with the request's own changes so far.
     fn keys_in(&self, key: &[u8], end: &[u8]) -> Vec<KeyValue> {
         let before = self.model.in_range(key, end, self.base);
         let mut found: BTreeMap<Bytes, KeyValue> =
@@ -106,7 +107,8 @@ impl<'a> ModelView<'a> {
         found.into_values().collect()
     }
 
-    /// Evaluates a range request.
+    /// Evaluates a range request. Revision 0 or below reads this view, and a limit or a maximum of
+    /// 0 is not set.
     pub fn range(&self, request: &pb::RangeRequest) -> pb::RangeResponse {
         let mut kvs = match request.revision {
             ..=0 => self.keys_in(&request.key, &request.range_end),
@@ -169,6 +171,7 @@ impl<'a> ModelView<'a> {
         Ok(self.write(request))
     }
 
+    /// Applies a put to this view, without checking it, and records its event.
     fn write(&mut self, request: &pb::PutRequest) -> pb::PutResponse {
         let revision = self.base + 1;
         let old = self.get(&request.key);
@@ -192,6 +195,7 @@ impl<'a> ModelView<'a> {
         pb::PutResponse { header: None, prev_kv: old.filter(|_| request.prev_kv) }
     }
 
+    /// Deletes the keys of a range from this view, and records an event for each.
     pub fn delete(&mut self, request: &pb::DeleteRangeRequest) -> pb::DeleteRangeResponse {
         let removed = self.keys_in(&request.key, &request.range_end);
         for kv in &removed {
@@ -217,8 +221,8 @@ impl<'a> ModelView<'a> {
         Ok(self.run(request, &mut outcomes.into_iter()))
     }
 
-    /// Results of the compares in this transaction and in the nested ones on the chosen path, in
-    /// order of execution.
+    /// Appends to `outcomes` the results of the compares in this transaction and in the nested ones
+    /// on the chosen path, in order of execution.
     fn evaluate_compares(&self, request: &pb::TxnRequest, outcomes: &mut Vec<bool>) {
         let holds = request.compare.iter().all(|compare| self.compare_holds(compare));
         outcomes.push(holds);
@@ -229,6 +233,8 @@ impl<'a> ModelView<'a> {
         }
     }
 
+    /// Rejects a put that names an unknown lease, or keeps a field of an absent key. Lease 0 is
+    /// none.
     fn check_put(&self, request: &pb::PutRequest) -> Result<(), Rejection> {
         if !self.may_reject {
             return Ok(());
@@ -242,6 +248,7 @@ impl<'a> ModelView<'a> {
         Ok(())
     }
 
+    /// Rejects a future or compacted revision. Revision 0 means the current one.
     fn check_revision(&self, revision: i64) -> Result<(), Rejection> {
         match revision {
             _ if revision == 0 || !self.may_reject => Ok(()),
@@ -251,6 +258,7 @@ impl<'a> ModelView<'a> {
         }
     }
 
+    /// Checks the operations of the chosen branches. Consumes one of `outcomes` per transaction.
     fn check_txn<'h>(
         &self,
         request: &pb::TxnRequest,
@@ -268,6 +276,7 @@ impl<'a> ModelView<'a> {
         Ok(())
     }
 
+    /// Applies the chosen branches to this view. Consumes one of `outcomes` per transaction.
     fn run(
         &mut self,
         request: &pb::TxnRequest,
@@ -290,6 +299,7 @@ impl<'a> ModelView<'a> {
                 Response::ResponseRange(inner) => (&mut inner.header, revision),
                 Response::ResponsePut(inner) => (&mut inner.header, revision),
                 Response::ResponseDeleteRange(inner) => (&mut inner.header, revision),
+                // etcd leaves the revision of a nested response at 0.
                 Response::ResponseTxn(inner) => (&mut inner.header, 0),
             };
             *header =
@@ -299,6 +309,8 @@ impl<'a> ModelView<'a> {
         pb::TxnResponse { header: None, succeeded, responses }
     }
 
+    /// Whether a compare holds for every key of its range, as they were before the request. An
+    /// empty range compares like an absent key.
     fn compare_holds(&self, compare: &pb::Compare) -> bool {
         if compare.range_end.is_empty() {
             return compare_holds_for_key(
@@ -316,6 +328,8 @@ impl<'a> ModelView<'a> {
     }
 }
 
+/// Evaluates a compare for one key. An absent key has zeros in all numbers, and fails every compare
+/// of its value. As in etcd, an unknown target compares as equal, and an unknown operator holds.
 fn compare_holds_for_key(compare: &pb::Compare, kv: Option<&KeyValue>) -> bool {
     let absent = KeyValue::default();
     let stored = kv.unwrap_or(&absent);

@@ -60,6 +60,7 @@ impl<R> Turn<'_, R> {
         calls.any(|call| call.method == Method::LeaseKeepAlive)
     }
 
+    /// The number in the first field of this turn's last log line with this text.
     fn logged(&self, text: &str) -> Option<u64> {
         self.log_lines.iter().rfind(|(line, _)| *line == text)?.1
     }
@@ -128,6 +129,7 @@ impl Monitors {
         (raft.last_turn().turn, raft.confirmed().turn)
     }
 
+    /// The monitors of a machine's current incarnation, which are created on first use.
     pub(crate) fn of(&mut self, machine: usize) -> &mut MemberMonitors {
         self.members.entry(machine).or_default()
     }
@@ -163,6 +165,8 @@ impl Monitors {
 }
 
 impl MemberMonitors {
+    /// Passes a turn's inputs to the monitors, and records which calls have arrived or were
+    /// cancelled.
     pub(crate) fn on_inputs(&mut self, inputs: &[NodeInput]) {
         let traffic = &mut self.raft.traffic;
         for input in inputs {
@@ -216,6 +220,7 @@ impl MemberMonitors {
         }
     }
 
+    /// Passes a turn's output to the monitors, and keeps its replies and log lines for `check`.
     pub(crate) fn on_output(&mut self, output: &NodeOutput) {
         self.raft.traffic.sent.extend_from_slice(&output.messages);
         self.replies.extend_from_slice(&output.replies);
@@ -252,6 +257,7 @@ impl MemberMonitors {
         }
     }
 
+    /// Ends a turn: pairs its replies with the pending calls, and runs the monitors of this member.
     fn check<R: Reader>(&mut self, node: &Node<R>, has_lease_checkpoints: bool) -> CheckResult {
         let at = self.raft.last_turn();
         let before = self.applied.replace(node.applied());

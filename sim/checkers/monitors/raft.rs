@@ -117,7 +117,8 @@ pub(crate) struct RaftMonitors {
 }
 
 impl RaftMonitors {
-    /// Checks a turn, whose messages are in `traffic`. `committed` is shared by all members.
+    /// Checks a turn, whose messages are in `traffic`. Clears `traffic` if the turn passes.
+    /// `committed` is the highest commit index of any member, and is raised to this member's.
     pub(crate) fn check(
         &mut self,
         raft: &RawNode,

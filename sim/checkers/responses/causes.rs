@@ -49,6 +49,7 @@ impl ResponseCheck {
         }
     }
 
+    /// The allowance for an error status, if a fault, a limit or a concurrent call explains it.
     fn cause_of_error(&self, call: &Call<'_>, error: &Error) -> Option<Allowance> {
         let exchange = call.exchange;
         let request = &exchange.request;
@@ -188,6 +189,7 @@ impl ResponseCheck {
         members.keys().copied().filter(is_impaired).collect()
     }
 
+    /// Whether the members, their roles or their peer URLs have changed since the call's horizon.
     fn has_membership_changed(&self, call: &Call<'_>) -> bool {
         let before = call.model.state(self.horizon_index(call));
         let roles = |members: &BTreeMap<u64, pb::Member>| -> Vec<_> {
@@ -235,7 +237,8 @@ impl ResponseCheck {
             return Some(Allowance::MembershipChange);
         }
 
-        // A member whose disk has failed rejects calls before it exits.
+        // A member whose disk has failed rejects calls before it exits. Damage lasts, so it counts
+        // from time 0 on.
         allow(Allowance::MemberFault, call.had(MachineFault::Down, call.exchange.sent_us))
             .or_else(|| allow(Allowance::BadDisk, call.had(MachineFault::BadDisk, 0)))
     }
@@ -257,6 +260,8 @@ impl ResponseCheck {
         allow(Allowance::Quota, is_near_quota)
     }
 
+    /// Why a call may fail with a storage error: an installed snapshot, a recently full disk, or
+    /// damage at any time since the run began (time 0).
     fn storage_fault(&self, call: &Call<'_>, message: &str) -> Option<Allowance> {
         let exchange = call.exchange;
         let is_download = matches!(exchange.request, Request::Snapshot(_));
@@ -378,6 +383,7 @@ impl ResponseCheck {
         }
 
         if is_jwt(text) {
+            // A jump of a clock lasts, so it counts from time 0 on.
             let is_skewed = deployment.drift_ppm > 0 || faults.any_had(MachineFault::Clock, 0);
             return allow(Allowance::SkewedToken, is_skewed);
         }

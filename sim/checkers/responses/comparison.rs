@@ -93,6 +93,7 @@ impl Comparison<'_> {
         let expected = expected.map(|header| header.revision);
         let exchange = self.call.exchange;
 
+        // If a header is absent, or the model's has no revision (0), both must be the same.
         let (Some(revision), Some(own @ 1..)) = (actual, expected) else {
             return same(FIELD, &actual, &expected);
         };
@@ -107,6 +108,7 @@ impl Comparison<'_> {
         within(FIELD, revision, lowest, self.call.model.revision)
     }
 
+    /// Compares everything but the headers, and adds the allowances that this needs to `used`.
     fn body(&mut self, actual: &Response, expected: &Response) -> FieldResult {
         let model = self.call.model;
 
@@ -170,6 +172,8 @@ impl Comparison<'_> {
         }
     }
 
+    /// Checks that `ttl` is the `logged` one, or that a member's minimum has raised it, which uses
+    /// an allowance.
     fn granted_ttl(&mut self, field: &'static str, ttl: i64, logged: i64) -> FieldResult {
         if ttl != logged && self.check.is_raised_ttl(ttl, logged) {
             self.used.insert(Allowance::MinimumTtl);
@@ -191,6 +195,8 @@ impl Comparison<'_> {
 
         let granted_us = times.time_of(model.lives[&id].granted).unwrap_or(0);
         let lowest = if faults.any_had(MachineFault::Clock, granted_us) {
+            // A clock that has jumped may have used up any amount of time, so there is no lower
+            // bound.
             i64::MIN
         } else {
             // A member rounds down, and so does each checkpoint that a new leader starts from.
@@ -215,6 +221,8 @@ impl Comparison<'_> {
         }
     }
 
+    /// Compares the revisions of a HashKV response. At the compacted revision, a member may return
+    /// the hash that the compaction computed, which names the compaction before it.
     fn hash(&mut self, actual: &pb::HashKvResponse, expected: &pb::HashKvResponse) -> FieldResult {
         let pb::HashKvResponse { header: _, hash: _, compact_revision, hash_revision } = *actual;
         same("hash_revision", &hash_revision, &expected.hash_revision)?;
@@ -226,6 +234,8 @@ impl Comparison<'_> {
         same("compact_revision", &compact_revision, &expected.compact_revision)
     }
 
+    /// Compares the fields that follow from the log, and checks that the others are plausible.
+    /// Leader 0 means none, and the Raft index has no upper bound.
     fn status(&self, actual: &pb::StatusResponse, expected: &pb::StatusResponse) -> FieldResult {
         let pb::StatusResponse {
             header: _,
@@ -269,6 +279,7 @@ impl Comparison<'_> {
         same("errors", &words(errors), &words(&expected_errors))
     }
 
+    /// Checks that the target of a successful leadership transfer has led.
     fn moved_leader(&self) -> FieldResult {
         let Request::MoveLeader(request) = &self.call.exchange.request else {
             unreachable!("a response has the type of its request");

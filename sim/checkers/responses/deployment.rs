@@ -43,6 +43,7 @@ pub(crate) struct Quota {
 }
 
 impl Deployment {
+    /// Derives from a run's options which limits and timings may explain an error.
     pub(crate) fn configure(&mut self, options: &Options) {
         let defaults = Limits::default();
         let delay_us = options.latency_us + options.disk_us;

@@ -19,6 +19,7 @@ use crate::workload::rpc::{Request, Response};
 pub(super) struct Passwords(BTreeMap<(String, Vec<u8>), bool>);
 
 impl Passwords {
+    /// Whether `hash` is that of `password`. The result is cached.
     fn matches(&mut self, password: &str, hash: &[u8]) -> bool {
         #[cfg(not(target_family = "wasm"))]
         let verify = || bcrypt::verify(password, &String::from_utf8_lossy(hash)).unwrap_or(false);
@@ -35,7 +36,7 @@ impl Passwords {
 
 impl ResponseCheck {
     /// Looks for an entry of the call's own with this outcome. `users` are those whom the member
-    /// may have taken the caller for.
+    /// may have taken the caller for. Claims the entry, and remembers the token of a login.
     pub(super) fn find_entry(
         &mut self,
         call: &Call<'_>,
@@ -82,6 +83,8 @@ impl ResponseCheck {
 
     /// Assigns one of the entries to a response. Equal requests may fit the same entries, so an
     /// earlier response may have to move to another: an augmenting path in a bipartite matching.
+    /// Returns whether an entry was found. `visited` collects the entries that this search has
+    /// tried to free.
     fn claim(&mut self, fitting: &[u64], visited: &mut BTreeSet<u64>) -> bool {
         let free = fitting.iter().find(|index| !self.claimed.contains_key(index));
         let found = free.or_else(|| {
@@ -151,6 +154,7 @@ impl ResponseCheck {
         let is_server = exchange.path != Path::Node;
         match (&exchange.request, logged) {
             (Request::LeaseGrant(sent), Request::LeaseGrant(r)) => {
+                // ID 0 asks the member to choose an ID.
                 let is_id = if sent.id == 0 { r.id > 0 } else { r.id == sent.id };
                 is_id && (r.ttl == sent.ttl || self.is_raised_ttl(r.ttl, sent.ttl))
             }
@@ -188,7 +192,8 @@ impl ResponseCheck {
         }
     }
 
-    /// Remembers the token of a login. False if it is not that of this entry.
+    /// Remembers the token of a successful login, if the entry at `state` has issued it. Returns
+    /// false if another entry has, and true for every other outcome.
     fn learn_token(
         &mut self,
         state: &ModelState<'_>,

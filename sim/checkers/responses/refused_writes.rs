@@ -45,7 +45,8 @@ impl RefusedWrites {
         }
     }
 
-    /// Counts a refusal, and the entries that were applied since the last call.
+    /// Counts a refusal, and the entries that were applied since the last call. Fails if a write
+    /// was applied more often than it was sent and not refused.
     pub(super) fn check(
         &mut self,
         model: &Model,
@@ -96,8 +97,9 @@ fn is_refusal(failure: &CallFailure) -> bool {
     }
 }
 
-/// `None` for a request without a put. Members and `norn-client` make such requests by themselves,
-/// whereas the value of a put is its client's own.
+/// Identifies a write by its encoded length and checksum. `None` for a request without a put.
+/// Members and `norn-client` make such requests by themselves, whereas the value of a put is its
+/// client's own.
 fn key_of(request: &Request) -> Option<(usize, u32)> {
     if !needs_space(request) || matches!(request, Request::LeaseGrant(_)) {
         return None;

@@ -43,12 +43,14 @@ impl<E: Error> From<E> for Unreadable {
     }
 }
 
-/// Returns the index of its last entry, which must be `expected_index` if that is known.
+/// Checks that a database has the model's state as of its last entry, if the model has reached that
+/// entry. Returns the entry's index, which must be `expected_index` if that is given.
 pub(crate) fn check_database(
     file: &Bytes,
     model: &Model,
     expected_index: Option<u64>,
 ) -> Result<u64, Failure> {
+    // This log has not forked, so it shares every entry with the model.
     check_forked_database(file, model, expected_index, u64::MAX)
 }
 
@@ -80,6 +82,7 @@ pub(crate) fn check_forked_database(
     Ok(index)
 }
 
+/// What a database saved in this state must contain.
 fn expected_contents(state: &ModelState<'_>) -> Contents {
     let &ModelState { model, revision, compacted, tables, .. } = state;
 
@@ -92,6 +95,7 @@ fn expected_contents(state: &ModelState<'_>) -> Contents {
 
     Contents {
         keys: model.at(revision),
+        // Without a compaction, the model has -1, and a database is read as 0.
         compacted: compacted.max(0),
         history,
         leases: state.leases().map(|(id, lease)| (id, lease.ttl, lease.remaining)).collect(),
@@ -113,6 +117,7 @@ impl Database {
         Ok(Database(BoltReader::open(file.clone())?))
     }
 
+    /// Reads the database's state. The live keys result from replaying its records in order.
     fn contents(&self) -> Result<Contents, Unreadable> {
         let compacted = self.number("meta", "scheduledCompactRev")?.unwrap_or(0).cast_signed();
 
@@ -122,6 +127,7 @@ impl Database {
             let main = number_at_start(&revision).cast_signed();
             let mut kv = KeyValue::decode(record)?;
 
+            // The revision of a deletion has one more byte.
             if revision.len() == REVISION_BYTES {
                 live.insert(kv.key.clone(), kv.clone());
             } else {
@@ -202,6 +208,7 @@ impl Database {
     }
 }
 
+/// The big-endian number in the first eight bytes, or 0 if there are fewer.
 fn number_at_start(bytes: &[u8]) -> u64 {
     bytes.first_chunk().copied().map_or(0, u64::from_be_bytes)
 }

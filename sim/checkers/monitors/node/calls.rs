@@ -32,6 +32,8 @@ impl Call {
         M::decode(self.body.clone()).ok()
     }
 
+    /// Whether the call needs a read index. A transaction does if it has only ranges, and at least
+    /// one of them is not serializable.
     pub(super) fn is_linearizable_read(&self) -> bool {
         match self.method {
             Method::Range => {

@@ -42,6 +42,8 @@ struct CatchUp {
 }
 
 impl Monitor {
+    /// Notes the inputs that justify a second snapshot: a failed transfer, a rejection or low
+    /// space.
     pub(super) fn on_input(&mut self, input: &NodeInput) {
         match input {
             NodeInput::SnapshotSent { peer, is_ok: false } => {
@@ -60,6 +62,7 @@ impl Monitor {
         self.is_excused |= completion.result.is_err();
     }
 
+    /// Counts the bytes written to the WAL and the snapshots sent, and notes an unreadable WAL.
     pub(super) fn on_output(&mut self, output: &NodeOutput) {
         for batch in output.disk.iter().filter(|batch| batch.queue == DiskQueue::Log) {
             let bytes: usize = batch.ops.iter().map(DiskOp::data_len).sum();
@@ -82,6 +85,8 @@ impl Monitor {
         }
     }
 
+    /// Updates the catch-ups, and fails if one needs a second snapshot although the WAL should
+    /// still have the entries after the first.
     pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
         let raft = turn.node.raft();
         self.is_excused |= turn.node.is_rewriting();

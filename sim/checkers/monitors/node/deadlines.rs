@@ -11,6 +11,7 @@ const SLACK_MS: u64 = 2_000;
 /// Calls wait for seconds, so it is enough to look at them in one turn of this many.
 const TURNS_PER_CHECK: u64 = 16;
 
+/// Checks that no write of this turn has timed out early, and in some turns that none is overdue.
 pub(super) fn check<R: Reader>(turn: &Turn<'_, R>) -> CheckResult {
     use Method::{Alarm, DeleteRange, LeaseGrant, LeaseRevoke, Put};
     let timeout_ms = turn.node.config().request_timeout_ms();

@@ -15,6 +15,8 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
+    /// Tracks the unsynced files, and stores a rename that breaks the rule for `check` to report. A
+    /// rename to a temporary name is exempt.
     pub(super) fn on_batches(&mut self, batches: &[DiskBatch]) {
         for ops in batches.iter().map(|batch| &batch.ops) {
             for (at, op) in ops.iter().enumerate() {

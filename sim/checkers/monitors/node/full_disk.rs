@@ -14,6 +14,7 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
+    /// Counts a batch of the copy that has lacked space. The count restarts for another copy.
     pub(super) fn on_completion(&mut self, completion: &Completion) {
         if let Some((_, file)) = self.in_flight.take_if(|(id, _)| *id == completion.id)
             && let Err(DiskError::NoSpace { .. }) = &completion.result
@@ -23,6 +24,7 @@ impl Monitor {
         }
     }
 
+    /// Remembers the batch that writes a copy. The removal of a copy clears its failures.
     pub(super) fn on_batches(&mut self, batches: &[DiskBatch]) {
         for (id, op) in batches.iter().flat_map(|batch| batch.ops.iter().map(|op| (batch.id, op))) {
             let Some(file) = op.file().filter(|file| file.base().ends_with(".seg.tmp")) else {
@@ -36,6 +38,7 @@ impl Monitor {
         }
     }
 
+    /// Allows a copy two failures: the first attempt, and one retry.
     pub(super) fn check(&self) -> CheckResult {
         demand!(
             self.failures.as_ref().is_none_or(|(_, count)| *count <= 2),

@@ -17,6 +17,7 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
+    /// Fails if a leader has been idle, with overdue work, for longer than `IDLE_MS_MAX`.
     pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
         let node = turn.node;
         let raft = turn.node.raft();

@@ -21,6 +21,8 @@ impl Monitor {
         self.appended.extend(entries.filter(|entry| entry.index > self.last).cloned());
     }
 
+    /// Checks that each lease checkpoint sent in this turn lasts at least as long as the lease's
+    /// timer.
     pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
         self.last = turn.node.raft().last_index();
         let lessor = turn.node.lessor();

@@ -14,6 +14,8 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
+    /// Compares the node's members with the first list that was recorded for its applied index. At
+    /// index 0, no entry has decided them yet.
     pub(super) fn check<R: Reader>(&mut self, node: &Node<R>) -> CheckResult {
         let own = || node.members().iter().map(|member| (member.id, member.is_learner));
         let first = self.members.entry(node.applied()).or_insert_with(|| own().collect());

@@ -52,6 +52,7 @@ impl Activity {
         }
     }
 
+    /// Whether this activity is in progress on `node`, whose pending calls are `calls`.
     fn is_open<'a, R: Reader>(
         self,
         node: &Node<R>,
@@ -84,6 +85,7 @@ impl Activity {
 }
 
 impl Overlaps {
+    /// Arranges for `activity` to be paused as soon as it is open on `machine`.
     pub(crate) fn hold(&mut self, machine: usize, activity: Activity) {
         self.armed = Some((machine, activity));
     }
@@ -107,6 +109,8 @@ impl Overlaps {
         self.reached.remove(&overlap)
     }
 
+    /// Records that a restart interrupts the machine's activities, and releases a hold on that
+    /// machine.
     pub(crate) fn on_exit(&mut self, machine: usize) {
         self.record(Some(machine), Interruption::Restart);
         self.members.remove(&machine);
@@ -125,6 +129,8 @@ impl Overlaps {
         }
     }
 
+    /// Records this turn's events against the activities that were open before it. Then updates the
+    /// member's open activities, and pauses the one that `hold` has asked for.
     pub(super) fn observe<'a, R: Reader>(
         &mut self,
         machine: usize,
@@ -144,6 +150,7 @@ impl Overlaps {
         }
 
         let member = self.members.entry(machine).or_default();
+        // `first_index` is 0 only in the member's first turn.
         if noticed.has_completed_write
             || member.first_index == 0
             || node.writes_in_flight().next().is_none()
@@ -153,6 +160,8 @@ impl Overlaps {
             noticed.events.push(Interruption::HungDisk);
         }
 
+        // An installation does not interrupt itself. Only a second snapshot that arrives during it
+        // counts.
         if noticed.events.contains(&Interruption::Installation) {
             member.open.retain(|activity| *activity != Activity::InstallingSnapshot);
         } else if noticed.has_received_snapshot

@@ -60,7 +60,8 @@ impl Monitor {
 
         let Some(response @ &pb::WatchResponse { watch_id, .. }) = response else { return };
         if response.created && stream.creating.pop_front() == Some(true) && !response.canceled {
-            stream.notified.insert(watch_id, false);
+            let has_started = false;
+            stream.notified.insert(watch_id, has_started);
         } else if response.canceled {
             stream.notified.remove(&watch_id);
         } else if let Some(has_started) = stream.notified.get_mut(&watch_id) {
@@ -71,6 +72,8 @@ impl Monitor {
         }
     }
 
+    /// Fails on an unsolicited notification, or if a stream that is owed notifications stays silent
+    /// for too long. Silence counts only while the client has consumed every response.
     pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
         demand!(
             self.unsolicited.is_none(),

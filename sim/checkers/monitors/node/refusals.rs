@@ -9,8 +9,11 @@ use super::calls::Call;
 use crate::event_log::history::CheckResult;
 
 /// Whether `--strict-reconfig-check` forbids the call: no quorum of the new voters has started.
+/// `None` if the call is malformed or does not change the voters.
 fn is_unsafe_change<R: Reader>(node: &Node<R>, call: &Call) -> Option<bool> {
     let members = node.members();
+    // Each voter after the change has a flag. An added voter has not started, and a promoted one
+    // has.
     let mut started: Vec<bool> = members.voters().map(|member| member.is_started()).collect();
     match call.method {
         // A sole member could never grow otherwise.
@@ -38,6 +41,7 @@ pub(super) fn due<R: Reader>(
 ) -> Option<&'static str> {
     let config = node.config();
     match call.method {
+        // The member may examine such a call in a later turn, and so in another state.
         _ if call.has_token => None,
         Method::Put | Method::DeleteRange | Method::Txn | Method::LeaseGrant | Method::Compact
             if node.is_learner() =>
@@ -58,6 +62,7 @@ pub(super) fn due<R: Reader>(
         Method::MemberPromote => {
             let id = call.request::<pb::MemberPromoteRequest>()?.id;
             let (_, progress) = node.raft().progress().find(|(member, _)| member.0 == id)?;
+            // As in etcd, a learner needs 90% of the leader's log.
             let is_behind = progress.matched.0 * 10 < node.applied() * 9;
             (node.is_leader() && is_behind).then_some("the learner has not caught up")
         }
@@ -65,6 +70,8 @@ pub(super) fn due<R: Reader>(
     }
 }
 
+/// Checks this turn's responses: a change that was refused as unsafe must be unsafe, and a call
+/// that succeeded must have had no reason for a refusal.
 pub(super) fn check<R: Reader>(turn: &Turn<'_, R>) -> CheckResult {
     for (call, result) in turn.responses {
         if matches!(result, Err(Error::MemberNotEnoughStarted)) && !turn.has_applied {

@@ -16,6 +16,8 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
+    /// Checks this turn's renewals, and the leases of a new leader once its timers have started. A
+    /// response with TTL 0 says that the lease does not exist.
     pub(super) fn check<R: Reader>(
         &mut self,
         turn: &Turn<'_, R>,

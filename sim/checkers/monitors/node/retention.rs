@@ -30,6 +30,7 @@ impl Monitor {
         self.check_history(turn)
     }
 
+    /// Checks the number of applied entries in memory: enough after each trim, and never many more.
     fn check_log<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
         let node = turn.node;
         let config = turn.node.config();
@@ -54,6 +55,7 @@ impl Monitor {
         Ok(())
     }
 
+    /// Fails if a checkpoint stays overdue while the member is healthy and its disk is idle.
     fn check_checkpoints<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
         let node = turn.node;
         let saved = turn.logged("saved snapshot to disk").unwrap_or(turn.base);
@@ -75,6 +77,8 @@ impl Monitor {
         Ok(())
     }
 
+    /// Records when each revision was reached. Checks that only a leader starts a periodic
+    /// compaction, and that the compaction keeps the revisions of the retention period.
     fn check_history<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
         let AutoCompaction::Periodic { retention_ms } = turn.node.config().auto_compaction else {
             return Ok(());

@@ -24,6 +24,8 @@ impl Monitor {
         self.transfers.entry(follower).and_modify(|count| *count = count.saturating_sub(1));
     }
 
+    /// Checks that each follower in state Snapshot has a transfer in progress. While any export
+    /// runs, a transfer may be yet to begin, so nothing is checked.
     pub(super) fn check<R: Reader>(&self, turn: &Turn<'_, R>) -> CheckResult {
         let raft = turn.node.raft();
         if !raft.is_leader() || turn.node.export_count() > 0 {

@@ -22,6 +22,8 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
+    /// Checks that a member which serves clients has recently made progress, and that one which
+    /// rejects them has recently been stuck.
     pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
         let node = turn.node;
         let config = turn.node.config();

@@ -36,6 +36,8 @@ impl Monitor {
         self.streams.remove(&stream);
     }
 
+    /// Records how far a watcher has been fed. Stores a violation if this watcher gets a revision
+    /// only now, although another that had already received that revision was fed first.
     pub(super) fn on_response(&mut self, id: StreamId, response: &pb::WatchResponse) {
         let stream = self.streams.entry(id).or_default();
         if response.created || response.canceled {

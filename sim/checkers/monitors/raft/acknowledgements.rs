@@ -16,6 +16,8 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
+    /// Records what this turn's appends show of the leader's log. Then checks the acknowledgements
+    /// that the node has sent, and any advance of a follower's commit index.
     pub(super) fn check(&mut self, turn: &Turn<'_>) -> CheckResult {
         let raft = turn.raft;
         let log = turn.raft.storage();

@@ -27,6 +27,7 @@ impl Monitor {
     pub(super) fn has_live_leader(&self, turn: &Turn<'_>) -> bool {
         let ticks = |heard: Moment| (turn.at.now_ms - heard.now_ms) / turn.tick_ms + TICK_SLACK;
         let deposes = |message: &Message| match message.kind {
+            // Only the request of a leadership transfer has a context, and it overrides the lease.
             Vote | PreVote => !message.context.is_empty(),
             kind => kind == TimeoutNow || message.term > turn.before.status.hard_state.term,
         };
@@ -37,6 +38,8 @@ impl Monitor {
             && !turn.traffic.received.iter().any(deposes)
     }
 
+    /// Checks that a follower keeps a live leader, records when that leader was last heard, and
+    /// checks the node's own campaigns.
     pub(super) fn check(&mut self, turn: &Turn<'_>) -> CheckResult {
         let raft = turn.raft;
         let before = turn.before.status;
@@ -62,6 +65,8 @@ impl Monitor {
         self.check_timeout(turn)
     }
 
+    /// Records the grants and transfer orders received, and checks that they justify each step
+    /// towards leadership. A vote request with a context claims to be part of a transfer.
     fn check_progress(&mut self, turn: &Turn<'_>) -> CheckResult {
         let raft = turn.raft;
         let term = turn.raft.term();
@@ -117,12 +122,14 @@ impl Monitor {
         Ok(())
     }
 
+    /// Fails if a voter that may campaign has neither heard anything nor campaigned for too long.
     fn check_timeout(&mut self, turn: &Turn<'_>) -> CheckResult {
         let raft = turn.raft;
         let voters = &turn.after.voters;
         let may_campaign = voters.contains(raft.id())
             && voters.incoming.len() > 1
             && raft.applied() == raft.committed()
+            // These differ while a received snapshot is not durable yet.
             && raft.first_index() == raft.storage().first_index();
         let has_campaigned =
             raft.term() > turn.before.status.hard_state.term || turn.sent(PreVote).next().is_some();

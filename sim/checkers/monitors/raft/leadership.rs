@@ -26,6 +26,8 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
+    /// Checks that a leader has recently heard from a quorum, and sends heartbeats to every voter.
+    /// A new term or new voters restart the measurements.
     pub(super) fn check(&mut self, turn: &Turn<'_>) -> CheckResult {
         let raft = turn.raft;
         let at = turn.at;
@@ -65,6 +67,8 @@ impl Monitor {
         self.check_rate(turn)
     }
 
+    /// Counts the turns with heartbeats, and checks the count at the end of each period. A sole
+    /// voter is exempt.
     fn check_rate(&mut self, turn: &Turn<'_>) -> CheckResult {
         if turn.sent(Heartbeat).next().is_some() {
             self.period_heartbeats += 1;

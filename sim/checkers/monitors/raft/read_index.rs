@@ -26,6 +26,8 @@ fn context(request: &Message) -> Bytes {
 }
 
 impl Monitor {
+    /// Advances `confirmed` by this turn's echoed heartbeats and received read indexes. Then checks
+    /// each read index that the node has sent to a follower.
     pub(super) fn check(&mut self, turn: &Turn<'_>) -> CheckResult {
         for echo in turn.received(HeartbeatResp).filter(|echo| !echo.context.is_empty()) {
             if let Some(sent) = self.heartbeats.get(&(echo.term, echo.context.clone())) {
@@ -64,6 +66,8 @@ impl Monitor {
         Ok(())
     }
 
+    /// Checks a read that is served at `index`: the leader was confirmed since the read `arrived`,
+    /// and `index` covers all that was committed then.
     pub(super) fn check_read(&self, arrived: Moment, index: Index) -> CheckResult {
         demand!(
             self.confirmed >= arrived,

@@ -16,6 +16,8 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
+    /// Records the acknowledgements that a leader has received, and checks its matched indexes, its
+    /// commit index and its messages against them. Its own durable log counts as acknowledged.
     pub(super) fn check(&mut self, turn: &Turn<'_>) -> CheckResult {
         let raft = turn.raft;
         let term = turn.raft.term();
@@ -74,6 +76,7 @@ impl Monitor {
     }
 }
 
+/// Checks that an append agrees with its leader's log and commit index, and is not too large.
 fn check_append(raft: &RawNode, append: &Message) -> CheckResult {
     let mut entries = append.entries.iter().zip(append.index.0 + 1..);
     // The entries may have been compacted since.

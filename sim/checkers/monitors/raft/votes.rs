@@ -16,6 +16,8 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
+    /// Records which of this turn's requests may be granted, since a grant can follow in a later
+    /// turn. Checks that each grant sent is among them, and that each real vote is durable.
     pub(super) fn check(&mut self, turn: &Turn<'_>, has_live_leader: bool) -> CheckResult {
         for (kind, response) in [(Vote, VoteResp), (PreVote, PreVoteResp)] {
             for request in turn.received(kind) {
