@@ -151,7 +151,7 @@ pub(crate) fn compaction<R: Reader>(
     state.store.compact(revision).map_err(Error::from_infallible)?;
     watchers.on_compaction(before, revision);
 
-    // A restart resumes the compaction from this row.
+    // Store the revision, so that a restart can resume the compaction.
     let is_tombstone = false;
     let (key, len) = norn_mvcc::Revision::new(revision, 0).to_bytes(is_tombstone);
     let scheduled = Bytes::from_static(b"scheduledCompactRev");

@@ -44,7 +44,8 @@ pub(crate) struct BackgroundTasks {
 }
 
 impl BackgroundTasks {
-    /// `log` is the revision log as found at startup. `images` describes where its index came from.
+    /// Creates the tasks, all idle. `log` is the revision log as found at startup. `images`
+    /// describes where its index came from.
     pub(crate) fn new<R: Reader>(
         config: &Config,
         now: Time,
@@ -93,8 +94,8 @@ impl BackgroundTasks {
         }
         received.remove_left(log);
 
-        // A rewrite of the WAL needs the entries after its checkpoint. Trimming goes on until that
-        // checkpoint is taken, which may take long.
+        // A rewrite of the WAL needs the entries after its checkpoint, so trimming pauses once that
+        // checkpoint is taken. Until then, which may be long, trimming goes on.
         let has_checkpoint = self.checkpoints.is_writing || self.checkpoints.to_record.is_some();
         if !(log.work.rewrites_wal && has_checkpoint) {
             self.log_memory.trim(turn, log, state);
@@ -127,7 +128,8 @@ impl BackgroundTasks {
         }
 
         self.step_checkpoint(turn, log, state);
-        // Deletions need the spare segment the next time that the disk is full.
+        // Report freed space at once, so that the spare WAL segment is prepared again. Deletions
+        // need it the next time that the disk is full.
         if self.collect_garbage(turn, &mut log.work, state, exports) {
             disk.on_space_freed();
         }
@@ -297,7 +299,7 @@ impl BackgroundTasks {
             || large_reads.reads_below(revision, turn.now)
             || self.waits_for_watchers(turn, watchers, revision);
 
-        // The collector cannot take its turn during an export.
+        // The collector cannot run during an export, so the compaction does not wait for it then.
         let may_yield = self.may_compaction_yield(state) && !exports.is_busy();
         let must_yield = may_yield && self.reclaim.is_overdue(turn, state);
         let can_run = !turn.is_failed && are_others_idle && !is_read && !must_yield;

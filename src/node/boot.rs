@@ -190,6 +190,7 @@ impl<R: Reader> Inspection<R> {
                 Some(RepairSource::Peer)
             }
             // Damage after the store's checkpoint looks like a torn tail, which the WAL replaces.
+            // So a suspect store counts as repaired even if the replay starts at the usual place.
             BootPlan::Resume { start, .. } => {
                 (start != base || self.survey.is_suspect).then_some(RepairSource::Wal)
             }
@@ -244,7 +245,8 @@ fn bootstrap<D: Disk, R: Reader>(
     files.prepare(is_installing)?;
     let db = files.config.etcd_database_file();
 
-    // The store and the database are empty if they exist: a first start was interrupted.
+    // A store or a database can only be left from an interrupted first start, and is then empty.
+    // Such a store is reused, and such a database is quarantined.
     let store = files.open_or_create()?;
     let is_there = files.disk.len(&db)?.is_some();
     let database = if is_there { Found::Damaged("it is empty".to_owned()) } else { Found::Absent };
@@ -326,7 +328,8 @@ fn resume<D: Disk, R: Reader>(
     };
 
     // A store that was rebuilt from the WAL has no checkpoint for a while. What it has applied may
-    // be only in the page cache, and a power loss then needs the older segments again.
+    // be only in the page cache, and a power loss then needs the older segments again. So no WAL
+    // segment may be purged yet.
     if revisions.durable_index() < wal.start.index {
         wal.wal.hold_all();
     }

@@ -50,8 +50,8 @@ pub struct Config {
     pub txn_ops_max: usize,
     /// Maximum payload bytes of the entries in one message to a member.
     pub message_bytes_max: u64,
-    /// Applied entries between two checkpoints. There are more if checkpoints would come too often,
-    /// or would cost more than they save.
+    /// Applied entries between two checkpoints. The interval is longer if checkpoints would come
+    /// too often, or would cost more than they save.
     pub snapshot_count: u64,
     /// Shortest time between two checkpoints. A busy server may take them sooner: after ten times
     /// `snapshot_count` entries, or after 64 MiB.

@@ -97,7 +97,8 @@ errors! {
     LeaseTtlTooLarge = OutOfRange, "etcdserver: too large lease TTL";
     MemberExists = FailedPrecondition, "etcdserver: member ID already exist";
     PeerUrlExists = FailedPrecondition, "etcdserver: Peer URLs already exists";
-    /// etcd maps this error to an object without a status, so its code is Unknown.
+    /// Too few members have started for this change. etcd maps this error to an object without a
+    /// status, so its code is Unknown.
     MemberNotEnoughStarted = Unknown,
         "etcdserver: re-configuration failed due to not enough started members";
     MemberBadUrls = InvalidArgument, "etcdserver: given member URLs are invalid";
@@ -107,7 +108,8 @@ errors! {
         "etcdserver: can only promote a learner member which is in sync with leader";
     TooManyLearners = FailedPrecondition, "etcdserver: too many learner members in cluster";
     RequestTooLarge = InvalidArgument, "etcdserver: request is too large";
-    /// The code is Unknown for the same reason as that of [`Error::MemberNotEnoughStarted`].
+    /// The member is overloaded. The code is Unknown for the same reason as that of
+    /// [`Error::MemberNotEnoughStarted`].
     TooManyRequests = Unknown, "etcdserver: too many requests";
     RootUserNotExist = FailedPrecondition, "etcdserver: root user does not exist";
     RootRoleNotExist = FailedPrecondition, "etcdserver: root user does not have root role";

@@ -28,8 +28,8 @@ pub enum NodeInput {
     Cancel {
         id: CallId,
     },
-    /// The call gets an error that reflects what is known about its request, unless a reply was
-    /// already sent.
+    /// The call's deadline has passed. Unless it has its reply already, the call gets an error that
+    /// reflects what is known about its request.
     DeadlineExceeded {
         id: CallId,
     },
@@ -86,7 +86,8 @@ pub enum NodeInput {
         file: FileName,
     },
     DiskCompleted(Completion),
-    /// The credentials are used for every watch that is created on the stream.
+    /// A client has opened a watch stream. The credentials are used for every watch that is created
+    /// on the stream.
     WatchOpen {
         stream: StreamId,
         credentials: Credentials,

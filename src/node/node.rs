@@ -326,7 +326,8 @@ impl<R: Reader> Node<R> {
             failover::campaign_last(turn, &mut log.raft);
         }
 
-        // Writes keep waiting: they may still succeed, and clients cannot retry them.
+        // Only the reads are failed. Writes keep waiting: they may still succeed, and clients
+        // cannot retry them.
         if !health.serves_clients(turn) {
             for call_id in self.reads.take_confirmed() {
                 turn.reply(call_id, Err(Error::TimeoutWaitAppliedIndex));
@@ -492,7 +493,8 @@ impl<R: Reader> Node<R> {
         let kind = message.kind;
         let stamp = std::mem::take(&mut message.vote);
 
-        // The peer may reach this member in ways that do not count as a connection.
+        // Any message from a known peer shows that it is alive, even if the host reports no
+        // connection to it.
         if liveness.peers.contains_key(&message.from)
             || state.members.member(message.from.0).is_some()
         {
@@ -509,12 +511,12 @@ impl<R: Reader> Node<R> {
 
         let is_backlog_full = log.is_apply_backlog_full(turn, state.applied);
         if message.kind == MessageKind::App && !message.entries.is_empty() && is_backlog_full {
-            // The leader pauses and probes again, as after a lost message.
+            // Dropping is safe: the leader pauses and probes again, as after a lost message.
             turn.log_drop(DropReason::ApplyBacklog, &message);
             return;
         }
 
-        // A proposal must not be dropped, because no member retransmits it.
+        // A proposal that raft cannot take now is queued, because no member would retransmit it.
         let must_wait = || {
             is_backlog_full
                 || !liveness.can_propose(&log.raft)
@@ -528,7 +530,8 @@ impl<R: Reader> Node<R> {
         self.outbox.acks.observe(&log.raft, &message);
         log.step_peer(turn, message);
 
-        // The log's ID may have become known only with this message, after the filter ran.
+        // Check the stamp again: this log's ID may have become known only with this message, after
+        // the filter ran.
         if state.log_id.update(&log.raft) && state.log_id.conflicts(&log.raft, kind, stamp) {
             stop_after_mixing_logs(turn, &log.raft);
         } else if is_out_of_space {
@@ -677,7 +680,8 @@ impl<R: Reader> Node<R> {
         }
     }
 
-    /// False once the node has failed, and while a simulation holds this task.
+    /// Whether the named task may run. It may not once the node has failed, or while a simulation
+    /// suspends it.
     fn may_run(&self, task: &str) -> bool {
         !self.turn.is_failed && !norn_knobs::is_held(task, self.state.id.0)
     }
@@ -734,7 +738,8 @@ impl<R: Reader> Node<R> {
             || tasks.images.can_verify(state)
             || tasks.log_memory.has_more_to_trim(log);
 
-        // After a page cache miss, the host starts a turn as soon as the prefetch is complete.
+        // After a page cache miss, background work waits a millisecond. The host starts a turn
+        // sooner if the prefetch completes.
         let retry_at = turn.now + u64::from(state.backend.log.has_missed());
 
         let background = [
@@ -810,7 +815,8 @@ impl<R: Reader> Node<R> {
         let leads = raft.is_leader();
         assert!(leads || !lessor.is_primary(), "a former leader still runs lease timers");
 
-        // Raft knows the members of a snapshot, and the initial members, before they are applied.
+        // Compare the voters only when all committed entries are applied: raft knows the members of
+        // a snapshot, and the initial members, before they are applied.
         if *applied == raft.committed() {
             let voters = &raft.membership().voters.incoming;
             let applied_voters = members.voters().map(Member::node_id);

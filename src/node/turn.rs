@@ -117,7 +117,8 @@ impl Turn {
             ("count", count.to_string()),
         ];
 
-        // Every bootstrap drops a few messages from peers that have not confirmed it yet.
+        // `Unconfirmed` is no reason for a warning: every bootstrap drops a few messages from peers
+        // that have not confirmed it yet.
         let level = if reason == DropReason::Unconfirmed { Severity::Info } else { Severity::Warn };
         self.emit(NodeEvent::Log { level, text: "dropped a message from a peer", fields });
     }

@@ -94,7 +94,8 @@ impl AuthStore {
     /// Calls `add` with a name and a description for each part of the replicated auth state, so
     /// that two states can be compared.
     pub(crate) fn rows(&self, add: &mut dyn FnMut(String, String)) {
-        // Tokens expire on each member by itself, and `rows` is empty between two entries.
+        // Two fields are left out: tokens expire on each member by itself, and `rows` is empty
+        // between two entries.
         let AuthStore { is_enabled, revision, users, roles, permission_cache, tokens: _, rows: _ } =
             self;
 
@@ -259,7 +260,7 @@ impl AuthStore {
             return Err(Error::AuthFailed);
         }
 
-        // A member that uses JWTs requests no simple token.
+        // A member that uses JWTs requests no simple token, so none is issued.
         if request.simple_token.is_empty() {
             return Ok(String::new());
         }
@@ -335,7 +336,7 @@ impl AuthStore {
             return Err(Error::RoleNotFound);
         }
 
-        // The roles of a user are sorted.
+        // The roles of a user are sorted. If the user has this role already, nothing changes.
         if let Err(position) = user.roles.binary_search(&request.role) {
             let mut user = user.clone();
             user.roles.insert(position, request.role.clone());

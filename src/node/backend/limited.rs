@@ -15,7 +15,7 @@ use crate::{Error, Reader};
 pub(crate) struct ReadLimits {
     pub(crate) keys: usize,
     pub(crate) bytes: usize,
-    /// Whether reads may block. The byte limit then does not apply.
+    /// Whether reads may block. If they may, the byte limit does not apply.
     pub(crate) may_block: bool,
 }
 
@@ -112,7 +112,8 @@ impl<R: Reader> Values for LimitedValues<'_, R> {
             return self.backend.read_all(revisions, out).map_err(LimitedError::Backend);
         }
 
-        // The log's batch read knows only appended revisions, and gains nothing for one value.
+        // Read the values one by one if the log's batch read is of no use: it knows only appended
+        // revisions, and gains nothing for one value.
         let is_unappended = |revision: &Revision| self.backend.is_unappended(*revision);
         if revisions.len() == 1 || revisions.iter().any(is_unappended) {
             for revision in revisions {

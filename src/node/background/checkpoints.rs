@@ -21,17 +21,17 @@ use crate::{Reader, Time};
 /// few. A restart reads these bytes again, and the WAL is kept for them.
 const CHECKPOINT_BYTES: Knob<u64> = Knob::new(64 << 20, 2_000..=50_000);
 /// A checkpoint may be delayed up to this many times `Config::snapshot_count` entries, if it would
-/// follow the last one too soon or write more than was appended since. Each checkpoint writes all
-/// leases, and a busy server would do little but sync them.
+/// follow the previous checkpoint too soon or write more than was appended since. Each checkpoint
+/// writes all leases, and a busy server would do little but sync them.
 const CHECKPOINT_DELAY_FACTOR: u64 = 10;
 /// Bytes per live revision that must be appended between two checkpoints during a compaction: four
 /// times its entry in a `.live` file.
 const COMPACTING_BYTES_PER_REVISION: u64 = 80;
-/// Number of revisions from which that rule applies. The `.live` files of fewer are written
-/// quickly.
+/// Number of live revisions from which `COMPACTING_BYTES_PER_REVISION` applies. The `.live` files
+/// of fewer revisions are written quickly.
 const MANY_REVISIONS: Knob<u64> = Knob::new(50_000, 10..=200);
-/// A checkpoint follows compactions that have removed [`MANY_REVISIONS`], and one revision for this
-/// many live ones. If they removed fewer, a start repeats that in a fraction of its own time.
+/// A checkpoint is due once compactions have removed at least [`MANY_REVISIONS`], and at least one
+/// revision per this many live ones. A restart repeats a smaller removal quickly.
 const LIVE_PER_REMOVED_REVISION: u64 = 8;
 
 #[derive(Debug, Default, norn_words::Codec)]
@@ -54,7 +54,7 @@ pub(crate) struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// `index` is the applied index that is durable in the revision log.
+    /// Starts from a checkpoint at `index`, the applied index that is durable in the revision log.
     pub(crate) fn new(index: Index) -> Checkpoints {
         Checkpoints { index, ..Checkpoints::default() }
     }
@@ -86,7 +86,7 @@ impl Checkpoints {
 
         // A compaction marks records dead in all segments, and pauses while a checkpoint rewrites
         // their `.live` files. With a checkpoint every second, a large compaction would barely
-        // progress.
+        // progress. So a large store takes fewer checkpoints while it compacts.
         if state.store.is_compacting() && !is_wanted {
             let revisions = log.live_revisions();
             if revisions >= MANY_REVISIONS.get()
@@ -143,8 +143,9 @@ impl Checkpoints {
         self.is_saving
     }
 
-    /// Whether this member has reached its slot, which each voter has once per `period` entries.
-    /// The slots are staggered so that the other voters form a quorum that is not delayed.
+    /// Whether this member has passed its slot since its last checkpoint. A slot is a log index at
+    /// which a voter takes a checkpoint, once per `period` entries. The slots are staggered so that
+    /// the other voters form a quorum that is not delayed.
     fn has_reached_slot(&self, raft: &RawNode, applied: Index, period: u64) -> bool {
         let voters = &raft.conf_state().voters;
         let rank = voters.iter().position(|id| *id == raft.id()).unwrap_or(0);

@@ -13,9 +13,9 @@ use crate::turn::Turn;
 use crate::turn::pacing::Pacer;
 use crate::{Error, Reader, Time};
 
-/// Time after which a compaction shortens its pauses, and the divisor. kube-apiserver compacts
-/// every five minutes, and space is only freed between two compactions. With full pauses, ten
-/// million keys take longer than that.
+/// Time after which a compaction shortens its pauses, by dividing them by `PAUSE_DIVISOR`.
+/// kube-apiserver compacts every five minutes, and space is only freed between two compactions.
+/// With full pauses, ten million keys take longer than that.
 const SPEED_UP_AFTER_MS: Knob<u64> = Knob::new(120_000, 50..=1_000);
 const PAUSE_DIVISOR: u64 = 5;
 /// Time for which a client's response may hold back a compaction that an operator waits for, or
@@ -101,9 +101,10 @@ impl CompactionTask {
         self.started.is_some() && state.store.is_compacting()
     }
 
-    /// Whether space may be reclaimed before the next compaction. Reclaiming copies records that
-    /// the compaction would remove. So it is only allowed if the queue of compactions does not
-    /// drain or a round `is_reclaiming` already, and never under NOSPACE.
+    /// Whether space may be reclaimed before the next compaction begins. Reclaiming copies records
+    /// that the compaction would remove. So it is only allowed if compactions follow each other
+    /// without a gap, or if a round of reclamation is running (`is_reclaiming`), and never under
+    /// NOSPACE.
     pub(super) fn may_yield<R: Reader>(&self, state: &State<R>, is_reclaiming: bool) -> bool {
         (self.is_back_to_back || is_reclaiming)
             && !self.has_begun(state)

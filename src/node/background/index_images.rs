@@ -70,8 +70,8 @@ enum ImageSection {
 }
 
 impl IndexImages {
-    /// `image` is the main revision of the image found at startup, and `scanned_bytes` is how much
-    /// had to be read after it.
+    /// Starts with no image being written. `image` is the main revision of the image found at
+    /// startup, and `scanned_bytes` is how much had to be read after it.
     pub(crate) fn new(scanned_bytes: u64, image: Option<i64>) -> IndexImages {
         let unverified = image.map(|main| (Revision::default(), main));
         IndexImages { scanned_bytes, unverified, ..IndexImages::default() }
@@ -107,7 +107,8 @@ impl IndexImages {
         let debt = self.scanned_bytes + log.appended_bytes() - self.appended_at;
         let image_bytes = log.last_index_bytes();
 
-        // After a large compaction, a start would load an image only to drop most of it.
+        // After a large compaction, a start would load the old image only to drop most of it. That
+        // waste counts towards a new image, too.
         let is_mostly_dead = log.dead_records_since_index() > Some(log.live_revisions());
         let waste = if is_mostly_dead { image_bytes * REWRITE_FACTOR } else { 0 };
 
@@ -133,7 +134,8 @@ impl IndexImages {
         let (from, to_main) = self.unverified.take().expect("there is history to verify");
         let State { store, backend, .. } = state;
 
-        // Reading the compacted records also spares the next compaction a pass over them.
+        // Compacted history is verified by hashing it, which also spares the next compaction a pass
+        // over those records.
         let next = if from.main <= store.purged() {
             let rest = Revision::new(store.purged() + 1, 0);
             let is_done = store.prepare_compaction_hash(backend, VERIFY_RECORDS.get());

@@ -74,7 +74,7 @@ impl LogRetention {
         let before = self.decided_at;
         assert!(before <= applied, "entry {applied} is the last applied one after {before}");
 
-        // While few entries were applied since the last decision, their count trims nothing.
+        // The limit on the number of entries is only enforced once per `memory_entries` entries.
         let is_kept = applied.since(before) <= turn.config.memory_entries;
         let has_peers = state.members.iter().nth(1).is_some();
         let divisor = if has_peers { 1 } else { SOLE_MEMBER_DIVISOR };
@@ -124,6 +124,7 @@ impl LogRetention {
 /// the log may have set a newer cluster version before a downgrade, and etcd panics at that entry.
 fn admits_older_servers<R: Reader>(state: &State<R>) -> bool {
     let version = state.cluster_version.as_deref().and_then(parse_version);
-    // Anything lower only means that the version of some member is not known yet.
+    // A cluster version below 3.5 does not count: it only means that the version of some member is
+    // not known yet.
     (Some((3, 5))..parse_version(CLUSTER_VERSION)).contains(&version)
 }

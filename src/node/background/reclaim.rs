@@ -84,8 +84,9 @@ impl SpaceReclaimer {
         self.capacity = Some(state.backend.log.size_on_disk().saturating_add(bytes));
     }
 
-    /// Whether more is dead than is free after the copy of one segment. The collector needs space
-    /// before it frees any, so a round must not wait until the disk is full.
+    /// Whether the dead bytes exceed the disk space that would be free after copying one segment.
+    /// `false` if the disk's capacity is unknown. The collector needs space before it frees any, so
+    /// a round must not wait until the disk is full.
     pub(super) fn is_disk_tight<R: Reader>(&self, turn: &Turn, state: &State<R>) -> bool {
         let log = &state.backend.log;
         let needed = log.size_on_disk() + log.dead_bytes() + turn.config.revlog_segment_bytes;
@@ -109,7 +110,7 @@ impl SpaceReclaimer {
     ) {
         turn.info("defragmenting", size_log_fields(turn, state));
 
-        // The operator may have freed space.
+        // The operator may have freed space, so the collector may retry copies that did not fit.
         state.backend.log.lift_gc_limit();
         self.callers.push((call_id, state.store.compacted()));
     }
@@ -211,7 +212,8 @@ impl SpaceReclaimer {
         let dead_max = quota.map_or(log.size_in_use(), |quota| quota / OVERDUE_QUOTA_DIVISOR);
         let has_work = self.is_running() || self.dead_record_count != Some(log.dead_record_count());
 
-        // On a tight disk, a round after each compaction would let their queue grow.
+        // A tight disk starts a round only before the last queued compaction. A round before each
+        // compaction would let their queue grow.
         let is_last = state.store.next_compaction() == Some(state.store.compacted());
         let is_tight = (self.is_running() || is_last) && self.is_disk_tight(turn, state);
         let dead = log.dead_bytes();
@@ -241,7 +243,8 @@ impl SpaceReclaimer {
             return false;
         }
 
-        // A busy server reclaims space through its own writes, and with fewer files.
+        // Unless space is tight, only an idle server starts a round. A busy one reclaims space
+        // through its own writes, and with fewer files.
         let is_tight = is_short
             || self.is_disk_tight(turn, state)
             || turn.config.quota().is_some_and(|quota| on_disk > quota / 4 * 3);

@@ -54,8 +54,8 @@ impl Survivor<'_> {
         }
 
         let changes = self.conf_changes(config);
-        // The last entries may already remove the other members. Committing them normally would
-        // need those members.
+        // Even without new changes, uncommitted entries must be committed here. They may be the
+        // ones that remove the other members, and a normal commit would need those members.
         let is_settled = commit == self.state.commit;
         if changes.is_empty() && is_settled && first_changed.is_none() {
             return Ok((self.state, Vec::new()));

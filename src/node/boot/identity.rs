@@ -113,13 +113,14 @@ pub(super) fn restart<D: Disk>(
     );
 
     // The first write has the hard state after its entries. Without a term, that write was torn,
-    // and no other member has seen these entries.
+    // and no other member has seen its entries, so they are dropped.
     let is_unused = start.index == 0 && saved.term == 0 && applied == 0;
     if is_unused {
         entries.clear();
     }
 
-    // A commit index alone is not synced, so the revision log may have applied more.
+    // The saved commit index may be stale, because it is not synced by itself. So take the highest
+    // index that anything on disk proves committed.
     let mut commit = saved.commit.max(applied).max(start.index).max(proven_commit(&entries));
 
     let evidence = gather_evidence(&entries, checkpoint.as_ref());

@@ -16,7 +16,7 @@ pub(super) struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// `None` if the record has no members, as before etcd 3.5.
+    /// Decodes a snapshot record. `None` if the record has no members, as before etcd 3.5.
     pub(super) fn read(record: Option<&WalSnapshot>) -> Option<Checkpoint> {
         let record = record?;
         let members = codec::decode_conf_state(record.conf_state.clone()).ok()?;

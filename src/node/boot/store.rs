@@ -197,14 +197,15 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
         }
         self.mark_import()?;
 
-        // A database has no checksums for its values. If it stayed, it could be imported later,
-        // when both it and the store are corrupt.
+        // Remove the fetched and received databases. They have no checksums for their values, so
+        // one that stayed could become corrupt unnoticed, and be imported by a later repair.
         let mut obsolete = vec![config.fetched_database_file(), config.verify_marker()];
         let mut received = config.received_databases(self.disk)?;
         if let Some(newest) = received.last_entry()
             && *newest.key() > store.durable_index()
         {
-            // This database stays, because a corrupt WAL may have lost its record.
+            // A database that is newer than the store stays on disk, because a corrupt WAL may have
+            // lost the record of its snapshot.
             newest.remove();
         }
         obsolete.extend(received.into_values());
@@ -219,7 +220,8 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
             }
         }
 
-        // This is informational only. The data directory itself need not be readable.
+        // Errors are ignored: the list is only for a warning, and the data directory itself need
+        // not be readable.
         let unknown = dir_entries::find_unknown(self.disk, config).unwrap_or_default();
         if !unknown.is_empty() {
             let files = unknown.iter().map(FileName::as_str).collect::<Vec<_>>().join(", ");
@@ -232,7 +234,8 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
     /// Removes the database that a restore has written, once it is imported. It is a copy of the
     /// operator's snapshot file, unlike the database of a member that has run as etcd.
     pub(super) fn remove_restored_database(&mut self, file: FileName) -> Result<(), BootError> {
-        // Until the marker exists, only the database shows that the store was imported.
+        // Keep the database until the marker exists: nothing else shows that the store was
+        // imported.
         if self.disk.len(&self.config.imported_marker())?.is_none() {
             return Ok(());
         }

@@ -152,7 +152,7 @@ impl<R: Reader> Survey<R> {
             || placeholder::is_placeholder(reader, &db)
                 .or_else(|error| media_error_as(false, &error))?;
         let has_store_files = !reader.list(&config.rev_dir)?.is_empty();
-        // A crash may have come between the quarantine of the store and its rebuild.
+        // A quarantined store counts too: a crash may have come before its rebuild.
         let suffix = format!("-{}", config.rev_dir.base());
         let quarantined = reader.list(&config.quarantine_dir()).unwrap_or_default();
         let had_store = has_store_files || quarantined.iter().any(|name| name.ends_with(&suffix));
@@ -276,7 +276,8 @@ impl<R: Reader> Survey<R> {
         let DatabaseSummary { index, term, .. } = summary;
         self.fetched = Some(summary);
 
-        // Past its commit index, this log may contain entries of a deposed leader.
+        // Past its commit index, this log may contain entries of a deposed leader. If the log lacks
+        // the database's last entry, the database counts as ahead, and supersedes the log.
         let commit = log.wal.replay().state.map_or(0, |state| state.commit);
         let diverges = index > commit && log.term_at(index) != Some(term);
         let fit = if diverges { WalFit::Ahead } else { log.fit(reader, config, index)? };

@@ -26,7 +26,7 @@ impl<R: Reader> Inspection<R> {
         matches!(source, StateSource::Store | StateSource::Empty)
             && log.start().index == 0
             && log.wal.replay().entries.iter().all(|entry| entry.term <= BOOTSTRAP_TERM.0)
-            // etcd can be started on a database without a WAL.
+            // Check for keys too: etcd can be started on a database without a WAL.
             && self.survey.store.as_ref().is_none_or(|(store, _)| store.log().last_main() == 0)
     }
 

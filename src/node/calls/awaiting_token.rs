@@ -23,8 +23,8 @@ pub(crate) struct CallAwaitingToken {
     pub(crate) credentials: Credentials,
     pub(crate) index: Index,
     deadline: Time,
-    /// The request id from the call's arrival, until a ReadIndex round with a higher id has shown
-    /// that `index` is committed.
+    /// A request id drawn at the call's arrival, which orders the call among the ReadIndex rounds.
+    /// `None` once a round with a higher id has shown that `index` is committed.
     unconfirmed_since: Option<u64>,
 }
 

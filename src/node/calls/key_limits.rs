@@ -15,7 +15,8 @@ use crate::error::KEY_LIMIT_MESSAGE;
 use crate::turn::Turn;
 use crate::{Error, KeyLimit, Time};
 
-/// Prefixes whose usage is reported. Each is a series of the metrics, and the fullest are kept.
+/// Maximum number of prefixes whose usage is reported. Each is a series of the metrics, and those
+/// closest to their limits are kept.
 const REPORTED_MAX: Knob<usize> = Knob::new(32, 1..=3);
 /// Bytes of a prefix beyond which it is not reported. Kubernetes' are below 600.
 const REPORTED_PREFIX_BYTES_MAX: usize = 1 << 10;
@@ -25,7 +26,8 @@ const WARNING_INTERVAL_MS: u64 = 10_000;
 #[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct KeyLimits {
     limits: Vec<KeyLimit>,
-    /// The prefixes that were at least half full when a key was to be created, with their limits.
+    /// The prefixes shown in the metrics, with their limits. A prefix is added when a request would
+    /// bring its key count to at least half of its limit.
     reported: BTreeMap<Bytes, u64>,
     pub(crate) rejections: u64,
     next_warning_at: Time,
@@ -55,8 +57,8 @@ impl KeyLimits {
         self.limits.is_empty()
     }
 
-    /// Checks a request that puts these keys. Each prefix that the request would leave at least
-    /// half full is added to the reported ones.
+    /// Checks that putting these keys takes no prefix over its limit. A prefix whose key count
+    /// would reach half of its limit is added to those in the metrics.
     pub(crate) fn check<'a>(
         &mut self,
         index: &KeyIndex,
@@ -132,7 +134,8 @@ impl KeyLimits {
 
 impl PrefixUsage {
     fn of(index: &KeyIndex, prefix: Bytes, keys_max: u64) -> PrefixUsage {
-        // A prefix ends with text from its pattern, so its last byte is never 0xff.
+        // Incrementing the last byte gives the end of the range. That cannot overflow: a prefix
+        // ends with UTF-8 text from its pattern, so its last byte is never 0xff.
         let mut end = prefix.to_vec();
         *end.last_mut().expect("a pattern is not empty") += 1;
 

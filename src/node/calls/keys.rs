@@ -120,7 +120,8 @@ fn check_key_limits<R: Reader>(
         return Ok(());
     }
 
-    // Comparisons can be expensive, and the error reveals something about the keys.
+    // Check the permissions first: comparisons can be expensive, and the limit's error reveals
+    // something about the keys.
     let caller = state.caller(turn)?;
     state.check_txn(&caller, request)?;
 

@@ -287,8 +287,8 @@ impl Proposals {
         proposal.term = Some(term);
         self.oldest_term.get_or_insert(term);
 
-        // An internal proposal, such as the revocation of an expired lease, may be wrong under
-        // another leader.
+        // Only clients' requests are kept. An internal proposal, such as the revocation of an
+        // expired lease, may be wrong under another leader.
         if proposal.call_id.is_some() && self.retained_bytes + data.len() <= RETAINED_BYTES_MAX {
             self.retained_bytes += data.len();
             proposal.retained = Some(data.clone());
@@ -373,7 +373,8 @@ impl Proposals {
         }
 
         // A proposal that was never submitted to a leader has definitely not been applied, and now
-        // never will be.
+        // never will be. It gets `DeadlineExceeded`, while the others get a timeout, whose outcome
+        // is unknown.
         late.sort_unstable();
         let is_late = |(id, _): &mut (u64, Bytes)| late.binary_search(id).is_ok();
         let mut held: Vec<u64> = self.held.extract_if(.., is_late).map(|(id, _)| id).collect();

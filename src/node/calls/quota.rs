@@ -12,8 +12,8 @@ use crate::state::alarms::AlarmCause;
 use crate::turn::Turn;
 use crate::{Error, Reader};
 
-/// Bytes on disk that count against the quota although they are not in use. The rest of them will
-/// be reclaimed, as etcd would reuse its free pages.
+/// Maximum number of unused bytes on disk that count against the quota. Further unused bytes do not
+/// count: they will be reclaimed, as etcd would reuse its free pages.
 const UNUSED_BYTES_MAX: u64 = 1 << 20;
 /// The data may grow to this many times the quota while a compaction is removing some of it.
 const OVERSHOOT_FACTOR: u64 = 2;
@@ -57,7 +57,8 @@ pub(crate) fn is_quota_used_up<R: Reader>(turn: &Turn, state: &State<R>, cost: u
     on_disk.min(in_use + UNUSED_BYTES_MAX) + cost >= quota
 }
 
-/// Whether a compaction must stop waiting for readers, in order to end before writes are refused.
+/// Whether the data has grown halfway from the quota to `OVERSHOOT_FACTOR` times the quota. A
+/// compaction must then stop waiting for readers, in order to end before writes are refused.
 pub(crate) fn is_overshoot_half_used<R: Reader>(turn: &Turn, state: &State<R>) -> bool {
     let halfway = |quota: u64| quota.saturating_mul(OVERSHOOT_FACTOR + 1) / 2;
     turn.config.quota().is_some_and(|quota| state.backend.log.size_in_use() >= halfway(quota))

@@ -1,4 +1,5 @@
-//! Responses with key-value pairs. The turn reads a small one, and passes a large one to the host.
+//! Responses with key-value pairs. A small response is read within the turn. One that is large, or
+//! whose values are not in the page cache, is left for the host to read between turns.
 
 use norn_mvcc::{OpResult, RangeRequest, RangeResult, TxnRequest, TxnResult};
 
@@ -10,7 +11,8 @@ use crate::turn::counters::OpCounts;
 use crate::turn::dispatch::Dispatch;
 use crate::{Error, Reader};
 
-/// Serves a range, or passes its response to the host.
+/// Serves a range. A small response is read and returned now. One that is large or would block on
+/// the disk is left for the host to read between turns, and the result is `Dispatch::Deferred`.
 pub(crate) fn serve_range<R: Reader>(
     turn: &mut Turn,
     view: &ReadView<'_, R>,
@@ -20,13 +22,15 @@ pub(crate) fn serve_range<R: Reader>(
 ) -> Result<Dispatch, Error> {
     turn.counters.add(&OpCounts::range());
     let read = read_range(view, request, large_reads.limits(&turn.config));
+    // Element 0 counts the failed calls, and element 1 the successful ones.
     turn.counters.range_calls[usize::from(read.is_ok())] += 1;
 
     let is_write = false;
     Ok(dispatch(turn, large_reads, call_id, read?, is_write))
 }
 
-/// Serves a read-only transaction, or passes its response to the host.
+/// Serves a read-only transaction. As in `serve_range`, a large response is left for the host to
+/// read between turns.
 pub(crate) fn serve_txn<R: Reader>(
     turn: &mut Turn,
     view: &ReadView<'_, R>,
@@ -53,7 +57,8 @@ pub(crate) fn serve_txn<R: Reader>(
     Ok(dispatch(turn, large_reads, call_id, read, is_write))
 }
 
-/// Responds to a write that was just applied, or passes its response to the host.
+/// Responds to a write that was just applied. As in `serve_range`, a large response is left for the
+/// host to read between turns.
 pub(crate) fn respond_to_write<R: Reader>(
     turn: &mut Turn,
     view: &ReadView<'_, R>,

@@ -139,13 +139,13 @@ fn hash_tables<R: Reader>(backend: &Backend<R>, tables: &[Table]) -> (u32, usize
         for (key, value) in backend.log.table(*table).iter() {
             if *table != Table::Meta || !SKIPPED_META_KEYS.contains(&&key[..]) {
                 add(&key);
-                // Only Norn stores the cause of an alarm.
+                // An alarm's value is its cause, which only Norn stores, so it is not hashed.
                 add(if *table == Table::Alarm { &[] } else { &value });
             }
         }
 
-        // A member that received a database has this row from the start, which must not affect the
-        // hash.
+        // Hash the initial auth revision even if it is not stored. A member that received a
+        // database has this row from the start, and must get the same hash.
         let (key, first) = FIRST_REVISION;
         if *table == Table::Auth && backend.log.table(Table::Auth).get(key).is_none() {
             add(key);

@@ -18,7 +18,8 @@ const ITEM_CAPACITY: usize = 32;
 /// Upper bound of the tag and length of a pair.
 const PAIR_PREFIX_BYTES: usize = 6;
 
-/// Number of values up to which an attempt costs less than an estimate of their size.
+/// Number of values up to which a read is simply attempted, because that costs less than estimating
+/// their size first.
 const FEW_VALUES: Knob<usize> = Knob::new(32, 1..=4);
 
 /// What the host may read in one pass, given its limit on the bytes of values.
@@ -40,7 +41,7 @@ pub(crate) fn read_range<R: Reader>(
     limits: ReadLimits,
 ) -> Result<Read, Error> {
     let is_single_key = matches!(request.range, KeyRange::Key(_));
-    // The most common read needs no scan.
+    // A single key, the most common read, is first tried without a scan.
     if is_single_key {
         let values = LimitedValues::new(view.values, limits);
         if let Ok(result) = Unread::split(view.store.range(&values, request))? {
@@ -130,7 +131,7 @@ impl Layout {
             }
         }
 
-        // One more key shows whether there are more than the client's limit.
+        // Allow for the one extra key that a scan visits to learn whether there are more.
         keys > limits.keys + 1
             || (values > FEW_VALUES.get()
                 && values * view.values.mean_record_bytes() > 2 * limits.bytes)

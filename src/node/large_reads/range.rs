@@ -69,7 +69,8 @@ pub enum RangeStep {
 }
 
 impl LargeRange {
-    /// While `guard` lives, compaction keeps the revisions that are still to be read.
+    /// Creates a response of which nothing is read yet. While `guard` lives, compaction keeps the
+    /// revisions that are still to be read.
     pub(super) fn new(
         layout: Layout,
         records_per_step: usize,

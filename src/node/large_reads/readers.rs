@@ -74,8 +74,8 @@ impl LargeReads {
         })
     }
 
-    /// Lets compactions pass the readers that `compaction` waits for. Those readers get an error if
-    /// they go on.
+    /// Stops the compaction at the revision `compaction` from waiting for its readers. Those
+    /// readers get an error if they go on.
     pub(crate) fn abandon_below(&mut self, compaction: i64) {
         for reader in self.active.iter_mut().filter(|reader| reader.revision < compaction) {
             // No compaction is above this revision, so none waits for the reader any more.

@@ -144,7 +144,8 @@ impl RangeStream {
                 revision: scan.revision(),
             };
             // The scan reads in key order, and only a response of a single chunk is sorted, as in
-            // etcd. That this is one is known only now, so the range is read again with sorting.
+            // etcd. Only now is it known that the first chunk is also the last, so the range is
+            // read again with sorting.
             if let Some(sort_target) = self.sort_target
                 && self.is_first_chunk
             {

@@ -137,11 +137,12 @@ pub(crate) fn grant<R: Reader>(
     check_quota(turn, state, proposals, LEASE_COST)?;
 
     if request.id == 0 {
-        // The id is positive, so that it prints the same everywhere.
+        // Clear the sign bit, so that the id prints the same as a signed and as an unsigned number.
         request.id = (turn.ids.next() & (i64::MAX as u64)).cast_signed();
     }
 
-    // The caller is told this TTL, so it must also hold under a leader with a lower minimum.
+    // Raise the TTL to this member's minimum before proposing it. The caller is told this TTL, so
+    // it must also hold under a leader with a lower minimum.
     request.ttl = request.ttl.max(turn.config.lease_ttl_min());
     Ok(Dispatch::Propose(Command::LeaseGrant(request)))
 }
@@ -161,7 +162,7 @@ pub(crate) fn keep_alive<R: Reader>(
     state.check_lease(&caller, Access::Write, id)?;
 
     // Members with faster disks may apply entries and respond before the leader does, so the lease
-    // may already be revoked.
+    // may already be revoked. The renewal therefore waits until all committed entries are applied.
     if raft.is_leader() && raft.committed() > state.applied {
         // The lease must not expire while its renewal waits. The response comes from a second
         // renewal, after the wait.
@@ -195,7 +196,7 @@ pub(crate) fn renew<R: Reader>(
     let is_confirmed_leader =
         is_recent && liveness.stall_barrier.is_none() && !liveness.was_stalled(turn);
     if !is_confirmed_leader {
-        // The lease must not expire during the round.
+        // Extend the lease now, so that it does not expire during the ReadIndex round.
         let _ = extend(turn, state, proposals, id);
         liveness.confirmation.request(turn);
         return Ok(Dispatch::ReadIndex(ReadKind::LeaseRenew(id)));
@@ -205,14 +206,15 @@ pub(crate) fn renew<R: Reader>(
     let ttl = match extend(turn, state, proposals, id) {
         Ok(ttl) => {
             turn.counters.leases_renewed += 1;
-            // Until the reset is committed, a successor would expire the lease by its checkpoint.
+            // The response waits for the reset of the lease's checkpoint. Until that is committed,
+            // a successor would expire the lease by the old checkpoint.
             if state.lessor.is_resetting(id.0) {
                 return Ok(Dispatch::HoldRenewal(id));
             }
             ttl
         }
-        // The lease may already be granted: members with faster disks may apply entries and respond
-        // before the leader does.
+        // Retry once the committed entries are applied, since one of them may grant the lease:
+        // members with faster disks may apply entries and respond before the leader does.
         Err(RenewError::NotFound) if may_wait && raft.committed() > state.applied => {
             return Ok(Dispatch::WaitApplied(ReadKind::LeaseRenewApplied(id)));
         }
@@ -256,8 +258,9 @@ fn propose_reset<R: Reader>(
     proposals.propose_internal(turn, &state.auth, &Command::LeaseCheckpoint(reset));
 }
 
-/// Responds after a ReadIndex round, because a successor may have granted or renewed the lease. A
-/// leader with a slow disk first waits for a short time only, so that the caller can retry.
+/// Handles a LeaseTimeToLive call. The response follows a ReadIndex round, because a successor may
+/// have granted or renewed the lease. If committed entries are unapplied, the call first waits for
+/// them, with a short timeout so that the caller can retry if the disk is slow.
 pub(crate) fn time_to_live<R: Reader>(
     turn: &mut Turn,
     raft: &RawNode,

@@ -66,8 +66,8 @@ impl Leases {
         let keys: Vec<Bytes> = keys.cloned().collect();
 
         turn.counters.leases_revoked += 1;
-        // As in etcd, only the leader counts, and each lease once, however often its revocation was
-        // proposed.
+        // As in etcd, only the leader counts expired leases, and each lease once, however often its
+        // revocation was proposed.
         if state.lessor.is_expired(id.0, turn.now) {
             turn.counters.leases_expired += 1;
         }
@@ -113,7 +113,8 @@ impl Leases {
             let granted = stored_ttl(&state.backend, LeaseId(id)).unwrap_or(ttl);
             store_lease(&mut state.backend, LeaseId(id), granted, remaining);
 
-            // A remaining TTL of 0 is the reset.
+            // A remaining TTL of 0 is the reset for which renewals wait, so they get their
+            // responses.
             if was_resetting && remaining == 0 && !state.lessor.is_expired(id, turn.now) {
                 for call_id in self.waits.remove(&LeaseId(id)).unwrap_or_default() {
                     turn.reply(call_id, Ok(keep_alive_reply(&header, LeaseId(id), ttl)));

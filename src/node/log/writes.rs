@@ -364,8 +364,9 @@ impl Log {
             return true;
         }
 
-        // The unsaved state is older than this write. If it were written later, it would lower the
-        // commit index, and the next start would ignore newer snapshots.
+        // This write includes or supersedes the unsaved hard state, which is therefore cleared.
+        // Written later, that state would lower the commit index, and the next start would ignore
+        // newer snapshots.
         let mut state = state.or(self.work.unsaved);
         self.work.unsaved = None;
         if let Some(index) = last_change {
@@ -436,8 +437,8 @@ impl Log {
         let saved = self.work.saved;
         let state = WalHardState { commit: saved.commit.max(checkpoint.index), ..saved };
 
-        // A power loss may leave the old tail beside the new segment. A scrub would take a torn
-        // record at its end for corruption.
+        // Sync the old tail first. A power loss may leave it beside the new segment, and a scrub
+        // would take a torn record at its end for corruption.
         if self.wal.mark() != self.work.identity.synced {
             self.wal.append(&Save { entries: &[], state: None, snapshot: None, sync: true }, ops);
         }
@@ -539,8 +540,8 @@ impl Log {
                 write.has_lacked_space = true;
                 self.work.log = Some(write);
 
-                // The spare segment's space is also about to be free if a step of its preallocation
-                // is in flight: that step is about to fail, or to end.
+                // A preallocation in flight counts as freeing the spare segment too: it is about to
+                // fail or to end, and the segment's space can then be released.
                 let has_freed_spare = self.work.is_preparing_spare
                     || self.remove_spare_segment()
                     || self.work.is_removing();

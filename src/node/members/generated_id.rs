@@ -7,7 +7,8 @@ use sha1::{Digest, Sha1};
 
 use super::id_from_digest;
 
-/// One in 16 million other IDs passes for a generated one. 40 bits stay random.
+/// The bits of an ID that hold the checksum. The other 40 bits are random. One in 16 million IDs
+/// from other sources passes for a generated one.
 const CHECKSUM_MASK: u64 = (1 << 24) - 1;
 
 /// Makes a member ID from random bits.

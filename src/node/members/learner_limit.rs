@@ -48,7 +48,7 @@ pub(crate) struct LearnerEvidence {
     added_as_voters: BTreeSet<u64>,
     /// The voters when this member joined. It has not received their entries yet.
     voters_at_join: BTreeSet<u64>,
-    /// Up to this entry, all other learners were rejected.
+    /// Up to this entry, every learner that is not in `accepted` was rejected.
     complete_until: Index,
 }
 
@@ -66,8 +66,9 @@ impl LearnerEvidence {
         }
     }
 
-    /// Whether an entry that adds `id` as a voter promotes it. [`Self::at_join`] has then accepted
-    /// a learner that the others rejected, before they added a voter with the same ID.
+    /// Whether an entry that adds `id` as a voter must be applied as a promotion. This happens if
+    /// the other members rejected a learner and then added a voter with the same ID, while this
+    /// member accepted the learner on the evidence of [`Self::at_join`].
     pub(crate) fn promotes(&self, members: &Members, id: u64) -> bool {
         self.voters_at_join.contains(&id)
             && members.member(id).is_some_and(|member| member.is_learner)

@@ -89,12 +89,14 @@ impl RecordedMembership {
             match entry.kind {
                 EntryKind::Normal => replay_attributes(entry, &mut members)?,
                 EntryKind::ConfChange => replay_change(entry, &mut members, limit)?,
-                // etcd writes no such entry.
+                // etcd writes no such entry, so it is not replayed, and the members stay
+                // undetermined.
                 EntryKind::ConfChangeV2 => return Ok(None),
             }
         }
 
-        // Names that were never published are only in the database.
+        // A member that has published no name in the log takes its name and client URLs from the
+        // database.
         let complete = members.iter().map(|member| {
             let own = match stored.member(member.id) {
                 Some(stored) if !member.is_started() => stored,

@@ -57,7 +57,8 @@ impl<R: Reader> Node<R> {
                     return;
                 }
 
-                // Reading a value that is not in the page cache would block the turn.
+                // If the entry needs a value that is not in the page cache, it waits for a
+                // prefetch, because reading the value would block the turn.
                 let request = decode_request(entry);
                 if let Some(Ok((_, command))) = &request {
                     let since = waits_since.take();
@@ -208,6 +209,7 @@ impl<R: Reader> Node<R> {
 
         turn.journal.end_command(result.as_ref().err(), current);
         let is_ok = matches!(result, Ok(_) | Err(Error::Compacted));
+        // Element 0 counts the failed requests, and element 1 the successful ones.
         turn.counters.applied[op][usize::from(is_ok)] += 1;
         if let Err(Error::Storage(reason)) = &result {
             turn.fail(reason);

@@ -173,7 +173,8 @@ impl<R: Reader> Node<R> {
                 turn.fail_call(call_id, Error::TimeoutWaitAppliedIndex);
             }
             Ok(Dispatch::Respond(reply)) => turn.reply(call_id, Ok(reply)),
-            // Applying the command would refuse it too, after its entry took the last disk space.
+            // Refuse the command now. Applying it would refuse it too, but only after its entry had
+            // taken the last disk space.
             Ok(Dispatch::Propose(command))
                 if health.space.is_out() && state.alarms.check(&command) == Err(Error::NoSpace) =>
             {

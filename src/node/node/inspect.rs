@@ -86,7 +86,7 @@ impl<R: Reader> Node<R> {
         needs_bootstrap_check(&self.turn, &self.log.raft)
     }
 
-    /// `None` once a leader has written to the log.
+    /// What has created the log. `None` once a leader has written to it.
     pub fn log_origin(&self) -> Option<LogOrigin> {
         log_origin(&self.log.raft)
     }
@@ -297,8 +297,9 @@ impl<R: Reader> Node<R> {
         self.state.rows()
     }
 
-    /// The prefixes that were at least half full when a client of this member created a key. Only
-    /// the fullest are listed.
+    /// The current key counts of the prefixes that have come near their key limit. A prefix is
+    /// listed once a request to this member would bring it to at least half of its limit. If there
+    /// are many such prefixes, only those closest to their limits are kept.
     pub fn prefix_usage(&self) -> Vec<crate::PrefixUsage> {
         self.calls.key_limits.usage(self.state.store.index()).collect()
     }

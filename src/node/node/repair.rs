@@ -26,7 +26,7 @@ impl<R: Reader> Node<R> {
             targets.push(ScrubTarget::for_identity(&config.rev_dir));
         }
 
-        // The newest snapshot file may still be incomplete.
+        // Leave out the newest snapshot file while it is being written.
         let newest = tasks.checkpoints.index().0;
         let is_writing = tasks.checkpoints.is_writing;
         let is_complete =

@@ -40,8 +40,9 @@ impl<R: Reader> Node<R> {
                 in_flight().map(Inflights::count).max().unwrap_or(0),
                 limits.inflight_messages,
             ),
-            // The parts of a large response have a limit of their own, so that they advance while
-            // the backlog after them is full. That backlog follows the last part at once.
+            // The limit is doubled, because the parts of a large response are counted separately
+            // from the responses queued behind it, and those are all sent right after the last
+            // part.
             count(
                 "responses of a watch stream",
                 responses,

@@ -24,11 +24,11 @@ use crate::peers::health::Report;
 use crate::turn::Turn;
 use crate::{Reader, Time};
 
-/// The least that is retained after a snapshot. A small database is sent within seconds, in which
-/// clients write less than this.
+/// Minimum bytes of the WAL that may be retained for a member that was sent a snapshot. A small
+/// database is sent within seconds, in which clients write less than this.
 const AFTER_SNAPSHOT_BYTES_MIN: Knob<u64> = Knob::new(256 << 20, 50_000..=500_000);
-/// Other members get one byte of WAL per this many bytes of the database. Replaying that much takes
-/// about as long as a snapshot.
+/// For a member that was not sent a snapshot, one byte of WAL is retained per this many bytes of
+/// the database. Replaying that much takes about as long as a snapshot.
 const DATABASE_TO_WAL_RATIO: u64 = 4;
 /// Reads per member and turn. Four fill a turn's bytes with messages of the usual size.
 const READS_PER_TURN_MAX: u64 = 4;
@@ -51,7 +51,8 @@ pub(crate) struct WalCatchUp {
 #[derive(Clone, Copy, Debug, norn_words::Codec)]
 struct SentSnapshot {
     index: Index,
-    /// Until the snapshot is installed, the member accepts only the entries that fit its memory.
+    /// Whether the member has installed the snapshot. Until then, it accepts only the entries that
+    /// fit its memory.
     is_installed: bool,
 }
 
@@ -72,7 +73,7 @@ enum ReadError {
 }
 
 impl WalCatchUp {
-    /// `last_index` is the end of the log at the start.
+    /// Creates the state for a log that ends at `last_index` at startup.
     ///
     /// The entries up to there are not served. etcd's `--force-new-cluster` overwrites entries
     /// without a new term, so their term would not tell them from their predecessors in the WAL.
@@ -107,7 +108,8 @@ impl WalCatchUp {
             Some(Index(index).max(self.unreadable_up_to))
         };
         let for_any_member = oldest_within(database_bytes / DATABASE_TO_WAL_RATIO);
-        // The oldest segment may have only one entry that is needed, and the newest may be empty.
+        // Allow two more segments: the oldest may have only one entry that is needed, and the
+        // newest may be empty.
         let partial_bytes = 2 * turn.config.wal_segment_bytes;
         let limit =
             oldest_within(database_bytes.max(AFTER_SNAPSHOT_BYTES_MIN.get()) + partial_bytes);
@@ -164,14 +166,15 @@ impl WalCatchUp {
     pub(crate) fn due(&self, turn: &Turn, raft: &RawNode) -> Option<Time> {
         let is_wanted = followers(raft).any(|(id, _)| raft.wanted_from_archive(id).is_some());
 
-        // After a miss, the host also starts a turn as soon as the prefetch is complete.
+        // After a page cache miss, wait a millisecond. The host starts a turn sooner if the
+        // prefetch completes.
         (is_wanted && !turn.is_failed).then(|| turn.now + u64::from(self.is_blocked))
     }
 
     /// Reads the next entries for each member that is ready for them, and passes them to raft.
     pub(crate) fn step<R: Reader>(&mut self, turn: &mut Turn, log: &mut Log, disk: &R) {
         let members: Vec<NodeId> = followers(&log.raft).map(|(id, _)| id).collect();
-        // As much as a member is sent from memory in one turn.
+        // Read as many bytes for each member as it would be sent from memory in one turn.
         let messages = turn.config.limits.turn_bytes.div_ceil(turn.config.message_bytes_max.max(1));
         let mut has_missed = false;
         let mut has_advanced = false;
@@ -320,7 +323,7 @@ fn position(progress: &Progress) -> Index {
     match progress.state {
         ProgressState::Replicate => progress.matched,
         ProgressState::Probe => progress.next.prev(),
-        // A late rejection may lower `next` during the transfer.
+        // `next` is not used here, because a late rejection may lower it during the transfer.
         ProgressState::Snapshot => progress.pending_snapshot,
     }
 }

@@ -48,10 +48,10 @@ struct EarlyElection {
     term: Term,
     leader: NodeId,
     next_attempt: Time,
-    /// Delay after the next attempt. A voter ignores a request that arrives before its own
-    /// evidence, so one attempt is not enough.
+    /// Delay after the next attempt. One attempt is not enough: a voter ignores the request until
+    /// it has noticed by itself that the leader is down.
     backoff_ms: u64,
-    /// From then on, raft's election timeout takes over.
+    /// When the attempts end, and raft's election timeout takes over.
     ends: Time,
 }
 
@@ -214,8 +214,8 @@ impl Failover {
         let (reason, arose_at) = self.reason?;
         let timeout_ms = turn.config.election_ms();
         let valid_ms = match reason {
-            // After that, the election timeout of another voter may have expired. It began with the
-            // last heartbeat, and is counted in whole ticks.
+            // This reason ends two ticks before the election timeout, when another voter's timeout
+            // may expire: that one began with the last heartbeat, and is counted in whole ticks.
             Reason::LeaderDown => timeout_ms.saturating_sub(2 * turn.config.tick_ms),
             _ => REASON_VALID_TIMEOUTS * timeout_ms,
         };
@@ -231,7 +231,7 @@ impl Failover {
 /// it may be in etcd.
 pub(crate) fn campaign_last(turn: &Turn, raft: &mut RawNode) {
     let ticks = turn.config.election_ticks.max(1);
-    // Several members may do this, and must not campaign in step.
+    // Add jitter, so that several unhealthy members do not campaign at the same time.
     let random = norn_words::mix64(turn.config.seed ^ raft.id().0 ^ raft.term().0);
     let jitter = random as u32 % (ticks / 4 + 1);
     raft.set_randomized_election_timeout(ticks.saturating_mul(2) - 1 - jitter);

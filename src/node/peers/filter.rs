@@ -42,7 +42,8 @@ impl PeerFilter {
         } else if !self.confirmations.contains(&from) && needs_bootstrap_check(turn, raft) {
             DropReason::Unconfirmed
         } else if from != state.id && has_always_been_alone(raft, state) {
-            // After a restore, the operator wants this member rather than the old ones.
+            // A restored member only drops the message, and does not stop: the operator wants it to
+            // run rather than the old members.
             if self.was_bootstrapped_here {
                 stop_if_superseded(turn, raft, message);
             }

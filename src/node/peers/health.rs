@@ -32,12 +32,12 @@ use crate::{Reader, Time};
 /// Election timeouts between two attempts to resign. Raft abandons a transfer after one timeout,
 /// and takes no proposals until then.
 const RESIGN_RETRY_TIMEOUTS: u64 = 3;
-/// Election timeouts for which a member counts as slow after it has resigned for a fault that a
-/// follower cannot observe well. They double with each resignation, so that elections become rare
-/// if the cause affects every leader.
+/// Length of a probation: the election timeouts for which a member counts as slow after it has
+/// resigned for a fault that a follower cannot observe well. They double with each resignation, so
+/// that elections become rare if the cause affects every leader.
 const PROBATION_TIMEOUTS: u64 = 8;
 const DOUBLINGS_MAX: u32 = 3;
-/// Election timeouts after a probation from which the next one is short again.
+/// Election timeouts after the end of a probation at which its doubling is reset.
 const BACKOFF_RESET_TIMEOUTS: u64 = 1_000;
 
 #[derive(Debug, Default, norn_words::Codec)]
@@ -144,7 +144,8 @@ impl Health {
     }
 
     /// Updates the estimate of the free space, and returns whether this member has just run out.
-    /// Under load, the reserve does not last until the next tick.
+    /// This runs in every turn, because under load the reserved space would not last until the next
+    /// tick.
     pub(crate) fn check_space<R: Reader>(
         &mut self,
         turn: &Turn,
@@ -162,7 +163,8 @@ impl Health {
         state: &State<R>,
         liveness: &PeerLiveness,
     ) -> Option<NodeId> {
-        // An operator who disarms the alarm has freed space, and reports from before are stale.
+        // An operator who disarms the alarm has freed space. So forget that the disk was full, and
+        // give the followers an election timeout to send new reports before the next alarm.
         let had_alarm = self.has_alarm;
         self.has_alarm = state.alarms.has_no_space();
         if had_alarm && !self.has_alarm {
@@ -208,7 +210,8 @@ impl Health {
     ) -> Option<NodeId> {
         let raft = &log.raft;
         let member = state.alarms.of_full_disks(&state.backend)?;
-        // A new leader may not have applied the last change of the alarm yet.
+        // A new leader may not have applied the last change of the alarm yet, so it first waits
+        // until it has applied an entry of its own term.
         let is_current = raft.is_leader() && state.applied_term == raft.term();
         let voters = self.followers.voters(raft, liveness);
         (is_current && policy::quorum_has_space(&self.leader(turn, log), &voters)).then_some(member)
@@ -245,7 +248,8 @@ impl Health {
         if is_caught_up && fault != Reason::AppendsLost {
             raft.transfer_leader(successor);
         } else {
-            // A transfer would wait for the successor to catch up, which it cannot.
+            // Step down at once. A transfer would wait for the successor to catch up, which the
+            // successor cannot do.
             raft.step_down_for(successor);
         }
 

@@ -169,7 +169,8 @@ impl PeerLiveness {
         peer.is_lost = !is_active;
 
         if !is_active {
-            // The peer may take this member for dead, and elect another leader at once.
+            // The confirmation no longer holds: the peer may take this member for dead, and elect
+            // another leader at once.
             self.confirmation = Confirmation::default();
         }
     }

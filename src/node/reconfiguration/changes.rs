@@ -118,7 +118,8 @@ impl PendingChanges {
         let limit = turn.config.learners_max;
         match state.members.check(kind, id, &context, limit) {
             Err(Error::TooManyLearners) if is_current => Err(Error::TooManyLearners),
-            // Another member may already have acknowledged a promotion or removal.
+            // Check again after a ReadIndex round: another member may already have acknowledged a
+            // promotion or removal.
             Err(Error::TooManyLearners) => {
                 Ok(Dispatch::ReadIndex(ReadKind::LearnerAdd(context.member.peer_urls)))
             }
@@ -301,7 +302,8 @@ impl PendingChanges {
             context.is_promote = true;
         }
 
-        // Without a record, the other members go by their flags too. A tool has no such flag.
+        // Without a recorded limit, use `--max-learners`, as the other members do. An offline tool
+        // does not know that flag, so it fails rather than reject the learner.
         let limit = recorded_limit.unwrap_or(turn.config.learners_max);
         let result = state.members.check(change.kind, id, &context, limit);
         let is_guess = recorded_limit.is_none() && turn.config.is_offline();

@@ -24,7 +24,8 @@ use crate::peers::liveness::PeerLiveness;
 use crate::state::State;
 use crate::turn::Turn;
 
-/// More voters slow down every write, and tolerate failures that no longer happen.
+/// Maximum number of voters that joins may bring about. More voters would slow down every write,
+/// for failures that are too unlikely to matter.
 const VOTERS_MAX: usize = 7;
 /// Joiners may exceed `--max-learners` up to this number. Each that vanishes before its promotion
 /// stays a learner until an operator removes it.
@@ -141,7 +142,7 @@ impl<'a> Leader<'a> {
         }
     }
 
-    /// The decision: a pure function of the leader's state and the request.
+    /// Decides which step the request causes next, or why it causes none. This changes nothing.
     pub(crate) fn decide(&self, request: &JoinRequest) -> Result<JoinStep, JoinRefusal> {
         let matched = |id| {
             let found = self.connected.iter().find(|(connected, _)| *connected == id);

@@ -51,13 +51,13 @@ const TOO_SLOW: &str = "the snapshot was read too slowly while other work waited
 
 #[derive(Clone, Copy)]
 pub(crate) struct DiskSpace {
-    /// Whether a compaction or the collector has work.
+    /// Whether a compaction or the garbage collector has work.
     pub(crate) is_reclaiming: bool,
-    /// Whether writes depend on its result.
+    /// Whether space is so short that writes depend on reclaiming some.
     pub(crate) is_needed: bool,
     /// Whether a client waits for a defragmentation.
     pub(crate) is_requested: bool,
-    /// What a temporary file may take.
+    /// The bytes of disk space that a temporary file may take.
     pub(crate) spare_bytes: u64,
 }
 
@@ -160,7 +160,7 @@ impl Exports {
         }
     }
 
-    /// A member that connects again may have been repaired.
+    /// Ends the backoff of exports for a member, which may have been repaired if it reconnects.
     pub(crate) fn on_connection_changed(&mut self, member: NodeId) {
         self.pauses.reset_backoff(member);
     }
@@ -205,8 +205,9 @@ impl Exports {
             return;
         }
         if let Err(error) = job.step(turn, work, state) {
-            // A backup or a peer's repair reads revisions that clients may never need. The
-            // member keeps serving, so that its host can first look for a repair source.
+            // An error fails the node, except for damage found by a backup or by a peer's repair.
+            // Those read revisions that clients may never need, so only the export is aborted, and
+            // the member keeps serving while its host looks for a repair source.
             if job.is_for_member || state.backend.log.take_damage().is_none() {
                 turn.fail(&error.to_string());
                 return;
@@ -244,8 +245,8 @@ impl Exports {
         let Stage::Streaming(stream) = &mut job.stage else { return };
         let bytes = stream.remaining_bytes();
 
-        // Unless somebody waits for the collector, it is delayed for as long as that costs less
-        // space than a copy would.
+        // If nobody waits for the collector, the stream may delay it until the space to be freed
+        // exceeds what a copy of the remaining stream would take.
         let is_space_needed = space.is_needed && (space.is_reclaiming || freed_bytes > 0);
         let is_awaited =
             space.is_requested || is_space_needed || bytes < freed_bytes || !self.queue.is_empty();
@@ -271,7 +272,8 @@ impl Exports {
         }
     }
 
-    /// The host needs no more of an export, which may still be running.
+    /// Ends an export that the host no longer needs, even if it is still running, and removes its
+    /// file.
     pub(crate) fn on_done(&mut self, now: Time, work: &mut WriteQueues, file: &FileName) {
         if let Some(mut job) = self.job.take_if(|job| job.file == *file && job.request.is_none()) {
             job.on_read(now);

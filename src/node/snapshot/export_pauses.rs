@@ -8,9 +8,10 @@ use norn_raft::NodeId;
 
 use crate::Time;
 
-/// A member that cannot receive a snapshot ends up costing a tenth of the leader's time.
+/// The longest pause after a failed transfer, in durations of the last export. A member that cannot
+/// receive a snapshot thus costs at most a tenth of the leader's time.
 const BACKOFF_FACTOR_MAX: u64 = 9;
-/// Bounds the wait of a member that could receive one again, even after an export on a hung disk.
+/// The longest pause. Without it, one export on a hung disk would delay the next for very long.
 const PAUSE_MS_MAX: u64 = 60_000;
 
 #[derive(Debug, Default, norn_words::Codec)]
@@ -27,12 +28,13 @@ impl ExportPauses {
         self.last_end = now;
     }
 
-    /// Until when the next export leaves the store to a compaction or the collector.
+    /// Until when the next export waits if a compaction or the garbage collector has work.
     pub(super) fn yields_until(&self) -> Time {
         self.last_end + self.last_duration_ms.min(PAUSE_MS_MAX)
     }
 
-    /// The first failure is retried at once, and each further one waits one duration longer.
+    /// Sets when the next export for `member` may begin. The first failure is retried at once, and
+    /// each further one adds the last export's duration to the pause.
     pub(super) fn on_transfer_failed(&mut self, member: NodeId, now: Time) {
         let (count, retry_at) = self.failures.entry(member).or_default();
         *retry_at = now + (*count * self.last_duration_ms).min(PAUSE_MS_MAX);

@@ -69,7 +69,8 @@ pub(crate) fn check_members<R: Reader>(
     file: &FileName,
     recorded: &RecordedMembership,
 ) -> Result<(), BootError> {
-    // Only Norn sends segments, and it keeps its members and its log in agreement.
+    // Segments need no check: only Norn sends them, and it keeps its members and its log in
+    // agreement.
     if SegmentList::read(reader, file)?.is_some() {
         return Ok(());
     }
@@ -93,7 +94,7 @@ fn read_small_tables<S: PageSource>(
             match (table, &row.key[..]) {
                 (Table::Meta, b"consistent_index") => index = decode_u64(row.value),
                 (Table::Meta, b"term") => term = decode_u64(row.value),
-                // The members' table has the same information.
+                // This row is dropped, because the members' table has the same information.
                 (Table::Meta, b"confState") => {}
                 _ => tables.push(row),
             }
@@ -158,7 +159,7 @@ impl<R: Reader> Import<R> {
 
     /// Emits the next batch, or `None` when the import is complete.
     pub(crate) fn step(&mut self, ops: &mut Vec<DiskOp>) -> Result<Option<ImportBatch>, BootError> {
-        // Opening the database again costs two small reads.
+        // Each step opens the database again, which costs only two small reads.
         let db = BoltReader::open(FileSource { disk: &self.reader, file: self.file.clone() })?;
 
         let mut leases = Vec::new();

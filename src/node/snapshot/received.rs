@@ -20,7 +20,8 @@ pub(crate) const WAITING_MAX: usize = 2;
 pub(crate) struct ReceivedDatabases {
     /// Pending databases by the index of their snapshot.
     pub(crate) waiting: BTreeMap<u64, FileName>,
-    /// Files whose removal is pending. It would also remove a new file of the same name.
+    /// Files whose removal is pending. A new database with one of these names is refused, because
+    /// the removal could hit it.
     removing: Vec<FileName>,
     /// Databases that an earlier process received. They stay while there is no leader, because a
     /// corrupt WAL may have lost their records.
@@ -95,8 +96,9 @@ impl ReceivedDatabases {
             turn.log_drop(DropReason::SnapshotBacklog, &message);
         }
 
-        // A snapshot that raft refused is too old or from a former leader. One that does not fit
-        // counts as lost: the leader will probe and send another.
+        // Remove the database unless raft has just accepted its snapshot. Raft refuses one that is
+        // too old or from a former leader. One that was dropped above counts as lost: the leader
+        // will probe and send another.
         if before >= index || log.raft.committed().0 != index {
             self.waiting.remove(&index);
             self.remove(&mut log.work, file);

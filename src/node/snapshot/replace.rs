@@ -159,7 +159,8 @@ impl<R: Reader> Replacement<R> {
         match std::mem::replace(&mut self.writing, PendingWrite::Nothing) {
             PendingWrite::Checkpoint(ticket) => {
                 let has_succeeded = true;
-                // The checkpoint of the empty log has applied nothing.
+                // Only the final checkpoint has an applied index. The first one, of the empty log,
+                // has 0.
                 let durable_index = self.source.log().complete_checkpoint(ticket, has_succeeded);
                 durable_index > 0
             }

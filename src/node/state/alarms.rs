@@ -134,7 +134,9 @@ impl Alarms {
                 let is_new = self.raised.insert(alarm);
                 self.count(alarm, 1);
 
-                // Any cause other than a full disk needs an operator, whichever came first.
+                // The leader disarms an alarm by itself only if it is marked `DISK_FULL`. Any other
+                // cause needs an operator, so it clears the mark, and a full disk does not mark an
+                // existing alarm.
                 let is_disk_full = AlarmCause::decode(entry).is_ok_and(|cause| cause.is_disk_full);
                 if !is_disk_full {
                     backend.set(Table::Alarm, alarm_key(alarm), Bytes::new());

@@ -118,8 +118,8 @@ fn schedule(
 }
 
 impl Lessor {
-    /// `ttl_min` is the shortest time to live, in seconds. Shorter leases are raised to it, so that
-    /// they outlast a change of leader.
+    /// Creates a lessor without leases. `ttl_min` is the shortest time to live, in seconds. Shorter
+    /// leases are raised to it, so that they outlast a change of leader.
     pub fn new(ttl_min: i64) -> Lessor {
         Lessor {
             ttl_min,
@@ -215,8 +215,8 @@ impl Lessor {
         if lease != 0
             && let Some(entry) = self.leases.get_mut(&lease)
         {
-            // The key is a slice of its request, or of all that was read with it. A clone would
-            // keep that buffer for as long as the lease lives.
+            // Copy the key: it is a slice of a larger buffer, which a clone would keep alive for as
+            // long as the lease lives.
             let key = Bytes::copy_from_slice(key);
             entry.keys.insert(key.clone());
             entry.key_bytes += key.len();
@@ -398,7 +398,8 @@ impl Lessor {
                 add(format!("lease {id}, checkpoint"), "a renewal would not reset it".to_owned());
             }
 
-            // A leader clears a checkpoint before the entry that does so is applied.
+            // A leader clears a checkpoint in memory before the entry that does so is applied.
+            // Until then the row shows the stored value, as on the other members.
             let is_renewed = *remaining_ttl == 0 && *checkpoint != CheckpointState::None;
             let remaining = match checkpoints.get(id) {
                 Some(stored) if is_renewed => stored,
@@ -510,7 +511,8 @@ impl Lessor {
                 .then_some(now + CHECKPOINT_INTERVAL_MS.get());
             schedule(&mut self.checkpoints_due, &mut lease.checkpoint_due, id, next);
 
-            // The reset, once applied, would hide a checkpoint that follows it.
+            // Propose no checkpoint while a reset is pending. Applying the reset would mark the
+            // lease as having no checkpoint, although this one would still follow.
             if lease.checkpoint != CheckpointState::Resetting {
                 lease.checkpoint = CheckpointState::Set;
                 taken.push((id, left_ms.div_ceil(1000).cast_signed()));

@@ -79,7 +79,8 @@ fn is_from_leader(kind: MessageKind) -> bool {
     matches!(kind, App | Heartbeat | PreVote | ReadIndexResp | Snap | TimeoutNow | Vote)
 }
 
-/// `None` if there is no request up to `last`, or if the log no longer has its beginning.
+/// The hash of the log's first request. `None` if there is no request up to `last`, or if the log
+/// no longer has its beginning.
 fn hash_first_request(raft: &RawNode, last: Index) -> Option<u64> {
     let first = raft.first_index();
     if raft.term_at(first.prev())? > BOOTSTRAP_TERM {

@@ -228,7 +228,8 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
         let streamed =
             StreamedResponse::new(encoder, filter, with_previous, watcher.fragment, main);
 
-        // A filter may leave nothing, and then a progress notification is due.
+        // With a filter, the response may turn out to have no events, so it must not suppress the
+        // next progress notification.
         let is_filtered = watcher.filter.no_put || watcher.filter.no_delete;
         if !is_filtered {
             watcher.had_events = true;

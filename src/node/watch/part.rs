@@ -8,7 +8,8 @@ use bytes::Bytes;
 pub enum WatchOutput {
     /// An encoded `WatchResponse`.
     Response(Bytes),
-    /// Only after [`Host::with_watch_parts`](crate::Host::with_watch_parts).
+    /// A part of a large response. Sent only after
+    /// [`Host::with_watch_parts`](crate::Host::with_watch_parts).
     Part(WatchPart),
 }
 

@@ -1,20 +1,22 @@
 //! Keeps a long replay from delaying the other watchers of its stream.
 //!
-//! A stream's responses are sent in order, so a new event waits for all history that is queued.
-//! A replay therefore queues one quantum, and the next only when the client has reached it. The
-//! steps also alternate between the oldest cursor and the newest group of cursors, so that a short
-//! replay does not wait for the end of a long one.
+//! A stream's responses are sent in order, so a new event waits for all history that is queued. A
+//! replay therefore queues only a limited number of bytes, called a quantum, and the next only when
+//! the client has reached it. The steps also alternate between the oldest cursor and the newest
+//! group of cursors, so that a short replay does not wait for the end of a long one.
 //!
 //! A compaction must not cancel a replay only because it was paced. So it gets a [`Grace`].
 
-/// The quantum of a stream with a synced watcher. Two take a third of a second at 50 Mbit/s.
+/// The largest quantum of a stream with a synced watcher. Sending two quanta takes a third of a
+/// second at 50 Mbit/s.
 const LIVE_QUANTUM_BYTES: usize = 1 << 20;
 /// Any other quantum is this fraction of what the stream may hold, so that a compaction rarely
 /// overtakes the replay, and a watcher that is created later does not wait for a full stream.
 const QUANTUM_DIVISOR: usize = 8;
 /// Cursors that are closer than this many revisions form a group, which is fed oldest first.
 pub(super) const GROUP_GAP_REVISIONS: i64 = 16;
-/// The steps of a grace. They send at least 16 MiB, and delay the compaction by milliseconds.
+/// Maximum number of catch-up steps in a [`Grace`]. They send at least 16 MiB, and delay the
+/// compaction by milliseconds.
 const GRACE_STEPS_MAX: usize = 64;
 
 /// Lets a stream fill itself from history that is compacted, but not removed yet. The grace ends

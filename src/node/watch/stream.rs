@@ -20,8 +20,9 @@ use crate::ids::StreamId;
 
 /// Size of the pool, in multiples of [`WatchLimits::bytes_in_flight`].
 const POOL_FACTOR: usize = 3;
-/// The part of the pool that is only given out in fractions, and that fraction. Fifty streams must
-/// stall before the others are left with the minimum.
+/// One part in `RESERVE_DIVISOR` of the pool is a reserve. Once only the reserve is left, a stream
+/// may hold one part in `FRACTION_DIVISOR` of the free bytes. Fifty streams must stall before the
+/// others are left with the minimum.
 const RESERVE_DIVISOR: usize = 3;
 const FRACTION_DIVISOR: usize = 7;
 /// Bytes that a stream may hold although the pool is exhausted: one HTTP/2 frame.

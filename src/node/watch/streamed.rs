@@ -274,7 +274,8 @@ impl StreamedResponse {
         let left = usize::try_from(self.event_bytes - message.sent).unwrap_or(usize::MAX);
         let mut part = Pieces { pieces: Vec::new(), bytes: 0, bytes_max, events: 0 };
 
-        // An event that has begun is known to pass the filter.
+        // Continue a partly sent event from the cache. It needs no scan, because it is known to
+        // pass the filter.
         let end = match split.get((self.main, self.next, self.with_previous)) {
             Some(field) if message.sent_of_event > 0 => {
                 if part.add(&field, &mut message.sent_of_event).is_continue() {

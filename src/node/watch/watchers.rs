@@ -59,7 +59,8 @@ pub struct Watchers {
     /// Streams that may have both lagging watchers and capacity. A full stream is listed again when
     /// its client consumes a response, so stalled streams cost no time.
     can_catch_up: BTreeSet<StreamId>,
-    /// Some of the streams in `can_catch_up`. Compactions wait for them.
+    /// The streams of `can_catch_up` that may still read compacted history. Compactions wait for
+    /// them.
     graces: BTreeMap<StreamId, Grace>,
     /// The streams that were last chosen, in round-robin order, to catch up and to send a part.
     last_caught_up: StreamId,
@@ -143,7 +144,8 @@ impl Watchers {
 
     /// Opens a stream. `jitter` in 0..1000 spreads the progress ticks of many streams.
     pub fn open(&mut self, stream: StreamId, credentials: Credentials, now: Time, jitter: u64) {
-        // A short interval spans only a few ticks, so any jitter would add a whole tick.
+        // A short interval gets no jitter: it spans only a few ticks, and any jitter would add a
+        // whole tick.
         let spread = if self.progress_interval_ms < JITTERED_INTERVAL_MS_MIN { 0 } else { jitter };
         let interval_ms = self.progress_interval_ms + self.progress_interval_ms * spread / 10_000;
 
@@ -327,7 +329,7 @@ impl Watchers {
             state.synced_count += 1;
             self.synced.insert(range, (stream, id));
         } else {
-            // A new watcher must not be served what is compacted.
+            // End the stream's grace, because a new watcher must not be served compacted history.
             self.graces.remove(&stream);
             self.catching_up.insert((stream, next, id));
             self.can_catch_up.insert(stream);
@@ -375,7 +377,8 @@ impl Watchers {
     pub fn tick(&mut self, now: Time, header: &Header) {
         self.outbox.now = now;
 
-        // Stalled streams must keep nothing outside the pool.
+        // Drop the cached events if no streamed response makes progress: they do not count against
+        // the streams' byte limits.
         let is_idle = |(_, progress_at): &(i64, Time)| now.since(*progress_at) > SPLIT_IDLE_MS_MAX;
         if self.outbox.backlogged.values().all(is_idle) {
             self.split = SplitEvents::default();

@@ -2,7 +2,7 @@
 
 use norn_raft::{Index, Message, MessageKind};
 
-/// From the best leader to the worst. The numbers are sent to peers.
+/// A member's fitness to lead, from best to worst. The numbers are sent to peers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
 pub(crate) enum Condition {
     #[default]

@@ -96,13 +96,16 @@ impl DiskMonitor {
         self.no_space_at = Some(turn.now);
     }
 
-    /// A write has failed, and its retry gets the space of the spare WAL segment.
+    /// Records that a write has failed, and that its retry gets the space of the spare WAL segment.
+    /// This makes `is_full` true, but does not affect `lacks_space`.
     pub(crate) fn on_spare_released(&mut self, turn: &Turn) {
         self.defer_spare(turn, SPACE_RETRY_MS_MIN);
     }
 
-    /// Records that the copy of an export or of the collector has filled the disk. The copy's space
-    /// will be freed, so this does not count as a lack of space for other writes.
+    /// Records that an export or the garbage collector has filled the disk with a temporary copy.
+    /// This makes `is_full` true, and postpones the spare WAL segment for the longest pause. It
+    /// does not affect `lacks_space`, which is about required writes: the copy's space will be
+    /// freed.
     pub(crate) fn on_no_space_for_copy(&mut self, turn: &Turn) {
         self.defer_spare(turn, SPACE_RETRY_MS_MAX);
     }
@@ -125,18 +128,20 @@ impl DiskMonitor {
         self.no_space_at = None;
     }
 
-    /// Whether no optional file may be created.
+    /// Whether the disk was full so recently that no optional file, such as the spare WAL segment,
+    /// may be created.
     pub(crate) fn is_low_on_space(&self, turn: &Turn) -> bool {
         self.full.is_some_and(|(_, retry_at)| turn.now < retry_at)
     }
 
-    /// Whether the disk counts as full. That lasts until the next attempt to preallocate has had
-    /// time to fail.
+    /// Whether any write, even of an optional file, has recently found the disk full. That lasts
+    /// until the next attempt to preallocate the spare WAL segment has had time to fail.
     pub(super) fn is_full(&self, turn: &Turn) -> bool {
         self.full.is_some_and(|(_, retry_at)| turn.now < retry_at + turn.config.election_ms())
     }
 
-    /// Whether a write has just lacked space. That lasts while the write is being retried.
+    /// Whether a required write has just failed for lack of space, with no optional file to blame.
+    /// That lasts while the write is being retried.
     pub(crate) fn lacks_space(&self, turn: &Turn) -> bool {
         let window_ms = writes::RETRY_MS + 3 * turn.config.tick_ms;
         self.no_space_at.is_some_and(|failed_at| turn.now.since(failed_at) < window_ms)
@@ -197,7 +202,8 @@ impl DiskMonitor {
         let bulk_min = turn.config.election_ticks.saturating_mul(BULK_STALL_TIMEOUTS);
         self.bulk_stall_ticks = if self.bulk.ticks >= bulk_min { self.bulk.ticks } else { 0 };
 
-        // A write that waits for space is not idle either.
+        // Applying is blocked if it has made no progress on committed entries while a write is in
+        // flight or waits for space.
         let is_blocked = applied == self.applied
             && applied < log.raft.committed()
             && log.work.install.is_none()
@@ -238,7 +244,7 @@ impl DiskMonitor {
 
     /// Times the writes of entries, one at a time. Called at the end of every turn.
     pub(crate) fn time_writes(&mut self, turn: &Turn, raft: &RawNode) {
-        // A new leader may have replaced the entry.
+        // Stop timing the entry if a new leader has truncated it.
         self.timed.take_if(|timed| timed.index > raft.last_index());
         if let Some(timed) = &mut self.timed
             && timed.index <= raft.committed()

@@ -41,7 +41,8 @@ impl Followers {
         let was_out = voter.report.is_out_of_space;
         voter.report = report;
         voter.silent_ticks = Some(0);
-        // A busy voter is receiving entries, and etcd does not report whether it is.
+        // A busy voter is receiving entries, so it is not starved. Nor does etcd count as starved,
+        // since it sends no report.
         if report.is_busy || report.condition.is_none() {
             voter.starved_ticks = 0;
         }
@@ -53,7 +54,9 @@ impl Followers {
         self.voters.get(&id).is_some_and(|voter| voter.report.lacks_space)
     }
 
-    /// Updates the set of voters, and counts the ticks for which each was silent or starved.
+    /// Updates the set of voters, and counts the ticks for which each was silent or starved. A
+    /// voter is starved if it responds to heartbeats, but receives none of the entries that it
+    /// lacks.
     pub(super) fn tick(&mut self, raft: &RawNode) {
         // What was known in another term does not count.
         let mut before = std::mem::take(&mut self.voters);
@@ -66,7 +69,8 @@ impl Followers {
             let is_starved = progress.matched == old.matched
                 && progress.matched < raft.last_index()
                 && progress.state != ProgressState::Snapshot
-                // A member that was away needs time to receive its first append.
+                // A member that was away does not count yet: it needs time to receive its first
+                // append.
                 && old.silent_ticks.is_some_and(|ticks| ticks < raft.config().election_ticks);
 
             let starved_ticks = if is_starved { old.starved_ticks.saturating_add(1) } else { 0 };

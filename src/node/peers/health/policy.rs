@@ -63,7 +63,7 @@ pub(super) fn is_hung(stall_ticks: u32, election_ticks: u32) -> bool {
 /// that is out of space, soon will be, or is down. The few writes that are still possible would
 /// cost the full member its reserve, without which it could not receive the deletions.
 pub(super) fn no_space(leader: &Leader, voters: &[Voter]) -> Option<NodeId> {
-    // A voter that does not report may lead next, and would not disarm the alarm.
+    // Raise no alarm if a voter sends no reports: it may lead next, and would not disarm the alarm.
     if voters.iter().any(|voter| !voter.reports) {
         return None;
     }
@@ -74,7 +74,8 @@ pub(super) fn no_space(leader: &Leader, voters: &[Voter]) -> Option<NodeId> {
         voters.iter().find(|voter| voter.is_out_of_space)?.id
     };
 
-    // A full leader may only be cut off from a voter. It resigns, and its successor decides.
+    // A full leader counts disconnected voters as running, since it may only be cut off from them.
+    // It resigns, and its successor decides.
     let is_up = |voter: &Voter| voter.is_connected || leader.is_out_of_space;
     let has_space =
         |voter: &&Voter| is_up(voter) && !voter.is_out_of_space && !voter.is_low_on_space;
@@ -130,10 +131,10 @@ pub(super) fn resignation(leader: &Leader, voters: &[Voter]) -> Option<(Reason, 
     Some((fault, best(leader.id, fit)?))
 }
 
-/// The successor of a leader that cannot write, or `None` if it stays. Its heartbeats keep the
-/// others from electing a leader. But its write may only be slow, and an election that needs a slow
-/// vote never ends. So it resigns if the others can elect a leader by themselves, or if nothing is
-/// lost by trying.
+/// The successor of a leader that cannot write, or `None` if the leader stays. The leader's
+/// heartbeats keep the others from electing a new one. But its write may only be slow, and an
+/// election that needs a slow vote never ends. So the leader resigns only if the others can elect a
+/// successor by themselves, or if its writes outlast their requests anyway.
 fn successor_of_blocked(leader: &Leader, voters: &[Voter]) -> Option<NodeId> {
     let can_vote = |voter: &&Voter| {
         voter.condition != Some(Condition::Stalled)
@@ -144,7 +145,8 @@ fn successor_of_blocked(leader: &Leader, voters: &[Voter]) -> Option<NodeId> {
     let all = voters.iter().filter(can_vote).count();
     let heard = responding().count();
 
-    // A voter that the leader cannot reach may reach the others.
+    // A voter that the leader cannot reach may reach the others. If one of them was asked for its
+    // vote, count one more voter.
     let is_solicited = responding().any(|voter| voter.is_solicited);
     let count = if leader.has_timed_out { all } else { all.min(heard + usize::from(is_solicited)) };
     if count < quorum(voters.len() + 1) {
@@ -154,7 +156,8 @@ fn successor_of_blocked(leader: &Leader, voters: &[Voter]) -> Option<NodeId> {
     best(leader.id, responding())
 }
 
-/// A leader that stops hands over to any member that can lead, which is better than no leader.
+/// The successor of a leader that shuts down: the best connected voter that is not stalled. Even an
+/// unhealthy successor is better than no leader.
 pub(super) fn successor_at_shutdown(leader: NodeId, voters: &[Voter]) -> Option<NodeId> {
     let can_lead =
         |voter: &&Voter| voter.is_connected && voter.condition != Some(Condition::Stalled);

@@ -40,7 +40,8 @@ impl SpaceMonitor {
         state: &State<R>,
         free: u64,
     ) {
-        // The space of a file that awaits its removal is neither free nor preallocated.
+        // The space of a file that awaits its removal is neither free nor preallocated, so this
+        // measurement would be too low. The previous one stays valid instead.
         if log.work.is_removing() {
             if let Some(last) = &mut self.measurement {
                 last.taken_at = turn.now;
@@ -72,7 +73,8 @@ impl SpaceMonitor {
         state: &State<R>,
         lacks_space: bool,
     ) -> bool {
-        // The store is about to change its size without any write.
+        // A snapshot is about to replace the store, so the store's growth no longer shows how much
+        // was written since the measurement.
         if log.work.install.is_some() {
             self.measurement = None;
         }
@@ -87,10 +89,12 @@ impl SpaceMonitor {
         let is_used_up = is_below(reserve, self.is_out || state.alarms.has_no_space());
         self.is_low = is_below(turn.config.wal_segment_bytes, self.is_low);
 
-        // Another process may have taken the space since the measurement.
+        // Another process may have taken the space since the measurement. So a failed write also
+        // counts if the memory or the WAL's preallocated space is nearly used up.
         let is_at_limit = || {
             let unwritten = state.backend.unwritten_bytes();
-            // At its limit nothing is applied any more, not even the alarm.
+            // Act at three quarters of the limit: at the limit nothing is applied, not even the
+            // alarm.
             unwritten >= turn.config.limits.unwritten_bytes / 4 * 3
                 || log.wal.preallocated_bytes() < reserve + unwritten as u64
                 || log.work.wal_waits_for_space()
@@ -108,7 +112,7 @@ impl SpaceMonitor {
             return None;
         }
 
-        // Whatever the store has gained since, the WAL has too.
+        // The store's growth counts twice, because the same data was also written to the WAL.
         let growth = state.backend.log.size_in_use().saturating_sub(last.store_bytes);
         Some(last.usable.saturating_sub(2 * growth))
     }

@@ -56,7 +56,8 @@ pub(super) struct Encoder<O> {
 }
 
 impl<O: Output> Encoder<O> {
-    /// Adds the small tables at once. There may be a million leases, so those are added in steps.
+    /// Starts the pass: pins the revisions, and adds the small tables at once. There may be a
+    /// million leases, so those are added in steps.
     pub(super) fn begin<R: Reader>(
         state: &State<R>,
         format: Format,

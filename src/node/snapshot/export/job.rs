@@ -45,8 +45,8 @@ pub(super) struct Request {
 pub(super) enum Stage {
     Measuring(Box<Encoder<Layout>>),
     Streaming(Stream),
-    /// `unsynced` counts bytes if the file is synced as it is written: see
-    /// [`Limits::export_unsynced_bytes`](crate::Limits).
+    /// The bytes go to the file. `unsynced` counts those since the last sync, and is `None` if the
+    /// file is not synced: see [`Limits::export_unsynced_bytes`](crate::Limits).
     File {
         unsynced: Option<usize>,
     },
@@ -215,8 +215,9 @@ impl ExportJob {
         work.next_bulk.end_part(BulkPart::ExportStep);
     }
 
-    /// Lets the reader of a stream follow the file, because a peer gives up a transfer that pauses.
-    /// `in_flight` counts the remaining steps. The oldest may be of an export that has failed.
+    /// Records that a step is on disk, and tells the reader of a stream how far the file can be
+    /// read, because a peer gives up a transfer that pauses. `in_flight` counts the steps still
+    /// unwritten. A step of an earlier, failed export is ignored.
     pub(super) fn on_step_written(&mut self, turn: &mut Turn, in_flight: usize) {
         if self.unwritten_ends.len() > in_flight
             && let Some(end) = self.unwritten_ends.pop_front()

@@ -26,7 +26,7 @@ pub(super) enum Format {
 /// What a pass adds the tables to.
 pub(super) trait Output {
     fn new(format: Format) -> Self;
-    /// Begins a bucket of a database. In segments, each record says what it belongs to.
+    /// Begins a bucket of a database. Does nothing for segments, where each record names its table.
     fn begin_bucket(&mut self, name: &str) -> Result<(), BoltError>;
     fn add_row(&mut self, row: TableRecord) -> Result<(), BoltError>;
 }
@@ -108,7 +108,7 @@ pub(super) struct Content {
     writer: Option<Writer>,
     /// The pages that a database's writer has produced since the last [`Content::take_runs`].
     pages: MemorySink,
-    /// Likewise, the batches of segments.
+    /// The batches of segments that were produced since the last [`Content::take_runs`].
     batches: Runs,
     /// The offset of the next batch.
     batches_end: u64,

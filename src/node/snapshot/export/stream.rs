@@ -14,8 +14,9 @@ use crate::input::ExportPart;
 const PARTS_IN_FLIGHT_MAX: usize = 2;
 /// How long a stream may delay other work. `etcdctl` waits 5 s for a defragmentation.
 const DELAY_MS_MAX: Knob<u64> = Knob::new(1_000, 10..=500);
-/// How long its reader may stall, or delay urgent work, while the rest does not fit on the disk. A
-/// link of 200 kbit/s carries a part in half of that time.
+/// How long a stream's reader may stall, or delay urgent work, before the export is aborted. This
+/// applies only if the rest of the stream does not fit on the disk. A link of 200 kbit/s carries a
+/// part in half of that time.
 const STALL_MS_MAX: Knob<u64> = Knob::new(20_000, 2_000..=5_000);
 
 pub(super) struct Stream {
@@ -58,7 +59,7 @@ impl Stream {
         }
 
         for (offset, run) in runs {
-            // The meta pages were sent first, as the layout had computed them.
+            // Skip the meta pages: they were sent first, as the layout had computed them.
             if let Some(sent) = self.meta_pages.get(offset as usize..offset as usize + run.len()) {
                 assert!(*sent == run, "the layout of an export has changed");
                 continue;

@@ -33,7 +33,8 @@ impl Lateness {
         match self.last_contact.replace((message.term, now)) {
             Some((term, heard_at)) if term == message.term => {
                 if now.since(heard_at) > election_ms {
-                    // After a pause, buffered messages arrive first, and each of them looks new.
+                    // After a pause, buffered messages arrive first, and each of them looks new. So
+                    // this member counts as catching up for at least half an election timeout.
                     self.catching_up = Some(now + election_ms / 2);
                 }
             }

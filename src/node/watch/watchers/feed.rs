@@ -203,7 +203,8 @@ impl Watchers {
         let mut delivery = self.delivery(events, header, (store, values));
         let is_replay = self.may_stream && upto < current;
         if self.may_stream {
-            // Previous values can be much larger than the history that was read.
+            // Limit the responses too, since previous values can be much larger than the history
+            // that was read.
             delivery.response_bytes_max = limits.catch_up_bytes;
         }
 
@@ -296,7 +297,8 @@ impl Watchers {
         limits
     }
 
-    /// Unlists a stream that is full, is paused or has caught up. Returns whether it did.
+    /// Removes a stream from `can_catch_up`, and ends its grace, if it is full, is paused or has
+    /// caught up. Returns whether it was removed.
     fn unlist_if_idle(&mut self, stream: StreamId) -> bool {
         let may_catch_up = self.streams[&stream].may_catch_up(&self.outbox);
         if may_catch_up && self.lagging(stream).next().is_some() {
@@ -353,7 +355,8 @@ impl Watchers {
         None
     }
 
-    /// The first cursor of a stream's newest group. `None` if the stream has only one group.
+    /// The oldest revision that a stream's newest group of lagging watchers needs. Groups are at
+    /// least `GROUP_GAP_REVISIONS` apart. `None` if a bounded search finds only one group.
     fn newest_group(&self, stream: StreamId) -> Option<i64> {
         // Finds the newest cursor before the revision `end`, or the newest of all for `i64::MAX`.
         let below = |end| {
@@ -419,7 +422,8 @@ impl Watchers {
             steps += 1;
             if !first.survives_purge(store.purged()) {
                 if first.has_begun() {
-                    // A response that is partly sent can neither be completed nor withdrawn.
+                    // A response that is partly sent can neither be completed nor withdrawn, so the
+                    // whole stream is aborted.
                     self.outbox.out.push((stream, WatchOutput::Part(WatchPart::Abort)));
                     self.close(stream);
                 } else {
