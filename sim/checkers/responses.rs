@@ -124,7 +124,8 @@ impl<'a> Call<'a> {
 pub(crate) struct ResponseCheck {
     pub deployment: Deployment,
     cluster_id: Option<u64>,
-    /// The entries that explain earlier responses, each with all that would. None explains two.
+    /// By the index of each entry that is assigned to an earlier response: all entries that would
+    /// fit that response. No entry is assigned to two responses.
     claimed: BTreeMap<u64, Vec<u64>>,
     tokens: BTreeMap<String, Token>,
     passwords: entries::Passwords,
@@ -159,7 +160,8 @@ struct Closest {
 type Explanation = Result<Allowances, Option<Box<Closest>>>;
 
 impl ResponseCheck {
-    /// Call it when a request is sent, whether or not its client will wait for the response.
+    /// Records a request that is being sent. Call this whether or not its client will wait for the
+    /// response.
     pub(crate) fn on_sent(&mut self, exchange: &Exchange) {
         self.refused.on_sent(exchange);
 
@@ -181,7 +183,7 @@ impl ResponseCheck {
         let call = Call { exchange, model, now_us, faults, times };
         let request = &exchange.request;
 
-        // A watch is rejected in a response, so even that may turn out to be a failure.
+        // A rejected watch arrives as a successful response, which is turned into a failure here.
         let result = match result {
             Ok(body) => match outcome_of(request, body) {
                 Some(outcome) => outcome.map_err(CallFailure::Status),
@@ -269,7 +271,9 @@ impl ResponseCheck {
     fn explain(&mut self, call: &Call<'_>, actual: &Outcome) -> Explanation {
         let Call { exchange, model, .. } = *call;
 
-        // The permissions of a lease call depend on the lease's keys, which any entry may change.
+        // Collect the states in which the call may have been admitted. Usually only changes of the
+        // tables matter, but the permissions of a lease call depend on the lease's keys, which any
+        // entry may change.
         let first = exchange.first_local_index();
         let states: Vec<_> = if exchange.is_lease_call() && model.users.revision > 1 {
             (first..=model.applied).map(|index| model.state(index)).collect()
@@ -314,7 +318,8 @@ impl ResponseCheck {
 
         let mut closest = None;
         for state in (oldest..=model.applied).rev().map(|index| model.state(index)) {
-            // A state with another revision is read only if the report has no other.
+            // A state with another revision cannot match, and is skipped. The oldest is still
+            // compared if the failure's report would otherwise have no state to show.
             let may_match = revision.is_none_or(|revision| revision == state.revision);
             if !may_match && (state.index > oldest || closest.is_some()) {
                 continue;
@@ -437,7 +442,8 @@ impl ResponseCheck {
             let is_old = state.model.state(*issued).tables.auth.revision < auth.revision;
             return if is_old { Err(Error::AuthOldRevision) } else { user(name) };
         }
-        // A snapshot does not show that authentication was disabled for a while.
+        // Disabling authentication ends all tokens, but only on a member that has applied that
+        // entry itself: a snapshot does not show that authentication was disabled for a while.
         let base = exchange.member.and_then(|id| self.deployment.bases.get(&id));
         let has_ended = state.model.token_ends.iter().any(|(at, of)| {
             let is_known = of.as_ref().map_or(base.is_some_and(|base| at > base), |of| of == name);

@@ -211,7 +211,8 @@ impl DurableStateCheck {
             }
         }
 
-        // The bootstrap entries have term 1 and are committed by definition.
+        // The bootstrap entries have term 1 and are committed by definition, so only later terms
+        // need a majority.
         let has_entry = |member: NodeId| match self.members.get(&member.0) {
             Some(disk) => disk.has(commit, term) || self.unobserved.contains(&member.0),
             None => self.misses_some,
@@ -341,8 +342,9 @@ impl DurableState {
         let end = raft.last_index().0;
         if first > end {
             self.diverged_at = None;
-            // If the durable log ends elsewhere, a snapshot is in flight after the entries queued
-            // before it.
+            // Nothing is in flight if the durable log ends where the log does. If it ends
+            // elsewhere, a snapshot is in flight, and the entries queued before it must stay
+            // recorded.
             if self.last.1 == end {
                 self.in_flight.clear();
             }

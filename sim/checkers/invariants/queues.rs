@@ -69,7 +69,8 @@ pub(crate) fn check_leader(
     }
 }
 
-/// An observer sees only values that a leader had, each once and in order.
+/// Checks that `kv`, which an observer of the election has received, was the leader's key at some
+/// revision, and is newer than `last`, the one received before.
 pub(crate) fn check_observed(
     model: &Model,
     name: &[u8],

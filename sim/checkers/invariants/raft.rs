@@ -18,7 +18,8 @@ use crate::workload::rpc::Request;
 
 /// Entries after which a member's whole state is compared again.
 const COMPARE_INTERVAL: u64 = 256;
-/// The shorter interval while users, members or alarms change. The next change may hide a mistake.
+/// The shorter interval that applies while users, members or alarms change, since a later change
+/// could hide a mistake in an earlier one.
 const TABLE_COMPARE_INTERVAL: u64 = 8;
 
 /// The counters of a member that never decrease while it runs.
@@ -68,8 +69,9 @@ impl RaftCheck {
         }
     }
 
-    /// A check for the core tier. A server stops reading the requests of a full watch stream, but
-    /// here each watcher may add the responses to its creation and cancellation.
+    /// A check for the core tier, with `count` watchers. It allows two responses per watcher beyond
+    /// a stream's limit, for its creation and cancellation: unlike a server, this tier keeps
+    /// reading the requests of a full stream.
     pub(crate) fn for_watchers(count: usize) -> RaftCheck {
         RaftCheck { response_slack: bounds::RESPONSE_SLACK.max(2 * count), ..RaftCheck::new() }
     }
@@ -199,12 +201,14 @@ impl RaftCheck {
         let has_applied = now.applied > before.applied;
         if has_applied {
             self.advance_model();
-            // A failed member may have applied half an entry, but no client sees that.
+            // A failed member is not compared: it may have applied half an entry, which no client
+            // sees.
             if !node.has_failed() {
                 self.compare_revision(node)?;
             }
         }
 
+        // A log that no longer has the entries just applied suggests that a snapshot was installed.
         // This is also true if the member has applied entries and dropped them in the same turn.
         let has_installed = has_applied && raft.storage().first_index().0 > before.applied + 1;
         self.responses.deployment.observe(node, self.model.applied);
@@ -312,13 +316,13 @@ impl RaftCheck {
     fn record_unapplied_entries<R: Reader>(&mut self, node: &Node<R>) {
         let raft = node.raft();
         let unapplied = self.unapplied.entry(node.id()).or_default();
-        // Entries past the log's end were replaced, and stay so if the log grows again.
+        // Forget the entries past the log's end: a new leader has removed them.
         unapplied.split_off(&(raft.last_index().0 + 1));
 
         for index in (node.applied() + 1..=raft.last_index().0).rev() {
             let Some(entry) = raft.entry(Index(index)) else {
-                // A snapshot will replace the state, and remembered entries may be of another
-                // history.
+                // A snapshot that ends here will replace the state. Forget the entries up to it,
+                // unless the one at its index has its term: they may be of another history.
                 let term = raft.term_at(Index(index));
                 if term.is_none() || unapplied.get(&index).map(|entry| entry.term) != term {
                     *unapplied = unapplied.split_off(&(index + 1));

@@ -87,7 +87,8 @@ pub(crate) fn check_data<R: Reader>(
         .at_index
         .get(&index)
         .is_some_and(|(_, compacted)| *compacted == node.store().compacted());
-    // The first kind has the keys' histories, which are comparable only at the same compaction.
+    // Skip the first kind of row, the keys' histories, unless both sides are compacted at the same
+    // revision.
     let kinds = &DATA_ROWS[usize::from(!has_history)..];
     compare(host, node, model, index, |name| kinds.iter().any(|kind| name.starts_with(kind)))
 }

@@ -103,7 +103,8 @@ impl ModelState<'_> {
             Watch(request) => vec![(Access::Read, request.key.clone(), request.range_end.clone())],
             Put(request) => users::needed_for_put(request, &self.keys_of(request.lease)),
             DeleteRange(request) => users::needed_for_delete(request),
-            // A transaction that puts is only ever served from the newest state.
+            // Using the newest leases is correct: only puts need them, and a transaction that puts
+            // is always served from the newest state.
             Txn(request) => users::needed_for_txn(request, &self.model.leases),
             LeaseRevoke(request) => of_lease(Access::Write, request.id).collect(),
             LeaseKeepAlive(request) => of_lease(Access::Write, request.id).collect(),

@@ -36,7 +36,8 @@ pub(crate) struct Tables {
 }
 
 impl Tables {
-    /// Alarms reject a request before anything else does.
+    /// Rejects a request that an active CORRUPT or NOSPACE alarm forbids. This check precedes all
+    /// others of a logged request.
     pub(crate) fn check_alarms(&self, request: &Request) -> Result<(), Error> {
         use Request::{Compact, DeleteRange, LeaseGrant, LeaseRevoke, Put, Txn};
         let is_raised =
@@ -147,7 +148,7 @@ impl Tables {
             _ => Request::MemberAdd(pb::MemberAddRequest { peer_ur_ls, is_learner }),
         };
 
-        // etcd's entries lack the limit, and its default applies.
+        // etcd's entries lack the limit, so etcd's default of 1 applies.
         let learners_max = json["maxLearners"].as_u64().unwrap_or(1);
         let result = self.change_member(&request, member, learners_max);
         Some(LoggedRequest { request, user: String::new(), result })

@@ -75,7 +75,8 @@ impl AuthModel {
             })
             .collect();
 
-        // Between two adjacent boundaries, the same permissions apply to all keys.
+        // Between two adjacent boundaries, the same permissions apply to all keys. So it is enough
+        // to test the range's first key and each boundary within the range.
         let boundaries = granted.iter().flat_map(|permission| {
             let next_key = [&permission.key[..], &[0]].concat().into();
             [permission.key.clone(), permission.range_end.clone(), next_key]
@@ -89,7 +90,8 @@ impl AuthModel {
         };
         let are_all_granted = probes.all(|probe| is_granted(&probe));
 
-        // An unbounded range also covers the keys after the last boundary.
+        // An unbounded range also covers the keys after the last boundary, so it needs an unbounded
+        // permission.
         let is_unbounded = |end: &Bytes| end[..] == [0];
         are_all_granted
             && (!is_unbounded(end)
@@ -196,7 +198,9 @@ impl AuthModel {
     }
 }
 
-/// Adds a permission, or updates the first one with the same key: etcd checks only that one.
+/// Grants `new`. If the first permission with the same key also has the same range end, its type is
+/// updated. Otherwise `new` is added, even if a later permission matches: etcd checks only the
+/// first.
 fn grant(permissions: &mut Vec<Permission>, new: &Permission) {
     match permissions.iter_mut().find(|old| old.key == new.key) {
         Some(first) if first.range_end == new.range_end => first.perm_type = new.perm_type,

@@ -106,7 +106,9 @@ pub(crate) fn validate(request: &Request) -> Result<(), Error> {
                 Error::MemberBadUrls,
             )
         }
+        // The valid actions are Get (0), Activate (1) and Deactivate (2).
         Request::Alarm(request) => require((0..3).contains(&request.action), Error::UnknownMethod),
+        // The valid actions are Validate (0), Enable (1) and Cancel (2).
         Request::Downgrade(request) => {
             require((0..3).contains(&request.action), Error::UnknownMethod)?;
             let is_cancel = request.action == DowngradeAction::Cancel as i32;
@@ -184,8 +186,9 @@ impl<'a> Writes<'a> {
     }
 }
 
-/// The puts and deletes of a branch, unless it writes a key twice. etcd misses a put that only a
-/// later nested transaction deletes, and one that a range without an end covers.
+/// The puts and deletes of a branch, or an error if it writes a key twice. Like etcd, this check
+/// misses a put whose key is deleted only by a later nested transaction, or by a range without an
+/// end.
 fn written_keys(branch: &[pb::RequestOp]) -> Result<Writes<'_>, Error> {
     let ops = || branch.iter().filter_map(|op| op.request.as_ref());
     let mut writes = Writes::default();

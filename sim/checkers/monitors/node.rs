@@ -46,7 +46,8 @@ struct Turn<'a, R> {
     /// The index of the newest snapshot that the node has received, or else of its initial state.
     base: u64,
     pending: &'a BTreeMap<CallId, Call>,
-    /// A response that is read between turns is empty here.
+    /// The calls that this turn has completed, with their results. A response that is read between
+    /// turns is empty here.
     responses: &'a [(Call, Result<Bytes, Error>)],
     log_lines: &'a [LogLine],
 }
@@ -136,7 +137,7 @@ impl Monitors {
 
     /// Checks the turn whose inputs and outputs the member's monitors have seen.
     pub(crate) fn check<R: Reader>(&mut self, machine: usize, node: &Node<R>) -> CheckResult {
-        // A failed node has stopped in the middle of a turn.
+        // A failed node is not checked, because it has stopped in the middle of a turn.
         if node.has_failed() {
             return Ok(());
         }
@@ -210,7 +211,8 @@ impl MemberMonitors {
         }
     }
 
-    /// The host polls the disk during a turn, so completions are not among the inputs.
+    /// Passes the completion of a disk batch to the monitors, and notes whether the disk was full.
+    /// `on_inputs` does not see completions, because the host polls the disk during a turn.
     pub(crate) fn on_disk_completion(&mut self, completion: &Completion) {
         self.catch_up.on_completion(completion);
         self.full_disk.on_completion(completion);
@@ -269,7 +271,8 @@ impl MemberMonitors {
         let was_compacting =
             std::mem::replace(&mut self.is_compacting, node.store().is_compacting());
         for call in self.arrived.drain(..) {
-            // If this turn has applied an entry, the call may have seen another state.
+            // No refusal is required if this turn has applied an entry, because the call may have
+            // seen an earlier state.
             let due_refusal = refusals::due(node, &call, was_compacting).filter(|_| !has_applied);
             self.pending.insert(call.id, Call { arrived: at, due_refusal, ..call });
         }

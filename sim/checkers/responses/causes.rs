@@ -23,7 +23,7 @@ const SETTLING_US: u64 = 500_000;
 const RECOVERY_US: u64 = 6_000_000;
 /// Election timeouts in which a cluster finds a leader, split votes included.
 const RECOVERY_ELECTIONS: u64 = 6;
-/// A JWT's expiry is rounded down to a whole second.
+/// Time by which a JWT may expire early, because its expiry is rounded down to a whole second.
 const JWT_RESOLUTION_US: u64 = 1_000_000;
 
 /// Messages of a server or a proxy that etcd does not have, and that mean that a member is
@@ -101,7 +101,7 @@ impl ResponseCheck {
         }
     }
 
-    /// The earliest end of a fault whose effects may still be felt during a call.
+    /// The call's horizon: the time before the call from which on a fault may still affect it.
     fn horizon_us(&self, call: &Call<'_>) -> u64 {
         let elections_us = RECOVERY_ELECTIONS * self.deployment.election_ms_max * 1_000;
 
@@ -243,7 +243,8 @@ impl ResponseCheck {
             .or_else(|| allow(Allowance::BadDisk, call.had(MachineFault::BadDisk, 0)))
     }
 
-    /// An alarm is in the log. Without one, only the member's own quota or disk explains NOSPACE.
+    /// Why a call may get NOSPACE although the log has no alarm: its member's disk was recently
+    /// full, or either the store or the request takes at least half of the member's quota.
     fn lack_of_space(&self, call: &Call<'_>) -> Option<Allowance> {
         let exchange = call.exchange;
         if call.had(MachineFault::FullDisk, self.horizon_us(call)) {
@@ -286,7 +287,8 @@ impl ResponseCheck {
         let request = &exchange.request;
         let since_us = self.horizon_us(call);
 
-        // A new leader serves these only after it has applied an entry of its term.
+        // A new leader serves lease calls only after it has applied an entry of its term, so a
+        // recent election excuses even the leader.
         let has_led =
             exchange.machine.is_some_and(|machine| faults.has_led(machine, exchange.sent_us));
         let has_led_throughout = has_led && !faults.had_election(since_us);

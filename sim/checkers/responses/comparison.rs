@@ -18,7 +18,8 @@ pub(super) type Verdict = Result<Allowances, Difference>;
 
 #[derive(Debug)]
 pub(super) enum Difference {
-    /// Most comparisons are with a state that the call has not seen, and need no description.
+    /// The outcomes differ, in a place that `describe` finds on demand. Most mismatches are never
+    /// reported, because they are with a state that the call has not seen.
     Anywhere,
     /// This field has a value outside of its range, as the text describes.
     Field(&'static str, String),
@@ -101,7 +102,8 @@ impl Comparison<'_> {
             return same(FIELD, &revision, &own);
         }
 
-        // The response to a revocation shows that the lease's keys are deleted.
+        // A revocation's header must include the deletion of the lease's keys. Any other header may
+        // be as old as the start of the call.
         let is_revocation = matches!(exchange.request, Request::LeaseRevoke(_));
         let lowest = if is_revocation { own } else { self.call.first_state().revision };
         self.used.insert(Allowance::HeaderRevision);
@@ -146,7 +148,8 @@ impl Comparison<'_> {
                 };
                 same("alarms", &pairs(&actual.alarms), &pairs(&expected.alarms))
             }
-            // The token is checked when it is learned, and hashes are compared between members.
+            // Nothing is compared here: `learn_token` checks the token, and hashes are compared
+            // between members.
             (Response::Authenticate(_), Response::Authenticate(_))
             | (Response::Hash(_), Response::Hash(_)) => Ok(()),
             (Response::HashKv(actual), Response::HashKv(expected)) => self.hash(actual, expected),
@@ -183,8 +186,9 @@ impl Comparison<'_> {
         same(field, &ttl, &logged)
     }
 
-    /// A lease has at most its TTL left, plus what a new leader adds. It has at least what remains
-    /// if its timer was started when it was granted, and never again.
+    /// Checks that `ttl`, the time that a lease has left, is plausible. The upper bound is the
+    /// granted TTL plus what a new leader adds. The lower bound is what would remain if the lease
+    /// had never been renewed.
     fn remaining_ttl(&mut self, id: i64, ttl: i64, granted_ttl: i64) -> FieldResult {
         let Call { model, times, faults, now_us, .. } = *self.call;
         let deployment = &self.check.deployment;
@@ -199,7 +203,8 @@ impl Comparison<'_> {
             // bound.
             i64::MIN
         } else {
-            // A member rounds down, and so does each checkpoint that a new leader starts from.
+            // Allow one second per term: a member rounds down, and so does each checkpoint that a
+            // new leader starts from.
             let elapsed_us = deployment.longest_reading_us(now_us - granted_us);
             let rounding_s = deployment.term_count as i64;
             let logged_ttl = self.state.lease(id).map_or(granted_ttl, |lease| lease.ttl);
@@ -210,7 +215,8 @@ impl Comparison<'_> {
         within("ttl", ttl, lowest, highest)
     }
 
-    /// The next leader would expire a lease by its checkpoint, so a renewal must have reset that.
+    /// Checks that a renewed lease has no checkpoint left in the log. The next leader would expire
+    /// the lease by that checkpoint.
     fn renewal_is_durable(&self, id: i64) -> FieldResult {
         match self.state.lease(id) {
             Some(lease) if lease.remaining > 0 => {
@@ -316,7 +322,7 @@ fn require(field: &'static str, holds: bool, otherwise: &str) -> FieldResult {
     if holds { Ok(()) } else { Err(Difference::Field(field, otherwise.to_owned())) }
 }
 
-/// The items of a list whose order is not specified.
+/// Sorts the items of a list whose order is not specified, so that two such lists can be compared.
 fn sorted<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
     let mut items: Vec<T> = items.collect();
     items.sort();

@@ -31,7 +31,7 @@ pub(crate) struct Deployment {
     pub leaders: BTreeMap<u64, u64>,
     /// Number of terms that have had a leader.
     pub term_count: usize,
-    /// By member that has had a quota.
+    /// By member: its quota, if it has had one.
     pub quotas: BTreeMap<u64, Quota>,
 }
 

@@ -28,15 +28,17 @@ impl Passwords {
         *self.0.entry((password.to_owned(), hash.to_vec())).or_insert_with(verify)
     }
 
-    /// `hash` is in base64, as in the log.
+    /// Like `matches`, for a hash in base64, as the log has it.
     fn matches_logged(&mut self, password: &str, hash: &str) -> bool {
         BASE64_STANDARD.decode(hash).is_ok_and(|hash| self.matches(password, &hash))
     }
 }
 
 impl ResponseCheck {
-    /// Looks for an entry of the call's own with this outcome. `users` are those whom the member
-    /// may have taken the caller for. Claims the entry, and remembers the token of a login.
+    /// Explains the outcome of a request that normally goes through the log. Succeeds without an
+    /// entry if the member may have responded like this instead of proposing the request. Otherwise
+    /// an entry must have this request and this outcome; that entry is claimed, and the token of a
+    /// login is remembered. `users` are those whom the member may have taken the caller for.
     pub(super) fn find_entry(
         &mut self,
         call: &Call<'_>,
@@ -74,7 +76,8 @@ impl ResponseCheck {
         }
 
         let is_explained = match (&exchange.request, actual) {
-            // A failed grant does not tell which ID its member had drawn, and so which entry.
+            // A failed grant does not tell which ID its member had drawn, so any fitting entry will
+            // do, and none is claimed.
             (Request::LeaseGrant(grant), Err(_)) if grant.id == 0 => !fitting.is_empty(),
             _ => self.claim(&fitting, &mut BTreeSet::new()),
         };
@@ -119,7 +122,8 @@ impl ResponseCheck {
             Request::Downgrade(_) => {
                 state.read(request, &User::default()).err().filter(|_| is_current)
             }
-            // The error of a key limit tells something about the keys, so permissions come first.
+            // A request over a key limit is not proposed. The member checks its permissions first,
+            // and so may return that error without an entry.
             Request::Put(_) | Request::Txn(_)
                 if key_limit::may_be_exceeded(&self.deployment, call) =>
             {
@@ -181,7 +185,8 @@ impl ResponseCheck {
                     && self.passwords.matches_logged(&sent.password, &r.hashed_password)
             }
             (Request::Authenticate(sent), Request::Authenticate(r)) if is_server => {
-                // A user who is deleted meanwhile fails in the entry.
+                // If the user was deleted or authentication was disabled meanwhile, the password is
+                // not compared: the entry fits, and its result is an error.
                 let hash =
                     state.tables.passwords.get(&r.name).filter(|_| state.tables.auth.is_enabled);
                 sent.name == r.name
@@ -203,7 +208,8 @@ impl ResponseCheck {
         let Request::Authenticate(login) = &exchange.request else { return true };
         let Ok(Response::Authenticate(response)) = actual else { return true };
 
-        // A server logs in again if the users have changed meanwhile, which leaves two entries.
+        // A server logs in again if the users have changed meanwhile, which leaves two entries. The
+        // token's auth revision or log index tells which of them issued it.
         let is_own = if is_jwt(&response.token) {
             jwt_revision(&response.token) == Some(state.tables.auth.revision)
         } else {

@@ -139,7 +139,7 @@ impl Database {
             }
         }
 
-        // A transaction may change a key twice. The model has only the result.
+        // A transaction may change a key twice. Keep only the last change, as the model does.
         let by_key = history.into_iter().map(|kv| ((kv.key.clone(), kv.mod_revision), kv));
         let history = by_key.collect::<BTreeMap<_, _>>().into_values().collect();
 

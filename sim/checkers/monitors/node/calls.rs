@@ -13,7 +13,8 @@ pub(super) struct Call {
     pub id: CallId,
     pub method: Method,
     pub body: Bytes,
-    /// A call with a token that the member does not know yet is examined in a later turn.
+    /// Whether the call has a token. If the member does not know that token yet, it examines the
+    /// call in a later turn.
     pub has_token: bool,
     pub arrived: Moment,
     /// The reason why the call must not succeed, if there is one.

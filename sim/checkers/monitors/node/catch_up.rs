@@ -12,7 +12,8 @@ use crate::event_log::history::CheckResult;
 
 /// The bytes of its WAL that a leader retains with the smallest value of the knob.
 const RETAINED_BYTES_MIN: u64 = 50_000;
-/// With less free space, a leader may prefer its own disk to a follower that lags.
+/// Free space below which the rule is not enforced, because a leader may then purge WAL segments
+/// that a lagging follower needs.
 const AMPLE_SPACE_BYTES: u64 = 1 << 30;
 const UNREADABLE_WAL: &str = "cannot read old entries from the write-ahead log";
 
@@ -72,7 +73,8 @@ impl Monitor {
         for event in &output.events {
             match event {
                 NodeEvent::SendSnapshot { message, .. } => {
-                    // An export of an earlier term may still have been queued.
+                    // Count only transfers of the catch-up's term: an export of an earlier term may
+                    // still have been queued.
                     if let Some(catch_up) = self.catch_ups.get_mut(&message.to.0)
                         && catch_up.term == message.term
                     {
@@ -113,7 +115,8 @@ impl Monitor {
         Ok(())
     }
 
-    /// A leader picks the entries in its WAL by their terms, so it must remember those exactly.
+    /// Checks that raft still reports the right terms for entries that have left its memory, using
+    /// one recorded entry per term. A leader picks the entries in its WAL by those terms.
     fn check_archived_terms<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
         if !turn.has_applied {
             return Ok(());

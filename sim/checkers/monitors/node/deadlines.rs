@@ -6,9 +6,10 @@ use norn_node::{Error, Method, Reader};
 use super::Turn;
 use crate::event_log::history::CheckResult;
 
-/// Time for the wait for the page cache, which precedes a proposal.
+/// Time by which a write may outlast its timeout, because it may wait for a prefetch before it is
+/// proposed.
 const SLACK_MS: u64 = 2_000;
-/// Calls wait for seconds, so it is enough to look at them in one turn of this many.
+/// Pending calls are checked in one turn of this many. That is enough, since they wait for seconds.
 const TURNS_PER_CHECK: u64 = 16;
 
 /// Checks that no write of this turn has timed out early, and in some turns that none is overdue.

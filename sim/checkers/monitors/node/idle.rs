@@ -7,7 +7,8 @@ use super::Turn;
 use crate::checkers::monitors::raft::Moment;
 use crate::event_log::history::CheckResult;
 
-/// Three times the interval of lease scans, and of the retries of a read index.
+/// How long an idle leader may have overdue work: three times the interval of lease scans, and of
+/// the retries of a read index.
 const IDLE_MS_MAX: u64 = 1_500;
 
 #[derive(Default)]

@@ -26,7 +26,8 @@ impl Monitor {
     pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
         self.last = turn.node.raft().last_index();
         let lessor = turn.node.lessor();
-        // A renewal may have followed the checkpoint.
+        // Skip the check if there are renewals: one may have restarted the timer after the
+        // checkpoint was proposed.
         let is_comparable = lessor.is_primary() && !turn.has_renewals();
 
         for entry in self.appended.drain(..).filter(|_| is_comparable) {
@@ -34,7 +35,7 @@ impl Monitor {
                 continue;
             };
 
-            // 0 resets the lease to its whole TTL.
+            // A remaining TTL of 0 resets the lease to its whole TTL, and needs no check.
             for checkpoint in
                 request.checkpoints.iter().filter(|checkpoint| checkpoint.remaining_ttl > 0)
             {

@@ -12,7 +12,8 @@ use prost::Message as _;
 use super::Turn;
 use crate::event_log::history::CheckResult;
 
-/// An interval with events has no notification, and each is rounded up to ticks and has jitter.
+/// Progress intervals for which a stream may stay silent. One is not enough: an interval with
+/// events has no notification, and each is rounded up to ticks and has jitter.
 const SILENT_INTERVALS_MAX: u64 = 3;
 
 #[derive(Default)]
@@ -86,7 +87,8 @@ impl Monitor {
         let now_ms = turn.at.awake_ms;
         let limit_ms = SILENT_INTERVALS_MAX * (config.watch_progress_interval_ms + config.tick_ms);
         // As in etcd, a watcher that catches up gets no notification. One that waits for a large
-        // revision to be read gets it afterwards.
+        // revision to be read gets it afterwards. So silence does not count while any watcher is in
+        // either state.
         let watchers = turn.node.watchers();
         let may_lag = watchers.catching_up_count() > 0 || watchers.has_parts();
 

@@ -16,7 +16,7 @@ fn is_unsafe_change<R: Reader>(node: &Node<R>, call: &Call) -> Option<bool> {
     // has.
     let mut started: Vec<bool> = members.voters().map(|member| member.is_started()).collect();
     match call.method {
-        // A sole member could never grow otherwise.
+        // Adding to a sole voter counts as safe, or the cluster could never grow.
         Method::MemberAdd if started == [true] => return Some(false),
         Method::MemberAdd if !call.request::<pb::MemberAddRequest>()?.is_learner => {
             started.push(false);
@@ -41,7 +41,8 @@ pub(super) fn due<R: Reader>(
 ) -> Option<&'static str> {
     let config = node.config();
     match call.method {
-        // The member may examine such a call in a later turn, and so in another state.
+        // No refusal is required: the member may examine such a call in a later turn, and so in
+        // another state.
         _ if call.has_token => None,
         Method::Put | Method::DeleteRange | Method::Txn | Method::LeaseGrant | Method::Compact
             if node.is_learner() =>

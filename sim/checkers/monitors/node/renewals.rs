@@ -33,7 +33,8 @@ impl Monitor {
                 continue;
             };
 
-            // Only a confirmed leader knows that no successor has granted the lease.
+            // A recent confirmation from before the call is enough for a renewal, but not for a TTL
+            // of 0: a successor may have granted the lease since.
             let is_recent =
                 response.ttl > 0 && call.arrived.now_ms < turn.confirmed.now_ms + election_ms / 2;
             demand!(
@@ -62,8 +63,9 @@ impl Monitor {
             return Ok(());
         }
 
-        // An entry after the leader's first may have granted a revoked lease's ID again. If the log
-        // has dropped the previous entry, assume that such an entry was applied.
+        // Check the inherited leases only if the last applied entry is the leader's first. A later
+        // one may have granted a revoked lease's ID again. If the log has dropped the previous
+        // entry, that cannot be ruled out, so the check is skipped too.
         let raft = turn.node.raft();
         let before = norn_raft::Index(turn.node.applied()).prev();
         if raft.term_at(before).is_none_or(|term| term == raft.term()) {
@@ -72,7 +74,8 @@ impl Monitor {
 
         for id in std::mem::take(&mut self.inherited) {
             let Some(time) = lessor.time_left(id, turn.node.now()) else { continue };
-            // A checkpoint leaves at least a second.
+            // With checkpoints, a timer may restart with as little as one second instead of the
+            // whole TTL.
             let left_s = if has_checkpoints { 1 } else { time.granted.unsigned_abs() };
             demand!(
                 turn.has_renewals() || lasts(id, turn.at.now_ms + left_s * 1_000 + election_ms),

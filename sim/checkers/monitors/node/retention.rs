@@ -8,7 +8,8 @@ use super::Turn;
 use crate::checkers::monitors::raft::Moment;
 use crate::event_log::history::CheckResult;
 
-/// A busy member may delay a checkpoint up to ten times `--snapshot-count`, plus that count.
+/// Multiples of `--snapshot-count` after which a checkpoint is overdue. A busy member may delay one
+/// by up to ten times that count.
 const CHECKPOINT_COUNTS_MAX: u64 = 11;
 /// Time for a checkpoint while no write is in flight, with the smallest steps.
 const CHECKPOINT_MS_MAX: u64 = 2_000;
@@ -38,7 +39,8 @@ impl Monitor {
         let is_trimmed = self.compacted.replace(compacted).is_some_and(|before| before < compacted);
         let kept = node.applied().saturating_sub(compacted);
 
-        // A small limit on the bytes replaces both bounds on the count.
+        // With a lowered limit on the log's bytes, neither bound on the number of entries is
+        // checked.
         let is_limited = config.limits.log_bytes < Limits::default().log_bytes;
         let may_retain = node.is_installing_snapshot() || node.is_rewriting();
         let kept_max = config.catch_up_entries + config.memory_entries;
@@ -91,7 +93,8 @@ impl Monitor {
         }
 
         let Some(target) = turn.logged("starting auto compaction") else { return Ok(()) };
-        // As in etcd, the revision is sampled ten times per period.
+        // As in etcd, the revision is sampled ten times per period, so only nine tenths of the
+        // period are certain to be kept.
         let is_old = |(at_ms, _): &&(u64, i64)| at_ms + retention_ms * 9 / 10 <= now_ms;
         let oldest_needed = self.revisions.iter().rfind(is_old).map_or(current, |(_, old)| *old);
         demand!(

@@ -8,7 +8,8 @@ use crate::event_log::history::CheckResult;
 
 /// Election timeouts for which clients wait for a disk that is not full.
 const STALL_TIMEOUTS: u64 = 3;
-/// A member notices both ends of a stall at a tick, and one tick without progress means nothing.
+/// Ticks by which a member may be late in starting or ceasing to reject clients. It notices both
+/// ends of a stall only at a tick, and ignores a single tick without progress.
 const SLACK_TICKS: u64 = 4;
 
 #[derive(Default)]
@@ -32,7 +33,8 @@ impl Monitor {
             self.stuck = turn.at;
         }
 
-        // A queue has one batch in flight, so a new one is progress, unless it is a retry.
+        // A new disk batch counts as progress, since it means that the previous one has completed.
+        // A retry on a full disk does not count.
         let is_writing = turn.has_written && !node.lacks_disk_space();
         let is_held = norn_knobs::is_held("apply", node.raft().id().0);
         if !is_stuck || is_writing || is_held || node.is_installing_snapshot() {

@@ -36,10 +36,12 @@ impl Monitor {
             let term = response.term;
             let agrees = match self.leader_logs.get(&(index, term)) {
                 Some(of_leader) if index >= log.first_index() => log.term(index) == Ok(*of_leader),
-                // Every leader has the committed entries.
+                // If the entries cannot be compared, the index must be committed, since every
+                // leader has the committed entries.
                 _ => index <= raft.committed().min(log.last_index()),
             };
-            // A later leader may have replaced the acknowledged entries in the same write.
+            // If the disk has a later term, the entries need not agree: a later leader may have
+            // replaced them in the same write.
             demand!(
                 durable_term > term || (durable_term == term && agrees),
                 "A follower acknowledges an index only if its disk has the leader's entry there.",

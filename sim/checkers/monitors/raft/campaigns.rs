@@ -27,7 +27,8 @@ impl Monitor {
     pub(super) fn has_live_leader(&self, turn: &Turn<'_>) -> bool {
         let ticks = |heard: Moment| (turn.at.now_ms - heard.now_ms) / turn.tick_ms + TICK_SLACK;
         let deposes = |message: &Message| match message.kind {
-            // Only the request of a leadership transfer has a context, and it overrides the lease.
+            // Only the request of a leadership transfer has a context, and it is heeded even while
+            // the leader is alive.
             Vote | PreVote => !message.context.is_empty(),
             kind => kind == TimeoutNow || message.term > turn.before.status.hard_state.term,
         };
@@ -55,7 +56,8 @@ impl Monitor {
         if turn.traffic.may_campaign_early || !is_same_term || raft.leader() != before.leader {
             self.heard = None;
         } else if turn.sent(HeartbeatResp).any(|response| response.to == raft.leader())
-            // A member that runs out of space sends a response without a heartbeat.
+            // Require the heartbeat too: a member that runs out of space sends a response without
+            // one.
             && turn.received(Heartbeat).any(|heartbeat| heartbeat.term == raft.term())
         {
             self.heard = Some(turn.at);

@@ -8,9 +8,11 @@ use norn_raft::NodeId;
 use super::{Moment, Turn};
 use crate::event_log::history::CheckResult;
 
-/// A single interval is known only to within a tick, so the rate is checked over this many.
+/// Number of heartbeat intervals over which the rate is checked. A single interval is known only to
+/// within a tick.
 const RATE_INTERVALS: u64 = 16;
-/// Heartbeats in that time. A stalled member does not make up for the ticks that it has missed.
+/// The fewest heartbeats allowed in `RATE_INTERVALS` intervals. It is lower because a stalled
+/// member does not make up for the ticks that it has missed.
 const RATE_HEARTBEATS_MIN: u64 = 10;
 
 #[derive(Default)]
@@ -38,7 +40,7 @@ impl Monitor {
         if turn.before.led_term() != Some(raft.term()) || turn.before.voters != turn.after.voters {
             *self = Monitor { since: at, period_start: at, ..Monitor::default() };
         }
-        // A transfer has a timeout of its own.
+        // The wait for a quorum does not count during a transfer, which has a timeout of its own.
         if !raft.leader_transferee().is_none() {
             self.since = at;
         }

@@ -53,7 +53,8 @@ impl Monitor {
             };
             self.confirmed = turn.quorum_value(echoed).max(self.confirmed);
         }
-        // The leader's own monitor has checked this response.
+        // A response confirms the leader as of the time of its request. The leader's own monitor
+        // has checked that.
         for response in turn.received(ReadIndexResp) {
             let sent = self.requests.get(&context(response)).copied().unwrap_or_default();
             self.confirmed = sent.max(self.confirmed);

@@ -51,7 +51,7 @@ impl Monitor {
             raft.progress().find(|(member, _)| *member == id).map(|(_, progress)| progress.matched)
         };
         let due = quorum_value(&turn.after.voters, matched).unwrap_or_default();
-        // A leader that has removed itself leaves the rest to its successor.
+        // A leader that has removed itself from the voters need not commit any further entry.
         let is_due = raft.term_at(due) == Some(term) && turn.after.voters.contains(raft.id());
         let has_advanced = turn.before.led_term() == Some(term)
             && raft.committed() > turn.before.status.hard_state.commit;
@@ -79,7 +79,7 @@ impl Monitor {
 /// Checks that an append agrees with its leader's log and commit index, and is not too large.
 fn check_append(raft: &RawNode, append: &Message) -> CheckResult {
     let mut entries = append.entries.iter().zip(append.index.0 + 1..);
-    // The entries may have been compacted since.
+    // An entry that the leader has compacted since cannot be compared, and passes.
     let is_own = raft.term_at(append.index).is_none_or(|term| term == append.log_term)
         && entries.all(|(entry, index)| {
             entry.index.0 == index

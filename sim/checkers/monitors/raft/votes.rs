@@ -21,7 +21,8 @@ impl Monitor {
     pub(super) fn check(&mut self, turn: &Turn<'_>, has_live_leader: bool) -> CheckResult {
         for (kind, response) in [(Vote, VoteResp), (PreVote, PreVoteResp)] {
             for request in turn.received(kind) {
-                // An append in the same turn may have shortened the log first.
+                // Any candidate passes if an append or a snapshot arrived in the same turn, since
+                // that may have shortened this node's log first.
                 let is_up_to_date = (request.log_term, request.index) >= turn.before.last
                     || turn.received(App).chain(turn.received(Snap)).next().is_some();
                 let disrupts = has_live_leader && request.term > turn.before.status.hard_state.term;
