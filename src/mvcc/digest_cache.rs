@@ -40,17 +40,17 @@ pub(crate) struct DigestCache {
 #[derive(Clone, Debug, norn_words::Codec)]
 struct Group {
     chunks: Vec<Chunk>,
-    /// `None` if it is stale.
+    /// The digest of all its chunks. `None` if the group is stale.
     digest: Option<Digest>,
 }
 
 #[derive(Clone, Copy, Debug, norn_words::Codec)]
 struct Chunk {
-    /// The first revision after the chunk. It starts at the end of the previous one.
+    /// The first revision after the chunk. A chunk starts where the previous chunk ends.
     end: Revision,
     /// The sum of [`record_cost`] over its records.
     cost: usize,
-    /// `None` if it is stale.
+    /// The digest of its records. `None` if the chunk is stale.
     digest: Option<Digest>,
 }
 
@@ -191,7 +191,8 @@ impl Group {
                 push_merged(&mut chunks, last);
             } else {
                 records.read_chunks(start, last.end, budget, &mut chunks)?;
-                // Passing over the records that were removed takes time too.
+                // Charge one more unit per chunk, because passing over removed records takes time
+                // too.
                 *budget = budget.saturating_sub(run.len());
             }
             start = last.end;

@@ -81,8 +81,9 @@ impl HashScan {
         let keeps_any =
             *self.keeps_any.get_or_insert_with(|| keeps_any(index, self.main, self.tombstones));
 
-        // If nothing would be kept, etcd hashes all records. Records that a compaction has yet to
-        // remove must not count, because they differ between members.
+        // If nothing would be kept, etcd hashes all records that it has. Here that means those
+        // which the last compaction keeps: the ones that it has yet to remove differ between
+        // members.
         let kept_at = if keeps_any { self.main } else { self.compacted };
 
         let from = self.next;

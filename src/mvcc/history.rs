@@ -108,7 +108,7 @@ impl KeyHistory {
     /// Creates a history that starts with this put. The create revision and version come from the
     /// record, because older revisions may have been compacted before the log is replayed.
     pub fn new(modified: Revision, created: i64, version: i64) -> KeyHistory {
-        // Version 0 would mark the key as deleted.
+        // The version is at least 1, because 0 would mark the key as deleted.
         let version = version.max(1);
         KeyHistory { newest: KeyMeta { modified, created, version }, older: None }
     }
@@ -284,7 +284,7 @@ impl KeyHistory {
     /// because compaction may have dropped earlier puts of this generation.
     pub fn restore(&mut self, meta: KeyMeta) {
         self.put(meta.modified);
-        // Version 0 would mark the key as deleted.
+        // The version is at least 1, because 0 would mark the key as deleted.
         self.newest = KeyMeta { version: meta.version.max(1), ..meta };
     }
 
@@ -313,7 +313,8 @@ impl KeyHistory {
         let older = Arc::make_mut(self.older.get_or_insert_default());
 
         let mut revisions = std::mem::take(&mut older.current);
-        // A finished generation never grows, and most keys have only one.
+        // Reserve no spare capacity: a finished generation never grows, and most keys have only
+        // one.
         revisions.reserve_exact(2);
         revisions.extend([modified, revision]);
         if older.finished.is_empty() {

@@ -401,7 +401,8 @@ impl KeyIndex {
         if block.len() < KEYS_MAX.get() {
             block.insert(position.slot, key, history);
         } else if position.slot == KEYS_MAX.get() {
-            // Ascending inserts fill blocks completely instead of leaving them half full.
+            // The key goes after a full block, so it starts a new one. A split would leave every
+            // block half empty when keys are inserted in ascending order.
             block.shrink_to_fit();
             group.insert(next, key, Block::new(key, history));
         } else {

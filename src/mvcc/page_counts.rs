@@ -24,7 +24,8 @@ const KEY_BYTES_MAX: usize = 4 << 10;
 /// Walking them takes a third of a millisecond, and kube-apiserver's largest page has 10,000.
 const PAGE_KEYS_MAX: Knob<usize> = Knob::new(32_768, 2..=40);
 
-/// A cache that readers share. It changes no result, so a clone starts empty.
+/// The key count of the latest page of each list. Readers share this cache. It changes no result,
+/// so a clone starts empty.
 #[derive(Debug, Default)]
 pub(crate) struct PageCounts(Mutex<VecDeque<PageCount>>);
 

@@ -458,7 +458,8 @@ impl RangeScan {
                 (walk.found, walk_ahead(walk).iter().map(revision).collect())
             }
             ScanPhase::Sorted { runs, run, at, visited } => {
-                // A sort by value has read all values once before.
+                // A sort by value has read all values once before, so the position continues after
+                // `visited`.
                 let keys = runs.iter().skip(*run).flatten().skip(*at);
                 (visited + self.returned, keys.take(room).map(revision).collect())
             }
@@ -712,7 +713,8 @@ impl RangeScan {
                         let walk = walk.clone();
                         let mut runs = std::mem::take(runs);
                         self.phase = if order.target == SortTarget::Key {
-                            // The order is descending. Each run is reversed already.
+                            // Only a descending order by key needs sorting. Each run is reversed
+                            // already, so reversing their order completes the sort.
                             runs.reverse();
                             sorted_phase(runs, walk.visited)
                         } else if runs.len() == 1 && !is_by_value {

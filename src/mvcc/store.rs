@@ -305,7 +305,8 @@ impl Store {
             ControlFlow::Continue(())
         });
 
-        // The count at the previous revision also covers the recorded creations and deletions.
+        // Also show the count at the previous revision, so that a mistake in `count_deltas` changes
+        // the row.
         let live = index.count_live(&all);
         let before = (current - 1).max(*compacted);
         let derived = count_deltas.delta_since(&all, before).map(|delta| live as i64 - delta);

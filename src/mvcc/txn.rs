@@ -205,8 +205,11 @@ impl ResponseReads {
         Ok(())
     }
 
-    /// Records a put or a delete before it runs. `previous` has the keys whose previous values it
-    /// returns. Returns whether to read those at once.
+    /// Arranges for the previous values of a put or a delete to be read. Call it before the write.
+    /// `previous` has the keys whose previous values the client wants, if any.
+    ///
+    /// Returns true if the caller must read those values now. If reads are deferred, this instead
+    /// counts the operation and starts a scan that reads them later.
     fn before_write<E>(
         &mut self,
         txn: &WriteTxn<'_>,
@@ -605,7 +608,7 @@ fn compare_holds<V: Values>(
     }
 
     for meta in versions {
-        // Only the value and the lease are not in the index.
+        // Read the record only to compare its value or lease. The index has the other fields.
         let mut stored = KeyValue::default();
         if matches!(compare.target, CompareTarget::Value(_) | CompareTarget::Lease(_)) {
             let bytes = values.read(meta.modified).map_err(Error::Values)?;

@@ -58,7 +58,7 @@ pub trait Values {
 /// Values in memory, for tests and small stores.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryValues {
-    /// The flag marks tombstones.
+    /// By revision: whether the record is a tombstone, and the record.
     records: BTreeMap<Revision, (bool, Bytes)>,
 }
 
