@@ -198,7 +198,7 @@ impl Applicant {
             let decision = decision::decide(&own, &round, confirmed.as_deref());
             let is_allowed = self.may_act_on(&decision, dialer).await;
 
-            // A peer's claim may have changed the ID during the round.
+            // A peer's claim may have changed the ID during the round, which voids the decision.
             if self.id.get() != Some(id) {
                 continue;
             }
@@ -249,7 +249,8 @@ impl Applicant {
         let mut situation = self.survey(dialer).situation(own(), listed);
         situation.peers.extend(survey.situation(own(), &unlisted).peers);
 
-        // A member that was never started, or whose host is gone, must not hide the remedy.
+        // Drop the unlisted peers that report no data. One that was never started, or whose host is
+        // gone, would keep the advice from naming the remedy.
         situation.peers.retain(|peer| peer.is_listed || peer.data().is_some());
         self.status.advise(advise(&situation));
     }
@@ -344,15 +345,16 @@ impl Applicant {
         // their removal of this member does not count.
         let is_alone = matches!(&cluster.members[..], [only] if only.id == id);
 
-        // Raft's peers would tell this member of its removal, but it knows no peers until it has
-        // received their entries.
+        // Look for this member's removal in the reports. Raft's peers would tell it too, but it
+        // knows no peers until it has received their entries.
         let mut peers = round.values().flatten().filter_map(Report::cluster);
         if !is_alone && peers.any(|peer| peer.id == cluster.id && peer.has_removed_sender) {
             core.mark_removed();
             return;
         }
 
-        // An initial member has no members yet until its first write is complete.
+        // Decide only once the committed entries are applied: until its first write is complete, an
+        // initial member knows no members.
         let has_applied = core.with_node(|node| node.applied() >= node.raft().committed().0);
         if has_applied && decision::must_start_over(&cluster, &self.config.initial_cluster, &round)
         {

@@ -36,7 +36,8 @@ pub(crate) fn find<R: Reader>(node: &Node<R>) -> Option<u64> {
         return None;
     }
 
-    // The revision also reflects `--bump-revision`. Users and roles have a revision of their own.
+    // Hash the two revisions besides the keys. The store's reflects `--bump-revision`, and the auth
+    // revision stands for the users and roles.
     let revisions = revision.cast_unsigned() ^ node.auth_revision().rotate_left(24);
     // Revision 0 means the current one. The result must differ from `EMPTY`.
     let keys = node.hash(0).ok()?.hash;

@@ -6,7 +6,8 @@ use norn_storage::{Disk, DiskError, DiskOp, DiskRead, FileName};
 
 use crate::log::Log;
 
-/// The file holds little more than a list of members, so a longer file was not written by Norn.
+/// Maximum number of bytes that are read. The file holds little more than a list of members, so a
+/// longer file was not written by Norn.
 const FILE_BYTES_MAX: usize = 1 << 20;
 
 fn file() -> FileName {

@@ -44,7 +44,8 @@ pub(crate) async fn run(core: Rc<Core>, config: Rc<MemberConfig>) {
             encounters.record(core.transport.cluster_id(), None);
         }
 
-        // An ordinary election is over before anything is reported.
+        // The member counts as leaderless only after an election timeout, so that an ordinary
+        // election is not reported.
         let is_leaderless = led_at.elapsed() > Duration::from_millis(election_timeout);
         let is_survey_due =
             surveyed_at.elapsed() >= STRANGERS_INTERVAL && lists_strangers(&core, &config);
@@ -132,7 +133,8 @@ async fn survey(core: &Core, config: &MemberConfig) -> Situation {
 async fn record_other_clusters(core: &Core, config: &MemberConfig, situation: &Situation) {
     let own = situation.own.data().expect("the member has data");
 
-    // Two restores with one token may even have the same members. Only the node notices that.
+    // Two restores with one token may have the same cluster ID and members, so their reports look
+    // alike. Only the node, which compares log IDs, can tell them apart.
     let has_met_other_log = core.with_node(|node| node.has_met_other_log());
     let is_other = |data: &&Data| {
         let has_other_log = has_met_other_log && data.has_leader && data.leader != own.leader;
@@ -143,7 +145,8 @@ async fn record_other_clusters(core: &Core, config: &MemberConfig, situation: &S
         let Some(data) = peer.data().filter(is_other) else { continue };
         core.transport.encounters.record(data.cluster, peer.peer_urls.first().cloned());
 
-        // A peer with the same cluster ID has no reason to survey this member unless it is told.
+        // Tell a peer with the same cluster ID about the conflict. It would otherwise have no
+        // reason to survey this member.
         if data.cluster == own.cluster {
             let url = own_urls(config).pop();
             let origin = Origin { cluster: own.cluster, url, is_foreign: true };
@@ -165,7 +168,7 @@ fn finding(core: &Core, situation: &Situation, was_leaderless: bool) -> Option<A
 
     let mut advice = advise(situation);
 
-    // The other cluster may not be among the peers.
+    // Name the clusters that were met, since they may not be among the surveyed peers.
     if has_leader || advice.remedy == Remedy::RepairConnections {
         for (cluster, url) in encounters {
             let note = match url {

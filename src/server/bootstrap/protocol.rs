@@ -22,7 +22,7 @@ pub(crate) const QUERY_PATH: &str = "/norn/member";
 pub(crate) const JOIN_PATH: &str = "/norn/join";
 /// Takes a number that only the sender knows, and succeeds if the sender has reached itself.
 pub(crate) const SELF_PATH: &str = "/norn/self";
-/// A request has a token and a few URLs.
+/// Maximum size of a request's body, which has only a token and a few URLs.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 
 /// Peer URLs by name, as in `--initial-cluster`.
@@ -208,7 +208,8 @@ impl Query {
     /// Checks that the query is meant for a server with this configuration. `own` is that server's
     /// report.
     pub(crate) fn check(&self, config: &MemberConfig, own: Option<&Report>) -> Result<(), Refusal> {
-        // With `new` and `existing`, the members of one cluster need not have the same token.
+        // Another token is accepted from a sender of this cluster or of one of its ancestors: with
+        // `new` and `existing`, the members of one cluster need not have the same token.
         let is_related = |origin: &Origin| own.is_some_and(|own| own.knows(origin.cluster));
         if self.token != config.token && !self.origin.as_ref().is_some_and(is_related) {
             return Err(Refusal::Token);
@@ -294,12 +295,13 @@ pub(crate) async fn post<Q: Serialize, R: DeserializeOwned>(
             Ok((404, ..)) => {
                 (Failure::Etcd, "it runs etcd or Norn 0.2, which admit no members".to_owned())
             }
-            // A proxy responds for a server that is down.
+            // Any other status counts as silence: it probably comes from a proxy whose server is
+            // down.
             Ok((status, ..)) => (Failure::Silent, format!("status {status}")),
             Err(error) => (Failure::Silent, error.to_string()),
         };
 
-        // A response at one URL says more than silence at another.
+        // Keep the first error that is a response, which says more than silence at another URL.
         if error.failure == Failure::Silent {
             error = PeerError { url: url.clone(), cause, failure };
         }

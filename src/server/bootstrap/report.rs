@@ -62,7 +62,8 @@ pub(crate) fn of_inspected<R: Reader>(
     let (term, index) = inspection.last_entry()?;
     let members = inspection.members();
 
-    // A restored database is not imported before the node is opened.
+    // A restored database is not imported before the node is opened, so until then its revision
+    // comes from the lineage.
     let restored_revision = lineage.source.as_ref().map(|source| source.revision);
     let revision = inspection.revision().or(restored_revision).unwrap_or(0);
 

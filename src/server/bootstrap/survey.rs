@@ -194,6 +194,7 @@ impl<'a> Survey<'a> {
         let Some(mut data) = data_of(report) else { return Directory::Empty { member: report.id } };
 
         // A peer may still take this member for its leader, although this member has just failed.
+        // Such a peer counts as having no leader.
         let leader = report.cluster().map_or(0, |cluster| cluster.leader);
         let own_urls = own_urls(self.config);
         let is_own = |member: &advice::Member| member.id == leader && member.is_at(&own_urls);

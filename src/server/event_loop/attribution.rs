@@ -87,8 +87,8 @@ impl Core {
         let Some(ResponseStats { bytes, count, .. }) = response else { return };
         let method = info.method();
 
-        // These calls are steps of streams, whose messages are counted when they are sent. So is a
-        // large response, which has 0 bytes here.
+        // Skip what `count_stream` counts while it is sent: the messages of keepalive and export
+        // streams, and a large response, which has 0 bytes here.
         let is_step = matches!(method, Method::LeaseKeepAlive | Method::Export) || bytes == 0;
         let is_client = *info.credentials() != Credentials::Server;
 
@@ -124,7 +124,8 @@ impl Core {
             if core.diagnostics.activity.is_measuring()
                 && let Poll::Ready(Some(BodyPart::Message(bytes) | BodyPart::Raw(bytes))) = &part
             {
-                // A large watch response continues in raw parts.
+                // Only a part that begins with a frame can be split into watch responses. The raw
+                // parts that continue a large response are counted as plain bytes.
                 let begins_with_frame = matches!(part, Poll::Ready(Some(BodyPart::Message(_))));
                 if route == Route::Watch && begins_with_frame {
                     core.count_watch_responses(&origin, &by, bytes);

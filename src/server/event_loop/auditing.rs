@@ -99,8 +99,8 @@ impl Core {
             }
         }
 
-        // The journal lacks the results of administrative calls, and the calls that failed before
-        // they were applied.
+        // Add what the journal lacks: the results of administrative calls, and the calls that
+        // failed before they were applied.
         for call in &outputs.completed {
             if recorded_failures.contains(&call.call_id) {
                 continue;

@@ -84,7 +84,8 @@ impl EventLoop {
         self.outputs.borrow_mut().flight.take()
     }
 
-    /// Whether a light connection was active recently.
+    /// Whether a light connection, one for which latency matters more than throughput, was active
+    /// recently.
     pub(super) fn is_contended(&self) -> bool {
         self.inbox.borrow().requests.is_contended()
     }

@@ -19,7 +19,8 @@ use crate::telemetry::slow_log::ResponseStats;
 
 impl ReadService for Core {
     fn node(&self) -> Option<Arc<SharedNode>> {
-        // Distributed tracing measures each request on this thread.
+        // With distributed tracing, the I/O threads get no node and serve no reads, because each
+        // request must be measured on this thread.
         self.telemetry().is_none().then(|| self.shared_node())
     }
 

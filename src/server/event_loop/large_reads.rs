@@ -38,7 +38,8 @@ const RUNNING_BYTES: usize = 5 << 10;
 
 pub(super) struct LargeReads {
     running: Cell<usize>,
-    /// Lets one short response be read between two passes over the connections.
+    /// A single permit to read a short response, so that the connections get to run between two
+    /// such reads.
     at_once: Semaphore,
     streamed: StreamedCalls,
 }
@@ -226,14 +227,16 @@ async fn read_long(core: &Rc<Core>, unread: UnreadResponse) {
         }
         Waiter::Task(mut waiter) => {
             if let Some(parts) = core.large_reads.streamed.begin(call_id, QUEUED_CHUNKS_MAX) {
-                // The caller takes the parts when its call completes, and records their metrics.
+                // Complete the call with an empty response. The caller then takes the parts, and
+                // records their metrics.
                 let _ = waiter.send(Ok(Bytes::new()));
                 let streamed =
                     run_on_helper(stream_response(reader, account, method, range, parts)).await;
 
                 let stats = streamed.stats_if_complete();
                 if let Some(result) = streamed.result {
-                    // The caller has got the error as the last part.
+                    // This only reports a storage error to the node. The caller has got the error
+                    // as the last part.
                     let _ = core.check_read_result(result);
                 }
                 core.slow_log.log_request(&info, stats);
@@ -336,7 +339,8 @@ async fn stream_response(
             }
             Ok(RangeStep::Over) => break Some(Ok(())),
             Err(error) => {
-                // gRPC clients ignore a status that arrives within a message.
+                // If the message has begun, close the connection: gRPC clients ignore a status that
+                // arrives within a message.
                 if stats.is_some() {
                     account.evict("closed a connection because a response could not be completed");
                 }

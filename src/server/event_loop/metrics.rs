@@ -30,7 +30,8 @@ impl MetricsProvider for Core {
         let files = self.tls_monitor.statuses();
         certificates::write(page, &files);
 
-        // An alert on these metrics needs the reason in the log, even if no handshake has failed.
+        // Log the reload errors here too, so that an alert on these metrics finds its reason in the
+        // log even if no handshake has failed.
 
         for file in &files {
             if let Some(error) = &file.error

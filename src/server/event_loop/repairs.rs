@@ -50,7 +50,8 @@ impl Default for Repairs {
 impl Core {
     /// Handles a failed export. A storage error triggers a scrub.
     pub(crate) fn export_failed(&self, error: &Error) {
-        // A member with an unrepaired file already scrubs at a short interval.
+        // No extra scrub is needed if a file is known to be unrepaired: the member then already
+        // scrubs at a short interval.
         if matches!(error, Error::Storage(_)) && !self.disk_metrics.repair.has_unrepaired() {
             self.repairs.scrub_now.notify_one();
         }

@@ -136,7 +136,8 @@ impl WatchSender {
     pub(crate) fn push(&mut self, response: &Bytes) -> bool {
         let bytes = FRAME_HEAD_BYTES + response.len();
 
-        // A batch that exceeds the limit by one byte would need another HTTP/2 frame.
+        // Send the batch first if this response would take it over the limit, since even one more
+        // byte would need another HTTP/2 frame.
         if let Delivery::Framed { batch, .. } = &self.delivery
             && batch.len() + bytes > BATCH_BYTES_MAX.get()
         {

@@ -42,7 +42,8 @@ pub(crate) fn start_recorder(
     let created =
         Recorder::create_with_mirror(disk::MIRROR, options, directory, node, now, zero_unix_us);
     let recorder = match created {
-        // The member may be needed to delete the keys that have filled the disk.
+        // A full disk must not prevent the start: the member may be needed to delete the keys that
+        // have filled it.
         Err(error) if is_disk_full(&error) => {
             let text = "the flight recorder cannot start; the member runs without it";
             log.warn(text, &[("error", (&error.to_string()).into())]);

@@ -30,7 +30,8 @@ pub(super) struct Gate<'a> {
     pub(super) config: &'a MemberConfig,
     pub(super) log: &'a Log,
     pub(super) dialer: &'a Dialer,
-    /// `None` with `--initial-cluster-state=new` and `existing`, with which a member never waits.
+    /// The state of a member that may wait for its peers. `None` with `--initial-cluster-state=new`
+    /// and `existing`, with which a member never waits.
     pub(super) applicant: Option<&'a Applicant>,
     pub(super) inspection: &'a Inspection<Reader>,
     /// Whether a peer has told this process that its member was removed.
@@ -196,7 +197,8 @@ impl Gate<'_> {
             return false;
         }
 
-        // With `auto` and `join`, the check of the new cluster has just queried those members.
+        // With `auto` and `join`, the check of the new cluster has just queried those members and
+        // found no obstacle, so they are not queried again.
         if self.applicant.is_some() && !self.config.skips_cluster_check() {
             return true;
         }

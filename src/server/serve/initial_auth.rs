@@ -31,7 +31,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Interval at which a member asks again whether all members have the flag. The last member to get
 /// the flag enables authentication at its start, so this matters only if several start at once.
 const AGREEMENT_INTERVAL: Duration = Duration::from_secs(30);
-/// No password file is longer. The limit guards against a path such as `/dev/urandom`.
+/// Maximum length of the password file. The limit guards against a path such as `/dev/urandom`.
 const FILE_BYTES_MAX: usize = 4096;
 
 #[derive(Debug, thiserror::Error)]
@@ -116,9 +116,11 @@ pub(super) async fn enable(
 /// How a peer is counted if it does not report whether it has the flag.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Unknown {
-    /// At the start: a member that is down must not leave the cluster open.
+    /// It counts as having the flag. This applies at the start, so that a member that is down does
+    /// not leave the cluster without authentication.
     Agrees,
-    /// After an objection: an outage must not cancel that objection.
+    /// It counts as lacking the flag. This applies once a member was found to lack it, so that an
+    /// outage of that member does not enable authentication.
     Objects,
 }
 
@@ -197,7 +199,8 @@ fn read_text(path: &Path) -> Result<String, Problem> {
 }
 
 fn parse_password(text: &str) -> Result<&str, Malformed> {
-    // Text in another encoding can be valid UTF-8 by chance, and nobody could type that password.
+    // Refuse control characters: they suggest another encoding that is valid UTF-8 by chance, and
+    // nobody could type that password.
     let is_unusual = |character: char| character.is_ascii_control() && !character.is_whitespace();
     if text.contains(is_unusual) {
         return Err(Malformed::ControlCharacters);

@@ -131,7 +131,8 @@ impl ClientListeners {
             log.info(text, &[("traffic", traffic.into()), ("address", address.into())]);
         }
 
-        // A container may have dual-stack sockets but no IPv6 address to dial them from.
+        // Report the IPv6 wildcard as the IPv4 one: a container may have dual-stack sockets but no
+        // IPv6 address to dial them from.
         addresses.into_iter().map(|(address, _)| address.replace("[::]:", "0.0.0.0:")).collect()
     }
 }
@@ -198,8 +199,9 @@ async fn open_listeners(
     Ok(listeners)
 }
 
-/// Whether this is an IPv6 URL beside `0.0.0.0` with the same scheme and port. Both cannot be
-/// bound, but Norn 0.2 needed both to serve IPv4 and IPv6.
+/// Whether this is an IPv6 URL beside `0.0.0.0` with the same scheme and port. Such a URL gets no
+/// listener, because the two cannot both be bound. It is tolerated because Norn 0.2 needed both to
+/// serve IPv4 and IPv6.
 fn is_covered_by_wildcard(url: &str, urls: &[String]) -> bool {
     let Some((scheme, _)) = url.split_once("://[") else { return false };
     let Some((_, port)) = url.rsplit_once("]:") else { return false };

@@ -35,7 +35,7 @@ pub(super) fn node_config(config: &MemberConfig, started: Instant) -> Config {
         txn_ops_max: config.txn_ops_max,
         snapshot_count: config.snapshot_count,
         catch_up_entries: config.catch_up_entries,
-        // etcd also trims its log with every snapshot.
+        // Trim the log at least once per `--snapshot-count` entries, as etcd does.
         memory_entries: defaults.memory_entries.min(config.snapshot_count),
         wals_max: config.wals_max,
         snapshots_max: config.snapshots_max,
@@ -54,7 +54,8 @@ pub(super) fn node_config(config: &MemberConfig, started: Instant) -> Config {
         watch_limits: WatchLimits {
             // All streams together then hold at most a quarter of the budget.
             bytes_in_flight: WATCH_STREAM_BYTES_MAX.min(budget / 12),
-            // A step holds its history several times while it encodes it.
+            // A catch-up step gets only a small share of the budget, because it holds several
+            // copies of its events while encoding them.
             catch_up_bytes: defaults.watch_limits.catch_up_bytes.min(budget / 64),
             ..defaults.watch_limits
         },

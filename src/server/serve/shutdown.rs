@@ -101,7 +101,8 @@ pub(super) async fn run_until_stopped(
     }
     shut_down(core, stop, config).await;
 
-    // The default action of a signal does not terminate PID 1.
+    // The process ends by the signal that it received. PID 1 exits with 0 instead, because the
+    // default action of a signal does not terminate it.
     let exit = match signal {
         Some((number, _)) if std::process::id() != 1 => ProcessExit::Signal(number),
         _ => ProcessExit::Code(0),

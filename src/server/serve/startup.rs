@@ -126,7 +126,7 @@ impl Opening<'_> {
         };
         let saved = if_current(on_disk);
         let mut lineage = if_current(recorded);
-        // A start without the flag allows it to take effect again.
+        // After a start without `--force-new-cluster`, that flag may take effect again.
         lineage.has_used_force &= config.flags.bool("force-new-cluster");
 
         let decide = self.decide(&startup, &inspection, &mut lineage);
@@ -138,7 +138,8 @@ impl Opening<'_> {
             None => decide.await?,
         };
 
-        // After a change, the directory is no longer the one that the lineage describes.
+        // The lineage is not saved if the directory has changed meanwhile, since it describes the
+        // old contents.
         let is_changed = match &self.applicant {
             Some(applicant) => applicant.has_directory_changed().await,
             None => false,
@@ -201,7 +202,8 @@ impl Opening<'_> {
             inspection = startup.inspect(disk, wake).await?;
         }
 
-        // An empty member that joined without space for a WAL would be replaced at every start.
+        // An empty member waits until a WAL fits on its disk. If it joined without that space, it
+        // would be replaced at every start.
         while inspection.ids().is_none() {
             match try_to_reserve_wal(disk, startup.node_config) {
                 Ok(()) => break,
@@ -271,7 +273,8 @@ impl Opening<'_> {
         let repair = inspection.repair_source();
         log_start(&config, log, is_initialized);
 
-        // A generated ID has never had another directory, so no peer needs to confirm that.
+        // A generated ID has never had another directory, so no peer needs to confirm that the
+        // member is new.
         let has_generated_id = match inspection.ids() {
             Some((id, _)) => is_generated_member_id(id),
             None => applicant.is_some(),
@@ -397,7 +400,8 @@ impl OpenedMember {
         core.tls_monitor.start(client, peer).map_err(ServeError::TlsMonitor)?;
 
         core.segment_directories.adopt(&core.reader());
-        // A recording keeps each received snapshot as one file.
+        // Refuse snapshots as segments while recording, because a recording keeps each received
+        // snapshot as one file.
         core.transport.accepts_segments.set(config.flight_recorder.is_none());
 
         task::spawn_local(Rc::clone(core).run());

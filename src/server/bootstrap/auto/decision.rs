@@ -132,7 +132,8 @@ fn find_added_member(own: &EmptyMember, round: &Round) -> Option<Decision> {
         return None;
     }
 
-    // A leader replaces a voter with a learner first, which is safer.
+    // If there is a leader, do not adopt an added voter's ID. The leader will replace that voter
+    // with a learner, which is safer.
     if !added.is_learner && peers().any(|(_, other)| other.leader != 0) {
         return None;
     }
@@ -190,7 +191,7 @@ fn decide_without_cluster(
         return Decision::Blocked;
     }
 
-    // A member that has not responded may have data.
+    // Do not bootstrap unless every member has responded: a silent one may have data.
     let missing: Vec<_> = round.iter().filter(|(_, response)| response.is_err()).collect();
     if !missing.is_empty() {
         return Decision::Blocked;

@@ -28,7 +28,8 @@ pub(crate) struct DirectoryWatch {
 }
 
 impl DirectoryWatch {
-    /// Call this just after the inspection. The member must not write to its files from then on.
+    /// Records the member's files as they are now. Call this just after the inspection. The member
+    /// must not write to its files from then on.
     pub(crate) fn new(disk: &Disk, config: &Config) -> DirectoryWatch {
         let mut watch = DirectoryWatch {
             presence: PresenceCheck::new(disk),

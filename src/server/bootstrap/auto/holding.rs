@@ -111,7 +111,8 @@ impl Applicant {
                 contested_at = Some(Instant::now());
             }
 
-            // A peer that contested the start and is silent now may only be restarting.
+            // A peer that contested the start and is silent now may only be restarting, so keep
+            // waiting for `SILENCE_TIMEOUTS`.
             let silence = self.election_timeouts(SILENCE_TIMEOUTS);
             let is_silent = |peer: &Server| matches!(peer.directory, Directory::Unknown { .. });
             let has_lost_contact = contested_at.is_some_and(|at| at.elapsed() < silence)

@@ -12,8 +12,8 @@ use crate::connections::dialer::Dialer;
 use crate::platform::runtime;
 
 pub(super) struct OwnUrls {
-    /// Distinguishes the requests of this process from those of another process with the same
-    /// flags.
+    /// A random number that distinguishes the requests of this process from those of another
+    /// process with the same flags.
     nonce: u64,
     proved: RefCell<BTreeSet<String>>,
 }
@@ -62,8 +62,8 @@ impl OwnUrls {
             Err(error) => error,
         };
 
-        // A server's own certificate need not be valid for the address from which it dials itself.
-        // The request has no secret, so it may also travel without TLS.
+        // Retry without TLS: a server's own certificate need not be valid for the address from
+        // which it dials itself, and the request has no secret.
         if let Some(address) = url.strip_prefix("https://")
             && post(format!("http://{address}")).await.is_ok()
         {

@@ -115,9 +115,9 @@ impl ResponseReader {
         }
     }
 
-    /// Whether the client has read enough for the next chunk. A response for which a compaction
-    /// waits ignores the client: the rest of it then takes memory, as the whole response does in
-    /// etcd.
+    /// Whether the client has consumed enough for the next chunk to be read. If a compaction waits
+    /// for this connection and most memory is free, the limit on unsent chunks is lifted. The rest
+    /// of the response may then be held in memory, as the whole response is in etcd.
     fn may_read(&self) -> bool {
         let is_urgent = self.account.blocked_compactions.load(Relaxed) > 0;
         let is_urgent = is_urgent && self.account.budget().is_mostly_free();

@@ -69,7 +69,8 @@ impl Core {
         let mut is_first = true;
         let parts = stream::poll_fn(move |cx| {
             parts.poll_recv(cx).map(|part| match part {
-                // Metrics count a message by the part that has its length prefix.
+                // Mark the first part, the length prefix, as a message, so that the metrics count
+                // the response once.
                 Some(BodyPart::Raw(prefix)) if is_first => {
                     is_first = false;
                     Some(BodyPart::Message(prefix))
