@@ -135,7 +135,7 @@ pub enum DiskOp {
     },
     /// Removes a file, or a directory that is empty; an absent one is fine.
     Remove {
-        /// The file.
+        /// The file, or the empty directory.
         file: FileName,
     },
     /// Makes names created, renamed or removed in the directory durable.

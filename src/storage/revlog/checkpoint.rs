@@ -223,13 +223,13 @@ impl<R: DiskRead> RevisionLog<R> {
             return false;
         }
 
-        // Writing a `.live` file drops dead slots, which the last GC step needs to find records
-        // that died late.
+        // Wait for the last GC step. Writing a `.live` file drops dead slots, which that step needs
+        // in order to find the records that died meanwhile.
         if self.gc_run.as_ref().is_some_and(GcRun::is_finishing) {
             return true;
         }
 
-        // The collector may have removed the segment whose file was being written.
+        // Start a new file if none is being written, or if the collector has removed its segment.
         let has_segment =
             |write: &LiveFileWrite| self.segments.iter().any(|segment| segment.uid == write.uid);
         if !self.live_file_write.as_ref().is_some_and(has_segment) {

@@ -323,7 +323,8 @@ impl<R: DiskRead> RevisionLog<R> {
                     if !self.may_copy(live_bytes) {
                         return false;
                     }
-                    // One large batch can make a segment longer than the limit.
+                    // The first segment is taken whatever its size, since one large batch can make
+                    // a segment longer than the limit.
                     live_bytes <= segment_bytes || segment.uid == first.uid
                 })
                 .collect();

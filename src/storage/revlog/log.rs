@@ -153,8 +153,8 @@ struct PendingWrite {
     bytes: Bytes,
 }
 
-/// Longer records are read straight from the file: they would push everything else out of the
-/// cache.
+/// The longest record that goes through the block cache. Longer ones are read straight from the
+/// file, because they would push everything else out of the cache.
 const CACHED_RECORD_BYTES_MAX: Knob<usize> = Knob::new(64 << 10, 40..=400);
 
 /// Assumed length of a record, until a full segment has shown how many fit.
@@ -642,7 +642,7 @@ impl<R: DiskRead> RevisionLog<R> {
         self.damage.get()
     }
 
-    /// Like [`RevisionLog::damage`], for a caller that has handled the failed read.
+    /// Returns and clears [`RevisionLog::damage`], for a caller that has handled the failed read.
     pub fn take_damage(&mut self) -> Option<RevLogError> {
         self.damage.take()
     }

@@ -264,10 +264,10 @@ impl Default for RevLogOptions {
 /// State of the log as it was found when it was opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
-    /// Index and term of the last batch that survived; 0 in an empty log. WAL replay resumes after
-    /// it.
+    /// Index of the last raft entry that the recovered log has applied; 0 in an empty log. The
+    /// replay of the WAL resumes after that entry.
     pub applied_index: u64,
-    /// Term of the last batch that survived.
+    /// Term of the entry at `applied_index`.
     pub term: u64,
     /// Main part of the last revision ever appended; 0 when there was none.
     pub last_main: i64,

@@ -72,7 +72,8 @@ impl<R: DiskRead> InspectedLog<R> {
         log.on_segments_changed();
 
         let damaged_images = log.load_image(disk, &names, manifest.dead_count, &mut recovered)?;
-        // An image that is not exact must not reach a caller who expects an exact one.
+        // An image from before records died is moved out of `recovered`, whose users expect one
+        // that matches the log exactly.
         let outdated_image = recovered.index_image.take_if(|_| log.index_bytes().is_none());
 
         Ok(Some(InspectedLog { log, recovered, names, unsynced, damaged_images, outdated_image }))
@@ -118,7 +119,8 @@ impl<R: DiskRead> InspectedLog<R> {
 
         if let Some(dir) = quarantine {
             match self.quarantine_discarded(disk, dir, &mut kept) {
-                // The WAL has these entries, and a full disk must not prevent a start.
+                // On a full disk, go on without the copies: the WAL has these entries, and the
+                // start must not fail.
                 Ok(()) | Err(DiskError::NoSpace { .. }) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -296,7 +298,8 @@ impl<R: DiskRead> RevisionLog<R> {
                 let segment = self.load_segment(disk, listed, *newer, 0)?;
                 self.segments.push(segment);
             } else if listed.live_records == 0 && listed.name.last != manifest.segment {
-                // The collector may have removed some files of a segment without live records.
+                // A sealed segment without live records is skipped, because the collector may have
+                // removed some of its files.
                 continue;
             } else if files.contains(&listed.name) {
                 let segment = self.load_segment(disk, listed, listed.name, listed.live_version)?;
@@ -349,8 +352,8 @@ impl<R: DiskRead> RevisionLog<R> {
     /// Whether the segment after the loaded ones may have this chain value in its header.
     fn is_own_segment(&self, name: SegmentName, chain: u32) -> bool {
         if name.generation > 0 || name.first == 0 {
-            // These headers hold the log's salt. An older version of Norn, which writes 0, may have
-            // run in between.
+            // These headers hold the log's salt. A salt of 0 on either side is accepted too,
+            // because an older version of Norn, which writes 0, may have run in between.
             return chain == self.salt || chain == 0 || self.salt == 0;
         }
 
@@ -500,7 +503,8 @@ impl<R: DiskRead> RevisionLog<R> {
             }
 
             let image_dead_count = checkpoint::salted(body.get_u64_le(), self.salt);
-            // An image with a higher count lacks revisions that are live in the checkpoint.
+            // An image with a higher count is skipped: it lacks revisions that are live in the
+            // checkpoint.
             if image_dead_count <= dead_count {
                 self.images.files.push(file);
                 self.images.bytes = bytes;

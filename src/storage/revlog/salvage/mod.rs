@@ -102,11 +102,11 @@ pub struct RecoveryPoint {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct SalvagedLog {
-    /// In the order of their revisions.
+    /// The intact records, in the order of their revisions.
     pub records: Vec<IntactRecord>,
     /// The revisions that could not be read, in order.
     pub gaps: Vec<Gap>,
-    /// Oldest first. The first one is the empty state.
+    /// The states that the log is known to have had, oldest first. The first is the empty state.
     pub points: Vec<RecoveryPoint>,
     /// The newest intact index image: its main revision, and the caller's bytes.
     pub index_image: Option<(i64, Bytes)>,
@@ -234,7 +234,7 @@ impl<D: DiskRead> Scanner<'_, D> {
         self.has_all_tables = false;
         self.chain = None;
         self.is_after_collected = true;
-        // The checkpoint lists all earlier segments that have live records.
+        // Before the checkpoint, these segments are no loss: it lists all that have live records.
         if self.manifest.as_ref().is_some_and(|manifest| first <= manifest.segment) {
             return;
         }
@@ -278,7 +278,8 @@ impl<D: DiskRead> Scanner<'_, D> {
             if is_readable {
                 self.log.damage.push(Damage::at(&file, bytes.len(), "truncated"));
             }
-            // The second mark is for what may have followed.
+            // Mark two losses: one before `expected_len` for the bytes known to be missing, and one
+            // at it for any that followed them.
             for at in [expected_len - 1, expected_len] {
                 items.push((at, ScanItem::LostRecords(Bytes::new())));
                 items.push((at, ScanItem::LostTables));
@@ -286,7 +287,8 @@ impl<D: DiskRead> Scanner<'_, D> {
             self.chain = None;
         }
 
-        // Within its range, a `.live` file says exactly which records are lost.
+        // Within its range, a `.live` file says exactly which records are lost. So the scan's marks
+        // for unknown losses there are replaced with one mark per lost record.
         let count = items.len();
         items.retain(|(at, item)| *at >= covers || !matches!(item, ScanItem::LostRecords(_)));
         let lacks_dead_records = name.generation > 0 || items.len() < count;

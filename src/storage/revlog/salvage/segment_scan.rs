@@ -176,7 +176,7 @@ fn batch_at(bytes: &Bytes, at: usize) -> Option<ParsedBatch> {
     let mut slots = Vec::new();
     let mut changes = Vec::new();
     let mut on_change = |change: TableRecord| {
-        // A slice would keep the whole segment in memory.
+        // Copy the row, because a slice would keep the whole segment in memory.
         let value = change.value.as_deref().map(Bytes::copy_from_slice);
         changes.push(TableRecord { key: Bytes::copy_from_slice(&change.key), value, ..change });
     };

@@ -93,7 +93,7 @@ impl<R: DiskRead> SegmentLoader<R> {
         &mut self.log
     }
 
-    /// Like [`SegmentLoader::log_mut`].
+    /// Consumes the loader, and returns the log of [`SegmentLoader::log_mut`].
     pub fn into_log(self) -> RevisionLog<R> {
         self.log
     }
