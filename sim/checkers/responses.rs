@@ -370,6 +370,8 @@ impl ResponseCheck {
             _ => false,
         };
         let is_refused = exchange.is_at_learner(state) && !is_served_by_learners;
+
+        // Members may have different limits. Only a request above the largest must be refused.
         let bytes = request.encode().len();
         let is_too_large = self.deployment.request_limits.last().is_some_and(|max| bytes > *max);
 

@@ -441,7 +441,8 @@ impl WriteTxn<'_> {
 
     /// Deletes the live keys of a range, in key order. Returns their number.
     pub fn delete_range(&mut self, range: &KeyRange) -> usize {
-        // The records of all tombstones share one buffer, and each key is the end of its record.
+        // All tombstones are encoded into one buffer. Each record ends with its key, so the key can
+        // be a slice of the same buffer.
         let mut records = Vec::new();
         let mut lengths = Vec::new();
         let mut add = |key: &[u8]| {

@@ -155,7 +155,7 @@ pub struct TxnResult {
     pub responses: Vec<OpResult>,
 }
 
-/// When a write reads the key-value pairs of its response, which are the results of its ranges and
+/// Chooses when a write reads the key-value pairs for its response: the results of its ranges, and
 /// the previous values of its puts and deletes.
 #[derive(Debug)]
 #[non_exhaustive]

@@ -69,7 +69,9 @@ struct ProcessState {
     signals: Option<ShutdownSignals>,
 }
 
-/// Runs the server on the current thread until it ends. It restarts to repair a damaged store.
+/// Runs the server on the current thread until it ends. It starts again within this process to
+/// repair a damaged store, to repeat a bootstrap that has become invalid, or to stay idle after
+/// the removal of a member in auto mode.
 pub fn run_member(mut config: MemberConfig, log: Log) -> ProcessExit {
     let log = Rc::new(log);
     let mut process = ProcessState::default();

@@ -41,8 +41,8 @@ pub(crate) fn grant<R: Reader>(
 
     let ttl = state.lessor.grant(request.id, request.ttl, turn.now);
     turn.counters.lease_granted(ttl);
-    // The timer runs for at least this member's minimum TTL. The minimum depends on the member's
-    // flags, so the requested TTL is stored. A remaining TTL of 0 means no checkpoint.
+    // `ttl` was raised to this member's minimum, which depends on its flags. All members must store
+    // the same value, so the requested TTL is stored. The remaining TTL of 0 means no checkpoint.
     store_lease(&mut state.backend, LeaseId(request.id), request.ttl, 0);
 
     quota?;

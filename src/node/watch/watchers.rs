@@ -317,8 +317,9 @@ impl Watchers {
         let other = state.watchers.insert(id, watcher);
         assert!(other.is_none(), "watcher {id} of {stream:?} is replaced: {other:?}");
 
-        // A queued progress response would not hold for the new watcher, so it is dropped. But if a
-        // client has given the id `WHOLE_STREAM` to a watcher, that would drop events too.
+        // Drop the stream's queued progress responses, which would not hold for the new watcher.
+        // They are queued under the id `WHOLE_STREAM`. So skip this if a client has given that id
+        // to a watcher, whose events would be dropped too.
         if !state.watchers.contains_key(&WHOLE_STREAM) {
             state.responses.change_backlog(stream, &mut self.outbox, |backlog| {
                 backlog.remove_watcher(WHOLE_STREAM);
@@ -329,7 +330,8 @@ impl Watchers {
             state.synced_count += 1;
             self.synced.insert(range, (stream, id));
         } else {
-            // End the stream's grace, because a new watcher must not be served compacted history.
+            // A grace period lets a stream read history that is compacted but not yet removed. End
+            // it, because a new watcher must not be served that history.
             self.graces.remove(&stream);
             self.catching_up.insert((stream, next, id));
             self.can_catch_up.insert(stream);

@@ -171,7 +171,8 @@ impl Gate<'_> {
         let own =
             data_of(&self.report(lineage, Activity::Running)).expect("the directory has data");
         let is_only_voter = |member: &Member| member.id == own.member && member.role == Role::Voter;
-        // A member that is already alone leaves no cluster, so its recorded source stays.
+        // If this is already the only member, the flag separates it from no other. It keeps the
+        // record of the cluster from which it originally came.
         if own.members.iter().all(is_only_voter) && lineage.source.is_some() {
             return;
         }

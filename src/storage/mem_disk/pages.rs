@@ -87,7 +87,7 @@ impl Pages {
     pub(super) fn read(&self, offset: u64, len: usize) -> Bytes {
         let from = usize::try_from(offset).map_or(self.len, |offset| offset.min(self.len));
         let to = from.saturating_add(len).min(self.len);
-        // A read within one page needs only one copy.
+        // This is the fast path, for a read that lies within one allocated page.
         if from / PAGE == to / PAGE
             && let Some(Some(page)) = self.pages.get(from / PAGE)
         {

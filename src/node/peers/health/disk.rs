@@ -140,8 +140,8 @@ impl DiskMonitor {
         self.full.is_some_and(|(_, retry_at)| turn.now < retry_at + turn.config.election_ms())
     }
 
-    /// Whether a required write has just failed for lack of space, with no optional file to blame.
-    /// That lasts while the write is being retried.
+    /// Whether a required write has recently failed for lack of space, and no optional file could
+    /// be given up to make room. This stays true while the write is being retried.
     pub(crate) fn lacks_space(&self, turn: &Turn) -> bool {
         let window_ms = writes::RETRY_MS + 3 * turn.config.tick_ms;
         self.no_space_at.is_some_and(|failed_at| turn.now.since(failed_at) < window_ms)

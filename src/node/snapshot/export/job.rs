@@ -219,9 +219,13 @@ impl ExportJob {
     /// read, because a peer gives up a transfer that pauses. `in_flight` counts the steps still
     /// unwritten. A step of an earlier, failed export is ignored.
     pub(super) fn on_step_written(&mut self, turn: &mut Turn, in_flight: usize) {
-        if self.unwritten_ends.len() > in_flight
+        // If all steps of this export are still in flight, the step was of an earlier export.
+        let is_own_step = self.unwritten_ends.len() > in_flight;
+        let is_announced = self.request.is_none();
+
+        if is_own_step
             && let Some(end) = self.unwritten_ends.pop_front()
-            && self.request.is_none()
+            && is_announced
         {
             turn.out.exports.push((self.file.clone(), ExportPart::InFile(end)));
         }

@@ -79,19 +79,19 @@ async fn admit(
     let commit = core.with_node(|node| node.raft().committed().0);
     let request = JoinRequest::new(join.id, join.peer_urls, commit);
     let began = Instant::now();
-    let step = || core.with_node(|node| node.join_step(&request));
-    while step() == Err(JoinRefusal::Lagging) && began.elapsed() < CATCH_UP_TIMEOUT {
+    let next_step = || core.with_node(|node| node.join_step(&request));
+    while next_step() == Err(JoinRefusal::Lagging) && began.elapsed() < CATCH_UP_TIMEOUT {
         time::sleep(CATCH_UP_POLL_INTERVAL).await;
     }
 
     // Before it changes the membership, the leader checks that the sender is still at its URLs, and
     // that a quorum follows this leader.
-    if step().is_ok() {
+    if next_step().is_ok() {
         call_back(core, config, &request).await?;
         core.call(Method::Barrier, Bytes::new()).await.map_err(Refusal::NoQuorum)?;
     }
 
-    let result = match step() {
+    let result = match next_step() {
         Err(JoinRefusal::AlreadyVotes) => return Ok(()),
         Err(refusal) => return Err(Refusal::Leader(refusal)),
         Ok(JoinStep::Promote) => "promoting",
@@ -99,6 +99,7 @@ async fn admit(
         Ok(_) => "replacing",
     };
 
+    // A join gives the peer access to all keys, so it is audited as a download.
     let download = PeerDownload::new("MemberJoin", &extensions, Some(join.id));
     let is_rejected = false;
     core.audit_download(&download, result, is_rejected);
