@@ -311,6 +311,10 @@ impl LocalMember for Core {
         self.with_node(Node::is_under_load)
     }
 
+    fn has_left_term(&self, term: norn_raft::Term) -> bool {
+        self.with_node(|node| node.raft().term() > term)
+    }
+
     fn removed(&self) {
         Core::mark_removed(self);
     }

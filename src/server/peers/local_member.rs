@@ -1,6 +1,7 @@
 //! What the transport needs of its own member.
 
 use norn_node::NodeInput;
+use norn_raft::Term;
 
 use crate::log::Log;
 use crate::platform::runtime::disk::Reader;
@@ -24,6 +25,10 @@ pub trait LocalMember {
     #[doc(alias = "is_under_load")]
     fn is_asked(&self) -> bool {
         true
+    }
+    /// Whether the member has moved on to a later Raft term than `term`.
+    fn has_left_term(&self, _term: Term) -> bool {
+        false
     }
     /// Records that a peer reported this member as removed from the cluster.
     #[doc(alias = "mark_removed")]

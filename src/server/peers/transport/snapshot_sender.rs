@@ -134,6 +134,12 @@ impl<L: LocalMember> SnapshotSender<L> {
                 metrics.send_failed(to);
             }
         }
+
+        // A leader that was elected again would take this for the result of its new transfer, and
+        // would start another one beside it.
+        if self.local.has_left_term(self.message.term) {
+            return;
+        }
         self.local.enqueue(NodeInput::SnapshotSent { peer: to, is_ok: ok });
     }
 
