@@ -62,6 +62,8 @@ pub(crate) struct Exchange {
     pub slowest: u64,
     pub newest: u64,
     pub sent_us: u64,
+    /// When the request's connection was opened, if the simulator manages that connection.
+    pub connected_us: Option<u64>,
     /// The earliest time at which a server may take the client's deadline for expired.
     pub deadline_us: Option<u64>,
 }

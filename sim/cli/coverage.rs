@@ -48,12 +48,13 @@ const OF_SERVERS: [&str; 4] = [
 
 /// Allowances that only the core tier needs, and those that only the cluster tier needs.
 const ALLOWANCES_OF_NODES: [Allowance; 1] = [Allowance::TokenWithLogin];
-const ALLOWANCES_OF_SERVERS: [Allowance; 7] = [
+const ALLOWANCES_OF_SERVERS: [Allowance; 8] = [
     Allowance::AuthChangedDuringRead,
     Allowance::LaterMembers,
     Allowance::LibraryLogin,
     Allowance::ProxyRestart,
     Allowance::SkewedToken,
+    Allowance::StaleConnection,
     Allowance::UnforwardedCertificate,
     Allowance::UnknownLearner,
 ];

@@ -26,7 +26,7 @@ pub(crate) use self::rpc::Rpc;
 pub(crate) use self::style::Style;
 use self::style::{CallStyle, Entry};
 use super::credentials::{PASSWORD, ROOT};
-use super::state::try_state;
+use super::state::{State, try_state};
 use crate::checkers::model::validation::{Consistency, consistency};
 use crate::event_log::history::Failure;
 use crate::rng::Rng;
@@ -46,6 +46,7 @@ enum Transport {
 pub(crate) struct Channel {
     host: usize,
     transport: Transport,
+    connected_us: u64,
     style: Style,
     rng: Rc<RefCell<Rng>>,
     token: Rc<RefCell<Option<String>>>,
@@ -119,13 +120,22 @@ impl Channel {
 
     /// Connects without credentials, and without a timeout.
     pub(crate) async fn connect(host: usize, style: Style) -> Result<Channel, CallError> {
+        let connected_us = State::now_us();
         let wire = connect(host).await?;
         let transport = match style.entry {
             Entry::Grpc => Transport::Http2(grpc::handshake(wire, &style).await?),
             Entry::Json | Entry::WebSocket => Transport::Http1(gateway::handshake(wire).await?),
         };
         let rng = Rc::new(RefCell::new(Rng::new(style.seed)));
-        Ok(Channel { host, transport, style, rng, token: Rc::default(), fetches_tokens: false })
+        Ok(Channel {
+            host,
+            transport,
+            connected_us,
+            style,
+            rng,
+            token: Rc::default(),
+            fetches_tokens: false,
+        })
     }
 
     pub(crate) fn is_grpc(&self) -> bool {
@@ -217,8 +227,10 @@ impl Channel {
         call: impl Future<Output = Result<Bytes, CallError>>,
     ) -> Result<Bytes, CallError> {
         let (Some(state), Some(request)) = (try_state(), request) else { return call.await };
-        let exchange =
+        let mut exchange =
             state.begin_exchange(Some(self.host), request, self.token.borrow().clone(), deadline);
+        exchange.connected_us = Some(self.connected_us);
+
         let before = state.member_turns(self.host);
         let result = call.await;
         // I/O threads serve reads too, which the node's monitors do not see.

@@ -422,6 +422,7 @@ impl State {
             slowest: running.map(applied).min().unwrap_or(0),
             newest: self.raft.borrow().model.applied,
             sent_us,
+            connected_us: None,
             deadline_us,
         };
         self.raft.borrow_mut().on_request_sent(&exchange, &mut self.trace.borrow_mut().faults);

@@ -37,6 +37,7 @@ allowances! {
     QuorumFault: "so many members have faults that no quorum is left",
     Election: "a recent fault of a member has caused an election",
     CatchingUp: "the member still lacks entries that it has missed during a fault",
+    StaleConnection: "the process has ended since the call's connection was opened",
     ProxyRestart: "the proxy has recently been restarted",
     LeadershipTransfer: "a call has recently moved the leadership",
     MembershipChange: "the membership has recently changed, or the member has been removed",
@@ -63,6 +64,7 @@ allowances! {
 
     // Concurrent calls.
     CompactedStream: "as in etcd, a compaction ends a streamed range at a revision that it removes",
+    AbandonedRead: "a compaction has overtaken a slow read, and the member needs the space",
     AuthChangedDuringRead: "a server compares the auth revision again after a read",
     LibraryLogin: "authentication is enabled, and the library gives up after a few logins",
     UnforwardedCertificate: "a follower can forward a token to the leader, but not a certificate",

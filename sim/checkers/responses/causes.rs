@@ -39,9 +39,10 @@ impl ResponseCheck {
     pub(super) fn cause_of(&self, call: &Call<'_>, failure: &CallFailure) -> Option<Allowance> {
         match failure {
             CallFailure::Status(error) => self.cause_of_error(call, error),
-            CallFailure::Broken | CallFailure::Unprocessed => {
-                call.missed_deadline().or_else(|| self.unavailability(call))
-            }
+            CallFailure::Broken | CallFailure::Unprocessed => call
+                .missed_deadline()
+                .or_else(|| self.unavailability(call))
+                .or_else(|| call.stale_connection()),
             CallFailure::Unknown(message) => {
                 let is_listed = UNAVAILABLE_MESSAGES.iter().any(|known| message.starts_with(known));
                 if is_listed { self.unavailability(call) } else { None }
@@ -88,16 +89,30 @@ impl ResponseCheck {
                 let limit = deployment.request_limits.first();
                 allow(Allowance::EntrySize, limit.is_some_and(|limit| entry_bytes > *limit))
             }
-            Error::Compacted => {
-                let is_overtaken = call.first_state().revision < call.model.compacted;
-                let is_current =
-                    matches!(request, Request::RangeStream(range) if range.revision <= 0);
-                allow(Allowance::CompactedStream, is_current && is_overtaken)
-            }
+            Error::Compacted => self.overtaken_read(call),
             Error::InvalidAuthToken | Error::UserEmpty | Error::AuthOldRevision => {
                 self.authentication(call, error)
             }
             _ => self.role(call, error),
+        }
+    }
+
+    /// Why a read of the current revision may fail because of a compaction that began after it.
+    fn overtaken_read(&self, call: &Call<'_>) -> Option<Allowance> {
+        let first = call.first_state();
+        if first.revision >= call.model.compacted {
+            return None;
+        }
+
+        match &call.exchange.request {
+            Request::RangeStream(range) if range.revision <= 0 => Some(Allowance::CompactedStream),
+            Request::Range(_) => {
+                let states = call.model.table_changes(first.index);
+                let mut alarms = states.flat_map(|state| &state.tables.alarms);
+                let had_alarm = alarms.any(|(kind, _)| *kind == i32::from(pb::AlarmType::Nospace));
+                allow(Allowance::AbandonedRead, had_alarm || self.lack_of_space(call).is_some())
+            }
+            _ => None,
         }
     }
 
@@ -400,6 +415,18 @@ impl ResponseCheck {
 }
 
 impl Call<'_> {
+    /// Whether the process at the other end has ended while the connection was idle. A client
+    /// notices that only at its next call, however much later.
+    fn stale_connection(&self) -> Option<Allowance> {
+        let connected_us = self.exchange.connected_us?;
+        let has_ended = match self.exchange.machine {
+            Some(machine) => self.faults.had(machine, MachineFault::Down, connected_us),
+            None => self.faults.cluster_had(ClusterFault::ProxyRestart, connected_us),
+        };
+
+        allow(Allowance::StaleConnection, has_ended)
+    }
+
     /// Whether the call's machine has had a fault. If that machine is not known, whether any has.
     fn had(&self, fault: MachineFault, since_us: u64) -> bool {
         match self.exchange.machine {

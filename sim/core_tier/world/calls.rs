@@ -105,6 +105,7 @@ impl World {
             slowest: applied.min().unwrap_or(0),
             newest: self.raft.model.applied,
             sent_us: self.now,
+            connected_us: None,
             deadline_us: None,
         };
         self.raft.on_request_sent(&exchange, &mut self.trace.faults);

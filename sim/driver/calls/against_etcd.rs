@@ -117,6 +117,7 @@ impl Etcd {
             slowest: applied,
             newest: applied,
             sent_us: self.now_us(),
+            connected_us: None,
             deadline_us: None,
         };
         self.check.on_sent(&exchange);
