@@ -189,8 +189,8 @@ impl<C: Cluster> Drill<'_, C> {
         voters.map(|voter| (voter.incarnation, voter.status.map(|status| status.term))).collect()
     }
 
-    /// Whether the run's own limits, or damage that a member has not repaired yet, explain an error.
-    /// The model has already demanded a cause for it.
+    /// Whether the run's own limits, or damage that a member has not repaired yet, explain an
+    /// error. The model has already demanded a cause for it.
     fn is_excused(&self, error: &Error) -> bool {
         let options = self.cluster.options();
         let has_short_timeout = options.limits.request_ms < norn_node::Limits::default().request_ms;

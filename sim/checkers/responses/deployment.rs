@@ -85,8 +85,8 @@ impl Deployment {
         self.election_ms_max = self.election_ms_max.max(config.election_ms());
     }
 
-    /// The most that a member's clock may advance in a real duration, unless it jumps. Members count
-    /// in whole milliseconds.
+    /// The most that a member's clock may advance in a real duration, unless it jumps. Members
+    /// count in whole milliseconds.
     pub(super) fn longest_reading_us(&self, real_us: u64) -> u64 {
         real_us + real_us * self.drift_ppm / 1_000_000 + 2_000
     }

@@ -158,7 +158,8 @@ impl<C: Cluster> Drill<'_, C> {
     }
 
     /// Makes the calls whose credentials or errors a server handles itself, before and after a
-    /// change of roles has outdated a JWT. They change nothing, and the model decides their results.
+    /// change of roles has outdated a JWT. They change nothing, and the model decides their
+    /// results.
     async fn use_token_beyond_the_node(&mut self, caller: &Caller) -> Step {
         let forwarder = self.leader_or_forwarder()?;
         let promotion = Request::MemberPromote(pb::MemberPromoteRequest { id: UNKNOWN_MEMBER });

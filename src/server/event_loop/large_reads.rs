@@ -1,7 +1,7 @@
 //! Reads the responses that a turn has left unread: see [`LargeRange`]. Each response waits until
 //! its connection has memory. A short response is then read on this thread. Helper threads read a
-//! large response in chunks, no faster than the client consumes them. Connections take turns in both
-//! cases.
+//! large response in chunks, no faster than the client consumes them. Connections take turns in
+//! both cases.
 
 pub(crate) mod response_reader;
 pub(super) mod streamed_calls;
