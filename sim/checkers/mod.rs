@@ -1,5 +1,6 @@
 //! Checkers: one file per invariant or monitor, and a reference model to compare responses with.
 
+mod apply_times;
 pub mod invariants;
 pub mod model;
 pub(crate) mod monitors;

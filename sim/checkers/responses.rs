@@ -22,7 +22,7 @@ use norn_proto::etcdserverpb as pb;
 use self::allowances::Allowances;
 use self::comparison::Difference;
 pub(crate) use self::deployment::Deployment;
-use super::invariants::lease::ApplyTimes;
+use super::apply_times::ApplyTimes;
 use super::model::Model;
 use super::model::state::{ModelState, User};
 use super::model::users::ROOT;
