@@ -50,7 +50,7 @@ allowances! {
     Quota: "the member's store is close to its quota",
     FullDisk: "the member's disk has recently been full",
     BadDisk: "the member's disk has been damaged",
-    InstalledSnapshot: "the member has replaced its state during a download",
+    InstalledSnapshot: "the member has replaced its state during a download or a large read",
     KeyLimit: "the request would create more keys than their prefix may have",
     EntrySize: "the request is so close to the size limit that its entry may exceed it",
 

@@ -97,6 +97,14 @@ impl ResponseCheck {
         }
     }
 
+    /// Whether the call's member has replaced its state since the call was sent.
+    fn has_installed_snapshot(&self, call: &Call<'_>) -> bool {
+        let exchange = call.exchange;
+        let base = exchange.member.and_then(|id| self.deployment.bases.get(&id));
+
+        base.is_some_and(|base| *base > exchange.applied)
+    }
+
     /// Why a read of the current revision may fail because of a compaction that began after it.
     fn overtaken_read(&self, call: &Call<'_>) -> Option<Allowance> {
         let first = call.first_state();
@@ -106,6 +114,9 @@ impl ResponseCheck {
 
         match &call.exchange.request {
             Request::RangeStream(range) if range.revision <= 0 => Some(Allowance::CompactedStream),
+            Request::Range(_) | Request::Txn(_) if self.has_installed_snapshot(call) => {
+                Some(Allowance::InstalledSnapshot)
+            }
             Request::Range(_) => {
                 let states = call.model.table_changes(first.index);
                 let mut alarms = states.flat_map(|state| &state.tables.alarms);
@@ -282,9 +293,10 @@ impl ResponseCheck {
         let exchange = call.exchange;
         let is_download = matches!(exchange.request, Request::Snapshot(_));
 
-        let base = exchange.member.and_then(|id| self.deployment.bases.get(&id));
-        let has_installed = base.is_some_and(|base| *base > exchange.applied);
-        if is_download && has_installed && message.contains("replaced its state") {
+        if is_download
+            && self.has_installed_snapshot(call)
+            && message.contains("replaced its state")
+        {
             return Some(Allowance::InstalledSnapshot);
         }
 

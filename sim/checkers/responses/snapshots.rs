@@ -18,6 +18,9 @@ use crate::event_log::history::Failure;
 
 /// Length of a revision as the key of a record. That of a deletion is one byte longer.
 const REVISION_BYTES: usize = 17;
+/// All TTLs up to this one are equivalent, because every member raises them to its minimum. etcd
+/// stores the raised TTL, and Norn the requested one.
+const TTL_MIN: i64 = 1;
 
 /// What a database must have. Its members are left out, because a restore replaces them.
 #[derive(Debug, PartialEq)]
@@ -98,7 +101,10 @@ fn expected_contents(state: &ModelState<'_>) -> Contents {
         // Without a compaction, the model has -1, and a database is read as 0.
         compacted: compacted.max(0),
         history,
-        leases: state.leases().map(|(id, lease)| (id, lease.ttl, lease.remaining)).collect(),
+        leases: state
+            .leases()
+            .map(|(id, lease)| (id, lease.ttl.max(TTL_MIN), lease.remaining))
+            .collect(),
         auth: tables.auth.clone(),
         passwords: tables.passwords.clone(),
         alarms: tables.alarms.clone(),
@@ -145,7 +151,7 @@ impl Database {
 
         let leases = self.messages::<leasepb::Lease>("lease")?.into_iter();
         let mut leases: Vec<_> =
-            leases.map(|lease| (lease.id, lease.ttl, lease.remaining_ttl)).collect();
+            leases.map(|lease| (lease.id, lease.ttl.max(TTL_MIN), lease.remaining_ttl)).collect();
         leases.sort_unstable();
 
         let mut alarms = BTreeSet::new();
