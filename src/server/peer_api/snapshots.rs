@@ -23,7 +23,7 @@ use crate::peers::codec::{SnapshotHeaderDecoder, SnapshotHeaderError};
 use crate::peers::resumable::Position;
 use crate::peers::segment_directories::{TransferState, snapshot_file};
 use crate::peers::transport::snapshot_index;
-use crate::platform::runtime::disk::SnapshotReceiver;
+use crate::platform::runtime::disk::{SnapshotReceiver, close_replaced};
 use crate::platform::runtime::task;
 use crate::platform::runtime::time::{self, Instant};
 
@@ -285,6 +285,7 @@ impl Reception {
             .claim(&self.core.reader(), &name)
             .map_err(|error| SaveError::Failed(error.into()))?;
         let finished = file.finish().await;
+        close_replaced(&self.core.reader(), &name);
         claims.complete(&name, finished.is_ok());
         finished.map_err(SaveError::Failed)?;
 

@@ -13,7 +13,7 @@ use crate::connections::dialer::Dialer;
 use crate::log::Log;
 use crate::peers::segment_directories;
 use crate::platform::runtime;
-use crate::platform::runtime::disk::{Disk, Reader};
+use crate::platform::runtime::disk::{Disk, Reader, close_replaced};
 use crate::platform::runtime::sync::Notify;
 use crate::platform::runtime::time::{self, Instant};
 
@@ -142,7 +142,10 @@ impl Startup<'_> {
             let mut failures = Vec::new();
             let mut may_succeed_later = false;
             for url in urls {
-                let error = match fetcher.fetch(url).await {
+                let fetched = fetcher.fetch(url).await;
+                close_replaced(reader, fetcher.file);
+
+                let error = match fetched {
                     Ok(()) => match self.inspect_once(reader) {
                         Ok(inspection) if inspection.missing_state().is_some() => {
                             FetchError::Failed("the peer is too far behind".into())

@@ -11,6 +11,7 @@ use norn_files::entries;
 use norn_storage::FileName;
 use tokio::task::{JoinHandle, spawn_blocking};
 
+use super::FileReader;
 use super::writer::{free_unlinked, start_writeback};
 use crate::platform::received_file::{ReceivedFile, TEMPORARY_PREFIX, TemporaryFile};
 
@@ -70,6 +71,12 @@ impl SnapshotReceiver {
     pub async fn finish(self) -> Result<(), Box<dyn std::error::Error>> {
         Ok(self.0.finish().await?)
     }
+}
+
+/// Closes the cached handle of a file that a [`SnapshotReceiver`] has replaced. Otherwise reads of
+/// that name would still return the old file.
+pub(crate) fn close_replaced(reader: &FileReader, name: &FileName) {
+    reader.root.close_reader(name);
 }
 
 /// Continues a CRC-32C over the first `len` bytes of a segment. `None` if it is shorter or absent.

@@ -63,7 +63,7 @@ pub mod disk {
     pub(crate) use crate::platform::disk::disable_prefetch;
     pub use crate::platform::disk::received_snapshot::SnapshotReceiver;
     pub(crate) use crate::platform::disk::received_snapshot::{
-        create_segment_dir, extend_checksum, remove_segments, sync_segment_dir,
+        close_replaced, create_segment_dir, extend_checksum, remove_segments, sync_segment_dir,
     };
     pub(crate) use crate::platform::disk::scrub::{
         PresenceCheck, free_bytes, in_background, preserve, verify,

@@ -218,6 +218,9 @@ pub(crate) async fn free_bytes(reader: &Reader) -> Option<u64> {
     reader.free_bytes()
 }
 
+/// A simulated disk caches no handles.
+pub(crate) fn close_replaced(_: &Reader, _: &FileName) {}
+
 /// A simulated disk has only one location for the WAL.
 pub(crate) fn misplaced_wal(_: &Path, _: &Path) -> Option<std::path::PathBuf> {
     None
