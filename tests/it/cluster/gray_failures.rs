@@ -267,7 +267,15 @@ async fn repair_does_not_wait_for_a_peer_whose_disk_hangs() {
     damaged.wait_ready();
     assert!(damaged.wait_log("failed to fetch a snapshot").contains(&hung.peer_port.url()));
     until_async("a write", TIMEOUT, async || client.put(put("k", "w")).await.ok()).await;
-    assert_eq!(damaged.client().range(get("k")).await.unwrap().kvs[0].value, "w");
+
+    // If the hung member leads, it resigns now that it has a successor. That fails a waiting read.
+    let reader = damaged.client();
+    let read = until_async("a read", TIMEOUT, async || match reader.range(get("k")).await {
+        Err(status) if status.message() == "etcdserver: leader changed" => None,
+        result => Some(result.unwrap()),
+    })
+    .await;
+    assert_eq!(read.kvs[0].value, "w");
     until("a failed probe", TIMEOUT, || {
         (http::get(&hung.client_address(), "/readyz").status == 503).then_some(())
     });
