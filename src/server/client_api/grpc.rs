@@ -236,7 +236,7 @@ fn is_allowed_on_learner(route_index: usize) -> bool {
     )
 }
 
-/// The index in [`METHODS`] of the method that a path names.
+/// The index in `METHODS` of the method that a path names.
 pub fn route(path: &str) -> Result<usize, Status> {
     let path = path.strip_prefix('/').unwrap_or_default();
     let (service, method) = path.split_once('/').unwrap_or((path, ""));
