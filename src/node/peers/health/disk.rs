@@ -45,6 +45,8 @@ pub(crate) struct DiskMonitor {
     full: Option<(Time, Time)>,
     /// When a write last failed for lack of space that no optional file was to blame for.
     no_space_at: Option<Time>,
+    /// Whether the WAL has waited for space ever since `no_space_at`, as of the last tick.
+    is_wal_waiting: bool,
     wal: WriteTimer,
     /// Until when a WAL write that was too slow for an election is remembered.
     slow_write_until: Time,
@@ -94,6 +96,7 @@ impl DiskMonitor {
     pub(crate) fn on_no_space(&mut self, turn: &Turn) {
         self.defer_spare(turn, SPACE_RETRY_MS_MIN);
         self.no_space_at = Some(turn.now);
+        self.is_wal_waiting = true;
     }
 
     /// Records that a write has failed, and that its retry gets the space of the spare WAL segment.
@@ -126,6 +129,7 @@ impl DiskMonitor {
     pub(crate) fn on_space_freed(&mut self) {
         self.full = None;
         self.no_space_at = None;
+        self.is_wal_waiting = false;
     }
 
     /// Whether the disk was full so recently that no optional file, such as the spare WAL segment,
@@ -143,6 +147,12 @@ impl DiskMonitor {
     /// Whether a required write has recently failed for lack of space, and no optional file could
     /// be given up to make room. This stays true while the write is being retried.
     pub(crate) fn lacks_space(&self, turn: &Turn) -> bool {
+        // A retry can take any time to fail. If the member served clients meanwhile, it would
+        // accept writes that it cannot apply, and that they cannot retry elsewhere.
+        if self.is_wal_waiting {
+            return true;
+        }
+
         let window_ms = writes::RETRY_MS + 3 * turn.config.tick_ms;
         self.no_space_at.is_some_and(|failed_at| turn.now.since(failed_at) < window_ms)
     }
@@ -197,6 +207,7 @@ impl DiskMonitor {
     pub(super) fn tick(&mut self, turn: &mut Turn, log: &Log, applied: Index) {
         let before = self.stall_ticks();
 
+        self.is_wal_waiting &= log.work.wal_waits_for_space();
         self.wal.tick(log.work.log_batch());
         self.bulk.tick(log.work.bulk_batch());
         let bulk_min = turn.config.election_ticks.saturating_mul(BULK_STALL_TIMEOUTS);

@@ -333,6 +333,28 @@ fn full_follower_rejects_clients_as_soon_as_it_cannot_apply() {
 }
 
 #[test]
+fn full_follower_rejects_clients_during_a_slow_retry() {
+    let (mut world, leader, followers) = cluster(3, |config| config.wal_segment_bytes = 4 << 10);
+    let full = followers[0];
+    fill_disk(&world, full);
+    for _ in 0..4 {
+        world.put(leader, "k", &"v".repeat(20 << 10));
+    }
+    world.run(ELECTION_MS);
+    assert!(!world.node(full).can_write());
+
+    // The next attempt of the write does not return.
+    world.disks[&full].defer(true);
+    world.run(ELECTION_MS);
+    assert!(world.node(full).lacks_disk_space() && !world.node(full).serves_clients());
+
+    world.disks[&full].limit_bytes(None);
+    world.disks[&full].defer(false);
+    world.run(ELECTION_MS);
+    assert!(!world.node(full).lacks_disk_space() && world.node(full).serves_clients());
+}
+
+#[test]
 fn idle_time_after_slow_writes_does_not_move_the_leader() {
     let (mut world, leader, followers) = cluster(3, |_| {});
     let before = term(&world, leader);
