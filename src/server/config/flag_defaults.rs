@@ -150,7 +150,7 @@ pub const FLAGS: &[Flag] = &[
         "grpc-keepalive-interval",
         FlagKind::Duration,
         "2h",
-        "Interval between pings to an idle client (0: never).",
+        "Interval between pings to an idle client (0: the default).",
     ),
     flag(
         "grpc-keepalive-timeout",
