@@ -269,9 +269,16 @@ impl ServerRound<'_> {
         benchmark: &Path,
         workload: &Workload,
     ) -> Result<(), BenchError> {
-        let cpu_us = target.measure(benchmark, workload)?;
-        eprintln!("  {}: server {cpu_us:.0} us", workload.name);
-        self.add_cost(workload.name, "us", cpu_us);
+        let measured = target.measure(benchmark, workload)?;
+        eprintln!("  {}: server {:.0} us", workload.name, measured.cpu_us);
+        self.add_cost(workload.name, "us", measured.cpu_us);
+
+        for (percentile, latency) in [("p50", measured.p50_us), ("p99", measured.p99_us)] {
+            if let Some(micros) = latency {
+                let name = format!("{}: {percentile}", workload.name);
+                self.figures.speeds.add(self.server, &name, "us", micros);
+            }
+        }
         Ok(())
     }
 

@@ -40,6 +40,15 @@ pub(crate) const ONE_MEMBER: [Workload; 2] = [
 pub(crate) const READ_KEY: &str = "read";
 const CONNECTIONS_MAX: u32 = 10;
 
+/// The result of one workload. All times are in microseconds.
+pub(crate) struct Measurement {
+    /// The CPU time of all members per request.
+    pub cpu_us: f64,
+    /// The latencies are `None` if `benchmark` has not printed them.
+    pub p50_us: Option<f64>,
+    pub p99_us: Option<f64>,
+}
+
 /// A cluster, and the flags with which `benchmark` reaches it.
 pub(crate) struct Target {
     pub servers: LocalCluster,
@@ -80,8 +89,12 @@ impl Target {
         Ok(Target { servers, flags })
     }
 
-    /// Runs a workload. Returns the CPU time of all members per request, in microseconds.
-    pub(crate) fn measure(&self, benchmark: &Path, workload: &Workload) -> Result<f64, BenchError> {
+    /// Runs a workload once.
+    pub(crate) fn measure(
+        &self,
+        benchmark: &Path,
+        workload: &Workload,
+    ) -> Result<Measurement, BenchError> {
         let Workload { name, value_bytes, requests, clients, rate } = *workload;
         let mut command = Command::new(benchmark);
         match value_bytes {
@@ -96,6 +109,9 @@ impl Target {
             format!("--clients={clients}"),
             format!("--conns={}", clients.min(CONNECTIONS_MAX)),
         ]);
+        // Without this flag, latencies are rounded to 100 microseconds.
+        command.arg("--precise");
+
         let pids = self.servers.pids();
         let before = process::cpu_sum(&pids);
         let report = run(&mut command)?;
@@ -103,8 +119,21 @@ impl Target {
         if let Some((_, errors)) = report.split_once("Error distribution:") {
             return Err(BenchError::Program { name: name.into(), output: errors.trim().into() });
         }
-        Ok(cpu.as_secs_f64() * 1e6 / f64::from(requests))
+
+        Ok(Measurement {
+            cpu_us: cpu.as_secs_f64() * 1e6 / f64::from(requests),
+            p50_us: percentile_micros(&report, 50),
+            p99_us: percentile_micros(&report, 99),
+        })
     }
+}
+
+/// Reads a latency from the report of `benchmark`, which has lines such as `99% in 0.25 secs.`
+fn percentile_micros(report: &str, percent: u32) -> Option<f64> {
+    let prefix = format!("{percent}% in ");
+    let latency = report.lines().find_map(|line| line.trim().strip_prefix(prefix.as_str()))?;
+    let seconds: f64 = latency.strip_suffix(" secs.")?.parse().ok()?;
+    Some(seconds * 1e6)
 }
 
 /// Runs a program, and returns its standard output.
@@ -118,4 +147,17 @@ fn run(command: &mut Command) -> Result<String, BenchError> {
         return Err(BenchError::Program { name, output });
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn percentiles_are_read_from_the_report() {
+        let report = "  50% in 6.25e-02 secs.\n  99% in 0.25 secs.\n  99.9% in 2 secs.\n";
+        assert_eq!(percentile_micros(report, 50), Some(62_500.0));
+        assert_eq!(percentile_micros(report, 99), Some(250_000.0));
+        assert_eq!(percentile_micros(report, 9), None);
+    }
 }

@@ -59,7 +59,7 @@ pub(crate) fn comparison_report(figures: &ComparisonResults, args: &[String]) ->
          The servers ran one after the other on the same machine, with real fsync, over loopback. CPU is user and system time of \
          the server's process per operation; keys of 16 bytes, values of 256, 100 clients on 10 connections unless a row says otherwise \
          (lists and watches: 10). Means of the rounds, ± half their spread.\n\n\
-         ![{title}](ratios.svg)\n\n{}\n## Throughput and latency\n\nClosed loops; the load generator shares the machine. For a rate, a ratio below 1 means that Norn is faster.\n\n{}",
+         ![{title}](ratios.svg)\n\n{}\n## Throughput and latency\n\nClosed loops, unless a row names a rate; the load generator shares the machine. For a rate, a ratio below 1 means that Norn is faster.\n\n{}",
         provenance(args),
         figures.costs.markdown(),
         figures.speeds.markdown(),
