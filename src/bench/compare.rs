@@ -20,6 +20,8 @@ pub(crate) struct Plan {
     pub binaries: Vec<(String, PathBuf)>,
     pub rounds: usize,
     pub nodes: usize,
+    /// Whether to measure one member with a small store, which gives most of the rows.
+    pub has_small_store: bool,
     pub big_keys: u64,
     /// etcd's load generator, for the production workloads.
     pub benchmark: Option<PathBuf>,
@@ -65,7 +67,9 @@ pub(crate) fn run(plan: &Plan) -> Result<ComparisonResults, BenchError> {
             let dir = format!("nornbench-{}-{round}-{server}", std::process::id());
             let dir = std::env::temp_dir().join(dir);
             let mut side = ServerRound { figures: &mut figures, server, base: &plan.base };
-            side.measure_small_store(binary, &dir)?;
+            if plan.has_small_store {
+                side.measure_small_store(binary, &dir)?;
+            }
             if plan.big_keys > 0 {
                 side.measure_large_store(binary, &dir, plan.big_keys)?;
             }

@@ -192,6 +192,7 @@ static COMMANDS: &[CommandSpec] = &[
             REPORT,
             flag("rounds", Int, "2", "rounds per server"),
             flag("nodes", Int, "1", "3: also rows for a cluster of three"),
+            flag("skip-small-store", Bool, "false", "skip the rows for one member with 10000 keys"),
             flag("big-keys", Int, "1000000", "keys for memory and restart (0: skip)"),
             flag(
                 "benchmark",
@@ -546,6 +547,7 @@ fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options
                 binaries,
                 rounds: line.int("rounds").max(1) as usize,
                 nodes: line.int("nodes").max(1) as usize,
+                has_small_store: !line.bool("skip-small-store"),
                 big_keys: line.int("big-keys").max(0) as u64,
                 benchmark: Some(line.text("benchmark"))
                     .filter(|path| !path.is_empty())
