@@ -256,7 +256,13 @@ static COMMANDS: &[CommandSpec] = &[
         OTHER,
         "strain",
         "Starts each server and measures latency at half its peak throughput, and overload at twice it",
-        &[NORN, ETCD, REPORT, flag("overload", Time, "60s", "duration of the overload")],
+        &[
+            NORN,
+            ETCD,
+            REPORT,
+            flag("overload", Time, "60s", "duration of the overload"),
+            flag("same-load", Bool, "false", "also give every server the load of the first etcd"),
+        ],
     ),
     spec(LOAD, "txn", "One comparison and one put", &[]),
     spec(
@@ -529,6 +535,9 @@ fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options
     if binaries.len() < 2 && name == "compare" {
         return bad_args("--etcd is required");
     }
+    if binaries.len() < 2 && name == "strain" && line.bool("same-load") {
+        return bad_args("--same-load needs --etcd");
+    }
     let mut failures = 0;
     let pages = match name {
         "availability" => {
@@ -582,6 +591,7 @@ fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options
                 binaries,
                 keys: base.keys,
                 overload: line.duration("overload"),
+                has_same_load: line.bool("same-load"),
                 base,
             };
             publish::stress_report(&stress::run(&plan).map_err(error_exit)?, args)

@@ -20,6 +20,8 @@ pub(crate) struct Plan {
     pub keys: u64,
     /// Duration of the overload.
     pub overload: Duration,
+    /// Whether the servers after the first run a second time, at the first server's rates.
+    pub has_same_load: bool,
     pub base: Options,
 }
 
@@ -34,15 +36,26 @@ const OVERLOAD_CLIENTS: usize = 5000;
 const OVERLOAD_CONNS: usize = 100;
 /// How long the machine's own stalls are measured.
 const STALL_MEASUREMENT: Duration = Duration::from_secs(5);
+
 pub(crate) fn run(plan: &Plan) -> Result<Table, BenchError> {
     let mut table = Table::new(plan.binaries.iter().map(|(name, _)| name.clone()).collect());
     for (nodes, title) in NODES {
+        let mut first_peak = None;
         for (server, (name, binary)) in plan.binaries.iter().enumerate() {
             eprintln!("{name}, {title}");
             let dir = format!("nornbench-{}-strain-{nodes}-{server}", std::process::id());
             let dir = std::env::temp_dir().join(dir);
             let mut side = ServerRound { table: &mut table, server, title };
-            side.run(plan, binary, &dir, nodes)?;
+            let peak = side.run(plan, binary, &dir, nodes, None)?;
+
+            if server == 0 {
+                first_peak = Some(peak);
+            } else if plan.has_same_load {
+                let title = format!("{title}, at the first server's load");
+                eprintln!("{name}, {title}");
+                let mut side = ServerRound { table: &mut table, server, title: &title };
+                side.run(plan, binary, &dir, nodes, first_peak)?;
+            }
         }
     }
     Ok(table)
@@ -51,7 +64,7 @@ pub(crate) fn run(plan: &Plan) -> Result<Table, BenchError> {
 struct ServerRound<'a> {
     table: &'a mut Table,
     server: usize,
-    title: &'static str,
+    title: &'a str,
 }
 
 impl ServerRound<'_> {
@@ -70,13 +83,16 @@ impl ServerRound<'_> {
         }
     }
 
+    /// Measures a new cluster, and returns the peak rate from which all loads were derived. That is
+    /// `given_peak` if there is one, and otherwise the server's own.
     fn run(
         &mut self,
         plan: &Plan,
         binary: &Path,
         dir: &Path,
         nodes: usize,
-    ) -> Result<(), BenchError> {
+        given_peak: Option<f64>,
+    ) -> Result<f64, BenchError> {
         let held = machine::measure_stalls(STALL_MEASUREMENT);
         let watchers = "scheduler stalls before the run";
         self.add(&format!("{watchers} (share of time)"), "%", 100.0 * held.share);
@@ -92,8 +108,15 @@ impl ServerRound<'_> {
             ..plan.base.clone()
         };
         block_on(whole_store::fill(&base))?;
-        let full = block_on(run_workload(&base))?.per_second();
-        self.add("peak put rate, 100 clients", "op/s", full);
+        let full = if let Some(peak) = given_peak {
+            // These puts give the first compaction as much history as the other server had.
+            block_on(run_workload(&Options { rate: peak as u64, ..base.clone() }))?;
+            peak
+        } else {
+            let peak = block_on(run_workload(&base))?.per_second();
+            self.add("peak put rate, 100 clients", "op/s", peak);
+            peak
+        };
 
         let half =
             Options { clients: HALF_RATE_CLIENTS, rate: (full / 2.0) as u64, ..base.clone() };
@@ -134,7 +157,7 @@ impl ServerRound<'_> {
         let resident = report.rss_max_bytes as f64 / 1e6 / nodes as f64;
         self.add("5000 clients: peak RSS of a member", "MB", resident);
         self.add("5000 clients: leader changes and failed heartbeats", "", after - before);
-        Ok(())
+        Ok(full)
     }
 }
 
