@@ -39,7 +39,7 @@ problems! {
         "Correct --endpoints. If the server should be a member, stop it and save its data first.";
     DISCONNECTED: "peers-disconnected", "operating/runbooks.md#there-is-no-leader",
         "Check the peer URLs, firewalls and peer certificates between these members.";
-    NO_QUORUM: "no-quorum", "operating/backup.md#recover-from-quorum-loss",
+    NO_QUORUM: "no-quorum", "operating/lost-quorum.md#recover-from-a-lost-quorum",
         Remedy::StartMembers.summary();
     NO_LEADER: "no-leader", "operating/runbooks.md#there-is-no-leader",
         Remedy::RepairConnections.summary();
@@ -97,7 +97,7 @@ mod tests {
         for problem in ALL {
             let (page, anchor) = problem.runbook.split_once('#').unwrap();
             let is_linked = |line: &str| {
-                let heading = line.strip_prefix("##").map(|rest| rest.trim_matches(['#', ' ']));
+                let heading = line.strip_prefix('#').map(|rest| rest.trim_matches(['#', ' ']));
                 heading.is_some_and(|heading| heading.to_lowercase().replace(' ', "-") == anchor)
             };
             assert!(read(page).lines().any(is_linked), "{}", problem.runbook);
