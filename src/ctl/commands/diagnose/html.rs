@@ -55,7 +55,7 @@ fn findings(report: &Report) -> String {
     let articles = report.findings().into_iter().map(|(check, finding)| {
         format!(
             "<article class=\"{0}\"><p><b>{0}</b> {check}: {1}</p>\
-             <p>{2} <small>Runbook: <code>{3}</code></small></p></article>\n",
+             <p>{2}</p><p><small>Runbook: <code>{3}</code></small></p></article>\n",
             finding.severity.name(),
             escape(&finding.summary),
             escape(&finding.remedy),
@@ -127,7 +127,8 @@ fn members(cluster: &Cluster) -> String {
         )
     });
     let rows: String = rows.collect();
-    format!("<table>\n<tr><th>Name<th>Role<th>ID<th>Endpoint<th>Build\n{rows}</table>\n")
+    let head = "<tr><th>Name<th>Role<th>ID<th>Endpoint<th>Build";
+    format!("<table class=\"members\">\n{head}\n{rows}</table>\n")
 }
 
 fn checks(report: &Report) -> String {
