@@ -30,6 +30,9 @@ const AFTER_SNAPSHOT_BYTES_MIN: Knob<u64> = Knob::new(256 << 20, 50_000..=500_00
 /// For a member that was not sent a snapshot, one byte of WAL is retained per this many bytes of
 /// the database. Replaying that much takes about as long as a snapshot.
 const DATABASE_TO_WAL_RATIO: u64 = 4;
+/// Minimum bytes of the WAL for such a member. Only a simulation has one: a quarter of its tiny
+/// database is less than a segment.
+const ANY_MEMBER_BYTES_MIN: Knob<u64> = Knob::new(0, 8_000..=30_000);
 /// Reads per member and turn. Four fill a turn's bytes with messages of the usual size.
 const READS_PER_TURN_MAX: u64 = 4;
 
@@ -107,7 +110,8 @@ impl WalCatchUp {
             let index = log.wal.index_before_newest(segments.unwrap_or(usize::MAX))?;
             Some(Index(index).max(self.unreadable_up_to))
         };
-        let for_any_member = oldest_within(database_bytes / DATABASE_TO_WAL_RATIO);
+        let usual_bytes = database_bytes / DATABASE_TO_WAL_RATIO;
+        let for_any_member = oldest_within(usual_bytes.max(ANY_MEMBER_BYTES_MIN.get()));
         // Allow two more segments: the oldest may have only one entry that is needed, and the
         // newest may be empty.
         let partial_bytes = 2 * turn.config.wal_segment_bytes;
