@@ -7,6 +7,7 @@ use norn_node::{Node, Time};
 use norn_storage::{Disk as _, DiskBatch, DiskOp};
 
 use super::World;
+use crate::checkers::invariants::state;
 use crate::core_tier::disk::SimDisk;
 use crate::event_log::history::{CheckResult, Failure};
 use crate::rng::{Rng, mix};
@@ -64,7 +65,10 @@ impl World {
             let opened =
                 Node::open(&mut disk.clone(), disk, member.config.clone(), Time::from_ms(1));
             let problem = match opened {
-                Ok(copy) => self.find_loss(running, &copy),
+                Ok(copy) => {
+                    state::check_data(node, &copy, &self.raft.model, copy.applied())?;
+                    self.find_loss(running, &copy)
+                }
                 Err(error) => Some(error.to_string()),
             };
             if let Some(problem) = problem {
