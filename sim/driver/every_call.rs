@@ -3,6 +3,7 @@
 //!
 //! The protocol lists the methods. A run fails if it leaves one out without a reason.
 
+mod boundaries;
 mod steps;
 
 use std::collections::BTreeSet;
@@ -98,6 +99,8 @@ impl<C: Cluster> Drill<'_, C> {
 
             // These take seconds, so each seed makes them at one member.
             if voter.node == chosen {
+                self.reach_key_limit().await?;
+                self.share_large_events().await?;
                 self.use_authentication().await?;
                 self.change_membership().await?;
             }

@@ -139,6 +139,7 @@ impl<C: Cluster> Drill<'_, C> {
         self.call(Request::AuthDisable(pb::AuthDisableRequest {})).await?;
         self.create_root().await?;
         self.call(Request::AuthEnable(pb::AuthEnableRequest {})).await?;
+        self.cross_permissions().await?;
 
         let login = pb::AuthenticateRequest { name: ROOT.into(), password: ROOT_PASSWORD.into() };
         let response = self.call(Request::Authenticate(login)).await?;
