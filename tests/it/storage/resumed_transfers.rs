@@ -9,6 +9,7 @@ use std::time::Duration;
 use norn_faults::relay::{Link, Relay, Verdict};
 use norn_storage::FileName;
 use norn_storage::revlog::{RevLogOptions, SegmentLayout, TransferId};
+use norn_tests::cluster::initial_cluster;
 use norn_tests::poll::{until, until_async};
 use norn_tests::req::put;
 use norn_tests::{Cluster, Server, ServerSetup, files};
@@ -31,21 +32,27 @@ struct StalledTransfer {
 
 impl StalledTransfer {
     async fn start() -> StalledTransfer {
-        let setup = ServerSetup::default().flag("--unsafe-no-fsync").flag("--memory-budget=64MiB");
-        let leader = Server::start_with(ServerSetup { name: "n1".into(), ..setup.clone() });
+        let leader = Server::start_with(ServerSetup { name: "n1".into(), ..setup() });
+        let voters = initial_cluster(std::slice::from_ref(&leader));
+
+        StalledTransfer::start_from(leader, &voters).await
+    }
+
+    /// `voters` lists the leader's cluster in the syntax of `--initial-cluster`.
+    async fn start_from(leader: Server, voters: &str) -> StalledTransfer {
         for key in 0..STORE_MEGABYTES {
             let value = format!("{key:04}").repeat(MEGABYTE / 4);
             leader.client().put(put(&key.to_string(), &value)).await.unwrap();
         }
 
-        let mut learner = Server::prepare(ServerSetup { name: "n2".into(), ..setup });
+        let mut learner = Server::prepare(ServerSetup { name: "learner".into(), ..setup() });
         let relay = Relay::start(&learner.peer_address(), Link::default()).unwrap();
         hold_first_request(&relay);
 
         let url = format!("http://{}", relay.address());
         leader.client().member_add(&url, true).await.unwrap();
         learner.setup.existing = true;
-        learner.setup.initial_cluster = Some(format!("n1={},n2={url}", leader.peer_port.url()));
+        learner.setup.initial_cluster = Some(format!("{voters},learner={url}"));
         learner.setup.flags.push(format!("--initial-advertise-peer-urls={url}"));
         learner.launch();
 
@@ -90,6 +97,12 @@ impl StalledTransfer {
         Cluster { servers: vec![self.leader, self.learner] }.assert_same_hash().await;
         transfers
     }
+}
+
+fn setup() -> ServerSetup {
+    let setup = ServerSetup::default().flag("--unsafe-no-fsync").flag("--memory-budget=64MiB");
+
+    setup.flag("--strict-reconfig-check=false")
 }
 
 fn hold_first_request(relay: &Relay) {
@@ -154,6 +167,24 @@ async fn after_the_receiver_was_killed() {
     transfer.learner.launch();
 
     assert_eq!(transfer.finish().await, 1);
+}
+
+#[tokio::test]
+async fn transfer_of_a_former_leader_ends_within_its_segment() {
+    // Under load, the large puts must not cause an election.
+    let mut cluster = Cluster::start_with(2, &setup().flag("--election-timeout=5000"));
+    let voters = initial_cluster(&cluster.servers);
+    let leader = cluster.leader().await;
+    let mut transfer = StalledTransfer::start_from(cluster.servers.remove(leader), &voters).await;
+
+    let successor = cluster.servers[0].client().status().await.unwrap().header.unwrap();
+    transfer.leader.client().move_leader(successor.member_id).await.unwrap();
+    transfer.learner.wait_log(&format!("became follower at term {}", successor.raft_term + 1));
+    transfer.relay.set_rule(|_| Verdict::Forward);
+
+    transfer.leader.wait_log("failed to send database snapshot");
+    transfer.learner.wait_log("applied snapshot");
+    assert_eq!(transfer.leader.count_lines("sent database snapshot"), 0);
 }
 
 #[tokio::test]

@@ -86,7 +86,6 @@ impl Reception {
             // A segment that ends at `start` gets no more bytes. But it is synced, because an
             // earlier process may have been killed before it did that.
             if position.offset <= file_end {
-                self.check_sender()?;
                 self.store_segment(file, file_start..file_end, &mut position).await?;
             }
             file_start = file_end;
@@ -170,7 +169,8 @@ impl Reception {
 
         let mut result = Ok(());
         while position.offset < range.end {
-            match self.read_up_to(range.end - position.offset).await {
+            let received = self.read_up_to(range.end - position.offset).await;
+            match self.check_sender().and(received) {
                 Ok(data) => {
                     file.write(&data).await?;
                     position.advance(&data);

@@ -196,11 +196,13 @@ impl<L: LocalMember> SnapshotSender<L> {
 
     /// Waits until the member is ready for the rest of the transfer, and returns the URL that says
     /// so. Returns `None` if the member has no part of it, has left the cluster, or has not
-    /// responded in time.
+    /// responded in time, and if the sender's term has ended.
     async fn find_partial(&self, id: TransferId, deadline: Instant) -> Option<&str> {
         for url in self.urls.iter().cycle() {
             time::sleep(RESUME_POLL_INTERVAL).await;
-            if Instant::now() >= deadline || !self.transport.has_peer(self.message.to.0) {
+            let is_needed = self.transport.has_peer(self.message.to.0)
+                && !self.local.has_left_term(self.message.term);
+            if !is_needed || Instant::now() >= deadline {
                 return None;
             }
 
