@@ -89,6 +89,11 @@ impl CallFailure {
             return CallFailure::Status(error.clone());
         }
 
+        // etcd's clients retry even a write after this message of the proxy.
+        if message == "there is no connection available" {
+            return CallFailure::Unprocessed;
+        }
+
         // Storage errors name their file, unless they have ended a download.
         let error = Error::Storage(message.clone());
         let is_storage_error =

@@ -28,7 +28,9 @@ const JWT_RESOLUTION_US: u64 = 1_000_000;
 
 /// Messages of a server or a proxy that etcd does not have, and that mean that a member is
 /// unavailable. Any other unknown status fails the run.
-const UNAVAILABLE_MESSAGES: [&str; 3] = [
+const UNAVAILABLE_MESSAGES: [&str; 5] = [
+    "error reading from server: ",
+    "the member is not responding",
     "the member has no leader or does not respond",
     "the member ended the stream",
     "the member ended the watch",
