@@ -119,7 +119,9 @@ async fn simulate(state: &Rc<State>) {
         let shown = Duration::from_millis(1 + clocks.below(3_600_000));
         // Clients keep real time, by which their guarantees are checked.
         let ppm = if host < options.machines() { ppm } else { 0 };
-        world::add_machine(Clock::new(shown, ppm, WALL_CLOCK_START));
+        // Without drift, the wall clocks agree, so that every member must accept a valid JWT.
+        let correction = if options.drift_ppm == 0 { shown } else { Duration::ZERO };
+        world::add_machine(Clock::new(shown, ppm, WALL_CLOCK_START.saturating_sub(correction)));
     }
     spawn_local(members::run_slow_turns(Rc::clone(state)));
     for host in 0..options.nodes {
