@@ -44,27 +44,41 @@ pub(super) fn check(state: &State) -> CheckResult {
     let root = folder(state);
     let broken = |why: String| Failure::new(INVARIANT, why.replace(&*root.to_string_lossy(), ""));
     for member in norn_flight::find_members(&root).map_err(|error| broken(error.to_string()))? {
-        replay(&member).map_err(broken)?;
+        replay(&member, Parts::All).map_err(broken)?;
         let entries = fs::read_dir(&member).expect("the directory was just read");
         let parts: BTreeSet<_> = entries.flatten().map(|entry| entry.path()).collect();
         for part in parts.iter().skip(1).step_by(2) {
             fs::remove_dir_all(part).expect("a directory of this run");
         }
-        replay(&member).map_err(|why| broken(format!("{why}, without every second part")))?;
+        replay(&member, Parts::EverySecond)
+            .map_err(|why| broken(format!("without every second part: {why}")))?;
     }
     Ok(())
 }
 
-fn replay(dir: &Path) -> Result<(), String> {
+/// The parts that a recording still has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Parts {
+    All,
+    EverySecond,
+}
+
+fn replay(dir: &Path, parts: Parts) -> Result<(), String> {
     let mut member = RecordedMember::read(dir)?;
     while member.next_step_time().is_some() {
-        member.take_outputs();
-        let why = match member.step()? {
+        let step = member.step()?;
+        let events = member.take_outputs().events;
+
+        // A part has no copy of the WAL, so it lacks the entries that a removed part has written.
+        if parts == Parts::EverySecond && needs_old_entries(&member, &events) {
+            return Ok(());
+        }
+
+        let why = match step {
             ReplayStep::Part { agrees: Some(false) } => {
                 "its state is not the recorded one".to_owned()
             }
             ReplayStep::Differs { given, recorded } => {
-                let events = member.take_outputs().events;
                 // A recording does not have the disk's errors while a snapshot is installed.
                 let installs =
                     |event: &_| matches!(event, NodeEvent::Log { text: "applied snapshot", .. });
@@ -84,4 +98,16 @@ fn replay(dir: &Path) -> Result<(), String> {
         ));
     }
     Ok(())
+}
+
+/// Whether a replayed leader is searching its WAL for a follower's entries, or has given that up.
+fn needs_old_entries(member: &RecordedMember, events: &[NodeEvent]) -> bool {
+    let Some(node) = member.node() else { return false };
+    let raft = node.raft();
+
+    let is_searching = raft.progress().any(|(id, _)| raft.wanted_from_archive(id).is_some());
+    let has_given_up = events.iter().any(|event| {
+        matches!(event, NodeEvent::Log { text, .. } if text.starts_with("cannot read old entries"))
+    });
+    is_searching || has_given_up
 }
