@@ -57,6 +57,9 @@ pub(crate) async fn run(cluster: &mut impl Cluster, overlap: Overlap) -> CheckRe
     cluster.note(subject, || format!("overlap: {:?} during {:?}", overlap.1, overlap.0));
     let mut run = OverlapRun { cluster, overlap, rng, subject, follower, written: 0 };
     run.begin().await;
+    if matches!(overlap.0, Activity::SendingSnapshot | Activity::InstallingSnapshot) {
+        run.write_past_snapshot().await;
+    }
     run.cluster.with_overlaps(|overlaps| overlaps.take_reached(overlap));
     run.interrupt().await;
     run.wait(|run| run.cluster.with_overlaps(|overlaps| overlaps.take_reached(overlap))).await;
@@ -133,6 +136,18 @@ impl<C: Cluster> OverlapRun<'_, C> {
         })
         .await;
         self.cluster.end_disruption(node, Disruption::Reject);
+    }
+
+    /// Makes the leader trim the entries after the snapshot from its memory, so that the follower
+    /// must get them from the WAL.
+    async fn write_past_snapshot(&mut self) {
+        let entries = 3 * self.cluster.options().catch_up_entries;
+
+        for _ in 0..entries {
+            let put = self.put(0, 0);
+            self.send_to_leader(Request::Put(put));
+        }
+        self.cluster.run_for(STEP_US).await;
     }
 
     async fn begin(&mut self) {
