@@ -181,8 +181,8 @@ pub(crate) fn checkpoint_interval_ms(snapshot_count: u64) -> u64 {
     }
 }
 
-/// Limits for watchers. The limits in bytes are small only where the others are of middle size.
-/// With the smallest values of the others, the limits in bytes would never be reached.
+/// Limits for watchers. The limits in bytes are smallest where the others are of middle size. With
+/// the smallest values of the others, small events would never reach a limit in bytes.
 pub(crate) fn watch_limits(responses: usize, revisions: usize) -> WatchLimits {
     let limits = WatchLimits {
         responses_in_flight: responses,
@@ -190,7 +190,12 @@ pub(crate) fn watch_limits(responses: usize, revisions: usize) -> WatchLimits {
         ..WatchLimits::default()
     };
     WatchLimits {
-        bytes_in_flight: if responses == 4 { 300 } else { limits.bytes_in_flight },
+        bytes_in_flight: match responses {
+            // A large event fits into the cache of split events, but a revision of them does not.
+            1 => 6_000,
+            4 => 300,
+            _ => limits.bytes_in_flight,
+        },
         catch_up_bytes: if revisions == 10 { 300 } else { limits.catch_up_bytes },
         ..limits
     }

@@ -53,18 +53,24 @@ impl<C: Cluster> Drill<'_, C> {
     /// Watches the same large events with every combination of options at once, because a member
     /// shares their encodings between watchers.
     pub(super) async fn share_large_events(&mut self) -> Step {
-        let key = Bytes::from(KEYS[0]);
+        let [written @ .., end] = KEYS.map(Bytes::from);
+        let key = written[0].clone();
         let start_revision = self.cluster.with_model(|model| model.revision);
 
         for version in 0..2 {
-            let value = format!("large-{version:.<LARGE_VALUE_BYTES$}").into();
-            self.call(Request::Put(workload::put(&key, &value, 0))).await?;
+            let put = |(number, key): (usize, &Bytes)| {
+                let value = format!("large-{number}-{version:.<LARGE_VALUE_BYTES$}").into();
+                TxnOp::RequestPut(workload::put(key, &value, 0))
+            };
+            let puts = written.iter().enumerate().map(put).collect();
+            self.call(Request::Txn(workload::txn(vec![], puts, vec![]))).await?;
         }
 
         for fragment in [false, true] {
             for prev_kv in [false, true] {
                 let watch = pb::WatchCreateRequest {
                     key: key.clone(),
+                    range_end: end.clone(),
                     start_revision,
                     prev_kv,
                     fragment,
@@ -74,7 +80,7 @@ impl<C: Cluster> Drill<'_, C> {
             }
         }
 
-        self.call(deletion(key, Bytes::new())).await.map(drop)
+        self.call(deletion(key, end)).await.map(drop)
     }
 
     /// Gives a user different ranges for reading and for writing, and makes each kind of request
