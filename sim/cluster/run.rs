@@ -220,6 +220,11 @@ async fn run_recovery_phase(state: &Rc<State>, rng: &mut Rng) {
     // Each member's whole state is compared in its next turn.
     state.raft.borrow_mut().compare_states_again();
     run_until(state, rng, State::now_us() + 1_000 * state.options.tick_ms).await;
+
+    // A watcher may have reconnected during that tick.
+    if !are_watchers_caught_up(state) {
+        wait_for_watchers(state, rng).await;
+    }
 }
 
 /// Watchers get as long as the members had; the final check reports what one still misses. A
