@@ -4,7 +4,7 @@
 //! The index has three levels: groups, blocks and keys. Groups and blocks track their number of
 //! live keys, so counting a range touches only its two ends. They also track whether a key has
 //! older revisions, so a compaction skips the others. Both are reference-counted and
-//! copy-on-write, so a clone of the index is a cheap, consistent snapshot for a large read.
+//! copy-on-write, so a clone of the index is a cheap, consistent snapshot.
 
 use std::ops::ControlFlow;
 

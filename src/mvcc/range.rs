@@ -124,7 +124,8 @@ pub(crate) struct View<'a, F> {
     pub(crate) count_deltas: &'a KeyCountDeltas,
     pub(crate) current: i64,
     pub(crate) compacted: i64,
-    /// Appends the encoded `KeyValue`s of kept revisions.
+    /// `fetch(revisions, out)` appends the encoded `KeyValue` of each revision to `out`. The
+    /// revisions must still be stored.
     pub(crate) fetch: F,
 }
 

@@ -225,8 +225,11 @@ async fn check_other_cluster(
     Ok(())
 }
 
-/// Refuses to bootstrap if another initial member knows that this member has run before, which
-/// means that it has lost its disk, or if that member already has a cluster.
+/// Queries the other initial members, and refuses to bootstrap if one of them reports that:
+///
+/// - this member has run before, and so has lost its data;
+/// - this member was added to a running cluster, and so must join it; or
+/// - the peer itself belongs to a different cluster with the same token.
 async fn check_not_bootstrapped(
     config: &MemberConfig,
     dialer: &Dialer,

@@ -143,8 +143,9 @@ impl ResponseCheck {
 
     /// Why the call's member may be unable to serve.
     ///
-    /// A fault explains a failure only while it lasts, or while an election that it has caused
-    /// lasts. A fault of the network is the exception, because its victims notice it late.
+    /// A member's fault explains a failure until `SETTLING_US` after its end, or after the end of
+    /// an election that follows it. Causes with longer effects count from the call's horizon on,
+    /// such as network faults, full disks, proxy restarts and leadership transfers.
     fn unavailability(&self, call: &Call<'_>) -> Option<Allowance> {
         let Call { exchange, faults, model, .. } = *call;
         let settled_us = exchange.sent_us.saturating_sub(SETTLING_US);

@@ -201,7 +201,8 @@ impl SpaceReclaimer {
         is_complete
     }
 
-    /// Whether a round precedes the next compaction: a call waits for it, or much is dead.
+    /// Whether the next compaction must wait for a round: a Defragment call is ready for one, much
+    /// space is dead, or the disk is tight.
     pub(super) fn is_overdue<R: Reader>(&self, turn: &Turn, state: &State<R>) -> bool {
         if self.ready_count(state) > 0 {
             return true;
@@ -210,10 +211,12 @@ impl SpaceReclaimer {
         let log = &state.backend.log;
         let quota = turn.config.quota();
         let dead_max = quota.map_or(log.size_in_use(), |quota| quota / OVERDUE_QUOTA_DIVISOR);
+
+        // A new round frees nothing unless a record has died since the last one began.
         let has_work = self.is_running() || self.dead_record_count != Some(log.dead_record_count());
 
-        // A tight disk starts a round only before the last queued compaction. A round before each
-        // compaction would let their queue grow.
+        // On a tight disk, a running round goes on, but a new one starts only before the last
+        // queued compaction. A round before each compaction would let their queue grow.
         let is_last = state.store.next_compaction() == Some(state.store.compacted());
         let is_tight = (self.is_running() || is_last) && self.is_disk_tight(turn, state);
         let dead = log.dead_bytes();

@@ -82,6 +82,8 @@ fn is_from_leader(kind: MessageKind) -> bool {
 /// The hash of the log's first request. `None` if there is no request up to `last`, or if the log
 /// no longer has its beginning.
 fn hash_first_request(raft: &RawNode, last: Index) -> Option<u64> {
+    // Only leaders append requests, and their terms are above `BOOTSTRAP_TERM`. If the last
+    // compacted entry has such a term, the first request may have been compacted too.
     let first = raft.first_index();
     if raft.term_at(first.prev())? > BOOTSTRAP_TERM {
         return None;

@@ -2,7 +2,8 @@
 //!
 //! A revision may delete a million keys, and their previous values may add up to gigabytes or be
 //! outside the page cache. Such a response holds only a position in history. One pass over the
-//! revision measures a message, and a second one encodes it in parts. A preview takes a third.
+//! revision measures a message, and a second one encodes it in parts. The JSON gateway needs a
+//! third pass: it first gets a copy, the *preview*, from which it learns the length of the JSON.
 
 use std::ops::ControlFlow;
 

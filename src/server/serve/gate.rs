@@ -188,8 +188,9 @@ impl Gate<'_> {
         lineage.source = Some(source);
     }
 
-    /// Whether a recovered member has taken over a URL from an ancestor of its cluster, and none of
-    /// that ancestor's other members can continue.
+    /// Whether this restored member replaces a cluster from which its data descends. It must have
+    /// the peer URL of one of that cluster's members, and no peer may be an obstacle, for example
+    /// by still serving or by having newer data. Unreachable peers do not count.
     async fn has_outlived_source(&self, lineage: &Lineage) -> bool {
         let Some(source @ Source { cluster: Some(cluster), .. }) = &lineage.source else {
             return false;
