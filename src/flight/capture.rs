@@ -236,8 +236,8 @@ fn copy_sparse(from: &Path, to: &Path) -> io::Result<()> {
 /// The length of the prefix of a WAL file that identifies its member.
 pub const WAL_PREFIX_BYTES: usize = 4 << 10;
 
-/// Creates a sparse stub with the same length and prefix. That suffices for the WAL of a running
-/// member, which does not read it.
+/// Creates a sparse stub with the same length and prefix. A running member reads its WAL only for
+/// a follower that lags, and a replay from this stub diverges there.
 fn create_wal_stub(from: &Path, to: &Path) -> io::Result<()> {
     let from = File::open(from)?;
     let to = File::create(to)?;
