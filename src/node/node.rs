@@ -235,7 +235,9 @@ impl<R: Reader> Node<R> {
 
         self.apply_committed();
 
-        self.catch_up.step(&mut self.turn, &mut self.log, self.state.backend.reader());
+        if self.may_run("catch-up") {
+            self.catch_up.step(&mut self.turn, &mut self.log, self.state.backend.reader());
+        }
 
         // Completing an append without a write gives raft more to do, so repeat until it is idle.
         loop {
@@ -768,7 +770,7 @@ impl<R: Reader> Node<R> {
             (can_forward && !turn.is_failed).then_some(turn.now),
             self.calls.prefetch.due(turn.now),
             self.outbox.due(turn, raft),
-            self.catch_up.due(turn, raft),
+            self.catch_up.due(turn, raft).filter(|_| self.may_run("catch-up")),
             self.failover.due(turn),
         ];
         due.into_iter().flatten().fold(self.liveness.next_tick, Time::min)
