@@ -1,9 +1,12 @@
 //! The final checks of a run, which need its complete history.
 
+use std::collections::BTreeSet;
+
 use crate::checkers::invariants::lease::ApplyTimes;
 use crate::checkers::invariants::linearizable::{self, SearchStats};
 use crate::checkers::invariants::permissions::AuthAttempt;
 use crate::checkers::invariants::raft::RaftCheck;
+use crate::checkers::invariants::watch::Expectation;
 use crate::checkers::invariants::{durability, lease, watch, workloads};
 #[doc(hidden)]
 pub use crate::compat::history_checks::check_history;
@@ -25,9 +28,14 @@ pub struct RunHistory<'a> {
     pub quiet_revision: Option<i64>,
 }
 
-/// The checks that no single response decides. Stores the statistics of the linearizability search
-/// in `stats`.
-pub(crate) fn check_run(history: &RunHistory<'_>, stats: &mut SearchStats) -> CheckResult {
+/// The checks that no single response decides. `without_previous` has the indexes of the spans that
+/// have not asked for previous values. Stores the statistics of the linearizability search in
+/// `stats`.
+pub(crate) fn check_run(
+    history: &RunHistory<'_>,
+    without_previous: &BTreeSet<usize>,
+    stats: &mut SearchStats,
+) -> CheckResult {
     *stats = linearizable::check(history.ops)?;
     // The other checks need the model, which is incomplete if an entry was not observed.
     if history.raft.lost_at.is_some() {
@@ -42,11 +50,12 @@ pub(crate) fn check_run(history: &RunHistory<'_>, stats: &mut SearchStats) -> Ch
     for (at, span) in history.spans.iter().enumerate() {
         // The last events may still be in flight, unless the cluster has converged.
         let until = history.quiet_revision.filter(|_| history.open.contains(&at));
+        let expectation = Expectation { until, has_previous: !without_previous.contains(&at) };
         let compacted_at = |response: usize| {
             let (at_us, _) = span.moments[response];
             model.state(history.times.applied_index_at(at_us)).compacted
         };
-        watch::check_with_compactions(span, model, until, compacted_at)?;
+        watch::check_with_compactions(span, model, expectation, compacted_at)?;
     }
     Ok(())
 }

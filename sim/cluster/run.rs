@@ -95,7 +95,8 @@ pub(super) fn run(options: Options, keeps_records: bool) -> Report {
             drift_ppm: (state.options.drift_ppm == 0).then_some(0),
             quiet_revision: state.quiet_revision.get(),
         };
-        if let Err(failure) = verdict::check_run(&record, &mut effort) {
+        let without_previous = state.without_previous.borrow();
+        if let Err(failure) = verdict::check_run(&record, &without_previous, &mut effort) {
             state.fail(failure);
         }
     }
@@ -250,8 +251,11 @@ fn are_watchers_caught_up(state: &State) -> bool {
     let raft = state.raft.borrow();
     let spans = state.spans.borrow();
     let until = state.quiet_revision.get();
-    let mut open = state.open.borrow().clone().into_iter();
-    raft.lost_at.is_some()
-        || open
-            .all(|span| span.is_some_and(|at| watch::check(&spans[at], &raft.model, until).is_ok()))
+    let is_caught_up = |at: usize| {
+        let has_previous = !state.without_previous.borrow().contains(&at);
+        let expectation = watch::Expectation { until, has_previous };
+        watch::check_now(&spans[at], &raft.model, expectation).is_ok()
+    };
+
+    raft.lost_at.is_some() || state.open.borrow().iter().all(|span| span.is_some_and(is_caught_up))
 }

@@ -1,7 +1,7 @@
 //! The state of a run, shared by the fault injector, the clients and the checkers.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
@@ -163,6 +163,8 @@ pub(crate) struct State {
     pub members: RefCell<Vec<Member>>,
     pub ops: RefCell<Vec<Op>>,
     pub spans: RefCell<Vec<WatchHistory>>,
+    /// The indexes of the spans that have not asked for previous values.
+    pub without_previous: RefCell<BTreeSet<usize>>,
     /// Per watcher: its span, while it is open.
     pub open: RefCell<Vec<Option<usize>>>,
     pub membership: RefCell<Membership>,
@@ -265,6 +267,7 @@ impl State {
             members: RefCell::new(members),
             ops: RefCell::default(),
             spans: RefCell::default(),
+            without_previous: RefCell::default(),
             open: RefCell::new(vec![None; options.watchers]),
             membership: RefCell::default(),
             raft: RefCell::new(RaftCheck::new()),
@@ -525,6 +528,7 @@ impl State {
             options: &self.options,
             model: &self.raft.borrow().model,
             spans: &mut self.spans.borrow_mut(),
+            without_previous: &mut self.without_previous.borrow_mut(),
             trace: &mut self.trace.borrow_mut(),
             moment: self.timestamp(),
             is_healed: self.is_healed.get(),

@@ -12,7 +12,7 @@ use crate::event_log::history::CheckResult;
 
 /// Checks a history whose responses have not been compared with the model yet.
 pub fn check_history(history: &RunHistory<'_>, stats: &mut SearchStats) -> CheckResult {
-    check_run(history, stats)?;
+    check_run(history, &Default::default(), stats)?;
     if history.raft.lost_at.is_some() {
         return Ok(());
     }

@@ -95,7 +95,7 @@ fn run_cluster(world: &mut World, effort: &mut SearchStats) {
             drift_ppm: Some(world.options.drift_ppm),
             quiet_revision: recovers.then_some(world.quiet_revision),
         };
-        if let Err(failure) = verdict::check_run(&record, effort) {
+        if let Err(failure) = verdict::check_run(&record, &world.without_previous, effort) {
             world.fail(failure);
         }
     }

@@ -25,7 +25,7 @@ use super::MemberView;
 use crate::checkers::invariants::watch;
 use crate::checkers::model::Model;
 use crate::checkers::model::validation::{Consistency, consistency};
-use crate::event_log::history::{CheckResult, Failure};
+use crate::event_log::history::CheckResult;
 use crate::event_log::watch_history::WatchHistory;
 use crate::rng::Rng;
 use crate::run_plan::options::Options;
@@ -286,17 +286,9 @@ impl HistoryWatch {
     pub(crate) fn check(mut self, model: &Model) -> CheckResult {
         self.history.responses.pop_if(|last| last.fragment);
         self.history.responses.retain(|response| !(response.created && response.canceled));
-        let events = self.history.responses.iter_mut().flat_map(|response| &mut response.events);
-        for event in events.filter(|_| !self.has_previous) {
-            let before = event.kv.as_ref().and_then(|kv| model.previous_of(kv));
-            if std::mem::replace(&mut event.prev_kv, before).is_some() {
-                return Err(Failure::new(
-                    "An event has prev_kv only on request.",
-                    format!("{event:?}"),
-                ));
-            }
-        }
-        watch::check(&self.history, model, None)
+
+        let expectation = watch::Expectation { until: None, has_previous: self.has_previous };
+        watch::check_now(&self.history, model, expectation)
     }
 }
 

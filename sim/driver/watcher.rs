@@ -1,6 +1,8 @@
 //! A watcher. It decides what to watch, resumes where its last watch ended, joins fragments, and
 //! sometimes requests progress or cancels. The tier carries its stream.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
 
@@ -11,11 +13,14 @@ use crate::event_log::trace::Trace;
 use crate::event_log::watch_history::{WatchHistory, header_revision};
 use crate::rng::Rng;
 use crate::run_plan::options::{MANY_WATCHERS, Options};
-use crate::workload;
+use crate::workload::{self, WatchOptions};
 
 /// Share of responses after which a watcher cancels its watch, and the same among many watchers.
 const CANCEL_PERMILLE: [u64; 2] = [20, 100];
 const PROGRESS_PERMILLE: u64 = 100;
+/// Share of watches that ask for previous values. Watchers of both kinds must meet on one member,
+/// which shares the encoding of an event between them.
+const PREVIOUS_PERMILLE: u64 = 600;
 /// Typical and longest time that a slow watcher needs for a response. All responses must be
 /// consumed by the time the run is checked.
 const SLOW_US: u64 = 400_000;
@@ -35,6 +40,8 @@ pub(crate) struct WatchContext<'a> {
     pub options: &'a Options,
     pub model: &'a Model,
     pub spans: &'a mut Vec<WatchHistory>,
+    /// The indexes of the spans that have not asked for previous values.
+    pub without_previous: &'a mut BTreeSet<usize>,
     pub trace: &'a mut Trace,
     /// As (microseconds, event number).
     pub moment: (u64, u64),
@@ -79,9 +86,17 @@ impl Watcher {
     ) -> Bytes {
         let before = self.span.replace(run.spans.len()).map(|span| &run.spans[span]);
         let watch = draw((run.options, run.model), before, &mut self.rng);
-        let notifies = self.rng.chance_permille(500);
-        let may_split = self.rng.chance_permille(500);
-        let request = workload::watch(&watch, notifies, watch_id, may_split);
+        let options = WatchOptions {
+            watch_id,
+            prev_kv: self.rng.chance_permille(PREVIOUS_PERMILLE),
+            progress_notify: self.rng.chance_permille(500),
+            fragment: self.rng.chance_permille(500),
+        };
+        let request = workload::watch(&watch, options);
+
+        if !options.prev_kv {
+            run.without_previous.insert(run.spans.len());
+        }
         let event = EventKind::Watch { watcher: self.number, node, start: watch.start };
         run.trace.record(run.moment.0, event);
         run.spans.push(WatchHistory { node, incarnation, ..watch });

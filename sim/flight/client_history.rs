@@ -299,15 +299,9 @@ impl ClientHistory {
             }
         }
         revision::check(&self.ops, model)?;
-        for (at, span) in self.spans.iter_mut().enumerate() {
-            if self.without_previous.contains(&at) {
-                let events = span.responses.iter_mut().flat_map(|response| &mut response.events);
-                for event in events {
-                    let kv = event.kv.as_ref();
-                    event.prev_kv = kv.and_then(|kv| model.previous_of(kv));
-                }
-            }
-            watch::check(span, model, None)?;
+        for (at, span) in self.spans.iter().enumerate() {
+            let has_previous = !self.without_previous.contains(&at);
+            watch::check_now(span, model, watch::Expectation { until: None, has_previous })?;
         }
         Ok(())
     }

@@ -21,7 +21,9 @@ use self::key_requests::{KeyRequests, Past};
 use crate::event_log::history::{OpRequest, OpResponse, Outcome};
 use crate::rng::Rng;
 use crate::run_plan::options::Options;
-pub(crate) use wire::{decode_outcome, encode, put, txn, watch, watch_cancel, watch_progress};
+pub(crate) use wire::{
+    WatchOptions, decode_outcome, encode, put, txn, watch, watch_cancel, watch_progress,
+};
 
 /// The workload that a request belongs to. Each has its own keys, so that none breaks the
 /// assumptions of another.

@@ -47,15 +47,28 @@ pub(crate) fn txn(
     pb::TxnRequest { compare, success: ops(success), failure: ops(failure) }
 }
 
-/// A request that creates a watch with ID `watch_id` on its stream. 0 lets the server choose the
-/// ID.
-pub(crate) fn watch(
-    span: &WatchHistory,
-    progress_notify: bool,
-    watch_id: i64,
-    fragment: bool,
-) -> Bytes {
+/// The options of a watch that do not select its events.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WatchOptions {
+    /// The ID of the watch on its stream. 0 lets the server choose.
+    pub watch_id: i64,
+    pub prev_kv: bool,
+    pub progress_notify: bool,
+    pub fragment: bool,
+}
+
+impl WatchOptions {
+    /// The options that [`watch::check`](crate::checkers::invariants::watch::check) expects.
+    #[cfg(madsim)]
+    pub(crate) const WITH_PREVIOUS: WatchOptions =
+        WatchOptions { watch_id: 0, prev_kv: true, progress_notify: false, fragment: false };
+}
+
+/// A request that creates a watch.
+pub(crate) fn watch(span: &WatchHistory, options: WatchOptions) -> Bytes {
     use pb::watch_create_request::FilterType;
+
+    let WatchOptions { watch_id, prev_kv, progress_notify, fragment } = options;
     let all = Bytes::from_static(&[0]);
     let filters =
         [(span.no_put, FilterType::Noput), (span.no_delete, FilterType::Nodelete)].into_iter();
@@ -65,7 +78,7 @@ pub(crate) fn watch(
         start_revision: span.start,
         progress_notify,
         filters: filters.filter(|(on, _)| *on).map(|(_, filter)| filter.into()).collect(),
-        prev_kv: true,
+        prev_kv,
         watch_id,
         fragment,
     };

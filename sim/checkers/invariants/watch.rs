@@ -7,20 +7,39 @@ use crate::checkers::model::Model;
 use crate::event_log::history::{CheckResult, Failure};
 use crate::event_log::watch_history::{WatchHistory, header_revision};
 
-/// Checks all responses to a watcher. `until`: the watcher must have received everything up to this
-/// revision.
-pub fn check(watch: &WatchHistory, model: &Model, until: Option<i64>) -> CheckResult {
-    check_with_compactions(watch, model, until, |_| model.compacted)
+/// What a watcher must have received, besides the events that its history selects.
+#[derive(Clone, Copy)]
+pub(crate) struct Expectation {
+    /// The watcher must have received everything up to this revision.
+    pub until: Option<i64>,
+    /// Whether it has asked for previous values.
+    pub has_previous: bool,
 }
 
-/// Like [`check`], after the end of the watch. `compacted_at` gives the compacted revision at the
-/// time of the n-th response, because a later compaction excuses nothing.
+/// Checks all responses to a watcher that has asked for previous values. `until`: the watcher must
+/// have received everything up to this revision.
+pub fn check(watch: &WatchHistory, model: &Model, until: Option<i64>) -> CheckResult {
+    check_now(watch, model, Expectation { until, has_previous: true })
+}
+
+/// Checks all responses to a watcher. Every compaction until now may explain a gap.
+pub(crate) fn check_now(
+    watch: &WatchHistory,
+    model: &Model,
+    expectation: Expectation,
+) -> CheckResult {
+    check_with_compactions(watch, model, expectation, |_| model.compacted)
+}
+
+/// Like [`check_now`], after the end of the watch. `compacted_at` gives the compacted revision at
+/// the time of the n-th response, because a later compaction excuses nothing.
 pub(crate) fn check_with_compactions(
     watch: &WatchHistory,
     model: &Model,
-    until: Option<i64>,
+    expectation: Expectation,
     compacted_at: impl Fn(usize) -> i64,
 ) -> CheckResult {
+    let Expectation { until, has_previous } = expectation;
     let Some(created) = watch.responses.iter().find(|response| response.created) else {
         return match until {
             Some(_) => Err(violation(
@@ -111,7 +130,11 @@ pub(crate) fn check_with_compactions(
                 return violated("A watch delivers every event once and in order.", problem);
             }
 
-            let before = model.previous_of(&got);
+            if !has_previous && event.prev_kv.is_some() {
+                return violated("An event has prev_kv only on request.", format!("{event:?}"));
+            }
+
+            let before = model.previous_of(&got).filter(|_| has_previous);
             // A compaction may have removed the previous value before the event was sent.
             let may_miss = before.is_none() || got.mod_revision <= compacted_at(at);
             let is_valid = event.prev_kv == before || (event.prev_kv.is_none() && may_miss);

@@ -18,7 +18,7 @@ use crate::event_log::history::{CheckResult, Failure};
 use crate::event_log::watch_history::WatchHistory;
 use crate::rng::Rng;
 use crate::run_plan::focus::Focus;
-use crate::workload;
+use crate::workload::{self, WatchOptions};
 
 /// The revision bump of every second restored cluster.
 const REVISION_BUMP: i64 = 1_000_000;
@@ -79,7 +79,7 @@ async fn watch_delivers_events(host: usize, revision: i64) -> bool {
     let first_event = async {
         let mut stream = Channel::open(host, REQUEST_TIMEOUT).await.ok()?.watch();
         let span = WatchHistory { start: revision, ..WatchHistory::default() };
-        stream.send(&workload::watch(&span, false, 0, false));
+        stream.send(&workload::watch(&span, WatchOptions::WITH_PREVIOUS));
         while stream.recv().await.ok()?.filter(|response| !response.canceled)?.events.is_empty() {}
         Some(())
     };

@@ -15,7 +15,7 @@ use crate::event_log::history::Failure;
 use crate::event_log::watch_history::WatchHistory;
 use crate::run_plan::focus::Focus;
 use crate::run_plan::setting::Deployment;
-use crate::workload;
+use crate::workload::{self, WatchOptions};
 
 /// Seconds that a lease lasts, and after which it is renewed.
 const KEPT_TTL_S: i64 = 180;
@@ -72,7 +72,7 @@ async fn pause_json_watch(member: usize) -> Result<WatchStream, CallError> {
     let key = Bytes::from_static(b"paused");
     let mut stream = Channel::open_in_style(member, REQUEST_TIMEOUT, Style::JSON).await?.watch();
     let span = WatchHistory { key: Some(key.clone()), ..WatchHistory::default() };
-    stream.send(&workload::watch(&span, false, 0, false));
+    stream.send(&workload::watch(&span, WatchOptions::WITH_PREVIOUS));
     stream.recv().await?;
     let channel = Channel::open(member, REQUEST_TIMEOUT).await?;
     for number in 0..PAUSED_EVENTS {
@@ -104,7 +104,7 @@ async fn check_long_leases(first: usize, last: usize) -> Result<(), String> {
     let mut stream = idle.watch();
     let forgotten =
         WatchHistory { key: Some(Bytes::from_static(b"forgotten")), ..WatchHistory::default() };
-    stream.send(&workload::watch(&forgotten, false, 0, false));
+    stream.send(&workload::watch(&forgotten, WatchOptions::WITH_PREVIOUS));
     stream.recv().await.map_err(describe)?;
     grant(&channel, UNRENEWED_TTL_S, "forgotten").await.map_err(describe)?;
     let from = State::now_us();

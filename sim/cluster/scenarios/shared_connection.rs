@@ -22,8 +22,8 @@ use crate::event_log::history::Failure;
 use crate::event_log::watch_history::WatchHistory;
 use crate::rng::Rng;
 use crate::run_plan::focus::Focus;
-use crate::workload;
 use crate::workload::wire::{compare_equal, txn};
+use crate::workload::{self, WatchOptions};
 
 /// Clients on the connection, and how often each of them changes its key.
 const CLIENTS: usize = 12;
@@ -101,7 +101,7 @@ async fn open(member: usize, all: &WatchHistory) -> Result<(Channel, WatchStream
         let channel = Channel::open(member, REQUEST_TIMEOUT).await?;
         let mut stream = channel.watch();
         for _ in 0..WATCHES {
-            stream.send(&workload::watch(all, false, 0, false));
+            stream.send(&workload::watch(all, WatchOptions::WITH_PREVIOUS));
             let reason = stream.recv().await?.unwrap_or_default().cancel_reason;
             // The operator has enabled authentication meanwhile. A new connection gets a token.
             if state().uses_tokens() && reason.ends_with(&Error::UserEmpty.to_string()) {

@@ -18,7 +18,7 @@ use crate::cluster::state::state;
 use crate::event_log::history::Failure;
 use crate::event_log::watch_history::WatchHistory;
 use crate::run_plan::focus::Focus;
-use crate::workload;
+use crate::workload::{self, WatchOptions};
 
 /// Number of values. Each is longer by a step than the one before.
 const VALUES: u8 = 12;
@@ -84,7 +84,7 @@ async fn write_and_read_back(member: usize, id: u64, step_bytes: usize) -> Resul
     let mut stream = Channel::open(member, REQUEST_TIMEOUT).await?.watch();
     let span =
         WatchHistory { key: Some(key.clone()), end: range_end.clone(), ..WatchHistory::default() };
-    stream.send(&workload::watch(&span, false, 0, false));
+    stream.send(&workload::watch(&span, WatchOptions::WITH_PREVIOUS));
     stream.recv().await?;
     let mut values = Vec::new();
     for number in 1..=VALUES {

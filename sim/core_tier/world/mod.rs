@@ -263,6 +263,8 @@ pub struct World {
     in_flight: BTreeMap<usize, u64>,
     watchers: Vec<WatchSlot>,
     pub spans: Vec<WatchHistory>,
+    /// The indexes of the spans that have not asked for previous values.
+    pub(super) without_previous: BTreeSet<usize>,
     by_stream: BTreeMap<(StreamId, i64), usize>,
     watch_ids: BTreeMap<StreamId, WatchIds>,
     /// Watch responses of which some parts have arrived.
@@ -341,6 +343,7 @@ impl World {
             in_flight: BTreeMap::new(),
             watchers,
             spans: Vec::new(),
+            without_previous: BTreeSet::new(),
             by_stream: BTreeMap::new(),
             watch_ids: BTreeMap::new(),
             watch_parts: BTreeMap::new(),

@@ -54,6 +54,7 @@ impl World {
             options: &self.options,
             model: &self.raft.model,
             spans: &mut self.spans,
+            without_previous: &mut self.without_previous,
             trace: &mut self.trace,
             moment: (self.now, self.number),
             is_healed: self.is_healed,
