@@ -32,6 +32,8 @@ pub(super) struct Monitor {
     is_excused: bool,
     /// By follower: the catch-up in progress. A catch-up that has failed is removed.
     catch_ups: BTreeMap<u64, CatchUp>,
+    /// The follower and the term of each transfer that has begun in this turn.
+    new_transfers: Vec<(u64, Term)>,
 }
 
 struct CatchUp {
@@ -73,13 +75,7 @@ impl Monitor {
         for event in &output.events {
             match event {
                 NodeEvent::SendSnapshot { message, .. } => {
-                    // Count only transfers of the catch-up's term: an export of an earlier term may
-                    // still have been queued.
-                    if let Some(catch_up) = self.catch_ups.get_mut(&message.to.0)
-                        && catch_up.term == message.term
-                    {
-                        catch_up.transfers += 1;
-                    }
+                    self.new_transfers.push((message.to.0, message.term));
                 }
                 NodeEvent::Log { text, .. } => self.is_excused |= text.starts_with(UNREADABLE_WAL),
                 _ => {}
@@ -97,6 +93,7 @@ impl Monitor {
         if raft.is_leader() {
             self.track_followers(turn);
         }
+        self.count_new_transfers();
 
         self.check_archived_terms(turn)?;
         self.trimmed = raft.storage().first_index().prev();
@@ -113,6 +110,18 @@ impl Monitor {
             );
         }
         Ok(())
+    }
+
+    /// Adds this turn's transfers to their catch-ups, which may have begun in the same turn.
+    fn count_new_transfers(&mut self) {
+        for (follower, term) in self.new_transfers.drain(..) {
+            // An export of an earlier term may still have been queued.
+            if let Some(catch_up) = self.catch_ups.get_mut(&follower)
+                && catch_up.term == term
+            {
+                catch_up.transfers += 1;
+            }
+        }
     }
 
     /// Checks that raft still reports the right terms for entries that have left its memory, using
