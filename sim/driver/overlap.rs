@@ -26,6 +26,14 @@ const BATCH_KEYS: usize = 100;
 /// Batches for a range that no member reads at once, and that no socket buffers.
 const LARGE_RANGE_BATCHES: usize = 11;
 const LARGE_RANGE_VALUE_BYTES: usize = 200;
+/// Batches of such values for a database of which a quarter holds the entries that a follower
+/// misses.
+const LARGE_DATABASE_BATCHES: usize = 4;
+/// Entries that a leader appends while it is cut off, and that its successor overwrites.
+const OVERWRITTEN_ENTRIES: usize = 5;
+/// The lease of every tenth key that is written in a batch. It outlasts the run.
+const LEASE: pb::LeaseGrantRequest = pb::LeaseGrantRequest { id: 9_000, ttl: 3_600 };
+const KEYS_PER_LEASED_KEY: usize = 10;
 
 struct OverlapRun<'a, C> {
     cluster: &'a mut C,
@@ -44,7 +52,7 @@ pub(crate) async fn run(cluster: &mut impl Cluster, overlap: Overlap) -> CheckRe
         cluster.members().iter().map(|member| member.node).filter(|node| *node != leader).collect();
     let Some(follower) = others.pop().filter(|_| !others.is_empty()) else { return Ok(()) };
     let subject = match overlap {
-        (Activity::SendingSnapshot, _) => leader,
+        (activity, _) if activity.is_of_leader() => leader,
         (Activity::InstallingSnapshot | Activity::ForwardedCall, _)
         | (_, Interruption::Installation) => others[0],
         _ => *rng.pick(&[leader, others[0]]),
@@ -103,9 +111,15 @@ impl<C: Cluster> OverlapRun<'_, C> {
 
     /// Writes batches of keys, each in a revision of its own.
     async fn fill(&mut self, batches: usize, bytes: usize) {
+        let has_lease = self.cluster.with_model(|model| model.leases.contains_key(&LEASE.id));
+
         for batch in 0..batches {
-            let puts = (0..BATCH_KEYS)
-                .map(|key| TxnOp::RequestPut(self.put(batch * BATCH_KEYS + key, bytes)));
+            let puts = (0..BATCH_KEYS).map(|key| {
+                let is_leased = has_lease && key.is_multiple_of(KEYS_PER_LEASED_KEY);
+                let lease = if is_leased { LEASE.id } else { 0 };
+                let put = self.put(batch * BATCH_KEYS + key, bytes);
+                TxnOp::RequestPut(pb::PutRequest { lease, ..put })
+            });
             let txn = workload::txn(vec![], puts.collect(), vec![]);
             self.send_to_leader(Request::Txn(txn));
         }
@@ -115,6 +129,80 @@ impl<C: Cluster> OverlapRun<'_, C> {
         })
         .await;
         self.cluster.run_for(STEP_US).await;
+    }
+
+    /// Sends puts of one key to a member, each as an entry of its own.
+    async fn write_entries(&mut self, node: Option<usize>, count: usize) {
+        for _ in 0..count {
+            let put = Request::Put(self.put(0, 0));
+            match node {
+                Some(node) => self.cluster.send(node, put),
+                None => self.send_to_leader(put),
+            }
+        }
+        self.cluster.run_for(STEP_US).await;
+    }
+
+    /// Gives the members a history: many keys, some of them leased, and in half of the runs a
+    /// checkpoint, after which some are deleted. A compaction then outdates that checkpoint.
+    async fn write_history(&mut self) {
+        self.send_to_leader(Request::LeaseGrant(LEASE));
+        self.cluster.run_for(STEP_US).await;
+
+        match self.overlap.0 {
+            Activity::LargeRead => self.fill(LARGE_RANGE_BATCHES, LARGE_RANGE_VALUE_BYTES).await,
+            Activity::ReadingWal => {
+                self.fill(LARGE_DATABASE_BATCHES, LARGE_RANGE_VALUE_BYTES).await;
+            }
+            _ => self.fill(3, 0).await,
+        }
+        if self.rng.below(2) == 0 {
+            return;
+        }
+
+        let checkpoint_entries = self.cluster.options().snapshot_count as usize;
+        self.write_entries(None, checkpoint_entries).await;
+        self.cluster.run_for(5 * STEP_US).await;
+
+        let key = Bytes::from("o/0005");
+        let range_end = Bytes::from("o/0025");
+        let delete = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
+        self.send_to_leader(Request::DeleteRange(delete));
+        self.write_entries(None, 1).await;
+    }
+
+    /// Leaves overwritten entries in the subject's WAL, where a follower's log ends:
+    ///
+    /// 1. The subject is cut off, and appends entries that are never committed.
+    /// 2. Another member is elected. Its follower is then cut off instead.
+    /// 3. The new leader overwrites the subject's entries, and hands the leadership back.
+    async fn overwrite_entries(&mut self) {
+        let subject = self.subject;
+        self.cluster.disrupt(subject, Disruption::Reject, FOREVER_US);
+        self.write_entries(Some(subject), OVERWRITTEN_ENTRIES).await;
+
+        self.wait(|run| run.cluster.leader().is_some_and(|leader| leader != subject)).await;
+        self.cluster.run_for(STEP_US).await;
+        self.cluster.end_disruption(subject, Disruption::Reject);
+
+        let leader = self.cluster.leader();
+        let mut nodes = self.cluster.members().into_iter().map(|member| member.node);
+        let Some(follower) = nodes.find(|node| *node != subject && Some(*node) != leader) else {
+            return;
+        };
+        self.follower = follower;
+        self.cluster.disrupt(follower, Disruption::Reject, FOREVER_US);
+
+        self.wait(|run| run.has_applied_all(subject)).await;
+        rules::move_leader(self.cluster, subject);
+        self.wait(|run| run.cluster.leader() == Some(subject)).await;
+    }
+
+    fn has_applied_all(&self, node: usize) -> bool {
+        let newest = self.cluster.with_model(|model| model.applied);
+        let member = self.cluster.members().into_iter().find(|member| member.node == node);
+
+        member.and_then(|member| member.status).is_some_and(|status| status.applied == newest)
     }
 
     /// Keeps a follower from the others until they have dropped the entries that it needs.
@@ -143,20 +231,17 @@ impl<C: Cluster> OverlapRun<'_, C> {
     async fn write_past_snapshot(&mut self) {
         let entries = 3 * self.cluster.options().catch_up_entries;
 
-        for _ in 0..entries {
-            let put = self.put(0, 0);
-            self.send_to_leader(Request::Put(put));
-        }
-        self.cluster.run_for(STEP_US).await;
+        self.write_entries(None, entries as usize).await;
     }
 
     async fn begin(&mut self) {
         let (activity, interruption) = self.overlap;
         let subject = self.subject;
-        match activity {
-            Activity::LargeRead => self.fill(LARGE_RANGE_BATCHES, LARGE_RANGE_VALUE_BYTES).await,
-            _ => self.fill(3, 0).await,
+        self.write_history().await;
+        if activity == Activity::ReadingWal && self.rng.below(2) == 0 {
+            self.overwrite_entries().await;
         }
+
         let is_call = matches!(
             activity,
             Activity::ForwardedCall | Activity::Login | Activity::MembershipChange
@@ -186,7 +271,7 @@ impl<C: Cluster> OverlapRun<'_, C> {
         let range_end = Bytes::from("o0");
         let revision = self.cluster.with_model(|model| model.revision);
         match activity {
-            Activity::SendingSnapshot => self.outrun(self.follower).await,
+            Activity::SendingSnapshot | Activity::ReadingWal => self.outrun(self.follower).await,
             Activity::InstallingSnapshot => self.outrun(subject).await,
             Activity::Hash if self.rng.below(2) == 0 => {
                 self.cluster.send(subject, Request::Hash(Default::default()));

@@ -183,7 +183,9 @@ impl Options {
         self.limits = norn_node::Limits::default();
         self.slow_disk_permille = 0;
         self.snapshot_crash_permille = 0;
-        self.wal_segment_bytes = 16 << 10;
+        // A leader retains whole segments of its WAL, up to a quarter of the database.
+        let reads_wal = matches!(self.overlap(), Some((Activity::ReadingWal, _)));
+        self.wal_segment_bytes = if reads_wal { 4 << 10 } else { 16 << 10 };
         self.guests = r.below(2) as usize;
         self.has_inspector = r.below(2) == 0;
         self.setting.has_users = self.guests > 0;

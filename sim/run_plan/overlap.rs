@@ -21,6 +21,8 @@ listed! {
     Activity {
         SendingSnapshot,
         InstallingSnapshot,
+        /// A leader has a follower whose next entries are only in the WAL.
+        ReadingWal,
         Hash,
         Compaction,
         Export,
@@ -51,8 +53,18 @@ listed! {
 
 pub(crate) type Overlap = (Activity, Interruption);
 
-/// All possible pairs. Only a leader sends a snapshot, and only a follower installs one.
+impl Activity {
+    /// Whether only a leader has this activity.
+    pub(crate) fn is_of_leader(self) -> bool {
+        matches!(self, Activity::SendingSnapshot | Activity::ReadingWal)
+    }
+}
+
+/// All possible pairs. A leader installs no snapshot.
 pub(crate) fn all() -> impl Iterator<Item = Overlap> {
     let pairs = Activity::ALL.iter().flat_map(|a| Interruption::ALL.iter().map(|i| (*a, *i)));
-    pairs.filter(|pair| *pair != (Activity::SendingSnapshot, Interruption::Installation))
+
+    pairs.filter(|(activity, interruption)| {
+        !(activity.is_of_leader() && *interruption == Interruption::Installation)
+    })
 }

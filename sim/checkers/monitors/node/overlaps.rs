@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use norn_node::{AuthCall, Method, Node, Reader};
+use norn_raft::{ProgressState, RawNode};
 
 use super::calls::Call;
 use crate::event_log::api_coverage;
@@ -44,6 +45,7 @@ impl Activity {
         match self {
             Activity::SendingSnapshot | Activity::Export => "export",
             Activity::InstallingSnapshot => "install",
+            Activity::ReadingWal => "catch-up",
             Activity::Hash => "hash",
             Activity::Compaction => "compaction",
             Activity::WatchBacklog => "watch",
@@ -66,10 +68,10 @@ impl Activity {
             Activity::SendingSnapshot => {
                 let mut followers = node.raft().progress();
                 node.is_leader()
-                    && followers
-                        .any(|(_, progress)| progress.state == norn_raft::ProgressState::Snapshot)
+                    && followers.any(|(_, progress)| progress.state == ProgressState::Snapshot)
             }
             Activity::InstallingSnapshot => node.is_installing_snapshot(),
+            Activity::ReadingWal => has_follower_in_wal(node.raft()),
             Activity::Hash => has_call(&[Hash, HashKv]),
             Activity::Compaction => node.store().is_compacting(),
             Activity::Export => node.export_count() > 0,
@@ -82,6 +84,19 @@ impl Activity {
             }
         }
     }
+}
+
+/// Whether a leader has trimmed the next entry of a follower from its memory, and has it in the WAL.
+fn has_follower_in_wal(raft: &RawNode) -> bool {
+    let first_in_memory = raft.storage().first_index();
+    let mut positions = raft.progress().filter_map(|(_, progress)| match progress.state {
+        ProgressState::Replicate => Some(progress.matched),
+        ProgressState::Probe => Some(progress.next.prev()),
+        ProgressState::Snapshot => None,
+    });
+
+    raft.is_leader()
+        && positions.any(|last| last.next() < first_in_memory && raft.archived_term(last).is_some())
 }
 
 impl Overlaps {
