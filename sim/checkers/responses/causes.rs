@@ -28,8 +28,10 @@ const JWT_RESOLUTION_US: u64 = 1_000_000;
 
 /// Messages of a server or a proxy that etcd does not have, and that mean that a member is
 /// unavailable. Any other unknown status fails the run.
-const UNAVAILABLE_MESSAGES: [&str; 5] = [
+const UNAVAILABLE_MESSAGES: [&str; 6] = [
     "error reading from server: ",
+    // A proxy has retried a call whose first attempt may have taken effect, and reached no member.
+    "connection error: desc = \"transport: Error while dialing: ",
     "the member is not responding",
     "the member has no leader or does not respond",
     "the member ended the stream",
