@@ -178,6 +178,13 @@ impl Environment for SeededEnvironment {
         if state.is_over.get() {
             return;
         }
+        if host >= state.options.nodes && node.needs_bootstrap_check() {
+            let invariant = "A member that joins is never taken for an initial member.";
+            state.fail(Failure::new(
+                invariant,
+                format!("n{}: {:?}", host + 1, node.raft().status()),
+            ));
+        }
         state.counts.borrow_mut().turns += 1;
         state.trace.borrow_mut().record_status(State::now_us(), host, NodeStatus::from_node(node));
         let mut members = state.members.borrow_mut();

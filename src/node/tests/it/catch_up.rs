@@ -3,6 +3,7 @@
 use norn_node::{Config, Method, NodeInput};
 use norn_storage::{Disk, DiskOp, DiskRead, FileName};
 
+use crate::cluster::add_member;
 use crate::failover::cluster;
 use crate::world::{TestCluster, put_request};
 
@@ -79,6 +80,29 @@ fn one_snapshot_suffices_however_long_it_takes() {
         world.run(1_000);
         assert!(wal_segments(&world, leader).len() <= 3, "the segments are released");
     }
+}
+
+#[test]
+fn joining_member_needs_no_bootstrap_check_while_it_saves_its_first_snapshot() {
+    let (mut world, leader, _) = cluster(3, small_log);
+    write(&mut world, leader, "old", 30);
+    let (joiner, mut config) = add_member(&mut world, leader, false);
+    config.asks_founders = true;
+
+    world.delays_snapshots = true;
+    world.add(joiner, config);
+    world.run_until("the transfer begins", |world| world.snapshot_count == 1);
+
+    // The joiner's disk completes no more writes, so the snapshot is only in raft's memory.
+    world.disks[&joiner].defer(true);
+    world.finish_transfers();
+    let raft = world.node(joiner).raft();
+    assert!(raft.membership().voters.contains(raft.id()));
+    assert_eq!(raft.storage().last_index().0, 0);
+
+    assert!(!world.node(joiner).needs_bootstrap_check());
+    world.input(joiner, NodeInput::BootstrapRejected { reason: "another state".into() });
+    assert!(!world.node(joiner).has_failed());
 }
 
 #[test]

@@ -208,13 +208,21 @@ fn database_received_before_a_crash_is_removed_when_it_cannot_be_sent_again() {
 
 /// Adds a learner and starts it.
 pub(crate) fn add_learner(world: &mut TestCluster, leader: u64) -> u64 {
+    let (member_id, config) = add_member(world, leader, true);
+
+    world.add(member_id, config);
+    member_id
+}
+
+/// Adds a member to the membership. Returns its ID, and the configuration with which it joins.
+pub(crate) fn add_member(world: &mut TestCluster, leader: u64, is_learner: bool) -> (u64, Config) {
     world.run(6_000);
     for from in followers(world, leader) {
         world.input(leader, NodeInput::PeerActive { peer: from, is_active: true });
     }
     world.run(6_000);
 
-    let add = pb::MemberAddRequest { peer_ur_ls: vec!["http://n4:2380".into()], is_learner: true };
+    let add = pb::MemberAddRequest { peer_ur_ls: vec!["http://n4:2380".into()], is_learner };
     let added: pb::MemberAddResponse = world.call(leader, Method::MemberAdd, &add).unwrap();
     assert_eq!(added.members.len(), 4);
     let member_id = added.member.unwrap().id;
@@ -222,8 +230,7 @@ pub(crate) fn add_learner(world: &mut TestCluster, leader: u64) -> u64 {
     let mut config = Config::new("n4", "http://n4:2380");
     config.start =
         Start::Join { cluster_id: world.node(leader).cluster_id(), member_id, members: Vec::new() };
-    world.add(member_id, config);
-    member_id
+    (member_id, config)
 }
 
 #[test]
