@@ -15,7 +15,9 @@ const RETAINED_BYTES_MIN: u64 = 50_000;
 /// Free space below which the rule is not enforced, because a leader may then purge WAL segments
 /// that a lagging follower needs.
 const AMPLE_SPACE_BYTES: u64 = 1 << 30;
-const UNREADABLE_WAL: &str = "cannot read old entries from the write-ahead log";
+/// The beginnings of the log lines with which a member gives up a part of its WAL.
+const WAL_LOSSES: [&str; 2] =
+    ["cannot read old entries from the write-ahead log", "rewriting the write-ahead log"];
 
 #[derive(Default)]
 pub(super) struct Monitor {
@@ -65,7 +67,7 @@ impl Monitor {
         self.is_excused |= completion.result.is_err();
     }
 
-    /// Counts the bytes written to the WAL and the snapshots sent, and notes an unreadable WAL.
+    /// Counts the bytes written to the WAL and the snapshots sent, and notes a loss of the WAL.
     pub(super) fn on_output(&mut self, output: &NodeOutput) {
         for batch in output.disk.iter().filter(|batch| batch.queue == DiskQueue::Log) {
             let bytes: usize = batch.ops.iter().map(DiskOp::data_len).sum();
@@ -77,7 +79,9 @@ impl Monitor {
                 NodeEvent::SendSnapshot { message, .. } => {
                     self.new_transfers.push((message.to.0, message.term));
                 }
-                NodeEvent::Log { text, .. } => self.is_excused |= text.starts_with(UNREADABLE_WAL),
+                NodeEvent::Log { text, .. } => {
+                    self.is_excused |= WAL_LOSSES.iter().any(|loss| text.starts_with(loss));
+                }
                 _ => {}
             }
         }
@@ -87,7 +91,6 @@ impl Monitor {
     /// still have the entries after the first.
     pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
         let raft = turn.node.raft();
-        self.is_excused |= turn.node.is_rewriting();
         self.catch_ups.retain(|_, catch_up| raft.is_leader() && catch_up.term == raft.term());
 
         if raft.is_leader() {
