@@ -29,6 +29,8 @@ const LARGE_RANGE_VALUE_BYTES: usize = 200;
 /// Batches of such values for a database of which a quarter holds the entries that a follower
 /// misses.
 const LARGE_DATABASE_BATCHES: usize = 4;
+/// A few values of this size fill a segment of the WAL.
+const LONG_VALUE_BYTES: usize = 4_000;
 /// Entries that a leader appends while it is cut off, and that its successor overwrites.
 const OVERWRITTEN_ENTRIES: usize = 5;
 /// The lease of every tenth key that is written in a batch. It outlasts the run.
@@ -74,6 +76,7 @@ pub(crate) async fn run(cluster: &mut impl Cluster, overlap: Overlap) -> CheckRe
     // The activity resumes at once, while the event takes effect, or when that is over.
     let within_us = *run.rng.pick(&[1, STEP_US, run.cluster.options().election_us()]);
     run.cluster.run_for(run.rng.below(within_us)).await;
+    run.maybe_lose_appends();
     run.release();
     run.cluster.run_for(10 * STEP_US).await;
     Ok(())
@@ -205,7 +208,8 @@ impl<C: Cluster> OverlapRun<'_, C> {
         member.and_then(|member| member.status).is_some_and(|status| status.applied == newest)
     }
 
-    /// Keeps a follower from the others until they have dropped the entries that it needs.
+    /// Keeps a follower from the others until they have dropped the entries that it needs from
+    /// their memory. Unless it is to be served from the WAL, it then needs a snapshot.
     async fn outrun(&mut self, node: usize) {
         self.cluster.disrupt(node, Disruption::Reject, FOREVER_US);
         self.cluster.run_for(STEP_US).await;
@@ -223,7 +227,35 @@ impl<C: Cluster> OverlapRun<'_, C> {
             })
         })
         .await;
+
+        if self.overlap.0 != Activity::ReadingWal {
+            self.wait(Self::write_past_wal).await;
+        }
         self.cluster.end_disruption(node, Disruption::Reject);
+    }
+
+    /// Writes a long entry if the leader could serve a follower from its WAL. Returns true if it
+    /// cannot.
+    fn write_past_wal(&mut self) -> bool {
+        let Some(leader) = self.cluster.leader() else { return false };
+        if !self.cluster.with_overlaps(|overlaps| overlaps.is_open(leader, Activity::ReadingWal)) {
+            return true;
+        }
+
+        let put = self.put(0, LONG_VALUE_BYTES);
+        self.send_to_leader(Request::Put(put));
+        false
+    }
+
+    /// In a third of the runs, the leader's next appends are lost without a sign. That meets the
+    /// first messages of the activity that resumes.
+    fn maybe_lose_appends(&mut self) {
+        if self.rng.below(3) == 0
+            && self.cluster.supports(Disruption::LoseAppends)
+            && let Some(leader) = self.cluster.leader()
+        {
+            self.cluster.disrupt(leader, Disruption::LoseAppends, 5 * STEP_US);
+        }
     }
 
     /// Makes the leader trim the entries after the snapshot from its memory, so that the follower

@@ -186,6 +186,11 @@ impl Options {
         // A leader retains whole segments of its WAL, up to a quarter of the database.
         let reads_wal = matches!(self.overlap(), Some((Activity::ReadingWal, _)));
         self.wal_segment_bytes = if reads_wal { 4 << 10 } else { 16 << 10 };
+        if reads_wal && r.below(2) == 0 {
+            // The catch-up then takes many round trips, and fills its window.
+            self.limits.inflight_messages = 2;
+            self.message_bytes = 200;
+        }
         self.guests = r.below(2) as usize;
         self.has_inspector = r.below(2) == 0;
         self.setting.has_users = self.guests > 0;
