@@ -221,6 +221,21 @@ impl<'a> ModelView<'a> {
         Ok(self.run(request, &mut outcomes.into_iter()))
     }
 
+    /// The puts in the branches that a transaction's compares choose in this state.
+    pub(crate) fn chosen_puts<'r>(&self, request: &'r pb::TxnRequest) -> Vec<&'r pb::PutRequest> {
+        let holds = request.compare.iter().all(|compare| self.compare_holds(compare));
+        let mut puts = Vec::new();
+
+        for op in if holds { &request.success } else { &request.failure } {
+            match &op.request {
+                Some(Request::RequestPut(put)) => puts.push(put),
+                Some(Request::RequestTxn(inner)) => puts.extend(self.chosen_puts(inner)),
+                _ => {}
+            }
+        }
+        puts
+    }
+
     /// Appends to `outcomes` the results of the compares in this transaction and in the nested ones
     /// on the chosen path, in order of execution.
     fn evaluate_compares(&self, request: &pb::TxnRequest, outcomes: &mut Vec<bool>) {

@@ -8,6 +8,7 @@ use norn_proto::etcdserverpb as pb;
 use pb::request_op::Request as TxnOp;
 
 use super::{Call, Deployment};
+use crate::checkers::model::view::ModelView;
 use crate::run_plan::options::LIMITED_PREFIX;
 use crate::workload::rpc::Request;
 
@@ -23,16 +24,24 @@ pub(super) fn must_be_exceeded(deployment: &Deployment, call: &Call<'_>) -> bool
 
 /// For each revision during the call, whether the request would exceed the limit there.
 fn excesses(call: &Call<'_>, keys_max: usize) -> impl Iterator<Item = bool> {
-    let keys: BTreeSet<&Bytes> = puts(&call.exchange.request)
-        .into_iter()
-        .map(|put| &put.key)
-        .filter(|key| key.starts_with(LIMITED_PREFIX.0.as_bytes()))
-        .collect();
-
+    let request = &call.exchange.request;
     let model = call.model;
+    let (start, end) = LIMITED_PREFIX;
+    let is_limited = |put: &&pb::PutRequest| put.key.starts_with(start.as_bytes());
+    let has_limited_key = puts(request).iter().any(is_limited);
+
     (call.first_state().revision..=model.revision).map(move |revision| {
+        if !has_limited_key {
+            return false;
+        }
+
+        let chosen = match request {
+            Request::Txn(txn) => ModelView::at(model, revision).chosen_puts(txn),
+            _ => puts(request),
+        };
+        let keys: BTreeSet<&Bytes> =
+            chosen.into_iter().filter(is_limited).map(|put| &put.key).collect();
         let created = keys.iter().filter(|key| model.get_at(key, revision).is_none()).count();
-        let (start, end) = LIMITED_PREFIX;
 
         created > 0
             && model.in_range(start.as_bytes(), end.as_bytes(), revision).len() + created > keys_max

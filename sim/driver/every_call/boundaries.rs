@@ -41,7 +41,9 @@ impl<C: Cluster> Drill<'_, C> {
             self.call(Request::Txn(workload::txn(vec![], puts, vec![]))).await?;
         }
 
-        self.probe(Request::Put(put(keys_max, "excess")), &Caller::Root).await?;
+        for request in requests_with_put(|place| put(keys_max, place)) {
+            self.probe(request, &Caller::Root).await?;
+        }
         self.call(Request::Put(put(0, "update"))).await?;
         self.call(deletion(key(0), Bytes::new())).await?;
         self.call(Request::Put(put(keys_max, "last"))).await?;
@@ -140,6 +142,25 @@ impl<C: Cluster> Drill<'_, C> {
 
 fn deletion(key: Bytes, range_end: Bytes) -> Request {
     Request::DeleteRange(pb::DeleteRangeRequest { key, range_end, prev_kv: false })
+}
+
+/// One request for each place in which a put can be. `put` gets the name of the place.
+fn requests_with_put(put: impl Fn(&str) -> pb::PutRequest) -> [Request; 5] {
+    let ops = |place: &str| vec![TxnOp::RequestPut(put(place))];
+    let nested = TxnOp::RequestTxn(workload::txn(vec![], ops("nested"), vec![]));
+    let never_holds = pb::Compare {
+        key: KEYS[0].into(),
+        target_union: Some(pb::compare::TargetUnion::Version(i64::MAX)),
+        ..Default::default()
+    };
+
+    [
+        Request::Put(put("alone")),
+        Request::Txn(workload::txn(vec![], ops("success"), vec![])),
+        Request::Txn(workload::txn(vec![never_holds], vec![], ops("failure"))),
+        Request::Txn(workload::txn(vec![], vec![], ops("not-chosen"))),
+        Request::Txn(workload::txn(vec![], vec![nested], vec![])),
+    ]
 }
 
 /// One request for each way in which a range, or its first key, can be read or written.
