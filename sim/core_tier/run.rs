@@ -104,6 +104,7 @@ fn run_cluster(world: &mut World, effort: &mut SearchStats) {
 fn recover(world: &mut World) {
     world.heal();
     world.wait_until_served();
+    check_disks(world);
     if world.failure.is_none() {
         world.run_drills();
     }
@@ -146,4 +147,13 @@ fn recover(world: &mut World) {
         }
     }
     world.compare_members();
+    check_disks(world);
+}
+
+fn check_disks(world: &mut World) {
+    if world.failure.is_none()
+        && let Err(failure) = world.check_disks()
+    {
+        world.fail(failure);
+    }
 }

@@ -37,17 +37,14 @@ impl World {
     /// Call it after a turn that has submitted a batch. The more often a kind of batch has
     /// occurred, the less likely is a check.
     pub(super) fn check_power_losses(&mut self, node: usize) -> CheckResult {
-        let member = &self.members[node];
-        let is_checked = member.is_member && !member.is_rotten && !member.may_fail;
-        let Some(running) = member.host.as_ref().map(|host| host.node()).filter(|_| is_checked)
-        else {
-            return Ok(());
-        };
+        let Some(running) = self.checked_node(node) else { return Ok(()) };
         let kind = running.writes_in_flight().fold(0, |kind, batch| kind | shape(batch));
-        let seen = self.write_kinds.entry((kind, running.lacks_disk_space())).or_default();
+        let lacks_space = running.lacks_disk_space();
+
+        let seen = self.write_kinds.entry((kind, lacks_space)).or_default();
         *seen += 1;
         let (permille, copies) = match self.focus {
-            _ if running.lacks_disk_space() => CHECKED_RETRIES,
+            _ if lacks_space => CHECKED_RETRIES,
             Focus::Storage => CHECKED_WITH_FOCUS,
             _ => CHECKED,
         };
@@ -55,31 +52,55 @@ impl World {
         if rng.below(1_000 * *seen * *seen) >= permille {
             return Ok(());
         }
-        for _ in 0..copies {
-            let mut disk = member.disk.inner.snapshot_image();
-            disk.defer(true);
-            running.writes_in_flight().for_each(|batch| disk.submit(batch.clone()));
-            disk.crash(rng.next());
-            disk.defer(false);
-            let disk = SimDisk::wrapping(disk);
-            let opened =
-                Node::open(&mut disk.clone(), disk, member.config.clone(), Time::from_ms(1));
-            let problem = match opened {
-                Ok(copy) => {
-                    state::check_data(node, &copy, &self.raft.model, copy.applied())?;
-                    self.find_loss(running, &copy)
-                }
-                Err(error) => Some(error.to_string()),
-            };
-            if let Some(problem) = problem {
-                let detail = format!("a copy of n{}: {problem}", node + 1);
-                return Err(Failure::new(
-                    "A power loss at any time keeps all that is durable.",
-                    detail,
-                ));
+
+        let running = self.checked_node(node).expect("it was found above");
+        (0..copies).try_for_each(|_| self.check_copy(node, running, rng.next()))
+    }
+
+    /// Checks the disks of all members. A member that never restarts would otherwise never read
+    /// what its checkpoints, compactions and collections have left.
+    pub(crate) fn check_disks(&self) -> CheckResult {
+        for node in 0..self.members.len() {
+            if let Some(running) = self.checked_node(node) {
+                self.check_copy(node, running, mix(self.options.seed ^ self.now))?;
             }
         }
         Ok(())
+    }
+
+    /// The node of a running member whose disk has no injected damage.
+    fn checked_node(&self, node: usize) -> Option<&Node<SimDisk>> {
+        let member = &self.members[node];
+        let is_checked = member.is_member && !member.is_rotten && !member.may_fail;
+
+        member.host.as_ref().map(|host| host.node()).filter(|_| is_checked)
+    }
+
+    /// Cuts the power of a copy of a member's disk, and opens it. `seed` decides which of the writes
+    /// in flight survive.
+    fn check_copy(&self, node: usize, running: &Node<SimDisk>, seed: u64) -> CheckResult {
+        let member = &self.members[node];
+        let mut disk = member.disk.inner.snapshot_image();
+        disk.defer(true);
+        for batch in running.writes_in_flight() {
+            disk.submit(batch.clone());
+        }
+        disk.crash(seed);
+        disk.defer(false);
+
+        let disk = SimDisk::wrapping(disk);
+        let opened = Node::open(&mut disk.clone(), disk, member.config.clone(), Time::from_ms(1));
+        let problem = match opened {
+            Ok(copy) => {
+                state::check_data(node, &copy, &self.raft.model, copy.applied())?;
+                self.find_loss(running, &copy)
+            }
+            Err(error) => Some(error.to_string()),
+        };
+
+        let Some(problem) = problem else { return Ok(()) };
+        let detail = format!("a copy of n{}: {problem}", node + 1);
+        Err(Failure::new("A power loss at any time keeps all that is durable.", detail))
     }
 
     fn find_loss(&self, running: &Node<SimDisk>, copy: &Node<SimDisk>) -> Option<String> {
