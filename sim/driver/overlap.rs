@@ -76,8 +76,8 @@ pub(crate) async fn run(cluster: &mut impl Cluster, overlap: Overlap) -> CheckRe
     // The activity resumes at once, while the event takes effect, or when that is over.
     let within_us = *run.rng.pick(&[1, STEP_US, run.cluster.options().election_us()]);
     run.cluster.run_for(run.rng.below(within_us)).await;
-    run.maybe_lose_appends();
     run.release();
+    run.maybe_lose_appends().await;
     run.cluster.run_for(10 * STEP_US).await;
     Ok(())
 }
@@ -247,13 +247,18 @@ impl<C: Cluster> OverlapRun<'_, C> {
         false
     }
 
-    /// In a third of the runs, the leader's next appends are lost without a sign. That meets the
-    /// first messages of the activity that resumes.
-    fn maybe_lose_appends(&mut self) {
-        if self.rng.below(3) == 0
-            && self.cluster.supports(Disruption::LoseAppends)
-            && let Some(leader) = self.cluster.leader()
-        {
+    /// In half of the runs, loses the leader's appends for a while, beginning within the first few
+    /// round trips of the activity that has resumed.
+    async fn maybe_lose_appends(&mut self) {
+        if self.rng.below(2) == 0 || !self.cluster.supports(Disruption::LoseAppends) {
+            return;
+        }
+
+        let options = self.cluster.options();
+        let round_trip_us = 2 * options.latency_us + options.disk_us;
+        self.cluster.run_for(self.rng.below(4 * round_trip_us)).await;
+
+        if let Some(leader) = self.cluster.leader() {
             self.cluster.disrupt(leader, Disruption::LoseAppends, 5 * STEP_US);
         }
     }
