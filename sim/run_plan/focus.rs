@@ -137,6 +137,8 @@ impl Options {
             }
             Leases => {
                 *leases = 40;
+                // A checkpoint also needs a tiny interval, which few seeds have.
+                self.lease_checkpoint |= r.below(4) > 0;
                 self.clients = 2;
                 self.think_us = *r.pick(&[60_000, 500_000]);
                 self.safety_us *= 2;
