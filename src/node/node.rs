@@ -511,6 +511,10 @@ impl<R: Reader> Node<R> {
         self.catch_up.observe(&log.raft, &message);
         turn.journal.observe(turn.now, turn.config.election_ms(), log.raft.last_index(), &message);
 
+        if self.catch_up.is_outdated_ack(&log.raft, &message) {
+            return;
+        }
+
         let is_backlog_full = log.is_apply_backlog_full(turn, state.applied);
         if message.kind == MessageKind::App && !message.entries.is_empty() && is_backlog_full {
             // Dropping is safe: the leader pauses and probes again, as after a lost message.

@@ -16,7 +16,9 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use norn_knobs::Knob;
-use norn_raft::{Entry, Index, Message, NodeId, Progress, ProgressState, RawNode, codec};
+use norn_raft::{
+    Entry, Index, Message, MessageKind, NodeId, Progress, ProgressState, RawNode, codec,
+};
 use norn_storage::wal::{WalCursor, WalEntry, WalError, WalRead};
 
 use crate::log::Log;
@@ -140,6 +142,28 @@ impl WalCatchUp {
         let has_snapshot = progress_of(raft, message.from)
             .is_some_and(|progress| progress.matched >= snapshot.index);
         snapshot.is_installed = has_snapshot && !report.is_installing;
+    }
+
+    /// Whether a message acknowledges entries from before a snapshot that its sender has received
+    /// since. Raft must not see it:
+    ///
+    /// 1. A follower's slow disk delays an acknowledgement, and the leader sends it a snapshot.
+    /// 2. The transfer ends, and raft probes the follower at the snapshot's index.
+    /// 3. The acknowledgement ends that probe. Raft continues from the older index, and so sends a
+    ///    second snapshot.
+    ///
+    /// A follower that has lost the snapshot rejects the probe, and raft does see that.
+    pub(crate) fn is_outdated_ack(&self, raft: &RawNode, message: &Message) -> bool {
+        let is_ack = message.kind == MessageKind::AppResp && !message.reject;
+        let Some(snapshot) = self.after_snapshot.get(&message.from) else { return false };
+
+        let is_delivered = |progress: &Progress| {
+            progress.state == ProgressState::Probe && position(progress) >= snapshot.index
+        };
+        is_ack
+            && message.term == raft.term()
+            && message.index < snapshot.index
+            && progress_of(raft, message.from).is_some_and(is_delivered)
     }
 
     /// Tracks each member from the start of its snapshot until that has failed, or until the

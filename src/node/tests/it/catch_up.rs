@@ -1,6 +1,7 @@
 //! A leader serves lagging members from its WAL, so its memory does not depend on them.
 
 use norn_node::{Config, Method, NodeInput};
+use norn_raft::{Message, MessageKind, NodeId};
 use norn_storage::{Disk, DiskOp, DiskRead, FileName};
 
 use crate::cluster::add_member;
@@ -80,6 +81,28 @@ fn one_snapshot_suffices_however_long_it_takes() {
         world.run(1_000);
         assert!(wal_segments(&world, leader).len() <= 3, "the segments are released");
     }
+}
+
+#[test]
+fn acknowledgement_from_before_a_snapshot_causes_no_second_one() {
+    let (mut world, leader, follower) = cluster_in_transfer();
+    write(&mut world, leader, "new", 30);
+
+    let raft = world.node(leader).raft();
+    let (_, progress) = raft.progress().find(|(id, _)| id.0 == follower).unwrap();
+    let late_ack = Message {
+        from: NodeId(follower),
+        term: raft.term(),
+        index: progress.matched,
+        ..Message::new(MessageKind::AppResp, NodeId(leader))
+    };
+
+    // The follower's acknowledgement of the snapshot is still in the network.
+    world.finish_transfers();
+    world.input(leader, NodeInput::Message(late_ack));
+
+    wait_until_equal(&mut world, leader, follower);
+    assert_eq!(world.snapshot_count, 1);
 }
 
 #[test]
