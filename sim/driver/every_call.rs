@@ -51,11 +51,12 @@ struct Drill<'a, C> {
     covered: BTreeSet<String>,
 }
 
-/// Makes the calls, in half of the seeds and in all that have users.
+/// Makes the calls in all seeds that have users or no faults, and in half of the others.
 pub(crate) async fn run(cluster: &mut impl Cluster) -> CheckResult {
     let options = cluster.options();
     let has_users = cluster.with_calls(CallGenerator::may_enable_authentication);
-    let is_drawn = has_users || options.rng_for("every call").below(2) == 0;
+    let is_calm = options.profile == Profile::Calm;
+    let is_drawn = has_users || is_calm || options.rng_for("every call").below(2) == 0;
     let is_possible =
         options.has_drills && options.overlap().is_none() && options.profile != Profile::Busy;
     if !is_drawn || !is_possible || cluster.with_log(|log| log.lost_at.is_some()) {
