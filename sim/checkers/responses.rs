@@ -233,7 +233,8 @@ impl ResponseCheck {
             .explain(call, &actual)
             .map_err(|closest| call.failure(MODEL_ALLOWS, &describe(&actual, closest)))?;
 
-        if key_limit::must_be_exceeded(&self.deployment, call) {
+        let revision = header.map_or(0, |header| header.revision);
+        if key_limit::must_be_exceeded(&self.deployment, call, revision) {
             return Err(call.failure("A prefix gets no more keys than its limit.", "it succeeded"));
         }
         if let Some(header) = header.filter(|header| !self.is_valid_header(call, header)) {

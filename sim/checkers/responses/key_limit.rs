@@ -14,23 +14,37 @@ use crate::workload::rpc::Request;
 
 /// Whether the request would exceed the limit in some state that its member may have had.
 pub(super) fn may_be_exceeded(deployment: &Deployment, call: &Call<'_>) -> bool {
-    deployment.keys_max.is_some_and(|keys_max| excesses(call, keys_max).any(|exceeds| exceeds))
+    let Some(keys_max) = deployment.keys_max else { return false };
+
+    excesses(call, keys_max, call.model.revision).any(|exceeds| exceeds)
 }
 
-/// Whether the request would exceed the limit in every state that its member may have had.
-pub(super) fn must_be_exceeded(deployment: &Deployment, call: &Call<'_>) -> bool {
-    deployment.keys_max.is_some_and(|keys_max| excesses(call, keys_max).all(|exceeds| exceeds))
+/// Whether a request that has succeeded at `revision` would exceed the limit in every state in which
+/// its member may have admitted it.
+pub(super) fn must_be_exceeded(deployment: &Deployment, call: &Call<'_>, revision: i64) -> bool {
+    let Some(keys_max) = deployment.keys_max else { return false };
+
+    // A write was admitted before its own revision, from which on its keys exist.
+    let puts = puts(&call.exchange.request);
+    let mut changes = call.model.events.get(&revision).into_iter().flatten();
+    let has_written =
+        changes.any(|kv| puts.iter().any(|put| put.key == kv.key && put.value == kv.value));
+
+    has_written
+        && call.first_state().revision < revision
+        && excesses(call, keys_max, revision - 1).all(|exceeds| exceeds)
 }
 
-/// For each revision during the call, whether the request would exceed the limit there.
-fn excesses(call: &Call<'_>, keys_max: usize) -> impl Iterator<Item = bool> {
+/// For each revision from the call's start up to `last`, whether the request would exceed the limit
+/// there.
+fn excesses(call: &Call<'_>, keys_max: usize, last: i64) -> impl Iterator<Item = bool> {
     let request = &call.exchange.request;
     let model = call.model;
     let (start, end) = LIMITED_PREFIX;
     let is_limited = |put: &&pb::PutRequest| put.key.starts_with(start.as_bytes());
     let has_limited_key = puts(request).iter().any(is_limited);
 
-    (call.first_state().revision..=model.revision).map(move |revision| {
+    (call.first_state().revision..=last).map(move |revision| {
         if !has_limited_key {
             return false;
         }
