@@ -19,8 +19,8 @@ pub(super) fn may_be_exceeded(deployment: &Deployment, call: &Call<'_>) -> bool 
     excesses(call, keys_max, call.model.revision).any(|exceeds| exceeds)
 }
 
-/// Whether a request that has succeeded at `revision` would exceed the limit in every state in which
-/// its member may have admitted it.
+/// Whether a request that has succeeded at `revision` would exceed the limit in every state in
+/// which its member may have admitted it.
 pub(super) fn must_be_exceeded(deployment: &Deployment, call: &Call<'_>, revision: i64) -> bool {
     let Some(keys_max) = deployment.keys_max else { return false };
 

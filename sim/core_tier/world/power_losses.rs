@@ -76,8 +76,8 @@ impl World {
         member.host.as_ref().map(|host| host.node()).filter(|_| is_checked)
     }
 
-    /// Cuts the power of a copy of a member's disk, and opens it. `seed` decides which of the writes
-    /// in flight survive.
+    /// Cuts the power of a copy of a member's disk, and opens it. `seed` decides which of the
+    /// writes in flight survive.
     fn check_copy(&self, node: usize, running: &Node<SimDisk>, seed: u64) -> CheckResult {
         let member = &self.members[node];
         let mut disk = member.disk.inner.snapshot_image();

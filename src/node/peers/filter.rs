@@ -72,7 +72,8 @@ pub enum LogOrigin {
 /// What has created the log. `None` once a leader has written to it.
 ///
 /// A write counts before it is durable, because raft takes the membership of a snapshot at once.
-/// Otherwise a member that joins would look like an initial voter while it saves its first snapshot.
+/// Otherwise a member that joins would look like an initial voter while it saves its first
+/// snapshot.
 pub(crate) fn log_origin(raft: &RawNode) -> Option<LogOrigin> {
     let last_term = raft.term_at(raft.last_index());
     let is_new = last_term.is_some_and(|term| term <= BOOTSTRAP_TERM);

@@ -86,7 +86,7 @@ impl Activity {
     }
 }
 
-/// Whether a leader has trimmed the next entry of a follower from its memory, and has it in the WAL.
+/// Whether a leader has the next entry of a follower only in its WAL.
 fn has_follower_in_wal(raft: &RawNode) -> bool {
     let first_in_memory = raft.storage().first_index();
     let mut positions = raft.progress().filter_map(|(_, progress)| match progress.state {
