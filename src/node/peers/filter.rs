@@ -70,22 +70,23 @@ pub enum LogOrigin {
 }
 
 /// What has created the log. `None` once a leader has written to it.
-///
-/// A write counts before it is durable, because raft takes the membership of a snapshot at once.
-/// Otherwise a member that joins would look like an initial voter while it saves its first
-/// snapshot.
 pub(crate) fn log_origin(raft: &RawNode) -> Option<LogOrigin> {
-    let last_term = raft.term_at(raft.last_index());
-    let is_new = last_term.is_some_and(|term| term <= BOOTSTRAP_TERM);
+    let log = raft.storage();
+    let is_new = log.term(log.last_index()).is_ok_and(|term| term <= BOOTSTRAP_TERM);
     let is_restored = raft.term_at(raft.first_index().prev()) == Some(BOOTSTRAP_TERM);
     is_new.then_some(if is_restored { LogOrigin::Restore } else { LogOrigin::Bootstrap })
 }
 
 /// Whether a peer must confirm that this member is new before its messages count: this is one of
-/// several initial members, and no leader has written to its log.
+/// several initial members, and no leader has written to its durable log.
 pub(crate) fn needs_bootstrap_check(turn: &Turn, raft: &RawNode) -> bool {
     let voters = &raft.membership().voters.incoming;
+    // Raft has the voters of a snapshot at once. A member that joins is among them, and has an
+    // empty log on its disk until it has saved that snapshot.
+    let is_joining = raft.storage().last_index() == Index::ZERO && raft.first_index() > Index(1);
+
     turn.config.asks_founders
+        && !is_joining
         && log_origin(raft).is_some()
         && voters.len() > 1
         && voters.contains(&raft.id())
