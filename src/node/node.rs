@@ -111,7 +111,7 @@ impl<R: Reader> Node<R> {
                 self.peer_filter.confirmations.insert(NodeId(peer));
             }
             NodeInput::BootstrapRejected { reason } => {
-                if needs_bootstrap_check(turn, &log.raft) {
+                if needs_bootstrap_check(turn, &log.raft, &self.state) {
                     turn.fail(&reason);
                 }
             }

@@ -83,7 +83,7 @@ impl<R: Reader> Node<R> {
     /// Whether the other initial members must confirm that this member is new, because its log has
     /// only the bootstrap entries.
     pub fn needs_bootstrap_check(&self) -> bool {
-        needs_bootstrap_check(&self.turn, &self.log.raft)
+        needs_bootstrap_check(&self.turn, &self.log.raft, &self.state)
     }
 
     /// What has created the log. `None` once a leader has written to it.

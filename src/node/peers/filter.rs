@@ -39,7 +39,7 @@ impl PeerFilter {
         let from = message.from;
         let reason = if state.members.is_removed(from.0) {
             DropReason::Removed
-        } else if !self.confirmations.contains(&from) && needs_bootstrap_check(turn, raft) {
+        } else if !self.confirmations.contains(&from) && needs_bootstrap_check(turn, raft, state) {
             DropReason::Unconfirmed
         } else if from != state.id && has_always_been_alone(raft, state) {
             // A restored member only drops the message, and does not stop: the operator wants it to
@@ -79,11 +79,17 @@ pub(crate) fn log_origin(raft: &RawNode) -> Option<LogOrigin> {
 
 /// Whether a peer must confirm that this member is new before its messages count: this is one of
 /// several initial members, and no leader has written to its durable log.
-pub(crate) fn needs_bootstrap_check(turn: &Turn, raft: &RawNode) -> bool {
+pub(crate) fn needs_bootstrap_check<R: Reader>(
+    turn: &Turn,
+    raft: &RawNode,
+    state: &State<R>,
+) -> bool {
     let voters = &raft.membership().voters.incoming;
-    // Raft has the voters of a snapshot at once. A member that joins is among them, and has an
-    // empty log on its disk until it has saved that snapshot.
-    let is_joining = raft.storage().last_index() == Index::ZERO && raft.first_index() > Index(1);
+
+    // Raft has the voters of a snapshot at once, and a member that joins is among them. Until the
+    // snapshot is durable, only the applied entries show whether this is an initial member.
+    let is_saving_snapshot = raft.first_index() > raft.storage().first_index();
+    let is_joining = is_saving_snapshot && state.members.member(state.id.0).is_none();
 
     turn.config.asks_founders
         && !is_joining

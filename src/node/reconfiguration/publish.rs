@@ -113,7 +113,7 @@ impl Membership {
 
         // An initial member waits until its log has more than the bootstrap entries. If it
         // published itself and crashed before that, it would appear to have lost its data.
-        if needs_bootstrap_check(turn, raft) {
+        if needs_bootstrap_check(turn, raft, state) {
             return;
         }
 

@@ -1,7 +1,7 @@
 //! A leader serves lagging members from its WAL, so its memory does not depend on them.
 
 use norn_node::{Config, Method, NodeInput};
-use norn_raft::{Message, MessageKind, NodeId};
+use norn_raft::{Index, Message, MessageKind, NodeId};
 use norn_storage::{Disk, DiskOp, DiskRead, FileName};
 
 use crate::cluster::add_member;
@@ -107,25 +107,39 @@ fn acknowledgement_from_before_a_snapshot_causes_no_second_one() {
 
 #[test]
 fn joining_member_needs_no_bootstrap_check_while_it_saves_its_first_snapshot() {
-    let (mut world, leader, _) = cluster(3, small_log);
-    write(&mut world, leader, "old", 30);
-    let (joiner, mut config) = add_member(&mut world, leader, false);
-    config.asks_founders = true;
+    // The joiner's log is empty, or has the entries that add the three initial members.
+    for entry_count in [0, 3] {
+        let (mut world, leader, _) = cluster(3, small_log);
+        let raft = world.node(leader).raft();
+        let append = Message {
+            from: NodeId(leader),
+            term: raft.term(),
+            commit: Index(entry_count),
+            entries: (1..=entry_count).map(|at| raft.entry(Index(at)).unwrap().clone()).collect(),
+            ..Message::new(MessageKind::App, NodeId(0))
+        };
 
-    world.delays_snapshots = true;
-    world.add(joiner, config);
-    world.run_until("the transfer begins", |world| world.snapshot_count == 1);
+        write(&mut world, leader, "old", 30);
+        let (joiner, mut config) = add_member(&mut world, leader, false);
+        config.asks_founders = true;
 
-    // The joiner's disk completes no more writes, so the snapshot is only in raft's memory.
-    world.disks[&joiner].defer(true);
-    world.finish_transfers();
-    let raft = world.node(joiner).raft();
-    assert!(raft.membership().voters.contains(raft.id()));
-    assert_eq!(raft.storage().last_index().0, 0);
+        world.delays_snapshots = true;
+        world.add(joiner, config);
+        world.run_until("the transfer begins", |world| world.snapshot_count == 1);
+        world.input(joiner, NodeInput::Message(Message { to: NodeId(joiner), ..append }));
+        world.run(100);
 
-    assert!(!world.node(joiner).needs_bootstrap_check());
-    world.input(joiner, NodeInput::BootstrapRejected { reason: "another state".into() });
-    assert!(!world.node(joiner).has_failed());
+        // The joiner's disk completes no more writes, so the snapshot is only in raft's memory.
+        world.disks[&joiner].defer(true);
+        world.finish_transfers();
+        let raft = world.node(joiner).raft();
+        assert!(raft.membership().voters.contains(raft.id()));
+        assert_eq!(raft.storage().last_index().0, entry_count);
+
+        assert!(!world.node(joiner).needs_bootstrap_check());
+        world.input(joiner, NodeInput::BootstrapRejected { reason: "another state".into() });
+        assert!(!world.node(joiner).has_failed());
+    }
 }
 
 #[test]
