@@ -20,6 +20,7 @@ macro_rules! allowances {
                 }
             }
 
+            #[cfg(not(target_family = "wasm"))]
             pub(crate) fn reason(self) -> &'static str {
                 match self {
                     $(Allowance::$name => $reason,)*
