@@ -18,6 +18,7 @@ use crate::large_reads::PrefetchWaits;
 
 pub(crate) use awaiting_token::CallsAwaitingToken;
 pub(crate) use forwarded::ForwardedProposals;
+pub(crate) use forwarded::can_append;
 pub(crate) use hashes::HashQueue;
 pub(crate) use proposals::{PROPOSAL_BYTES, Proposal, Proposals, bind_to_term, has_room_for};
 pub(crate) use transfers::LeaderTransfers;

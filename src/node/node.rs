@@ -21,7 +21,7 @@ use norn_storage::Completion;
 
 use crate::background::{BackgroundTasks, collector};
 use crate::calls::quota::{disarm_no_space, raise_no_space};
-use crate::calls::{Calls, EndedCall, bind_to_term, has_room_for, watches};
+use crate::calls::{Calls, EndedCall, bind_to_term, can_append, watches};
 use crate::input::{NodeEvent, NodeInput, NodeOutput};
 use crate::large_reads::LargeReads;
 use crate::leases::calls::Leases;
@@ -524,9 +524,7 @@ impl<R: Reader> Node<R> {
 
         // A proposal that raft cannot take now is queued, because no member would retransmit it.
         let must_wait = || {
-            is_backlog_full
-                || !liveness.can_propose(&log.raft)
-                || !has_room_for(&log.raft, payload_bytes(&message))
+            is_backlog_full || !liveness.can_propose(&log.raft) || !can_append(&log.raft, &message)
         };
         if message.kind == MessageKind::Prop && must_wait() {
             self.calls.forwarded.enqueue(turn, message);

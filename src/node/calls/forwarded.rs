@@ -1,17 +1,18 @@
 //! Proposals forwarded by other members while this member cannot append them, because leadership is
-//! being transferred, there is no leader, or too much is uncommitted. Raft would drop them, and
-//! their callers would time out with an unknown outcome. They are queued here instead, like this
-//! member's own.
+//! being transferred, there is no leader, too much is uncommitted, or a membership change is being
+//! applied. Raft would drop them, and their callers would time out with an unknown outcome. They
+//! are queued here instead, like this member's own.
 //!
 //! A proposal that is bound to its term is dropped if the term ends meanwhile. Its origin retries.
 
 use std::collections::VecDeque;
 
-use norn_raft::{Message, MessageKind, RawNode};
+use norn_raft::{EntryKind, Message, MessageKind, RawNode};
 
 use super::proposals::{PROPOSAL_BYTES, has_room_for};
 use crate::Time;
 use crate::peers::outbox::payload_bytes;
+use crate::reconfiguration::changes::is_applying_change;
 use crate::turn::Turn;
 use crate::turn::dropped::DropReason;
 
@@ -41,12 +42,12 @@ impl ForwardedProposals {
         self.waiting.push_back((turn.now, message));
     }
 
-    /// Whether there is a proposal, and raft has room for it.
+    /// Whether there is a proposal, and raft can take it.
     pub(crate) fn can_pop(&self, raft: &RawNode) -> bool {
-        self.waiting.front().is_some_and(|(_, message)| has_room_for(raft, payload_bytes(message)))
+        self.waiting.front().is_some_and(|(_, message)| can_append(raft, message))
     }
 
-    /// Removes and returns the oldest proposal, if raft has room for it. Proposals older than two
+    /// Removes and returns the oldest proposal, if raft can take it. Proposals older than two
     /// election timeouts are dropped, since their callers may have given up.
     pub(crate) fn pop(&mut self, turn: &mut Turn, raft: &RawNode) -> Option<Message> {
         let timeout = 2 * turn.config.election_ms();
@@ -64,4 +65,12 @@ impl ForwardedProposals {
 
         None
     }
+}
+
+/// Whether raft has room for a forwarded proposal, and is ready for a membership change in it.
+pub(crate) fn can_append(raft: &RawNode, proposal: &Message) -> bool {
+    let is_change = || proposal.entries.iter().any(|entry| entry.kind != EntryKind::Normal);
+    let must_wait = is_applying_change(raft) && is_change();
+
+    !must_wait && has_room_for(raft, payload_bytes(proposal))
 }

@@ -208,8 +208,8 @@ impl PendingChanges {
         self.enqueue(turn, call_id, ConfChangeKind::AddNode, request.id, context.to_json())
     }
 
-    /// Queues a change for the end of the turn. Raft refuses a change while another is pending and
-    /// appends an empty entry instead. The caller then waits until its own deadline, as in etcd.
+    /// Queues a change for the end of the turn. Raft refuses a change while another is uncommitted
+    /// and appends an empty entry instead. The caller then waits until its deadline, as in etcd.
     fn enqueue(
         &mut self,
         turn: &mut Turn,
@@ -228,11 +228,12 @@ impl PendingChanges {
         Ok(Dispatch::Deferred)
     }
 
-    /// Submits the queued changes to raft, which must be accepting proposals. Those for which it
-    /// has no room stay queued.
+    /// Submits the queued changes to raft, which must be accepting proposals. They stay queued
+    /// while it has no room for them, or [is applying](is_applying_change) an earlier one.
     pub(crate) fn flush(&mut self, turn: &mut Turn, raft: &mut RawNode) {
         for queued in std::mem::take(&mut self.held) {
-            if !has_room_for(raft, queued.change.context.len() as u64 + CHANGE_OVERHEAD_BYTES) {
+            let bytes = queued.change.context.len() as u64 + CHANGE_OVERHEAD_BYTES;
+            if !has_room_for(raft, bytes) || is_applying_change(raft) {
                 self.held.push(queued);
                 continue;
             }
@@ -366,6 +367,15 @@ impl PendingChanges {
             (false, None) => {}
         }
     }
+}
+
+/// Whether a leader has committed its last membership change, and has not applied it yet. Raft would
+/// refuse the next change. But a follower with a faster disk may have acknowledged the last one, so
+/// the next one need not be concurrent with it, and must wait instead.
+pub(crate) fn is_applying_change(raft: &RawNode) -> bool {
+    let pending = raft.pending_conf_index();
+
+    raft.is_leader() && raft.applied() < pending && pending <= raft.committed()
 }
 
 /// Sends the commit index, which covers its removal, to a member that is being removed. Raft sends

@@ -593,3 +593,28 @@ fn lagging_follower_sees_a_downgrade_that_it_has_just_applied() {
     let result = world.wait_for_response::<pb::DowngradeResponse>(followers[0], call);
     assert_eq!(result, Err(Error::DowngradeInProcess));
 }
+
+/// The leader used to drop the second change, whose caller then timed out (seed 41000049).
+#[test]
+fn change_waits_until_a_slow_leader_has_applied_the_one_that_a_follower_has_acknowledged() {
+    for is_forwarded in [false, true] {
+        let (mut world, leader) = three_node_cluster();
+        let follower = followers(&world, leader)[0];
+        let update =
+            |url: &str| pb::MemberUpdateRequest { id: follower, peer_ur_ls: vec![url.into()] };
+
+        world.disks[&leader].defer(true);
+        let first = update("http://first:2380");
+        world.call::<pb::MemberUpdateResponse>(follower, Method::MemberUpdate, &first).unwrap();
+        assert!(world.node(leader).applied() < world.node(follower).applied());
+
+        let member = if is_forwarded { follower } else { leader };
+        let call = world.start_call(member, Method::MemberUpdate, &update("http://second:2380"));
+        world.deliver_all();
+        world.disks[&leader].defer(false);
+
+        world.wait_for_response::<pb::MemberUpdateResponse>(member, call).unwrap();
+        let updated = world.node(member).members().member(follower).unwrap();
+        assert_eq!(updated.peer_urls, ["http://second:2380"]);
+    }
+}
