@@ -30,10 +30,12 @@ use crate::log::writes::{BulkPart, WriteOutcome};
 use crate::members::Member;
 use crate::peers::catch_up::WalCatchUp;
 use crate::peers::failover::{self, Failover};
-use crate::peers::filter::{PeerFilter, needs_bootstrap_check, stop_after_mixing_logs};
+use crate::peers::filter::{
+    PeerFilter, needs_bootstrap_check, stop_after_mixing_logs, term_of_vote_request,
+};
 use crate::peers::health::Health;
 use crate::peers::liveness::PeerLiveness;
-use crate::peers::outbox::{Outbox, payload_bytes};
+use crate::peers::outbox::Outbox;
 use crate::reads::ReadQueue;
 use crate::reconfiguration::{Membership, join};
 use crate::snapshot::Snapshots;
@@ -138,7 +140,7 @@ impl<R: Reader> Node<R> {
                 log.raft.report_snapshot(NodeId(peer), is_ok);
             }
             NodeInput::SnapshotReceived { mut message, file } => {
-                let is_admitted = self.peer_filter.admits(turn, &log.raft, state, &message);
+                let is_admitted = self.peer_filter.check(turn, &log.raft, state, &message).is_ok();
                 // The field held the stamp of the sender's log, which raft must not see.
                 message.vote = NodeId::NONE;
 
@@ -487,7 +489,12 @@ impl<R: Reader> Node<R> {
     fn handle_peer_message(&mut self, mut message: Message) {
         let Node { turn, log, state, liveness, .. } = self;
         state.log_id.update(&log.raft);
-        if !self.peer_filter.admits(turn, &log.raft, state, &message) {
+        if let Err(reason) = self.peer_filter.check(turn, &log.raft, state, &message) {
+            if reason == DropReason::OtherLog
+                && let Some(request) = term_of_vote_request(&log.raft, &message)
+            {
+                log.step_peer(turn, request);
+            }
             return;
         }
 

@@ -28,14 +28,14 @@ impl PeerFilter {
         PeerFilter { was_bootstrapped_here, confirmations: BTreeSet::new() }
     }
 
-    /// Whether raft may see a message. If not, the drop is logged.
-    pub(crate) fn admits<R: Reader>(
+    /// Checks that raft may see a message. If not, the drop is logged.
+    pub(crate) fn check<R: Reader>(
         &self,
         turn: &mut Turn,
         raft: &RawNode,
         state: &State<R>,
         message: &Message,
-    ) -> bool {
+    ) -> Result<(), DropReason> {
         let from = message.from;
         let reason = if state.members.is_removed(from.0) {
             DropReason::Removed
@@ -51,12 +51,27 @@ impl PeerFilter {
         } else if state.log_id.conflicts(raft, message.kind, message.vote) {
             DropReason::OtherLog
         } else {
-            return true;
+            return Ok(());
         };
 
         turn.log_drop(reason, message);
-        false
+        Err(reason)
     }
+}
+
+/// What raft may see of a vote request from another log: its term, with a log that gets no vote.
+///
+/// The sender may be a peer whose first request was never committed. Without pre-votes its term
+/// rises with each campaign, and it ignores every candidate that has not learned that term. As with
+/// any vote request, a member that has a leader keeps its term.
+pub(crate) fn term_of_vote_request(raft: &RawNode, message: &Message) -> Option<Message> {
+    let is_newer_request = message.kind == MessageKind::Vote && message.term > raft.term();
+
+    is_newer_request.then(|| Message {
+        from: message.from,
+        term: message.term,
+        ..Message::new(MessageKind::Vote, message.to)
+    })
 }
 
 /// What has created a log to which no leader has written yet.

@@ -124,9 +124,9 @@ fn survivor_that_returns_during_the_second_bootstrap_shares_no_leader() {
     }
 }
 
-#[test]
-fn first_request_that_is_never_committed_is_overwritten() {
-    let mut world = TestCluster::new(3, |_| {});
+/// Cuts off the first leader before its first request is committed, until the others have committed
+/// another. Returns that member.
+fn outvote_first_leader(world: &mut TestCluster) -> u64 {
     let ids: Vec<_> = world.nodes.keys().copied().collect();
     world.black_holes.extend(&ids);
 
@@ -138,8 +138,32 @@ fn first_request_that_is_never_committed_is_overwritten() {
     world.blocked_links.extend(ids.iter().flat_map(|id| [(first, *id), (*id, first)]));
     world.black_holes.clear();
     world.run(5_000);
+    first
+}
+
+#[test]
+fn first_request_that_is_never_committed_is_overwritten() {
+    let mut world = TestCluster::new(3, |_| {});
+    let first = outvote_first_leader(&mut world);
 
     world.blocked_links.clear();
     world.run_until_serving();
+    world.put(first, "k", "v");
+}
+
+/// The two used to ignore each other's vote requests (storm seed 41100226).
+#[test]
+fn member_with_an_uncommitted_first_request_and_a_higher_term_completes_a_quorum() {
+    let mut world = TestCluster::new(3, |config| config.pre_vote = false);
+    let first = outvote_first_leader(&mut world);
+    world.run(600_000);
+
+    let second = world.leader().unwrap();
+    let third = *world.nodes.keys().find(|id| ![first, second].contains(id)).unwrap();
+    world.crash(second, 1);
+    world.blocked_links.clear();
+
+    world.run(20_000);
+    assert_eq!(world.leader(), Some(third));
     world.put(first, "k", "v");
 }
