@@ -8,10 +8,12 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use crate::cli::runner::CaseResult;
-use crate::run_plan::case::Case;
+use crate::run_plan::case::{Case, Tier};
 use crate::run_plan::options::Options;
 use crate::run_plan::reduction_syntax::RATES;
-use crate::run_plan::reductions::{CLUSTER, COMPONENTS, KNOBS, Reductions};
+use crate::run_plan::reductions::{
+    CLUSTER, COMPONENTS, DISASTERS, KNOBS, OUTAGES, Reductions, SCENARIOS,
+};
 
 /// Limits for the number of runs and for the time.
 pub struct Budget {
@@ -135,10 +137,20 @@ impl<R: Fn(&Case) -> Result<CaseResult, String>> Shrinker<R> {
     /// A case cannot be run.
     pub fn shrink(&mut self) -> Result<Case, String> {
         // A failure is either in the cluster, or in a component run, which cannot be shrunk.
-        if self.attempt(CLUSTER, |less| less.off.push(CLUSTER))? {
+        let has_cluster = !self.best.less.off.contains(&CLUSTER);
+        if !has_cluster || self.attempt(CLUSTER, |less| less.off.push(CLUSTER))? {
             return Ok(self.best.clone());
         }
-        self.attempt(COMPONENTS, |less| less.off.push(COMPONENTS))?;
+        let late_parts: &[&str] = match self.best.tier {
+            Tier::Core => &[COMPONENTS, OUTAGES],
+            Tier::Cluster => &[COMPONENTS, DISASTERS, SCENARIOS, OUTAGES],
+        };
+        for &part in late_parts {
+            if !self.best.less.off.contains(&part) {
+                self.attempt(part, |less| less.off.push(part))?;
+            }
+        }
+
         for _ in 0..ROUNDS {
             let before = self.best.clone();
             let drawn = self.best.options().unreduced();

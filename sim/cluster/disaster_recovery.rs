@@ -16,11 +16,16 @@ use super::state::State;
 use crate::rng::Rng;
 use crate::run_plan::focus::Focus;
 use crate::run_plan::profile::Profile;
+use crate::run_plan::reductions::DISASTERS;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// `client_host`: the machine of the operator.
 pub(super) async fn run(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
+    if state.options.less.off.contains(&DISASTERS) {
+        return;
+    }
+
     let first = rng.below(4);
     for nth in first..first + 4 {
         match nth % 4 {
@@ -46,6 +51,7 @@ pub(super) fn is_cluster_abandoned(state: &State) -> bool {
         options.profile != Profile::Client && options.quota_bytes == 0 && !options.goes_back;
     options.has_part("abandoned", 3, &[Focus::Membership, Focus::Storage])
         && can_end
+        && !options.less.off.contains(&DISASTERS)
         && !state.is_operator_busy()
         && !state.is_scenario_running.get()
 }

@@ -257,5 +257,9 @@ fn are_watchers_caught_up(state: &State) -> bool {
         watch::check_now(&spans[at], &raft.model, expectation).is_ok()
     };
 
-    raft.lost_at.is_some() || state.open.borrow().iter().all(|span| span.is_some_and(is_caught_up))
+    // A watcher that the run leaves out never opens a watch.
+    let open = state.open.borrow();
+    let mut kept = (0..open.len()).filter(|number| state.options.less.keeps_watcher(*number));
+
+    raft.lost_at.is_some() || kept.all(|number| open[number].is_some_and(is_caught_up))
 }

@@ -41,6 +41,7 @@ use crate::event_log::history::{CheckResult, Failure};
 use crate::event_log::record::EventKind;
 use crate::rng::Rng;
 use crate::run_plan::options::Options;
+use crate::run_plan::reductions;
 use crate::workload;
 
 /// In the order in which they run alone. `long_idle` leaves the members with slow heartbeats.
@@ -76,7 +77,10 @@ struct Scenario {
 }
 
 fn possible_scenarios(options: &Options) -> impl Iterator<Item = &'static Scenario> {
-    SCENARIOS
+    let is_off = options.less.off.contains(&reductions::SCENARIOS);
+    let scenarios = if is_off { &[][..] } else { &SCENARIOS };
+
+    scenarios
         .iter()
         .filter(|scenario| !scenario.needs_default_limits || has_default_limits(options))
 }

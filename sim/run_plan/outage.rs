@@ -5,6 +5,7 @@ use crate::run_plan::disruption::Disruption;
 use crate::run_plan::focus::Focus;
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;
+use crate::run_plan::reductions::OUTAGES;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Outage {
@@ -44,7 +45,7 @@ pub(crate) enum Handicap {
 pub(crate) fn draw(options: &Options) -> Vec<Outage> {
     let mut rng = Rng::new(options.seed ^ 0x004f_7574_6167);
     let count = match options.profile {
-        _ if !options.has_drills => 0,
+        _ if !options.has_drills || options.less.off.contains(&OUTAGES) => 0,
         Profile::Ruin | Profile::Busy => 0,
         Profile::Calm | Profile::Client => 1,
         Profile::Swarm | Profile::Storm => match options.focus() {
