@@ -11,6 +11,7 @@ use crate::checkers::invariants::raft::RaftCheck;
 use crate::checkers::invariants::state;
 use crate::core_tier::disk::SimDisk;
 use crate::core_tier::member::{Member, TurnOutputs};
+use crate::core_tier::panics;
 use crate::event_log::history::{CheckResult, Failure};
 use crate::rng::Rng;
 
@@ -42,30 +43,55 @@ pub fn drill(seed: u64, now_us: u64, members: &[Member], raft: &RaftCheck) -> Ch
     let member = &members[place];
     let mut disk = SimDisk::wrapping(member.disk.inner.snapshot_image());
     disk.inner.crash(rng.next());
+
+    force_new_cluster(&mut rng, now_us, (place, member), disk, raft)
+}
+
+/// Starts a member on `disk` while it reaches no peer, and with a checkpoint after every entry.
+/// Each index that the start has inferred is then written back at once.
+pub(crate) fn run_isolated(
+    now_us: u64,
+    (place, member): (usize, &Member),
+    disk: SimDisk,
+) -> CheckResult {
+    let config = Config { snapshot_count: 1, checkpoint_interval_ms: 0, ..member.config.clone() };
+    let mut isolated = Survivor::start(place, disk, config, member.clock.time_at(now_us).ms)?;
+
+    let until_ms = isolated.now_ms + 3 * member.config.tick_ms;
+    isolated.run_until("time", vec![], |node, _| (node.now().ms >= until_ms).then_some(()))
+}
+
+/// Runs the drill with one member, on a copy of its disk that has lost power.
+pub(crate) fn force_new_cluster(
+    rng: &mut Rng,
+    now_us: u64,
+    (place, member): (usize, &Member),
+    disk: SimDisk,
+    raft: &RaftCheck,
+) -> CheckResult {
     let now_ms = member.clock.time_at(now_us).ms;
 
     let copy = SimDisk::wrapping(disk.inner.snapshot_image());
-    let before = Survivor::start(place, copy, member.config.clone(), now_ms)?;
-    if !before.host.node().members().iter().any(|own| own.id == member.id) {
-        // The member has joined and not heard from the cluster yet, or it knows that it was
-        // removed, which is final.
+    let mut before = Survivor::start(place, copy, member.config.clone(), now_ms)?;
+    // All entries must survive up to where the member's log agrees with the cluster's. Later ones
+    // may be the member's own, and may compact the revision.
+    let index = raft.common_prefix_with(before.host.node());
+    let has_own_entries = before.host.node().raft().last_index().0 > index;
+    if !before.is_member()? {
         return Ok(());
     }
-    // All entries must survive up to where the member's log agrees with the cluster's.
-    let index = raft.common_prefix_with(before.host.node());
+
     let alone = Config { force_new_cluster: true, ..member.config.clone() };
     let mut survivor = Survivor::start(place, disk, alone, now_ms)?;
     // The flag is needed for one start only, even if the power fails right after it.
     let mut torn = SimDisk::wrapping(survivor.disk.inner.snapshot_image());
-    torn.inner.crash(seed);
+    torn.inner.crash(rng.next());
     Survivor::start(place, torn, member.config.clone(), now_ms)?.wait_for_leadership()?;
     survivor.wait_for_leadership()?;
     let count = survivor.host.node().members().iter().count();
     if count != 1 {
         return Err(violation(place, &format!("it has {count} members")));
     }
-    // Entries after that index may be the member's own, and may compact the revision.
-    let has_own_entries = before.host.node().raft().last_index().0 > index;
     let compacted = survivor.host.node().store().compacted();
     if let Some((revision, _)) = raft.model.at_index.get(&index)
         && !(has_own_entries && *revision < compacted)
@@ -105,6 +131,12 @@ fn violation(place: usize, why: &str) -> Failure {
     )
 }
 
+fn catch_panic<T>(place: usize, run: impl FnOnce() -> T) -> Result<T, Failure> {
+    panics::catch(run).map_err(|message| {
+        Failure::new("A node never panics.", format!("a copy of n{}: {message}", place + 1))
+    })
+}
+
 impl Survivor {
     fn start(
         place: usize,
@@ -117,7 +149,7 @@ impl Survivor {
         config.auto_compaction = norn_node::AutoCompaction::Off;
         let reader = disk.clone();
         let now = norn_node::Time::from_ms(now_ms);
-        let node = Node::open(&mut disk, reader, config, now);
+        let node = catch_panic(place, || Node::open(&mut disk, reader, config, now))?;
         let node = node.map_err(|error| violation(place, &error.to_string()))?;
         let host = Host::for_large_reads(node, disk.clone());
         Ok(Survivor { host, disk, index: place, now_ms, call_ids: 0 })
@@ -135,7 +167,8 @@ impl Survivor {
             self.now_ms += STEP_MS;
             let mut seen = TurnOutputs::default();
             let now = norn_node::Time::from_ms(self.now_ms);
-            self.host.run_turn(now, std::mem::take(&mut inputs), &mut seen);
+            let inputs = std::mem::take(&mut inputs);
+            catch_panic(self.index, || self.host.run_turn(now, inputs, &mut seen))?;
             seen.read_ranges(self.host.node());
             if let Some(found) = check(self.host.node(), seen) {
                 return Ok(found);
@@ -149,6 +182,22 @@ impl Survivor {
         let last = raft.last_index();
         let state = format!("{applied} of {commit} of {last} applied, members {members:?}");
         Err(violation(self.index, &format!("no {for_what} within a minute; {state}")))
+    }
+
+    /// False if the member has joined and not heard from the cluster yet, or if it knows that its
+    /// removal is committed, which is final.
+    fn is_member(&mut self) -> Result<bool, Failure> {
+        let node = self.host.node();
+        let id = node.id();
+        let commit = node.raft().committed().0;
+        if node.members().member(id).is_none() {
+            return Ok(false);
+        }
+
+        self.run_until("replay", vec![], |node, _| {
+            let is_member = node.members().member(id).is_some();
+            (node.applied() >= commit || !is_member).then_some(is_member)
+        })
     }
 
     fn wait_for_leadership(&mut self) -> CheckResult {

@@ -455,7 +455,10 @@ impl Options {
 
     /// Machines of the cluster tier that are, or may become, members.
     pub fn machines(&self) -> usize {
-        let needs_spares = self.member_every_us > 0 || self.rot_every_us > 0;
+        // A calm run makes every kind of call, also those that add a member.
+        let needs_spares =
+            self.member_every_us > 0 || self.rot_every_us > 0 || self.profile == Profile::Calm;
+
         self.nodes + if needs_spares { SPARE_MACHINES } else { 0 }
     }
 
@@ -563,6 +566,11 @@ impl Options {
     /// That limit, as the value of `--max-keys-per-prefix`.
     pub(crate) fn key_limit(&self) -> Option<String> {
         self.keys_max().map(|keys_max| format!("{}={keys_max}", LIMITED_PREFIX.0))
+    }
+
+    /// Core tier: whether members keep the journal from which a server writes its audit log.
+    pub(crate) fn has_journal(&self) -> bool {
+        self.rng_for("journal").below(4) == 0
     }
 
     /// Whether any message or disk write of the fault phase may be lost or late.

@@ -73,7 +73,10 @@ impl World {
             Ok(Ok(None)) => return self.fetch_state(node),
             Err(message) => return self.on_panic(node, "during startup", &message),
             Ok(Err(error)) => return self.on_start_error(node, &error.to_string(), ops_before),
-            Ok(Ok(Some(opened))) => {
+            Ok(Ok(Some(mut opened))) => {
+                if self.options.has_journal() {
+                    opened.enable_journal();
+                }
                 begin_incarnation(member, node, &self.options);
                 member.host = Some(Host::for_large_reads(opened, disk));
             }
@@ -302,6 +305,12 @@ impl World {
             && !has_failed
             && let Err(failure) = self.check_power_losses(node)
         {
+            return self.fail(failure);
+        }
+        if let Err(failure) = self.check_journal(node) {
+            return self.fail(failure);
+        }
+        if !has_failed && let Err(failure) = self.drill_uncommitted_changes(node, submitted > 0) {
             return self.fail(failure);
         }
         for (file, part) in export_parts {

@@ -10,6 +10,7 @@ mod driven;
 mod exports;
 mod faults;
 mod images;
+mod journal;
 mod large_reads;
 mod members;
 mod membership;
@@ -18,6 +19,7 @@ mod power_losses;
 mod repair;
 mod space;
 mod traffic;
+mod uncommitted_changes;
 mod unreadable;
 mod watchers;
 
@@ -31,6 +33,7 @@ use self::calls::StreamedRange;
 use self::exports::{Export, ExportReader};
 use self::large_reads::LargeRead;
 use self::membership::Membership;
+use self::uncommitted_changes::ChangeDrills;
 use self::watchers::{WatchIds, WatchSlot};
 use crate::checkers::invariants::hash::HashCheck;
 use crate::checkers::invariants::lease::ApplyTimes;
@@ -302,6 +305,7 @@ pub struct World {
     monitors: Monitors,
     /// How often each kind of write was in flight, with and without space on the disk.
     write_kinds: BTreeMap<(u64, bool), u64>,
+    change_drills: ChangeDrills,
     pub raft: RaftCheck,
     pub times: ApplyTimes,
     pub hashes: HashCheck,
@@ -367,6 +371,7 @@ impl World {
             focus: options.focus(),
             monitors: Monitors::default(),
             write_kinds: BTreeMap::new(),
+            change_drills: ChangeDrills::default(),
             raft: RaftCheck::for_watchers(options.watchers),
             times: ApplyTimes::default(),
             hashes: HashCheck::default(),

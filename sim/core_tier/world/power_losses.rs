@@ -69,26 +69,36 @@ impl World {
     }
 
     /// The node of a running member whose disk has no injected damage.
-    fn checked_node(&self, node: usize) -> Option<&Node<SimDisk>> {
+    pub(super) fn checked_node(&self, node: usize) -> Option<&Node<SimDisk>> {
         let member = &self.members[node];
         let is_checked = member.is_member && !member.is_rotten && !member.may_fail;
 
         member.host.as_ref().map(|host| host.node()).filter(|_| is_checked)
     }
 
-    /// Cuts the power of a copy of a member's disk, and opens it. `seed` decides which of the
-    /// writes in flight survive.
-    fn check_copy(&self, node: usize, running: &Node<SimDisk>, seed: u64) -> CheckResult {
-        let member = &self.members[node];
-        let mut disk = member.disk.inner.snapshot_image();
+    /// Cuts the power of a copy of a member's disk. `seed` decides which of the writes in flight
+    /// survive.
+    pub(super) fn copy_after_power_loss(
+        &self,
+        node: usize,
+        running: &Node<SimDisk>,
+        seed: u64,
+    ) -> SimDisk {
+        let mut disk = self.members[node].disk.inner.snapshot_image();
         disk.defer(true);
         for batch in running.writes_in_flight() {
             disk.submit(batch.clone());
         }
+
         disk.crash(seed);
         disk.defer(false);
+        SimDisk::wrapping(disk)
+    }
 
-        let disk = SimDisk::wrapping(disk);
+    /// Opens a copy of a member's disk that has lost power.
+    fn check_copy(&self, node: usize, running: &Node<SimDisk>, seed: u64) -> CheckResult {
+        let member = &self.members[node];
+        let disk = self.copy_after_power_loss(node, running, seed);
         let opened = Node::open(&mut disk.clone(), disk, member.config.clone(), Time::from_ms(1));
         let problem = match opened {
             Ok(copy) => {
