@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use norn_node::Method;
+use norn_node::{Error, Method};
 use norn_proto::etcdserverpb as pb;
 use norn_server::platform::runtime::simulated::{self as world, CrashKind};
 use norn_storage::MemDisk;
@@ -13,7 +13,7 @@ use super::channel_pool::REQUEST_TIMEOUT;
 use super::events::{DrivenCluster, run_until};
 use super::relay_queue::Request;
 use super::state::{Event, State, state};
-use super::{addresses, members, scenarios};
+use super::{addresses, members, recipes, scenarios};
 use crate::checkers::invariants::raft::RaftCheck;
 use crate::checkers::model::Model;
 use crate::checkers::monitors::node::{FileHistory, Overlaps};
@@ -227,6 +227,21 @@ impl Cluster for DrivenCluster<'_> {
 
     fn start_scenario(&mut self, node: usize, draw: u64) {
         scenarios::start_for_rule(self.state, node, draw);
+    }
+
+    async fn call_lock_services(&mut self, node: usize) -> Result<(), Error> {
+        let (sender, mut result) = tokio::sync::oneshot::channel();
+
+        self.state.is_scenario_running.set(true);
+        world::start(self.state.scenario_host.get(), "lock services", move || async move {
+            let result = recipes::call_every_method(node).await;
+            let _ = sender.send(result.map_err(|failure| failure.error()));
+            state().push_event(Event::ScenarioEnded);
+        });
+        scenarios::wait_until_none_runs(self.state, self).await;
+
+        // There is no result only if the run has failed meanwhile.
+        result.try_recv().unwrap_or(Ok(()))
     }
 
     fn submit(&mut self, node: usize, request: OpRequest) -> usize {

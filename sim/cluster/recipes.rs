@@ -24,6 +24,9 @@ const LEASE_TTL_S: i64 = 3;
 /// Typical pause, and typical time after which a client gives up.
 const PAUSE_US: u64 = 100_000;
 const TIMEOUT_US: u64 = 1_500_000;
+/// Time for one call of every method on a recovered cluster, which is also the TTL of its lease. It
+/// is short enough that an abandoned lease expires before the end of the run.
+const EVERY_METHOD_S: i64 = 15;
 
 /// Starts the clients. Call it on a client's machine.
 pub(super) fn start(mut rng: Rng) {
@@ -46,19 +49,54 @@ async fn run(mut rng: Rng) {
         let Ok(channel) = Channel::open_in_style(host, within, style).await else { continue };
         // Any call may fail during the faults.
         let _ = match rng.below(5) {
-            0 | 1 => timeout(within, take_lock(&state, &channel, &mut rng)).await,
-            2 | 3 => timeout(within, campaign(&state, &channel, &mut rng)).await,
-            _ => timeout(within, observe(&state, &channel)).await,
+            0 | 1 => {
+                let calls = async {
+                    let lease = grant(&channel, LEASE_TTL_S).await?;
+                    take_lock(&state, &channel, queue_name("lock"), lease, &mut rng).await
+                };
+                timeout(within, calls).await
+            }
+            2 | 3 => {
+                let calls = async {
+                    let lease = grant(&channel, LEASE_TTL_S).await?;
+                    campaign(&state, &channel, queue_name("election"), lease, &mut rng).await
+                };
+                timeout(within, calls).await
+            }
+            _ => timeout(within, observe(&state, &channel, queue_name("election"), None)).await,
         };
     }
+}
+
+/// Calls every method of both services at a member, with queues that no other client uses.
+pub(super) async fn call_every_method(member: usize) -> Result<(), CallError> {
+    let state = state();
+    let mut rng = state.options.rng_for("every lock method");
+    let within = Duration::from_secs(EVERY_METHOD_S.unsigned_abs());
+
+    let calls = async {
+        let channel = Channel::open(member, within).await?;
+        let lease = grant(&channel, EVERY_METHOD_S).await?;
+        take_lock(&state, &channel, queue_name("own-lock"), lease, &mut rng).await?;
+
+        // An observer gets no response until there is a leader.
+        let name = queue_name("own-election");
+        let request = election::CampaignRequest { name: name.clone(), lease, value: "new".into() };
+        channel.request::<()>(Rpc::CAMPAIGN, &request).await?;
+        observe(&state, &channel, name.clone(), Some(1)).await?;
+        campaign(&state, &channel, name, lease, &mut rng).await?;
+
+        channel.request(Rpc::of(Method::LeaseRevoke), &pb::LeaseRevokeRequest { id: lease }).await
+    };
+    timeout(within, calls).await.unwrap_or(Err(CallError::Silence))
 }
 
 fn queue_name(kind: &str) -> Bytes {
     format!("{CLIENT_LOCK_PREFIX}{kind}").into()
 }
 
-async fn grant(channel: &Channel) -> Result<i64, CallError> {
-    let request = pb::LeaseGrantRequest { id: 0, ttl: LEASE_TTL_S };
+async fn grant(channel: &Channel, ttl: i64) -> Result<i64, CallError> {
+    let request = pb::LeaseGrantRequest { id: 0, ttl };
     Ok(channel.request::<pb::LeaseGrantResponse>(Rpc::of(Method::LeaseGrant), &request).await?.id)
 }
 
@@ -66,8 +104,14 @@ fn revision(header: Option<pb::ResponseHeader>) -> i64 {
     header.unwrap_or_default().revision
 }
 
-async fn take_lock(state: &State, channel: &Channel, rng: &mut Rng) -> Result<(), CallError> {
-    let request = lock::LockRequest { name: queue_name("lock"), lease: grant(channel).await? };
+async fn take_lock(
+    state: &State,
+    channel: &Channel,
+    name: Bytes,
+    lease: i64,
+    rng: &mut Rng,
+) -> Result<(), CallError> {
+    let request = lock::LockRequest { name, lease };
     let mut key = Bytes::new();
     // The holder may lock again.
     for _ in 0..rng.between(1, 2) {
@@ -84,9 +128,13 @@ async fn take_lock(state: &State, channel: &Channel, rng: &mut Rng) -> Result<()
     Ok(())
 }
 
-async fn campaign(state: &State, channel: &Channel, rng: &mut Rng) -> Result<(), CallError> {
-    let name = queue_name("election");
-    let lease = grant(channel).await?;
+async fn campaign(
+    state: &State,
+    channel: &Channel,
+    name: Bytes,
+    lease: i64,
+    rng: &mut Rng,
+) -> Result<(), CallError> {
     let mut won = election::CampaignResponse::default();
     // A second campaign only changes the value.
     for nth in 0..rng.between(1, 2) {
@@ -128,11 +176,19 @@ async fn campaign(state: &State, channel: &Channel, rng: &mut Rng) -> Result<(),
     Ok(())
 }
 
-async fn observe(state: &State, channel: &Channel) -> Result<(), CallError> {
-    let request = election::LeaderRequest { name: queue_name("election") };
+/// Receives `count` leaders of an election, or all until the stream ends.
+async fn observe(
+    state: &State,
+    channel: &Channel,
+    name: Bytes,
+    count: Option<usize>,
+) -> Result<(), CallError> {
+    let request = election::LeaderRequest { name };
     let mut leaders = channel.stream(Rpc::OBSERVE, request.encode_to_vec().into(), None);
+
     let mut last = None;
-    while let Some(response) = leaders.recv().await? {
+    for _ in 0..count.unwrap_or(usize::MAX) {
+        let response = leaders.recv().await?.ok_or(CallError::Silence)?;
         let kv = decode::<election::LeaderResponse>(response).kv.unwrap_or_default();
         state.check_with_model(|model| {
             queues::check_observed(model, &request.name, last.as_ref(), &kv)

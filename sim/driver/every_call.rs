@@ -95,6 +95,7 @@ impl<C: Cluster> Drill<'_, C> {
             self.node = voter.node;
             self.use_keys().await?;
             self.use_leases().await?;
+            self.use_lock_services().await?;
             self.use_maintenance().await?;
             self.manage_users().await?;
 
@@ -150,13 +151,27 @@ impl<C: Cluster> Drill<'_, C> {
             let result = self.send_and_wait(node, request, caller.clone(), deadline_us).await;
             let Err(error) = &result else { return Ok(result) };
 
-            if self.cluster.has_failed() || self.leadership() != before || self.is_excused(error) {
+            if self.is_disturbed(&before, error) {
                 return Err(Abort::Disturbed);
             }
             if !TRANSIENT_REFUSALS.contains(error) || self.cluster.now_us() >= deadline_us {
                 return Ok(result);
             }
             self.cluster.run_for(RETRY_PAUSE_US).await;
+        }
+    }
+
+    /// A server builds these services from other calls, so the tier makes and checks their calls.
+    async fn use_lock_services(&mut self) -> Step {
+        let before = self.leadership();
+
+        match self.cluster.call_lock_services(self.node).await {
+            Ok(()) => Ok(()),
+            Err(error) if self.is_disturbed(&before, &error) => Err(Abort::Disturbed),
+            Err(error) => {
+                let detail = format!("n{}: the Lock or Election service: {error:?}", self.node + 1);
+                Err(Abort::Violation(Failure::new(INVARIANT, detail)))
+            }
         }
     }
 
@@ -191,6 +206,11 @@ impl<C: Cluster> Drill<'_, C> {
         let voters = self.cluster.members().into_iter().filter(|member| member.is_voter);
 
         voters.map(|voter| (voter.incarnation, voter.status.map(|status| status.term))).collect()
+    }
+
+    /// Whether an error has a cause. `before` is the leadership from before the call.
+    fn is_disturbed(&self, before: &[(u64, Option<u64>)], error: &Error) -> bool {
+        self.cluster.has_failed() || self.leadership() != before || self.is_excused(error)
     }
 
     /// Whether the run's own limits, or damage that a member has not repaired yet, explain an

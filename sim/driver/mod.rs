@@ -15,7 +15,7 @@ pub(crate) mod rules;
 mod triggers;
 pub(crate) mod watcher;
 
-use norn_node::{Node, Reader};
+use norn_node::{Error, Node, Reader};
 use norn_proto::etcdserverpb as pb;
 use norn_raft::ProgressState;
 use norn_storage::MemDisk;
@@ -122,6 +122,11 @@ pub(crate) trait Cluster {
     async fn change_address(&mut self, _node: usize) {}
     /// Starts a program of an unusual client or an operator, if the tier has them.
     fn start_scenario(&mut self, _node: usize, _draw: u64) {}
+    /// Calls each method of the Lock and Election services once, if the tier has them. Returns the
+    /// first error.
+    async fn call_lock_services(&mut self, _node: usize) -> Result<(), Error> {
+        Ok(())
+    }
 
     /// Sends an operation once, and returns its index in the history.
     fn submit(&mut self, node: usize, request: OpRequest) -> usize;

@@ -138,6 +138,7 @@ impl<C: Cluster> Drill<'_, C> {
 
         self.call(Request::AuthDisable(pb::AuthDisableRequest {})).await?;
         self.create_root().await?;
+        self.race_with_enabling();
         self.call(Request::AuthEnable(pb::AuthEnableRequest {})).await?;
         self.cross_permissions().await?;
 
@@ -155,6 +156,16 @@ impl<C: Cluster> Drill<'_, C> {
         match self.try_call(self.node, &read, caller).await? {
             Err(Error::InvalidAuthToken) => Ok(()),
             other => Err(violation(self.node, &read, &format!("an expired token got {other:?}"))),
+        }
+    }
+
+    /// Sends calls that arrive before authentication is enabled, and may be checked afterwards.
+    fn race_with_enabling(&mut self) {
+        for voter in self.cluster.members().into_iter().filter(|member| member.is_voter) {
+            let read = pb::RangeRequest { key: KEY, ..Default::default() };
+            let deletion = pb::DeleteRangeRequest { key: KEY, ..Default::default() };
+            self.cluster.send(voter.node, Request::Range(read));
+            self.cluster.send(voter.node, Request::DeleteRange(deletion));
         }
     }
 
