@@ -17,15 +17,19 @@ use crate::workload::weighted_index;
 
 /// Typical time after which a downgrade is enabled or cancelled.
 const DOWNGRADE_INTERVAL_US: u64 = 1_500_000;
+/// How often the operator validates a downgrade while it is being enabled or cancelled.
+const VALIDATIONS: u64 = 3;
 const POLL_INTERVAL_US: u64 = 700_000;
 const COMPACTION_US: u64 = 200_000;
 const REPLACE_RETRY_US: u64 = 1_000_000;
 
-/// All but `Disarm` repeat themselves for as long as they are needed.
+/// All but `Disarm` and `ValidateDowngrade` repeat themselves for as long as they are needed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Task {
     ChangeMembership,
     ToggleDowngrade,
+    /// Asks every voter about a downgrade that some of them may not have applied yet.
+    ValidateDowngrade,
     /// Frees space if there is an alarm. `Disarm` follows, once the compaction has had time.
     PollAlarms,
     Disarm,
@@ -93,6 +97,12 @@ pub(crate) fn run(cluster: &mut impl Cluster, task: Task) {
                 true => POLL_INTERVAL_US,
                 false => rng.heavy_tailed(DOWNGRADE_INTERVAL_US),
             }
+        }
+        Task::ValidateDowngrade => {
+            for node in running {
+                send(cluster, node, downgrade(DowngradeAction::Validate));
+            }
+            return;
         }
         Task::PollAlarms => {
             at.into_iter().for_each(|at| free_space(cluster, at));
@@ -171,8 +181,19 @@ fn toggle_downgrade(cluster: &mut impl Cluster, at: usize) {
         Some(_) if cluster.options().goes_back && !cluster.is_healed() => DowngradeAction::Enable,
         _ => return,
     };
+    send(cluster, at, downgrade(action));
+
+    // The request takes a few round trips and writes.
+    let step_us = 2 * cluster.options().latency_us + cluster.options().disk_us;
+    for steps in 1..=VALIDATIONS {
+        cluster.schedule_task(steps * step_us, Task::ValidateDowngrade);
+    }
+}
+
+fn downgrade(action: DowngradeAction) -> Request {
     let version = format!("{}.{}.0", OLDER.0, OLDER.1);
-    send(cluster, at, Request::Downgrade(pb::DowngradeRequest { action: action.into(), version }));
+
+    Request::Downgrade(pb::DowngradeRequest { action: action.into(), version })
 }
 
 fn free_space(cluster: &mut impl Cluster, at: usize) {

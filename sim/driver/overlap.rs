@@ -284,7 +284,9 @@ impl<C: Cluster> OverlapRun<'_, C> {
             Activity::ForwardedCall | Activity::Login | Activity::MembershipChange
         );
         // A member that applies nothing installs nothing, so its absence holds these calls instead.
-        if is_call && interruption == Interruption::Installation {
+        // Raft still accepts the snapshot, so half of the membership changes are held as usual.
+        let stays_unapplied = activity == Activity::MembershipChange && self.rng.below(2) == 0;
+        if is_call && interruption == Interruption::Installation && !stays_unapplied {
             self.cluster.disrupt(subject, Disruption::Reject, FOREVER_US);
         } else {
             self.cluster.with_overlaps(|overlaps| overlaps.hold(subject, activity));
@@ -353,6 +355,21 @@ impl<C: Cluster> OverlapRun<'_, C> {
         }
     }
 
+    /// Reverts an addition, so that a later snapshot contradicts that entry.
+    async fn remove_added_members(&mut self) {
+        self.cluster.run_for(5 * STEP_US).await;
+
+        let initial_count = self.cluster.options().nodes;
+        for member in self.cluster.members() {
+            let is_added = member.node >= initial_count;
+            if is_added && (!member.is_voter || self.cluster.permit_removal(member.id)) {
+                let removal = pb::MemberRemoveRequest { id: member.id };
+                self.send_to_leader(Request::MemberRemove(removal));
+            }
+        }
+        self.cluster.run_for(5 * STEP_US).await;
+    }
+
     async fn interrupt(&mut self) {
         let subject = self.subject;
         let election_us = self.cluster.options().election_us();
@@ -396,7 +413,12 @@ impl<C: Cluster> OverlapRun<'_, C> {
                     is_learner,
                 );
             }
-            Interruption::Installation => return self.outrun(subject).await,
+            Interruption::Installation => {
+                if self.overlap.0 == Activity::MembershipChange {
+                    self.remove_added_members().await;
+                }
+                return self.outrun(subject).await;
+            }
             Interruption::Restart => *self.rng.pick(&[Disruption::Kill, Disruption::PowerLoss]),
             Interruption::LostConnection => Disruption::Reject,
             Interruption::FullDisk => Disruption::FillDisk,
@@ -404,6 +426,11 @@ impl<C: Cluster> OverlapRun<'_, C> {
         };
         let is_of_disk = matches!(how, Disruption::FillDisk | Disruption::HangDisk);
         self.cluster.disrupt(subject, how, for_us + if is_of_disk { 2 * election_us } else { 0 });
+        // A held installation writes nothing, so it would never notice a full disk.
+        if self.overlap == (Activity::InstallingSnapshot, Interruption::FullDisk) {
+            self.release();
+        }
+
         // Only a write shows what has happened to a disk. These outgrow its preallocated space.
         let bytes = if let Disruption::FillDisk = how {
             self.cluster.options().wal_segment_bytes

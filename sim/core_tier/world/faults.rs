@@ -29,6 +29,11 @@ impl World {
         let until = self.full.entry(node).or_default();
         *until = (*until).max(self.now + for_us);
         self.schedule(for_us, ScheduledEvent::FreeDiskSpace { node });
+
+        // The first scrub may begin a rewrite, and the second meets it while it waits for space.
+        for thirds in [1, 2] {
+            self.schedule(for_us / 3 * thirds, ScheduledEvent::Scrub { node });
+        }
     }
 
     pub(super) fn free_disk(&mut self, node: usize) {

@@ -1,6 +1,8 @@
 //! Models what a server does around its node to repair a disk: scrubbing, restarting, and fetching
 //! a peer's state. The cluster tier runs the server's real code for this.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use norn_node::{CallId, Credentials, EXPORT_IN_PARTS, Host, Method, Node, NodeInput, Reader};
 use norn_storage::scrub::ScrubTarget;
@@ -43,6 +45,20 @@ pub(super) fn scrub_new_files<R: Reader>(node: &Node<R>, disk: &MemDisk) -> Chec
     Ok(())
 }
 
+/// Picks a kind of file first, because the many segments would crowd out the single files.
+fn pick_by_kind<'a>(rng: &mut Rng, targets: &'a [ScrubTarget]) -> &'a ScrubTarget {
+    let mut by_kind: BTreeMap<&str, Vec<&ScrubTarget>> = BTreeMap::new();
+    for target in targets {
+        let name = target.file().base();
+        let kind = name.rsplit_once('.').map_or(name, |(_, suffix)| suffix);
+        by_kind.entry(kind).or_default().push(target);
+    }
+
+    let kinds: Vec<_> = by_kind.into_values().collect();
+    let of_kind = rng.pick(&kinds);
+    rng.pick::<&ScrubTarget>(of_kind)
+}
+
 impl World {
     /// Scrubs one member, and schedules the next scrub.
     pub(super) fn scrub_random_member(&mut self) {
@@ -73,7 +89,7 @@ impl World {
             return self.restart_to_repair(node, true);
         }
         if has_faults && !targets.is_empty() && rng.chance_permille(NEEDLESS_REWRITE_PERMILLE) {
-            rewrites.push(rng.pick(&targets));
+            rewrites.push(pick_by_kind(&mut rng, &targets));
         }
         if rewrites.is_empty() {
             return;

@@ -4,11 +4,15 @@ use bytes::Bytes;
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 use norn_storage::{DiskRead as _, FileName};
+use pb::request_op::Request as TxnOp;
 use prost::Message as _;
 
 use super::{CallPurpose, World};
+use crate::driver::Cluster;
 use crate::event_log::history::{CheckResult, Failure};
 use crate::run_plan::focus::Focus;
+use crate::workload;
+use crate::workload::rpc::Request;
 
 /// Share of seeds with this check: one in this many.
 const SEEDS_ONE_IN: u64 = 3;
@@ -19,6 +23,9 @@ const POLL_INTERVAL_US: u64 = 100_000;
 const RECORD_OVERHEAD_BYTES: u64 = 200;
 /// Tables of leases, users and members, and the headers of files.
 const STORE_OVERHEAD_BYTES: u64 = 30_000;
+/// A batch whose garbage exceeds that overhead, and that the bounds on queues still allow.
+const BATCH_KEYS: usize = 100;
+const BATCH_VALUE_BYTES: usize = 600;
 
 impl World {
     /// Compacts all history and defragments every voter. Little more than the live keys may remain.
@@ -28,6 +35,8 @@ impl World {
         else {
             return;
         };
+        self.write_long_segment(leader);
+
         let revision = self.raft.model.revision;
         let compact = pb::CompactionRequest { revision, physical: false }.encode_to_vec();
         self.call(leader, CallPurpose::Change, Method::Compact, compact.into());
@@ -47,6 +56,31 @@ impl World {
         {
             self.fail(failure);
         }
+    }
+
+    /// In half of the runs, writes a batch that is longer than a small segment, and deletes most of
+    /// it. What remains still exceeds such a segment.
+    fn write_long_segment(&mut self, leader: usize) {
+        let has_room = self.options.quota_bytes == 0;
+        if !has_room || self.options.rng_for("long segment").below(2) == 0 {
+            return;
+        }
+
+        let key = |number: usize| Bytes::from(format!("long/{number:03}"));
+        // The checkers tell writes apart by their values.
+        let value = |number: usize| Bytes::from(format!("long-{number:.<BATCH_VALUE_BYTES$}"));
+        let put = |number: usize| TxnOp::RequestPut(workload::put(&key(number), &value(number), 0));
+        let puts = (0..BATCH_KEYS).map(put);
+        Cluster::send(self, leader, Request::Txn(workload::txn(vec![], puts.collect(), vec![])));
+        self.run_until(self.now + POLL_INTERVAL_US);
+
+        let deletion = pb::DeleteRangeRequest {
+            key: key(BATCH_KEYS / 10),
+            range_end: key(BATCH_KEYS),
+            prev_kv: false,
+        };
+        Cluster::send(self, leader, Request::DeleteRange(deletion));
+        self.run_until(self.now + POLL_INTERVAL_US);
     }
 
     /// Returns false if the member has restarted meanwhile, or the run has failed.

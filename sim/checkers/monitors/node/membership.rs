@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use norn_node::{Node, Reader};
+use norn_raft::{Index, Term};
 
 use crate::event_log::history::CheckResult;
 
@@ -26,6 +27,26 @@ impl Monitor {
             node.applied(),
             own().collect::<Vec<_>>()
         );
-        Ok(())
+        check_raft_agrees(node)
     }
+}
+
+/// Raft has the voters and the learners of the applied entries. It is ahead of them only while it
+/// has a snapshot that is not installed yet, and during the bootstrap, whose entries have term 1.
+fn check_raft_agrees<R: Reader>(node: &Node<R>) -> CheckResult {
+    let raft = node.raft();
+    let is_level = raft.term_at(Index(node.applied())).is_some_and(|term| term > Term(1));
+    if !is_level || node.has_failed() {
+        return Ok(());
+    }
+
+    let of_raft = raft.conf_state();
+    let of_members = node.members().conf_state();
+    demand!(
+        (&of_raft.voters, &of_raft.learners) == (&of_members.voters, &of_members.learners),
+        "Raft has the members that were applied.",
+        "index {}: raft has {of_raft:?}, and the members are {of_members:?}",
+        node.applied()
+    );
+    Ok(())
 }

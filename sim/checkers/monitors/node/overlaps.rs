@@ -186,6 +186,13 @@ impl Overlaps {
             self.reached.insert(overlap);
             api_coverage::record_overlap(overlap);
         }
+
+        // An installation drops the entries that wait, so they must be applied before it.
+        let holds_change = self.armed == Some((machine, Activity::MembershipChange));
+        if holds_change && noticed.has_received_snapshot {
+            self.release();
+        }
+
         for event in noticed.events {
             self.record(Some(machine), event);
         }
