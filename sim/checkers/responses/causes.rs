@@ -268,6 +268,15 @@ impl ResponseCheck {
             return Some(Allowance::MembershipChange);
         }
 
+        // A member stops if a snapshot does not fit on its disk even without the old state.
+        let is_installing = match call.exchange.member {
+            Some(id) => self.deployment.installing.contains(&id),
+            None => !self.deployment.installing.is_empty(),
+        };
+        if is_installing && call.had(MachineFault::FullDisk, call.exchange.sent_us) {
+            return Some(Allowance::FullDisk);
+        }
+
         // A member whose disk has failed rejects calls before it exits. Damage lasts, so it counts
         // from time 0 on.
         allow(Allowance::MemberFault, call.had(MachineFault::Down, call.exchange.sent_us))

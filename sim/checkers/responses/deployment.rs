@@ -27,6 +27,8 @@ pub(crate) struct Deployment {
     pub machines: BTreeMap<u64, usize>,
     /// By member: the index from which on it has applied every entry since its start.
     pub bases: BTreeMap<u64, u64>,
+    /// The members whose raft has accepted a snapshot that is not their state yet.
+    pub installing: BTreeSet<u64>,
     /// By member: the last term that it has led.
     pub leaders: BTreeMap<u64, u64>,
     /// Number of terms that have had a leader.
@@ -64,6 +66,12 @@ impl Deployment {
             if self.leaders.insert(node.id(), term) != Some(term) {
                 self.term_count += 1;
             }
+        }
+
+        if node.raft().first_index().prev().0 > node.applied() {
+            self.installing.insert(node.id());
+        } else {
+            self.installing.remove(&node.id());
         }
 
         if let Some(bytes) = node.config().quota() {

@@ -211,7 +211,9 @@ async fn interrupt_each_step(deployment: Rc<Deployment>, joiner: Host, mut rng: 
 
         // The step may be logged before or after its writes and messages.
         sleep(Duration::from_micros(rng.heavy_tailed(STEP_DELAY_US))).await;
-        if deployment.is_healed.get() || !deployment.pod(joiner).is_current {
+        // A pod that was deleted may have passed its volume to another.
+        let pod = deployment.pod(joiner);
+        if deployment.is_healed.get() || !pod.is_current || !pod.is_wanted {
             return;
         }
 

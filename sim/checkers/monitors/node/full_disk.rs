@@ -26,6 +26,14 @@ impl Monitor {
 
     /// Remembers the batch that writes a copy. The removal of a copy clears its failures.
     pub(super) fn on_batches(&mut self, batches: &[DiskBatch]) {
+        // A checkpoint may have released segments of the WAL since the last attempt. Their space is
+        // worth another retry.
+        if let Some((_, count)) = &mut self.failures
+            && batches.iter().flat_map(|batch| &batch.ops).any(purges_wal_segment)
+        {
+            *count = (*count).min(1);
+        }
+
         for (id, op) in batches.iter().flat_map(|batch| batch.ops.iter().map(|op| (batch.id, op))) {
             let Some(file) = op.file().filter(|file| file.base().ends_with(".seg.tmp")) else {
                 continue;
@@ -47,5 +55,14 @@ impl Monitor {
             self.failures
         );
         Ok(())
+    }
+}
+
+fn purges_wal_segment(op: &DiskOp) -> bool {
+    match op {
+        DiskOp::Remove { file } | DiskOp::Rename { from: file, .. } => {
+            file.base().ends_with(".wal")
+        }
+        _ => false,
     }
 }
