@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use norn_raft::{EntryKind, Index, Message, MessageKind, NodeId, RawNode};
+use norn_raft::{EntryKind, Index, Message, MessageKind, NodeId, RawNode, Role};
 use norn_storage::REMEDY;
 
 use crate::Reader;
@@ -62,12 +62,13 @@ impl PeerFilter {
 /// What raft may see of a vote request from another log: its term, with a log that gets no vote.
 ///
 /// The sender may be a peer whose first request was never committed. Without pre-votes its term
-/// rises with each campaign, and it ignores every candidate that has not learned that term. As with
-/// any vote request, a member that has a leader keeps its term.
+/// rises with each campaign, and it ignores every candidate that has not learned that term. Only a
+/// candidate takes the term, so that a survivor of another cluster cannot depose a leader.
 pub(crate) fn term_of_vote_request(raft: &RawNode, message: &Message) -> Option<Message> {
     let is_newer_request = message.kind == MessageKind::Vote && message.term > raft.term();
+    let is_needed = is_newer_request && raft.role() == Role::Candidate;
 
-    is_newer_request.then(|| Message {
+    is_needed.then(|| Message {
         from: message.from,
         term: message.term,
         ..Message::new(MessageKind::Vote, message.to)

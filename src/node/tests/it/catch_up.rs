@@ -110,10 +110,11 @@ fn joining_member_needs_no_bootstrap_check_while_it_saves_its_first_snapshot() {
     // The joiner's log is empty, or has the entries that add the three initial members.
     for entry_count in [0, 3] {
         let (mut world, leader, _) = cluster(3, small_log);
-        let raft = world.node(leader).raft();
+        let (untrimmed, other_leader, _) = cluster(3, |_| {});
+        let raft = untrimmed.node(other_leader).raft();
         let append = Message {
             from: NodeId(leader),
-            term: raft.term(),
+            term: world.node(leader).raft().term(),
             commit: Index(entry_count),
             entries: (1..=entry_count).map(|at| raft.entry(Index(at)).unwrap().clone()).collect(),
             ..Message::new(MessageKind::App, NodeId(0))
