@@ -5,6 +5,7 @@ pub(crate) mod changes;
 pub(crate) mod downgrade;
 pub(crate) mod join;
 pub(crate) mod publish;
+mod strict_checks;
 pub(crate) mod version;
 
 use crate::Time;

@@ -16,18 +16,16 @@ use crate::ids::CallId;
 use crate::input::NodeEvent;
 use crate::log::Log;
 use crate::members::learner_limit::{LearnerEvidence, context_with_limit};
-use crate::members::{ChangeContext, Member, Members, is_peer_url, quorum};
+use crate::members::{ChangeContext, Member, Members, is_peer_url};
 use crate::peers::liveness::PeerLiveness;
 use crate::peers::outbox::Outbox;
 use crate::reconfiguration::join::Replacement;
+use crate::reconfiguration::strict_checks::{check_addition, check_promotion, check_removal};
 use crate::state::State;
 use crate::turn::Turn;
 use crate::turn::dispatch::{Dispatch, ReadKind};
 use crate::turn::journal::JournalEvent;
 use crate::{Error, Reader, Time};
-
-/// Minimum age of a connection for a member to count as connected in the reconfiguration check.
-const CONNECTED_MS: u64 = 5_000;
 
 /// Maximum number of changes queued for a leader. A cluster makes one at a time, so a few suffice.
 const HELD_MAX: usize = 64;
@@ -98,15 +96,7 @@ impl PendingChanges {
         let mut member = Member::new("", request.peer_ur_ls, "", Some(seconds));
         member.is_learner = request.is_learner;
 
-        if turn.config.strict_reconfig_check {
-            if !request.is_learner && !state.members.can_add_voter() {
-                return Err(Error::MemberNotEnoughStarted);
-            }
-            let voters = state.members.voters().count();
-            if voters > 1 && connected_count(turn, state, liveness, None) < quorum(voters + 1) {
-                return Err(Error::Unhealthy);
-            }
-        }
+        check_addition(turn, state, liveness, request.is_learner)?;
 
         let id = member.id;
         let context = ChangeContext { member, is_promote: false };
@@ -137,24 +127,7 @@ impl PendingChanges {
         call_id: CallId,
         request: pb::MemberRemoveRequest,
     ) -> Result<Dispatch, Error> {
-        let member = state.members.member(request.id);
-        if let Some(member) = member
-            && turn.config.strict_reconfig_check
-            && !member.is_learner
-        {
-            if !state.members.can_remove_voter(request.id) {
-                return Err(Error::MemberNotEnoughStarted);
-            }
-
-            let id = NodeId(request.id);
-            // A connection of any age (0 ms) counts. Removing a voter that is down costs no vote.
-            let is_connected = id == state.id || liveness.is_connected(turn.now, id, 0);
-            let voters = state.members.voters().count();
-            let others = || connected_count(turn, state, liveness, Some(id));
-            if is_connected && others() < quorum(voters - 1) {
-                return Err(Error::Unhealthy);
-            }
-        }
+        check_removal(turn, state, liveness, request.id)?;
 
         self.enqueue(turn, call_id, ConfChangeKind::RemoveNode, request.id, String::new())
     }
@@ -199,9 +172,7 @@ impl PendingChanges {
             return Err(Error::LearnerNotReady);
         }
 
-        if turn.config.strict_reconfig_check && !members.can_promote() {
-            return Err(Error::MemberNotEnoughStarted);
-        }
+        check_promotion(turn, members)?;
 
         let member = Member { id: request.id, ..Member::default() };
         let context = ChangeContext { member, is_promote: true };
@@ -246,6 +217,31 @@ impl PendingChanges {
             }
             let other = self.proposed.insert(id, (call_id, started));
             assert!(other.is_none(), "request id {id:x} is taken by {other:?}");
+        }
+    }
+
+    /// Repeats the strict checks of the queued changes, because the members have changed since.
+    fn check_queued_again<R: Reader>(
+        &mut self,
+        turn: &mut Turn,
+        state: &State<R>,
+        liveness: &PeerLiveness,
+    ) {
+        for queued in std::mem::take(&mut self.held) {
+            let id = queued.change.node_id.0;
+            let is_member = state.members.member(id).is_some();
+            let result = match queued.change.kind {
+                ConfChangeKind::AddNode if is_member => check_promotion(turn, &state.members),
+                ConfChangeKind::AddNode => check_addition(turn, state, liveness, false),
+                ConfChangeKind::AddLearnerNode => check_addition(turn, state, liveness, true),
+                ConfChangeKind::RemoveNode => check_removal(turn, state, liveness, id),
+                ConfChangeKind::UpdateNode => Ok(()),
+            };
+
+            match result {
+                Ok(()) => self.held.push(queued),
+                Err(error) => turn.reply(queued.call_id, Err(error)),
+            }
         }
     }
 
@@ -340,6 +336,7 @@ impl PendingChanges {
 
         if result.is_ok() {
             record_member_change(turn, state, liveness, change, &context);
+            self.check_queued_again(turn, state, liveness);
             if let Ok(replacement) = serde_json::from_slice(&change.context) {
                 if applied > state.replay_until {
                     self.replacements += 1;
@@ -369,9 +366,9 @@ impl PendingChanges {
     }
 }
 
-/// Whether a leader has committed its last membership change, and has not applied it yet. Raft would
-/// refuse the next change. But a follower with a faster disk may have acknowledged the last one, so
-/// the next one need not be concurrent with it, and must wait instead.
+/// Whether a leader has committed its last membership change, and has not applied it yet. Raft
+/// would refuse the next change. But a follower with a faster disk may have acknowledged the last
+/// one, so the next one need not be concurrent with it, and must wait instead.
 pub(crate) fn is_applying_change(raft: &RawNode) -> bool {
     let pending = raft.pending_conf_index();
 
@@ -496,20 +493,6 @@ fn header<R: Reader>(state: &State<R>) -> pb::ResponseHeader {
 
 fn members_to_proto<R: Reader>(state: &State<R>) -> Vec<pb::Member> {
     state.members.iter().map(to_proto).collect()
-}
-
-/// Number of voters that have been connected long enough, including this member and excluding
-/// `without`.
-fn connected_count<R: Reader>(
-    turn: &Turn,
-    state: &State<R>,
-    liveness: &PeerLiveness,
-    without: Option<NodeId>,
-) -> usize {
-    let voters = state.members.voters().map(Member::node_id).filter(|id| Some(*id) != without);
-    voters
-        .filter(|id| *id == state.id || liveness.is_connected(turn.now, *id, CONNECTED_MS))
-        .count()
 }
 
 fn to_proto(member: &Member) -> pb::Member {

@@ -618,3 +618,29 @@ fn change_waits_until_a_slow_leader_has_applied_the_one_that_a_follower_has_ackn
         assert_eq!(updated.peer_urls, ["http://second:2380"]);
     }
 }
+
+#[test]
+fn removal_that_waits_for_another_is_checked_against_the_new_members() {
+    let mut world = TestCluster::new(4, |config| config.strict_reconfig_check = true);
+    let leader = world.run_until_serving();
+    let [first, second, down] = followers(&world, leader)[..] else { panic!("three followers") };
+
+    for (id, peer) in [(leader, first), (leader, second), (second, leader), (second, first)] {
+        world.input(id, NodeInput::PeerActive { peer, is_active: true });
+    }
+    world.run(6_000);
+
+    // The last follower votes for the first removal, but the leader does not count it as connected.
+    world.input(leader, NodeInput::PeerActive { peer: down, is_active: false });
+    world.nodes.get_mut(&first).unwrap().outputs.may_fail = true;
+    world.disks[&leader].defer(true);
+    let removal = |id| pb::MemberRemoveRequest { id };
+    world.call::<pb::MemberRemoveResponse>(second, Method::MemberRemove, &removal(first)).unwrap();
+
+    let call = world.start_call(leader, Method::MemberRemove, &removal(second));
+    assert!(!world.has_response(leader, call));
+    world.disks[&leader].defer(false);
+
+    let result = world.wait_for_response::<pb::MemberRemoveResponse>(leader, call);
+    assert_eq!(result, Err(Error::Unhealthy));
+}
