@@ -446,6 +446,13 @@ impl State {
             return;
         }
 
+        // A disk freezes when its machine loses power. The process lives on for a moment, and may
+        // report that its disk has failed.
+        let hosts = (0..self.options.machines()).filter(|_| result.is_err());
+        for host in hosts.filter(|host| world::disk_of(*host).is_frozen()) {
+            self.log_fault(host, MachineFault::Down, 1);
+        }
+
         let trace = self.trace.borrow();
         let times = self.times.borrow();
         let circumstances =
