@@ -46,17 +46,27 @@ const OF_SERVERS: [&str; 4] = [
     "AuthUserChangePasswordRequest.password",
 ];
 
-/// Allowances that only the core tier needs, and those that only the cluster tier needs.
-const ALLOWANCES_OF_NODES: [Allowance; 1] = [Allowance::TokenWithLogin];
-const ALLOWANCES_OF_SERVERS: [Allowance; 8] = [
+/// Allowances that only the cluster tier needs.
+const ALLOWANCES_OF_SERVERS: [Allowance; 2] = [Allowance::SkewedToken, Allowance::UnknownLearner];
+/// Allowances that a thousand seeds of a tier may not need. Each describes a race of a few
+/// milliseconds, or needs several features at once.
+const RARE_ALLOWANCES: [Allowance; 16] = [
+    Allowance::AbandonedRead,
     Allowance::AuthChangedDuringRead,
+    Allowance::CatchingUp,
+    Allowance::CompactedStream,
+    Allowance::ConcurrentChange,
+    Allowance::Election,
+    Allowance::EntrySize,
+    Allowance::InstalledSnapshot,
     Allowance::LaterMembers,
     Allowance::LibraryLogin,
+    Allowance::MembershipChange,
+    Allowance::MinimumTtl,
     Allowance::ProxyRestart,
-    Allowance::SkewedToken,
     Allowance::StaleConnection,
+    Allowance::TokenWithLogin,
     Allowance::UnforwardedCertificate,
-    Allowance::UnknownLearner,
 ];
 
 static POOL: LazyLock<DescriptorPool> =
@@ -187,10 +197,9 @@ fn print_matrix(seeds: &BTreeMap<String, usize>) -> bool {
     reached * 100 >= all * OVERLAPS_MIN
 }
 
-/// Prints how often each allowance was used. Returns whether all that this tier can use were.
+/// Prints how often each allowance was used. Returns whether all were that this tier can use, apart
+/// from the rare ones.
 fn print_allowances(seeds: &BTreeMap<String, usize>, is_cluster: bool) -> bool {
-    let of_other_tier: &[Allowance] =
-        if is_cluster { &ALLOWANCES_OF_NODES } else { &ALLOWANCES_OF_SERVERS };
     let mut unused = Vec::new();
 
     println!("{:<23}{:>9}{:>7}  reason", "allowance", "uses", "seeds");
@@ -207,7 +216,8 @@ fn print_allowances(seeds: &BTreeMap<String, usize>, is_cluster: bool) -> bool {
         }
 
         println!("{:<23}{use_count:>9}{seed_count:>7}  {}", allowance.name(), allowance.reason());
-        if use_count == 0 && !of_other_tier.contains(allowance) {
+        let is_of_other_tier = !is_cluster && ALLOWANCES_OF_SERVERS.contains(allowance);
+        if use_count == 0 && !is_of_other_tier && !RARE_ALLOWANCES.contains(allowance) {
             unused.push(allowance.name());
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! [`causes`](super::causes) decides when an error is allowed, and
 //! [`comparison`](super::comparison) when a field may vary. `norn-sim coverage` counts the uses of
-//! each allowance, and fails if no seed needs one.
+//! each allowance, and fails if no seed needs one that it does not list as rare.
 
 macro_rules! allowances {
     ($($name:ident: $reason:literal,)*) => {
@@ -42,9 +42,6 @@ allowances! {
     ProxyRestart: "the proxy has recently been restarted",
     LeadershipTransfer: "a call has recently moved the leadership",
     MembershipChange: "the membership has recently changed, or the member has been removed",
-    TightTiming: "ordinary delays come near the election timeout, and there was an election",
-    ShortTimeout: "the members' request timeout is close to ordinary delays",
-    SmallQueues: "the members' queues are small enough to fill up",
     ClientDeadline: "the client's own deadline has passed",
 
     // Limits that each member checks by itself.

@@ -64,17 +64,17 @@ impl ResponseCheck {
         let is_local = consistency(request) == Consistency::Local && exchange.path == Path::Node;
         match error {
             Error::Timeout | Error::DeadlineExceeded => {
-                call.missed_deadline().or_else(|| self.slowness(call))
+                call.missed_deadline().or_else(|| self.unavailability(call))
             }
             Error::TimeoutWaitAppliedIndex
             | Error::TimeoutDueToLeaderFail
             | Error::TimeoutDueToConnectionLost
                 if !is_local =>
             {
-                call.missed_deadline().or_else(|| self.slowness(call))
+                call.missed_deadline().or_else(|| self.unavailability(call))
             }
             Error::TransferTimeout if matches!(request, Request::MoveLeader(_)) => {
-                self.slowness(call)
+                self.unavailability(call)
             }
             Error::LeaderChanged if !is_local && call.faults.had_election(exchange.sent_us) => {
                 self.unavailability(call)
@@ -195,14 +195,10 @@ impl ResponseCheck {
             return Some(Allowance::MembershipChange);
         }
 
-        if faults.had_election(settled_us) || faults.is_leaderless(exchange.machine) {
-            let has_had_fault = !self.impaired_members(call, horizon_us).is_empty();
-            if has_had_fault {
-                return Some(Allowance::Election);
-            }
-            if self.deployment.has_tight_timing {
-                return Some(Allowance::TightTiming);
-            }
+        let has_election =
+            faults.had_election(settled_us) || faults.is_leaderless(exchange.machine);
+        if has_election && !self.impaired_members(call, horizon_us).is_empty() {
+            return Some(Allowance::Election);
         }
 
         allow(Allowance::CatchingUp, call.is_catching_up())
@@ -233,13 +229,7 @@ impl ResponseCheck {
         states.any(|state| roles(&state.tables.members) != roles(&before.tables.members))
     }
 
-    /// Why a call may time out.
-    fn slowness(&self, call: &Call<'_>) -> Option<Allowance> {
-        self.unavailability(call)
-            .or_else(|| allow(Allowance::ShortTimeout, self.deployment.has_short_timeout))
-    }
-
-    /// Why a queue may be full. Queues of the default size fill up only while nothing is applied.
+    /// Why a queue may be full. Queues fill up only while nothing is applied.
     fn overload(&self, call: &Call<'_>) -> Option<Allowance> {
         let is_change = call.exchange.request.is_membership_change();
         if is_change && self.has_concurrent_change(call) {
@@ -247,7 +237,6 @@ impl ResponseCheck {
         }
 
         self.unavailability(call)
-            .or_else(|| allow(Allowance::SmallQueues, self.deployment.has_small_queues))
     }
 
     /// Whether another membership change was sent so recently that it may still be in progress.

@@ -2,13 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use norn_node::{Limits, Node, Reader};
+use norn_node::{Node, Reader};
 
 use crate::run_plan::options::{Options, TOKEN_TTL_S};
-
-/// Ordinary delays can cause an election if its timeout is shorter than this many typical trips of
-/// a message and typical syncs. A vote takes two of each, and each may take twice as long.
-const DELAYS_PER_ELECTION_MIN: u64 = 8;
 
 #[derive(Default)]
 pub(crate) struct Deployment {
@@ -20,9 +16,6 @@ pub(crate) struct Deployment {
     pub drift_ppm: u64,
     /// The limit on the keys under the [limited prefix](crate::run_plan::options::LIMITED_PREFIX).
     pub keys_max: Option<usize>,
-    pub has_tight_timing: bool,
-    pub has_short_timeout: bool,
-    pub has_small_queues: bool,
     /// By member: its machine.
     pub machines: BTreeMap<u64, usize>,
     /// By member: the index from which on it has applied every entry since its start.
@@ -45,18 +38,11 @@ pub(crate) struct Quota {
 }
 
 impl Deployment {
-    /// Derives from a run's options which limits and timings may explain an error.
+    /// Derives from a run's options which limits and clocks may explain an error.
     pub(crate) fn configure(&mut self, options: &Options) {
-        let defaults = Limits::default();
-        let delay_us = options.latency_us + options.disk_us;
-
         self.token_ttl_us = TOKEN_TTL_S * 1_000_000;
         self.drift_ppm = options.drift_ppm;
         self.keys_max = options.keys_max();
-        self.has_tight_timing = options.election_us() < DELAYS_PER_ELECTION_MIN * delay_us;
-        self.has_short_timeout = options.limits.request_ms < defaults.request_ms;
-        self.has_small_queues =
-            options.limits != Limits { request_ms: options.limits.request_ms, ..defaults };
     }
 
     /// Records a member after a turn. `log_len` is the newest index that any member has applied.
