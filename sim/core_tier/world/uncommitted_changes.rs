@@ -1,6 +1,6 @@
-//! Starts copies of a member's disk while its log ends with membership changes that it does not know
-//! to be committed. A start must decide which of them count, and a log stays like that only for
-//! milliseconds, so few crashes meet one.
+//! Starts copies of a member's disk while its log ends with membership changes that it does not
+//! know to be committed. A start must decide which of them count, and a log stays like that
+//! only for milliseconds, so few crashes meet one.
 
 use std::collections::BTreeSet;
 
@@ -55,9 +55,8 @@ impl World {
     /// index is torn.
     fn start_torn_copies(&mut self, node: usize) -> CheckResult {
         let Some(running) = self.checked_node(node) else { return Ok(()) };
-        let log = running.raft().storage();
-        let last = running.raft().last_index();
-        let has_two_changes = changes(running, log.hard_state().commit, last).count() >= 2;
+        let commit = Index(running.durable_commit());
+        let has_two_changes = changes(running, commit, running.raft().last_index()).count() >= 2;
         if !has_two_changes || self.change_drills.torn_copies >= TORN_COPIES_MAX {
             return Ok(());
         }
