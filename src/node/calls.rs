@@ -20,7 +20,9 @@ pub(crate) use awaiting_token::CallsAwaitingToken;
 pub(crate) use forwarded::ForwardedProposals;
 pub(crate) use forwarded::can_append;
 pub(crate) use hashes::HashQueue;
-pub(crate) use proposals::{PROPOSAL_BYTES, Proposal, Proposals, bind_to_term, has_room_for};
+pub(crate) use proposals::{
+    PROPOSAL_BYTES, Proposal, Proposals, bind_to_term, has_room_for, is_applying_change,
+};
 pub(crate) use transfers::LeaderTransfers;
 
 /// A call that ended since the last turn.

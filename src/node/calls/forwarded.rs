@@ -9,10 +9,9 @@ use std::collections::VecDeque;
 
 use norn_raft::{EntryKind, Message, MessageKind, RawNode};
 
-use super::proposals::{PROPOSAL_BYTES, has_room_for};
+use super::proposals::{PROPOSAL_BYTES, has_room_for, is_applying_change};
 use crate::Time;
 use crate::peers::outbox::payload_bytes;
-use crate::reconfiguration::changes::is_applying_change;
 use crate::turn::Turn;
 use crate::turn::dropped::DropReason;
 

@@ -46,6 +46,15 @@ pub(crate) fn has_room_for(raft: &RawNode, bytes: u64) -> bool {
     uncommitted == 0 || limit == 0 || uncommitted + bytes <= limit
 }
 
+/// Whether a leader has committed its last membership change, and has not applied it yet. Raft
+/// would refuse the next change. But a follower with a faster disk may have acknowledged the last
+/// one, so the next one need not be concurrent with it, and must wait instead.
+pub(crate) fn is_applying_change(raft: &RawNode) -> bool {
+    let pending = raft.pending_conf_index();
+
+    raft.is_leader() && raft.applied() < pending && pending <= raft.committed()
+}
+
 /// Proposals of this member's clients, and its own, until they are applied.
 #[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct Proposals {

@@ -11,7 +11,7 @@ use norn_raft::{
 use norn_storage::revlog::Table;
 use prost::Message as _;
 
-use crate::calls::has_room_for;
+use crate::calls::{has_room_for, is_applying_change};
 use crate::ids::CallId;
 use crate::input::NodeEvent;
 use crate::log::Log;
@@ -364,15 +364,6 @@ impl PendingChanges {
             (false, None) => {}
         }
     }
-}
-
-/// Whether a leader has committed its last membership change, and has not applied it yet. Raft
-/// would refuse the next change. But a follower with a faster disk may have acknowledged the last
-/// one, so the next one need not be concurrent with it, and must wait instead.
-pub(crate) fn is_applying_change(raft: &RawNode) -> bool {
-    let pending = raft.pending_conf_index();
-
-    raft.is_leader() && raft.applied() < pending && pending <= raft.committed()
 }
 
 /// Sends the commit index, which covers its removal, to a member that is being removed. Raft sends
