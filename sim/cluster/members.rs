@@ -345,7 +345,6 @@ fn inject_shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
             if rot::may_rot(state, node) {
                 crash(state, rng, node, CrashKind::Power, down_us);
                 rot::damage_disk(state, node, draw);
-                state.log_fault(node, MachineFault::BadDisk, OPEN_ENDED);
             }
         }
         // These do not occur in this tier.

@@ -7,6 +7,7 @@ use norn_server::platform::runtime::simulated as world;
 
 use super::state::State;
 use crate::core_tier::damage;
+use crate::event_log::fault_log::{MachineFault, OPEN_ENDED};
 use crate::event_log::record::EventKind;
 use crate::run_plan::profile::Profile;
 
@@ -29,6 +30,7 @@ pub(super) fn damage_disk(state: &State, node: usize, draw: u64) {
     members[node].is_rotten = true;
     members[node].has_damaged_wal |= damage.is_in_wal;
     drop(members);
+    state.log_fault(node, MachineFault::BadDisk, OPEN_ENDED);
     state.counts.borrow_mut().flipped_bits += 1;
     state.record_with_detail(EventKind::Log { node }, || damage.text);
 }

@@ -63,8 +63,9 @@ impl ResponseCheck {
         // A node serves these from its own state, without waiting for anything.
         let is_local = consistency(request) == Consistency::Local && exchange.path == Path::Node;
         match error {
+            // As in etcd, raft drops a membership change while another is uncommitted.
             Error::Timeout | Error::DeadlineExceeded => {
-                call.missed_deadline().or_else(|| self.unavailability(call))
+                call.missed_deadline().or_else(|| self.overload(call))
             }
             Error::TimeoutWaitAppliedIndex
             | Error::TimeoutDueToLeaderFail
@@ -229,7 +230,7 @@ impl ResponseCheck {
         states.any(|state| roles(&state.tables.members) != roles(&before.tables.members))
     }
 
-    /// Why a queue may be full. Queues fill up only while nothing is applied.
+    /// Why a member may refuse or drop a proposal. Queues fill up only while nothing is applied.
     fn overload(&self, call: &Call<'_>) -> Option<Allowance> {
         let is_change = call.exchange.request.is_membership_change();
         if is_change && self.has_concurrent_change(call) {
