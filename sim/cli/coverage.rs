@@ -47,26 +47,24 @@ const OF_SERVERS: [&str; 4] = [
 ];
 
 /// Allowances that only the cluster tier needs.
-const ALLOWANCES_OF_SERVERS: [Allowance; 2] = [Allowance::SkewedToken, Allowance::UnknownLearner];
-/// Allowances that a thousand seeds of a tier may not need. Each describes a race of a few
-/// milliseconds, or needs several features at once.
-const RARE_ALLOWANCES: [Allowance; 16] = [
-    Allowance::AbandonedRead,
+const ALLOWANCES_OF_SERVERS: [Allowance; 6] = [
     Allowance::AuthChangedDuringRead,
-    Allowance::CatchingUp,
-    Allowance::CompactedStream,
-    Allowance::ConcurrentChange,
-    Allowance::Election,
-    Allowance::EntrySize,
-    Allowance::InstalledSnapshot,
     Allowance::LaterMembers,
     Allowance::LibraryLogin,
+    Allowance::SkewedToken,
+    Allowance::UnforwardedCertificate,
+    Allowance::UnknownLearner,
+];
+/// Allowances that a seed has needed, but that a thousand seeds of a tier may not need.
+const RARE_ALLOWANCES: [Allowance; 8] = [
+    Allowance::AbandonedRead,
+    Allowance::CatchingUp,
+    Allowance::ConcurrentChange,
+    Allowance::InstalledSnapshot,
     Allowance::MembershipChange,
-    Allowance::MinimumTtl,
     Allowance::ProxyRestart,
     Allowance::StaleConnection,
     Allowance::TokenWithLogin,
-    Allowance::UnforwardedCertificate,
 ];
 
 static POOL: LazyLock<DescriptorPool> =
