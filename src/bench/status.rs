@@ -18,6 +18,11 @@ impl CallFailure {
         CallFailure { message, code: None }
     }
 
+    /// Whether the request named a revision that is already compacted.
+    pub(crate) fn is_compacted(&self) -> bool {
+        self.message.ends_with("mvcc: required revision has been compacted")
+    }
+
     fn from_status(code: Code, message: &str) -> CallFailure {
         CallFailure { message: format!("{code:?}: {message}"), code: Some(code) }
     }

@@ -85,7 +85,8 @@ pub(crate) async fn read_as_apiserver(options: &Options) -> Result<(), BenchErro
     }
 }
 
-/// Compacts all past revisions.
+/// Compacts all past revisions. This also succeeds if nothing was written since the last
+/// compaction.
 pub(crate) async fn compact(options: &Options) -> Result<(), BenchError> {
     let shared = RunState::new(options);
     let mut wire = shared.connect(0).await?;
@@ -95,8 +96,12 @@ pub(crate) async fn compact(options: &Options) -> Result<(), BenchError> {
     let response = pb::RangeResponse::decode(&*response)?;
     let revision = response.header.map_or(0, |header| header.revision);
     let compact = pb::CompactionRequest { revision, physical: false }.encode_to_vec();
-    call(&mut wire, requests::COMPACT, &compact).await??;
-    Ok(())
+
+    match call(&mut wire, requests::COMPACT, &compact).await? {
+        Ok(_) => Ok(()),
+        Err(failure) if failure.is_compacted() => Ok(()),
+        Err(failure) => Err(failure.into()),
+    }
 }
 
 /// Adds a learner with the peer URL `peer`.

@@ -122,7 +122,8 @@ async fn current_revision(servers: &Servers) -> Result<i64> {
     Ok(status(&servers.endpoints()[0]).await?.header.unwrap_or_default().revision)
 }
 
-/// Removes all history, and waits until that is done.
+/// Removes all history, and waits until that is done. Something must have been written since the
+/// last compaction.
 async fn compact(servers: &Servers) -> Result<()> {
     let request =
         pb::CompactionRequest { revision: current_revision(servers).await?, physical: true };

@@ -48,7 +48,8 @@ fn memory_growth_is_measured() {
 
 #[test]
 fn interrupted_transfers_and_compaction_latency_are_measured() {
-    let cells = cells_of(&["large-store", "--shrink=2000", "--warmup=0s", "--only=halfway,p99"]);
+    let only = "--only=halfway,p99";
+    let cells = cells_of(&["large-store", "--shrink=2000", "--duration=2s", "--warmup=0s", only]);
 
     let [cut, killed, latency, ratio] = &cells[..] else { panic!("{cells:?}") };
     assert!(cut.contains(" MB of ") && killed.contains(" MB of "), "{cells:?}");

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::Dataset;
-use crate::availability::servers::Target;
+use crate::availability::servers::{Servers, Target};
 use crate::availability::{Cell, Result, Scenario, Verdict};
 use crate::error::BenchError;
 use crate::options::{Options, WorkloadKind};
@@ -32,7 +32,8 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 }
 
 fn measure(target: &Target<'_>) -> Result<Vec<Cell>> {
-    let servers = Dataset::LARGE_VALUES.scaled(target).tenth().start(target, 1, &[])?;
+    let dataset = Dataset::LARGE_VALUES.scaled(target).tenth();
+    let servers = dataset.start(target, 1, &[])?;
     let unlimited = Options {
         kind: WorkloadKind::Put,
         endpoints: servers.endpoints(),
@@ -46,8 +47,7 @@ fn measure(target: &Target<'_>) -> Result<Vec<Cell>> {
     let mut latencies_ms = Vec::new();
     let mut ratios = Vec::new();
     for _ in 0..RUNS {
-        // No compaction of the previous run may still be in progress.
-        super::block_on(super::compact(&servers))?;
+        finish_compactions(&servers, dataset)?;
         let alone = block_on(run_workload(&load))?;
 
         let pause = load.duration / PAUSE_DIVISOR;
@@ -68,6 +68,15 @@ fn measure(target: &Target<'_>) -> Result<Vec<Cell>> {
         },
         Cell { text: describe(&ratios), verdict: Verdict::Met(ratios[RUNS - 1] < 3.0) },
     ])
+}
+
+/// Waits until no compaction of the previous run is still in progress.
+fn finish_compactions(servers: &Servers, dataset: Dataset) -> Result<()> {
+    super::block_on(async {
+        // The previous run may have compacted the current revision, so this needs a newer one.
+        dataset.write(&super::client(servers)?, 0..1).await?;
+        super::compact(servers).await
+    })
 }
 
 /// The median and the range of sorted figures.
