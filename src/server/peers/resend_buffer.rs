@@ -8,8 +8,9 @@ use norn_knobs::Knob;
 
 use super::resumable::Position;
 
-/// Bytes that are retained. That is twice what Linux's default socket buffers and the receiver's
-/// unsynced writes can lose. A transfer that has sent fewer starts again.
+/// Bytes that are retained. That is twice what a receive buffer of 6 MiB, a send buffer of 4 MiB
+/// and the receiver's unsynced writes can lose. A transfer starts again if it has sent fewer, or if
+/// larger buffers have lost more.
 const RETAINED_BYTES: Knob<u64> = Knob::new(32 << 20, 500..=10_000);
 
 #[derive(Default)]
