@@ -31,13 +31,18 @@ fn localize(site: &Site, host: usize, text: &str) -> String {
         .replace("/etc/norn", host.server.dir().to_str().unwrap())
 }
 
-/// Runs a block that stops a member, changes its files, and starts it.
-fn run_with_restart(site: &mut Site, host: usize, start: &str) {
+/// Runs a block on one host, except for its `systemctl` commands, and confirms its prompt.
+fn run_without_systemd(site: &mut Site, host: usize, start: &str) {
     let block = localize(site, host, &page::block(PAGE, start));
     let steps = block.replace("systemctl", "true");
 
-    site.hosts[host].stop();
     site.shell.sh(&format!("{{ {steps}}} <<< yes"));
+}
+
+/// Runs a block that stops a member, changes its files, and starts it.
+fn run_with_restart(site: &mut Site, host: usize, start: &str) {
+    site.hosts[host].stop();
+    run_without_systemd(site, host, start);
 
     // The commands have edited the configuration file, so it is not written again.
     site.hosts[host].server.launch();
@@ -56,9 +61,14 @@ fn set_up(site: &mut Site) {
     site.hosts[STANDBY].wait_for_metric("etcd_server_is_learner", 1.0);
 }
 
+fn wait_until_ready(site: &Site) {
+    let check = localize(site, STANDBY, &page::block(PAGE, "curl -s '127.0.0.1:2381/readyz"));
+    until("the standby's readiness", || (site.run(&check).stdout.trim() == "ok").then_some(()));
+}
+
 fn revision(site: &Site, host: usize) -> u64 {
-    let line = site.run(&localize(site, host, &page::block(PAGE, "curl"))).ok();
-    line.split_whitespace().nth(1).unwrap().parse::<f64>().unwrap() as u64
+    let command = localize(site, host, &page::block(PAGE, "curl -s 127.0.0.1:2381/metrics"));
+    site.run(&command).ok().trim().parse().unwrap()
 }
 
 fn wait_until_caught_up(site: &Site) {
@@ -76,6 +86,7 @@ fn standby_takes_over_and_gives_back() {
     site.bootstrap();
     site.add_host("s1");
     set_up(&mut site);
+    wait_until_ready(&site);
 
     // The standby does not keep a member from replacing itself.
     site.hosts[0].unmount("lost");
@@ -108,8 +119,11 @@ fn standby_takes_over_and_gives_back() {
 
     site.point_clients_at(MAIN);
     site.hosts[STANDBY].stop();
-    site.hosts[STANDBY].unmount("after-return");
+    run_without_systemd(&mut site, STANDBY, "systemctl disable --now nornd &&");
     site.run_until_accepted(&page::block(PAGE, "nornctl member remove"));
+    for host in MAIN {
+        run_without_systemd(&mut site, host, "sed -i 's|,s1=");
+    }
 
     set_up(&mut site);
     wait_until_caught_up(&site);
