@@ -247,6 +247,8 @@ fn migrating_from_etcd() {
     // The rollback comes before the live migration, which ends the member n1.
     let live = page.take("nornctl --endpoints");
     page.run("nornutl export");
+    // It needs containers, so `.ci/hosts/drop-in` runs it.
+    page.take("docker compose stop");
     let _server = page.spawn(&start_etcd).ready();
     assert_eq!(get(&mut page, 1), "from-norn\n");
 
