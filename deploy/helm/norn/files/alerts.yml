@@ -10,7 +10,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.job }}: no member is reporting metrics"
-          description: "All members are down, or Prometheus cannot reach them."
+          description: "All members are down or waiting to join, or Prometheus cannot reach them."
           runbook: docs/operating/runbooks.md#a-member-is-down
 
       - alert: NornTargetDown
@@ -100,7 +100,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has seen {{ $value | humanize }} leader changes in 15 minutes"
+          summary: "{{ $labels.instance }} has seen {{ $value | printf \"%.0f\" }} leader changes in 15 minutes"
           description: "Each election delays writes. Common causes are a slow disk, CPU starvation, or an election timeout that is too short for the network."
           runbook: docs/operating/runbooks.md#writes-are-slow
 
