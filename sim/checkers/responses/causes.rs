@@ -110,10 +110,15 @@ impl ResponseCheck {
         base.is_some_and(|base| *base > exchange.applied)
     }
 
-    /// Why a read of the current revision may fail because of a compaction that began after it.
+    /// Why a read may fail because of a compaction that began after it.
     fn overtaken_read(&self, call: &Call<'_>) -> Option<Allowance> {
         let first = call.first_state();
-        if first.revision >= call.model.compacted {
+
+        // Usually a later state explains the failure of a read at an explicit revision. It does not
+        // if the user has lost the permission in that state.
+        let explicit = oldest_explicit_revision(&call.exchange.request);
+        let oldest = explicit.map_or(first.revision, |revision| revision.min(first.revision));
+        if oldest >= call.model.compacted {
             return None;
         }
 
@@ -477,4 +482,27 @@ fn is_impaired(call: &Call<'_>, machine: usize, since_us: u64, horizon_us: u64) 
 
 fn allow(allowance: Allowance, applies: bool) -> Option<Allowance> {
     applies.then_some(allowance)
+}
+
+/// The oldest revision that a range of this request names, in any branch of a transaction.
+fn oldest_explicit_revision(request: &Request) -> Option<i64> {
+    fn of_range(range: &pb::RangeRequest) -> Option<i64> {
+        (range.revision > 0).then_some(range.revision)
+    }
+
+    fn of_txn(txn: &pb::TxnRequest) -> Option<i64> {
+        let operations = txn.success.iter().chain(&txn.failure);
+        let revisions = operations.filter_map(|operation| match operation.request.as_ref()? {
+            pb::request_op::Request::RequestRange(range) => of_range(range),
+            pb::request_op::Request::RequestTxn(nested) => of_txn(nested),
+            _ => None,
+        });
+        revisions.min()
+    }
+
+    match request {
+        Request::Range(range) => of_range(range),
+        Request::Txn(txn) => of_txn(txn),
+        _ => None,
+    }
 }
