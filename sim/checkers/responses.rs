@@ -409,17 +409,13 @@ impl ResponseCheck {
     /// The outcome of a request that needs no entry, if it is served from this state. `is_served`
     /// says whether the actual call has succeeded.
     fn read(&self, state: &ModelState<'_>, exchange: &Exchange, is_served: bool) -> Outcome {
-        let was_permitted = |earlier: ModelState<'_>| {
-            let user = self.identify(&earlier, exchange);
-            user.is_ok_and(|user| earlier.check_permissions(&exchange.request, &user).is_ok())
-        };
         use Request::{Downgrade, Hash, HashKv, MemberList, RangeStream, Snapshot};
         // Some requests are authorized on arrival, and may be served much later. They are evaluated
         // as root, so that later changes of permissions do not affect them.
         let is_authorized = match exchange.request {
             MemberList(_) | Downgrade(_) | Hash(_) | HashKv(_) | Snapshot(_) => true,
             RangeStream(_) if is_served && exchange.path == Path::Node => {
-                state.model.table_changes(exchange.applied).any(was_permitted)
+                self.was_permitted(state.model, exchange)
             }
             _ => exchange.is_forwarded(),
         };
@@ -430,6 +426,14 @@ impl ResponseCheck {
             status.is_learner = exchange.is_at_learner(state);
         }
         Ok(response)
+    }
+
+    /// Whether the caller had the permissions for its request at some time during the call.
+    fn was_permitted(&self, model: &Model, exchange: &Exchange) -> bool {
+        model.table_changes(exchange.applied).any(|state| {
+            let user = self.identify(&state, exchange);
+            user.is_ok_and(|user| state.check_permissions(&exchange.request, &user).is_ok())
+        })
     }
 
     /// The user that the credentials stand for in a state. Fails for a token that is unknown, not

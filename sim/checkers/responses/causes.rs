@@ -115,8 +115,9 @@ impl ResponseCheck {
         let first = call.first_state();
 
         // Usually a later state explains the failure of a read at an explicit revision. It does not
-        // if the user has lost the permission in that state.
-        let explicit = oldest_explicit_revision(&call.exchange.request);
+        // if the user has lost the permission in that state. A user who never had it is denied.
+        let explicit = oldest_explicit_revision(&call.exchange.request)
+            .filter(|_| self.was_permitted(call.model, call.exchange));
         let oldest = explicit.map_or(first.revision, |revision| revision.min(first.revision));
         if oldest >= call.model.compacted {
             return None;
