@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use norn_advice::Remedy;
-use norn_tests::page;
+use norn_tests::page::{self, Terminal};
 use rustix::process::Signal;
 
 use super::poll::until;
@@ -31,12 +31,13 @@ fn localize(site: &Site, host: usize, text: &str) -> String {
         .replace("/etc/norn", host.server.dir().to_str().unwrap())
 }
 
-/// Runs a block on one host, except for its `systemctl` commands, and confirms its prompt.
-fn run_without_systemd(site: &mut Site, host: usize, start: &str) {
+/// Runs a block on one host, except for its `systemctl` commands, and confirms its prompt. Returns
+/// its output.
+fn run_without_systemd(site: &mut Site, host: usize, start: &str) -> String {
     let block = localize(site, host, &page::block(PAGE, start));
     let steps = block.replace("systemctl", "true");
 
-    site.shell.sh(&format!("{{ {steps}}} <<< yes"));
+    site.shell.sh(&format!("{{ {steps}}} <<< yes"))
 }
 
 /// Runs a block that stops a member, changes its files, and starts it.
@@ -128,6 +129,83 @@ fn standby_takes_over_and_gives_back() {
     set_up(&mut site);
     wait_until_caught_up(&site);
     site.assert_cluster_of(MAIN);
+}
+
+/// Starts a continuous backup of the shell's endpoints, and waits until it is healthy.
+fn back_up(site: &Site, target: &str) -> Terminal {
+    let follower = site.shell.spawn(&format!("exec nornbackup follow {target}"));
+    let status = site.run_until_accepted(&format!("nornbackup status {target}"));
+    assert!(status.starts_with("Healthy"), "{status}");
+
+    follower
+}
+
+/// Turns a copy of the first host's old directory into a cluster, and returns the keys and values
+/// that were written after `revision`.
+fn read_old_directory(site: &mut Site, revision: u64) -> String {
+    site.shell.replace_address("127.0.0.1:12380");
+    site.shell.replace_address("127.0.0.1:12379");
+
+    let copy = localize(site, 0, &page::block(PAGE, "cp -a")).replace("2027-01-01-140500", "*");
+    site.shell.sh(&format!("{{ {copy}}} <<< yes"));
+
+    let rehearsal =
+        page::block("operating/backup.md", "nornutl snapshot restore backup.db --name rehearsal");
+    let start = &rehearsal[rehearsal.find("nornd ").unwrap()..];
+    let _member = site.shell.spawn(start).ready();
+
+    let get = page::block(PAGE, "ETCDCTL_ENDPOINTS=http://127.0.0.1:12379");
+    site.shell.sh(&get.replace("1235", &(revision + 1).to_string()))
+}
+
+#[test]
+fn writes_that_a_failover_loses_can_be_found() {
+    if !norn_tests::skip::require_program("curl") {
+        return;
+    }
+
+    let mut site = Site::start(Mode::Join);
+    site.add_host("s1");
+    set_up(&mut site);
+    let old_backup = back_up(&site, "main-backup");
+
+    // The standby receives everything up to this revision, and nothing after it.
+    site.writer.stop();
+    site.shell.sh("nornctl put deleted value && nornctl put kept value");
+    wait_until_caught_up(&site);
+    let held = revision(&site, STANDBY);
+    site.hosts[STANDBY].stop();
+    site.shell.sh("nornctl del deleted && nornctl put lost value");
+
+    let diff = page::block(PAGE, "nornbackup list")
+        .replace("1234", &held.to_string())
+        .replace("/backup/norn", "main-backup");
+    until("the backup", || site.run(&diff).stdout.contains("lost").then_some(()));
+
+    // After this read, the first host has the last write too.
+    site.run_at(0, "nornctl get lost").ok();
+    site.kill_hosts(MAIN);
+    drop(old_backup);
+
+    let table = run_without_systemd(&mut site, STANDBY, "systemctl stop nornd\nnornutl recover");
+    assert!(table.split_whitespace().any(|word| word == held.to_string()), "{table}");
+    site.hosts[STANDBY].server.launch();
+    site.hosts[STANDBY].server.wait_ready();
+
+    // All hosts of the test share one directory for their credentials.
+    let connect = page::block(PAGE, "export ETCDCTL_ENDPOINTS=https://s1")
+        .replace("/etc/norn/tls/ca.pem", &site.ca.file)
+        .replace("/etc/norn/root-password", "root-password");
+    let health = site.shell.sh(&format!("exec 2>&1\n{}", localize(&site, STANDBY, &connect)));
+    assert!(health.contains("is healthy"), "{health}");
+    let _new_backup = back_up(&site, "standby-backup");
+
+    let changes = site.shell.sh(&diff);
+    assert!(changes.ends_with("- \"deleted\"\n+ \"lost\"\n"), "{changes}");
+    assert!(!changes.contains("kept"), "{changes}");
+
+    run_without_systemd(&mut site, 0, "systemctl stop nornd\nmv");
+    assert_eq!(read_old_directory(&mut site, held), "lost\nvalue\n");
 }
 
 #[test]
