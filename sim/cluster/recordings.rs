@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use norn_node::NodeEvent;
+use norn_node::{Node, NodeEvent};
 
 use super::state::State;
 use crate::event_log::history::{CheckResult, Failure};
@@ -66,11 +66,19 @@ enum Parts {
 fn replay(dir: &Path, parts: Parts) -> Result<(), String> {
     let mut member = RecordedMember::read(dir)?;
     while member.next_step_time().is_some() {
+        let sent_before = entries_sent_from_wal(&member);
         let step = member.step()?;
         let events = member.take_outputs().events;
 
         // A part has no copy of the WAL, so it lacks the entries that a removed part has written.
         if parts == Parts::EverySecond && needs_old_entries(&member, &events) {
+            return Ok(());
+        }
+
+        // A read that reaches the missing entries ends there, so its message is shorter.
+        let has_read_wal = entries_sent_from_wal(&member) > sent_before;
+        let differs = matches!(step, ReplayStep::Differs { .. });
+        if parts == Parts::EverySecond && has_read_wal && differs {
             return Ok(());
         }
 
@@ -98,6 +106,10 @@ fn replay(dir: &Path, parts: Parts) -> Result<(), String> {
         ));
     }
     Ok(())
+}
+
+fn entries_sent_from_wal(member: &RecordedMember) -> u64 {
+    member.node().map_or(0, Node::entries_sent_from_wal)
 }
 
 /// Whether a replayed leader is searching its WAL for a follower's entries, or has given that up.
