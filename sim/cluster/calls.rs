@@ -57,7 +57,11 @@ pub(super) async fn send(state: Rc<State>, pool: Rc<ChannelPool>, call: Call) {
         }
         result.unwrap_or(Err(CallError::Silence))
     });
+
+    state.calls_in_flight.set(state.calls_in_flight.get() + 1);
     let result = sent.await.map_err(|broken| broken.error());
+    state.calls_in_flight.set(state.calls_in_flight.get() - 1);
+
     state.calls.borrow_mut().on_response(&call, &result);
 }
 

@@ -113,6 +113,7 @@ pub(super) async fn run_alone(state: &Rc<State>, cluster: &mut impl Cluster) -> 
         if state.counts.borrow().full_disks > 0 {
             cluster.run_for(outage::FREE_SPACE_DELAY_US).await;
         }
+        wait_for_earlier_calls(state, cluster).await;
         if outage::converge(cluster).await?.is_none() {
             break;
         }
@@ -120,6 +121,14 @@ pub(super) async fn run_alone(state: &Rc<State>, cluster: &mut impl Cluster) -> 
         wait_until_none_runs(state, cluster).await;
     }
     Ok(())
+}
+
+/// A member that has just become ready may still hold calls from the fault phase. They would
+/// disturb a scenario, for example by raising an alarm.
+async fn wait_for_earlier_calls(state: &State, cluster: &mut impl Cluster) {
+    while state.calls_in_flight.get() > 0 && !state.has_failed() {
+        cluster.run_for(POLL_INTERVAL.as_micros() as u64).await;
+    }
 }
 
 pub(super) async fn wait_until_none_runs(state: &State, cluster: &mut impl Cluster) {

@@ -182,6 +182,8 @@ pub(crate) struct State {
     /// A long idle period is in progress.
     pub is_unhurried: Cell<bool>,
 
+    /// Generated calls that have been sent, and have neither a result nor a timeout yet.
+    pub calls_in_flight: Cell<usize>,
     pub is_scenario_running: Cell<bool>,
     /// The machine that runs the scenarios.
     pub scenario_host: Cell<usize>,
@@ -282,6 +284,7 @@ impl State {
             is_healed: Cell::new(false),
             is_unhurried: Cell::new(false),
 
+            calls_in_flight: Cell::new(0),
             is_scenario_running: Cell::new(false),
             scenario_host: Cell::new(usize::MAX),
             is_over: Cell::new(false),
