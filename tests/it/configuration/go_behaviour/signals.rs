@@ -70,6 +70,9 @@ async fn unused_signals_end_no_program() {
 fn as_init(command: &Command) -> Command {
     let mut unshare = Command::new("unshare");
     unshare.args(["--map-root-user", "--pid", "--fork", "--kill-child"]);
+
+    // A container starts with no ignored signals, but the tests may run under `nohup`.
+    unshare.args(["env", "--default-signal"]);
     unshare.arg(command.get_program()).args(command.get_args()).stderr(Stdio::null());
     unshare
 }
