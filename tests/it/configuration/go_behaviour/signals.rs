@@ -88,7 +88,7 @@ async fn termination_signals_end_the_first_process_of_a_container() {
         (("watch", Signal::TERM), "exit status: 2"),
     ];
     if !as_init(&Command::new("true")).status().is_ok_and(|status| status.success()) {
-        return skip::skip("PID namespaces need unshare and the right to create them");
+        return skip::skip("this needs unshare, GNU env and the right to create PID namespaces");
     }
     for programs in Programs::both() {
         let server = Server::start_with(programs.setup());
