@@ -48,6 +48,12 @@ mod linux {
         retry_on_intr(|| rustix::fs::open(path, flags, Mode::empty())).map(File::from)
     }
 
+    /// Reverts the effect of [`open_uncached`].
+    pub(crate) fn use_page_cache(file: &File) -> Result<(), Errno> {
+        let flags = rustix::fs::fcntl_getfl(file)?;
+        rustix::fs::fcntl_setfl(file, flags - OFlags::DIRECT)
+    }
+
     /// Starts writeback of a range's dirty pages, and evicts its clean ones. That is only advice,
     /// so a failure says nothing about the file.
     pub(crate) fn advise_not_needed(file: &File, offset: u64, len: usize) {
@@ -121,6 +127,10 @@ mod macos {
         rustix::fs::fcntl_nocache(&file, true).map_err(|_| Errno::INVAL)?;
 
         Ok(file.into())
+    }
+
+    pub(crate) fn use_page_cache(file: &File) -> Result<(), Errno> {
+        rustix::fs::fcntl_nocache(file, false)
     }
 
     pub(crate) fn advise_not_needed(_: &File, _: u64, _: usize) {}

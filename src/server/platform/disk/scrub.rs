@@ -20,9 +20,7 @@ use super::{FileDisk, FileReader};
 use crate::platform::os;
 use crate::platform::supervisor::supervise_thread;
 
-/// Alignment of offset, length and buffer for `O_DIRECT`: the largest usual logical block.
-const ALIGN: usize = 4096;
-/// Bytes per read. A sync of the WAL waits for at most one such read.
+/// Bytes per read, unless a page is larger. A sync of the WAL waits for at most one such read.
 const READ_BYTES: usize = 64 << 10;
 /// A scrub pauses for this many times the duration of each read and its verification. It thus takes
 /// a tenth of the disk and of a core, and less of a busy disk.
@@ -58,9 +56,7 @@ pub(crate) async fn verify(reader: &FileReader, target: ScrubTarget) -> Result<u
         };
         let file = opened.map_err(|error| to_disk_error(target.file(), "open", &error))?;
 
-        let bytes = Cell::new(0);
-        let resumed = Cell::new(Instant::now());
-        let reader = DeviceReader { file, is_direct, is_wanted, bytes, resumed };
+        let reader = DeviceReader::new(file, is_direct, rustix::param::page_size(), is_wanted);
         target.verify(&reader)?;
         Ok(reader.bytes.get())
     })
@@ -133,24 +129,53 @@ impl PresenceCheck {
 struct DeviceReader<'a> {
     file: File,
     /// Whether the file system supports `O_DIRECT`. If not, cached pages are dropped before a read.
-    is_direct: bool,
+    is_direct: Cell<bool>,
+    /// The alignment of the offset, the length and the buffer of each read. Some file systems demand
+    /// whole pages for `O_DIRECT`, and the kernel drops only whole pages from its cache.
+    page_bytes: usize,
     is_wanted: &'a dyn Fn() -> bool,
     bytes: Cell<u64>,
     /// End of the last pause.
     resumed: Cell<Instant>,
 }
 
-impl DeviceReader<'_> {
+impl<'a> DeviceReader<'a> {
+    fn new(
+        file: File,
+        is_direct: bool,
+        page_bytes: usize,
+        is_wanted: &'a dyn Fn() -> bool,
+    ) -> DeviceReader<'a> {
+        DeviceReader {
+            file,
+            is_direct: Cell::new(is_direct),
+            page_bytes,
+            is_wanted,
+            bytes: Cell::new(0),
+            resumed: Cell::new(Instant::now()),
+        }
+    }
+
     /// Pauses, and then reads one aligned buffer.
     fn read_aligned(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         std::thread::sleep((self.resumed.get().elapsed() * PAUSE_FACTOR).min(PAUSE_MAX));
         self.resumed.set(Instant::now());
-        if !self.is_direct {
-            os::advise_not_needed(&self.file, offset, buffer.len());
-        }
+
         loop {
+            if !self.is_direct.get() {
+                os::advise_not_needed(&self.file, offset, buffer.len());
+            }
+
             match self.file.read_at(buffer, offset) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                // A file system may accept `O_DIRECT` in `open`, and still reject the read, for
+                // example because its blocks are larger than a page.
+                Err(error)
+                    if error.kind() == io::ErrorKind::InvalidInput && self.is_direct.get() =>
+                {
+                    os::use_page_cache(&self.file)?;
+                    self.is_direct.set(false);
+                }
                 read => return read,
             }
         }
@@ -169,8 +194,9 @@ impl DiskRead for DeviceReader<'_> {
 
     fn read_at(&self, name: &FileName, offset: u64, len: usize) -> Result<Bytes, DiskError> {
         let end = self.len(name)?.unwrap_or(0).min(offset.saturating_add(len as u64));
-        let mut memory = vec![0; READ_BYTES + ALIGN];
-        let aligned = memory.as_ptr().align_offset(ALIGN);
+        let read_bytes = READ_BYTES.next_multiple_of(self.page_bytes);
+        let mut memory = vec![0; read_bytes + self.page_bytes];
+        let aligned = memory.as_ptr().align_offset(self.page_bytes);
         let mut at = offset;
         let mut data = Vec::with_capacity(end.saturating_sub(offset) as usize);
 
@@ -179,10 +205,10 @@ impl DiskRead for DeviceReader<'_> {
                 return Err(DiskError::Latched);
             }
 
-            // `O_DIRECT` reads whole blocks, so the read may begin before `at`.
-            let skipped = (at % ALIGN as u64) as usize;
+            // `O_DIRECT` reads whole pages, so the read may begin before `at`.
+            let skipped = (at % self.page_bytes as u64) as usize;
             let left = (end - at) as usize;
-            let wanted = (skipped + left).next_multiple_of(ALIGN).min(READ_BYTES);
+            let wanted = (skipped + left).next_multiple_of(self.page_bytes).min(read_bytes);
             let buffer = &mut memory[aligned..aligned + wanted];
             let read = self.read_aligned(buffer, at - skipped as u64).map_err(|error| {
                 // An invalid request says nothing about the medium.
@@ -213,18 +239,21 @@ mod tests {
         let name = FileName::new("file");
         let content: Vec<u8> = (0..3 * READ_BYTES + 77).map(|at| (at % 251) as u8).collect();
         std::fs::write(&path, &content).unwrap();
-        let direct = os::open_uncached(&path);
-        let files = direct.map(|file| (file, true)).into_iter();
-        for (file, is_direct) in files.chain([(File::open(&path).unwrap(), false)]) {
-            let bytes = Cell::new(0);
-            let resumed = Cell::new(Instant::now());
-            let reader = DeviceReader { file, is_direct, is_wanted: &|| true, bytes, resumed };
-            for (offset, len) in
-                [(0, 1), (4095, 2), (7, 2 * READ_BYTES), (ALIGN, usize::MAX), (1 << 30, 5)]
+
+        // With pages of one byte, a file system that supports `O_DIRECT` rejects the reads.
+        for page_bytes in [1, 4 << 10, 16 << 10, 64 << 10, 256 << 10] {
+            let direct = os::open_uncached(&path).map(|file| (file, true));
+            for (file, is_direct) in direct.into_iter().chain([(File::open(&path).unwrap(), false)])
             {
-                let expected = content.get(offset..).unwrap_or_default();
-                let read = reader.read_at(&name, offset as u64, len).unwrap();
-                assert!(read == expected[..len.min(expected.len())], "{len} bytes at {offset}");
+                let reader = DeviceReader::new(file, is_direct, page_bytes, &|| true);
+                for (offset, len) in
+                    [(0, 1), (4095, 2), (7, 2 * READ_BYTES), (4096, usize::MAX), (1 << 30, 5)]
+                {
+                    let expected = content.get(offset..).unwrap_or_default();
+                    let read = reader.read_at(&name, offset as u64, len).unwrap();
+                    let is_equal = read == expected[..len.min(expected.len())];
+                    assert!(is_equal, "{len} bytes at {offset}, with pages of {page_bytes}");
+                }
             }
         }
     }
