@@ -41,7 +41,7 @@ fn run_command(program: &str, args: &[String]) -> CommandResult {
     let parsed =
         grammar.parse_with_examples(args, &grammar.env_vars()?, include_str!("examples.txt"));
     if !matches!(parsed, Ok(ParseOutcome::Run(_))) {
-        moved_commands::reject(&grammar, args)?;
+        moved_commands::forward(&grammar, args)?;
     }
     let mut line = match parsed? {
         ParseOutcome::Help(text) => {

@@ -69,20 +69,43 @@ fn endpoint_version_tells_norn_from_etcd() {
 }
 
 #[test]
-fn snapshot_commands_of_etcdctl_3_5_fail_and_name_nornutl() {
-    let ctl = |line: &str| run(Command::new(nornctl_path()).args(line.split(' ')), TIMEOUT);
-    for (line, command) in [
-        ("snapshot status a.db", "status"),
-        ("--write-out=table snapshot -w json status a.db", "status"),
-        ("snapshot restore a.db", "restore"),
-        ("snapshot restore a.db --data-dir d --skip-hash-check", "restore"),
-    ] {
-        let output = ctl(line);
-        assert_eq!((output.status.code(), output.stdout.as_str()), (Some(1), ""), "{line}");
-        assert!(output.stderr.contains(&format!("nornutl snapshot {command}")), "{output:#?}");
-    }
+fn snapshot_commands_of_etcdctl_3_5_run_nornutl() {
+    let server = Server::start();
+    let run_in_dir = |program, line: &str| {
+        let mut command = Command::new(program);
+        command.current_dir(server.dir()).env("ETCDCTL_ENDPOINTS", server.client_url());
+        run(command.args(line.split(' ')), TIMEOUT)
+    };
+    let ctl = |line: &str| run_in_dir(nornctl_path(), line);
+    let utl = |line: &str| run_in_dir(nornutl_path(), line);
+    ctl("put key value").ok();
+    ctl("snapshot save a.db").ok();
+
+    assert_eq!(ctl("snapshot status a.db").ok(), utl("snapshot status a.db").ok());
+    assert_eq!(
+        ctl("--write-out=table --user root:p snapshot -w json status a.db --cacert=none").ok(),
+        utl("snapshot status a.db -w json").ok()
+    );
+    assert_eq!(ctl("snapshot status missing.db").status.code(), Some(1));
+
+    ctl("snapshot restore a.db --data-dir d --mark-compacted --bump-revision 100").ok();
+    assert!(utl("snapshot status d").ok().contains(", 102, "));
+
     assert!(ctl("snapshot").ok().contains("Available Commands"));
     assert!(ctl("snapshot s").stderr.contains("snapshot save expects"));
+}
+
+#[test]
+fn snapshot_commands_of_etcdctl_3_5_fail_without_nornutl() {
+    // The link is on the file system of the programs, and in a directory without the others.
+    let dir = tempfile::tempdir_in(nornctl_path().parent().unwrap()).unwrap();
+    let alone = dir.path().join("nornctl");
+    std::fs::hard_link(nornctl_path(), &alone).unwrap();
+
+    let mut command = Command::new(alone);
+    let output = run(command.env("PATH", dir.path()).args(["snapshot", "status", "a.db"]), TIMEOUT);
+    assert_eq!((output.status.code(), output.stdout.as_str()), (Some(1), ""));
+    assert!(output.stderr.contains("nornutl snapshot status"), "{output:#?}");
 }
 
 #[test]
