@@ -1,5 +1,8 @@
 //! `nornd`: etcd's command line on Norn's engine.
 
+#[cfg(target_os = "linux")]
+mod container;
+
 use norn_go as go;
 use norn_server::config::file::{self as config_file, ConfigFileError};
 use norn_server::config::flags::{self, FlagValues, FlagsError, ParseArgsError};
@@ -17,6 +20,12 @@ use norn_server::serve::{self, ProcessExit};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() {
+    #[cfg(target_os = "linux")]
+    {
+        container::run_if_entry_point();
+        container::name_process();
+    }
+
     // The hooks are installed in this order so that a closed pipe is recognized before it counts as
     // a panic.
     panic_hook::install();

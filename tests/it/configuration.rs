@@ -2,6 +2,8 @@
 
 pub(crate) mod addresses;
 pub(crate) mod config;
+#[cfg(target_os = "linux")]
+pub(crate) mod container;
 pub(crate) mod deprecated_flags;
 pub(crate) mod flag_extremes;
 pub(crate) mod flags;

@@ -1,0 +1,294 @@
+//! Translates the settings of Bitnami's image.
+//!
+//! When Bitnami withdrew its images, many users changed to etcd's own, and kept their volume and
+//! some variables. So Bitnami's settings do not prove that Bitnami's image ran last. Where the two
+//! images would differ, the store decides: the member continues as it has run so far.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use norn_go::urls;
+
+use super::access::Access;
+use super::data_dir::{BITNAMI_DATA_DIR, has_store, has_store_of_etcd};
+use super::error::Refusal;
+use super::files::FileSystem;
+use super::invocation::{Invocation, User};
+use super::mounts::Mounts;
+use super::plan::{IgnoredSetting, Restore, ServerStart};
+use super::settings::Settings;
+use super::variables::Variables;
+
+pub(super) const ROOT_PASSWORD: &str = "ETCD_ROOT_PASSWORD";
+const ALLOW_NO_AUTH: &str = "ALLOW_NONE_AUTHENTICATION";
+/// Bitnami's image writes the variables with this prefix into a configuration file.
+const CONFIG_PREFIX: &str = "ETCD_CFG_";
+
+const UID: u32 = 1001;
+const CONFIG_FILE: &str = "/opt/bitnami/etcd/conf/etcd.yaml";
+const INIT_SNAPSHOTS_DIR: &str = "/init-snapshot";
+
+/// In a data directory, this file records that etcd ran there with settings under which it may have
+/// ignored the root password. Once Norn has taken the store over, nothing else shows that.
+const IGNORES_PASSWORD_MARKER: &str = "member/ignores-root-password";
+
+/// The password reaches the server through a pipe, which holds at least this much without a reader.
+const PASSWORD_BYTES_MAX: usize = 4096;
+
+/// For each of these, the variable `NAME_FILE` names a file with the value.
+const READ_FROM_FILES: &[&str] = &[
+    ALLOW_NO_AUTH,
+    "ETCD_ADVERTISE_CLIENT_URLS",
+    "ETCD_AUTO_TLS",
+    "ETCD_CERT_FILE",
+    "ETCD_CLIENT_CERT_AUTH",
+    "ETCD_CLUSTER_DOMAIN",
+    "ETCD_EXTRA_AUTH_FLAGS",
+    "ETCD_INITIAL_ADVERTISE_PEER_URLS",
+    "ETCD_INITIAL_CLUSTER",
+    "ETCD_INITIAL_CLUSTER_TOKEN",
+    "ETCD_INIT_SNAPSHOTS_DIR",
+    "ETCD_INIT_SNAPSHOT_FILENAME",
+    "ETCD_KEY_FILE",
+    "ETCD_LISTEN_CLIENT_URLS",
+    "ETCD_LISTEN_PEER_URLS",
+    "ETCD_LOG_LEVEL",
+    "ETCD_NAME",
+    "ETCD_PEER_AUTO_TLS",
+    ROOT_PASSWORD,
+    "ETCD_SNAPSHOTS_DIR",
+    "ETCD_SNAPSHOT_HISTORY_LIMIT",
+    "ETCD_START_FROM_SNAPSHOT",
+    "ETCD_TRUSTED_CA_FILE",
+];
+
+/// Replaces each variable `NAME_FILE` with `NAME`. After an error, the others are still replaced.
+pub(super) fn read_variable_files(
+    variables: &mut Variables,
+    files: &dyn FileSystem,
+) -> Result<(), Refusal> {
+    let mut result = Ok(());
+    for name in READ_FROM_FILES {
+        let file_variable = format!("{name}_FILE");
+        let Some(path) = variables.get(&file_variable).map(PathBuf::from) else { continue };
+
+        match read_value(files, &file_variable, path) {
+            Ok(value) => {
+                // Spaces may belong to a password.
+                let value = if *name == ROOT_PASSWORD { &value } else { norn_text::trim(&value) };
+                variables.set(name, value);
+                variables.remove(&file_variable);
+            }
+            Err(refusal) => result = result.and(Err(refusal)),
+        }
+    }
+
+    result
+}
+
+fn read_value(files: &dyn FileSystem, variable: &str, path: PathBuf) -> Result<String, Refusal> {
+    let variable = variable.to_owned();
+    let read_text = || -> io::Result<String> { Ok(norn_text::decode(&files.read(&path)?)?) };
+
+    let text = match read_text() {
+        Ok(text) => text,
+        Err(source) => return Err(Refusal::UnreadableVariableFile { variable, path, source }),
+    };
+
+    let line = norn_text::single_line(&text).ok_or(Refusal::SeveralLines { variable, path })?;
+    Ok(line.to_owned())
+}
+
+pub(super) fn has_variables(variables: &Variables) -> bool {
+    variables.has(ALLOW_NO_AUTH)
+        || variables.has(ROOT_PASSWORD)
+        || !variables.with_prefix(CONFIG_PREFIX).is_empty()
+}
+
+pub(super) fn has_mounts(mounts: &Mounts) -> bool {
+    mounts.has_mount_under("/bitnami") || mounts.has_mount_under("/opt/bitnami")
+}
+
+/// The settings and the data directory of a member. `None` where the settings cannot be read.
+type Member<'a> = Option<(&'a Settings, &'a Path)>;
+
+pub(super) struct Bitnami<'a> {
+    pub(super) invocation: &'a Invocation,
+    pub(super) files: &'a dyn FileSystem,
+    pub(super) mounts: &'a Mounts,
+}
+
+impl Bitnami<'_> {
+    pub(super) fn choose_config_file(&self, start: &mut ServerStart) -> Result<(), Refusal> {
+        let unsupported = start.variables.with_prefix(CONFIG_PREFIX);
+        if !unsupported.is_empty() {
+            let names = unsupported.into_iter().map(|(name, _)| name).collect();
+            return Err(Refusal::UnsupportedVariables(names));
+        }
+
+        if self.files.is_file(Path::new(CONFIG_FILE)) {
+            start.variables.set("ETCD_CONFIG_FILE", CONFIG_FILE);
+        }
+        Ok(())
+    }
+
+    /// Bitnami's image overwrites `ETCD_DATA_DIR`, and etcd's obeys it. If Bitnami's directory is
+    /// on a volume, the variable is obeyed only if it leads to the store, or to a volume for the
+    /// first one. Returns whether it was removed.
+    pub(super) fn reconcile_data_dir(&self, start: &mut ServerStart) -> Result<bool, Refusal> {
+        let settings = Settings::read(&start.arguments, &start.variables, self.files);
+        if settings.is_none_or(|settings| settings.config_file().is_some()) {
+            return Ok(false);
+        }
+        let Some(named) = start.variables.get("ETCD_DATA_DIR") else { return Ok(false) };
+
+        let named = self.files.resolve(&self.invocation.working_dir.join(named));
+        let bitnami = self.files.resolve(Path::new(BITNAMI_DATA_DIR));
+        if named == bitnami || !self.mounts.is_on_volume(&bitnami) {
+            return Ok(false);
+        }
+
+        // Once Norn has run in the named directory, the other store is known to be older.
+        let has_bitnami_store = has_store(self.files, &bitnami);
+        if has_bitnami_store && has_store_of_etcd(self.files, &named) {
+            return Err(Refusal::TwoStores { named, bitnami });
+        }
+
+        let is_new_member = !has_bitnami_store && self.mounts.is_on_volume(&named);
+        if is_new_member || has_store(self.files, &named) {
+            return Ok(false);
+        }
+
+        start.variables.remove("ETCD_DATA_DIR");
+        start.ignored.push(IgnoredSetting::DataDir { named });
+        Ok(true)
+    }
+
+    /// Root becomes Bitnami's user if the data is that user's, so that the volume keeps one owner
+    /// and the server gains no privileges. If the server needs a file that only root can use, then
+    /// etcd has run as root, and so does the server.
+    pub(super) fn choose_user(&self, settings: &Settings, data_dir: &Path) -> Option<User> {
+        if self.invocation.user.uid != 0 || !self.mounts.is_on_volume(data_dir) {
+            return None;
+        }
+
+        let user = User { uid: UID, gid: 0, groups: self.invocation.user.groups.clone() };
+        let access = Access { files: self.files, user: &user };
+        let absolute = |path: &str| self.files.resolve(&self.invocation.working_dir.join(path));
+
+        // In a named volume, the directories above `member` come from the image, and may be root's.
+        let member = data_dir.join("member");
+        let mut written = vec![member.clone()];
+        written.extend(settings.get("wal-dir").map(absolute));
+        written.extend(settings.log_files().into_iter().map(absolute));
+
+        let certificates = data_dir.join("fixtures");
+        if self.files.is_dir(&certificates) {
+            written.push(certificates);
+        }
+
+        let can_run = access.owns(&member)
+            && written.iter().all(|path| access.can_write(path))
+            && settings.input_files().into_iter().all(|path| access.can_read(&absolute(path)));
+        can_run.then_some(user)
+    }
+
+    /// `may_be_for_etcd` is whether etcd's image would have found the same store.
+    pub(super) fn choose_authentication(
+        &self,
+        start: &mut ServerStart,
+        member: Member<'_>,
+        may_be_for_etcd: bool,
+    ) -> Result<(), Refusal> {
+        if names_password_file(start, member) {
+            return Ok(());
+        }
+
+        let Some(password) = start.variables.get(ROOT_PASSWORD).map(ToOwned::to_owned) else {
+            let is_allowed = start.variables.is_yes(ALLOW_NO_AUTH);
+            return if is_allowed { Ok(()) } else { Err(Refusal::NoPassword) };
+        };
+        if password.len() > PASSWORD_BYTES_MAX {
+            return Err(Refusal::LongPassword(PASSWORD_BYTES_MAX));
+        }
+
+        start.variables.remove(ROOT_PASSWORD);
+        start.variables.remove(ALLOW_NO_AUTH);
+
+        // If Bitnami's image ran with this password, authentication is on already. If etcd's did,
+        // turning it on would lock out the clients. So the password can be ignored in both cases.
+        if let Some((settings, data_dir)) = member
+            && may_be_for_etcd
+            && settings.config_file() != Some(CONFIG_FILE)
+        {
+            let marker = data_dir.join(IGNORES_PASSWORD_MARKER);
+            let is_marked = self.files.is_file(&marker);
+
+            if is_marked || has_store_of_etcd(self.files, data_dir) {
+                start.marker = (!is_marked).then(|| marker.clone());
+                start.ignored.push(IgnoredSetting::Password { marker });
+                return Ok(());
+            }
+        }
+
+        start.root_password = Some(password);
+        Ok(())
+    }
+
+    pub(super) fn choose_restore(
+        &self,
+        start: &mut ServerStart,
+        member: Member<'_>,
+    ) -> Result<(), Refusal> {
+        if start.variables.is_yes("ETCD_DISASTER_RECOVERY") {
+            start.ignored.push(IgnoredSetting::DisasterRecovery);
+        }
+
+        let Some((settings, data_dir)) = member else { return Ok(()) };
+        if !start.variables.is_yes("ETCD_START_FROM_SNAPSHOT") || has_store(self.files, data_dir) {
+            return Ok(());
+        }
+
+        // A running cluster would reject the restored member, because it belongs to a new cluster.
+        if joins_running_cluster(settings) {
+            start.ignored.push(IgnoredSetting::Snapshot);
+            return Ok(());
+        }
+        if settings.get("discovery-srv").or(settings.get("discovery-endpoints")).is_some() {
+            return Err(Refusal::SnapshotWithDiscovery);
+        }
+
+        // Bitnami's image appends the name, even if it begins with a slash.
+        let dir = start.variables.get("ETCD_INIT_SNAPSHOTS_DIR");
+        let mut snapshot = dir.unwrap_or(INIT_SNAPSHOTS_DIR.as_ref()).to_owned();
+        snapshot.push("/");
+        snapshot.push(start.variables.get("ETCD_INIT_SNAPSHOT_FILENAME").unwrap_or_default());
+
+        let snapshot = PathBuf::from(snapshot);
+        if !self.files.is_file(&snapshot) {
+            return Err(Refusal::NoSnapshot(snapshot));
+        }
+
+        start.restore = Some(Restore { snapshot, settings: settings.values().clone() });
+        Ok(())
+    }
+}
+
+/// Whether the user has set Norn's own flag, which takes precedence over Bitnami's variables.
+fn names_password_file(start: &ServerStart, member: Member<'_>) -> bool {
+    const FLAG: &str = "initial-root-password-file";
+
+    if let Some((settings, _)) = member {
+        return settings.has_own_flag(FLAG);
+    }
+
+    start.variables.has("ETCD_INITIAL_ROOT_PASSWORD_FILE")
+        || start.arguments.iter().any(|argument| argument.to_string_lossy().contains(FLAG))
+}
+
+fn joins_running_cluster(settings: &Settings) -> bool {
+    let members = urls::parse_cluster(settings.get("initial-cluster").unwrap_or_default());
+
+    settings.get("initial-cluster-state") == Some("existing")
+        && members.is_ok_and(|members| members.len() > 1)
+}
