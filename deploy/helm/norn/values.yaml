@@ -144,8 +144,9 @@ podAnnotations: {}
 priorityClassName: ""
 nodeSelector: {}
 tolerations: []
-# Members prefer different nodes and zones. These replace that preference.
+# The chart adds its preference for different nodes and zones.
 affinity: {}
+# These replace the preference for different zones. The members still prefer different nodes.
 topologySpreadConstraints: []
 
 # Where the platform assigns the IDs, as OpenShift does, set them to null.

@@ -32,22 +32,7 @@ spec:
       # Kubernetes keeps the account of a StatefulSet that is taken over unless another is named, and Helm deletes that account.
       serviceAccountName: {{ include "norn.memberAccount" . | quote }}
       {{- include "norn.podSettings" . | nindent 6 }}
-      {{- with .Values.affinity }}
-      affinity: {{ toJson . }}
-      {{- end }}
-      topologySpreadConstraints:
-        {{- with .Values.topologySpreadConstraints }}
-        {{- toYaml . | nindent 8 }}
-        {{- else }}
-        {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
-        - topologyKey: {{ . }}
-          maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels:
-              {{- include "norn.memberSelector" $ | nindent 14 }}
-        {{- end }}
-        {{- end }}
+      {{- include "norn.placement" . | nindent 6 }}
       initContainers:
         - name: recover
           {{- include "norn.image" . | nindent 10 }}
