@@ -137,6 +137,31 @@ tests:
           - {labels: '{alertname="NornBackupIsDown",job="nornbackup"}', value: 1}
           - {labels: '{alertname="NornBackupIsDown",job="db/norn/backup"}', value: 1}
 
+  - name: a backup's pod never becomes a target
+    interval: 1m
+    input_series:
+      - {series: 'up{job="db/pending/member",instance="a",backup_job="db/pending/backup"}', values: 1x20}
+      - {series: 'up{job="db/pending/member",instance="b",backup_job="db/pending/backup"}', values: 0x20}
+      - {series: 'up{job="db/running/member",instance="a",backup_job="db/running/backup"}', values: 1x20}
+      - {series: 'up{job="db/running/backup",instance="a"}', values: 1x20}
+      - {series: 'up{job="db/slow/member",instance="a",backup_job="db/slow/backup"}', values: 1x20}
+      - {series: 'up{job="db/slow/backup",instance="a"}', values: _x8 1x12}
+      # This pod has an address now and then, which must not restart the alert's timer.
+      - {series: 'up{job="db/evicted/member",instance="a",backup_job="db/evicted/backup"}', values: 1x20}
+      - {series: 'up{job="db/evicted/backup",instance="a"}', values: _x4 0x2 stale _x4 0 stale}
+      - {series: 'up{job="db/without/member",instance="a"}', values: 1x20}
+      # This release turns its backup off.
+      - {series: 'up{job="db/ended/member",instance="a",backup_job="db/ended/backup"}', values: 1x2 stale}
+      - {series: 'up{job="db/ended/member",instance="a"}', values: _x3 1x17}
+      - {series: 'up{job="db/ended/backup",instance="a"}', values: 1x2 stale}
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
+      - eval_time: 15m
+        expr: count by (alertname, alertstate, job) (ALERTS)
+        exp_samples:
+          - {labels: '{alertname="NornBackupIsDown",alertstate="firing",job="db/pending/backup"}', value: 1}
+          - {labels: '{alertname="NornBackupIsDown",alertstate="firing",job="db/evicted/backup"}', value: 1}
+
   - name: two clusters meet for good, and once during a bootstrap
     interval: 1m
     input_series:

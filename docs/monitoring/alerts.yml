@@ -313,7 +313,12 @@ groups:
     rules:
       - alert: NornBackupIsDown
         # The other rules need metrics from an instance that has run. The jobs have the names that the manual and the chart give them.
-        expr: max by (job) (up{job=~".*norn-?backup.*|.+/.+/backup"}) == 0
+        # A pod that has never started is no target, and has no `up`. So a job that the members' label `backup_job` names counts as 0.
+        expr: |
+          max by (job) (
+            up{job=~".*norn-?backup.*|.+/.+/backup"}
+            or label_replace(0 * up{backup_job!=""}, "job", "$1", "backup_job", "(.+)")
+          ) == 0
         for: 10m
         labels:
           severity: critical

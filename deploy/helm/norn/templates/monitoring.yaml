@@ -17,6 +17,11 @@ spec:
         # Unlike its address, a member's name survives a restart.
         - sourceLabels: [__meta_kubernetes_pod_name]
           targetLabel: instance
+        {{- if and $.Values.backup.target (eq $component "member") }}
+        # A backup pod without an address is no target. This label tells NornBackupIsDown that its job should have one.
+        - targetLabel: backup_job
+          replacement: {{ $.Release.Namespace }}/{{ $metadata.name }}/backup
+        {{- end }}
 {{- end }}
 {{- end }}
 {{- if .Values.monitoring.rules }}
