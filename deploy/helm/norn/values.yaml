@@ -79,7 +79,7 @@ persistence:
   storageClass: ""
   size: 8Gi
 
-# A quarter of the memory limit is the budget for clients. See docs/deploying/sizing.md.
+# A quarter of the memory limit is the budget for clients. See docs/deploying/sizing.md. An empty string omits an entry.
 resources:
   requests: {cpu: 100m, memory: 512Mi}
   limits: {memory: 2Gi}
@@ -149,7 +149,7 @@ affinity: {}
 # These replace the preference for different zones. The members still prefer different nodes.
 topologySpreadConstraints: []
 
-# Where the platform assigns the IDs, as OpenShift does, set them to null.
+# Where the platform assigns the IDs, as OpenShift does, set runAsUser, runAsGroup and fsGroup to "". An empty string omits an entry.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 100
