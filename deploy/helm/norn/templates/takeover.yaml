@@ -49,7 +49,7 @@
 {{- if and $.Values.auth.enabled (not $.Values.auth.existingSecret) }}
 {{- fail "the running members have a root password: name its secret in auth.existingSecret" }}
 {{- end }}
-{{- if and (get $variables "ETCD_AUTH_TOKEN" | hasPrefix "jwt") (not (get $.Values.flags "auth-token")) }}
+{{- if and (get $variables "ETCD_AUTH_TOKEN" | hasPrefix "jwt") (not (get ($.Values.flags | default dict) "auth-token")) }}
 {{- fail "the running members issue JWTs, which the new ones must accept: set flags.auth-token, and mount the key" }}
 {{- end }}
 {{- $secrets := list $.Values.auth.existingSecret $.Values.tls.client.existingSecret $.Values.tls.peer.existingSecret }}
@@ -61,7 +61,7 @@
 {{- end }}
 {{- end }}
 {{- $owner := dig "securityContext" "runAsUser" 0 . | int }}
-{{- $user := $.Values.securityContext.runAsUser | default $.Values.podSecurityContext.runAsUser | int }}
+{{- $user := ($.Values.securityContext).runAsUser | default ($.Values.podSecurityContext).runAsUser | int }}
 {{- if and $owner $user (ne $owner $user) }}
 {{- fail (printf "the files on the claims belong to another user: set podSecurityContext.runAsUser=%d" $owner) }}
 {{- end }}
