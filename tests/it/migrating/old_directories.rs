@@ -35,11 +35,17 @@ fn assert_complete(server: &Server, hash: u32) {
     assert!(details.contains("[leased/before]") && details.contains("[leased/after]"), "{details}");
 }
 
+fn copy_sample(name: &str, server: &Server) {
+    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("data").join(name);
+
+    DirImage::read(&sample).write(&server.data_dir());
+}
+
 /// `has_db_directory`: that version made an empty directory `snap/db`, which git does not keep.
 fn assert_opens_with_all_data(name: &str, hash: u32, has_db_directory: bool) {
     let mut server = Server::prepare(ServerSetup::single_member());
     let dir = server.data_dir();
-    DirImage::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("data").join(name)).write(&dir);
+    copy_sample(name, &server);
     if has_db_directory {
         std::fs::create_dir(dir.join("member/snap/db")).unwrap();
     }
@@ -50,8 +56,14 @@ fn assert_opens_with_all_data(name: &str, hash: u32, has_db_directory: bool) {
     server.crash_and_restart();
     assert_complete(&server, hash);
     assert_eq!(nornctl(&server, ROOT, "get new"), "new\nvalue\n");
-    // A rebuild from the WAL would hide that the store was not understood.
-    assert!(files::list(&dir.join("member/quarantine")).is_empty(), "{}", server.log_tail());
+    assert_nothing_quarantined(&server);
+}
+
+/// A rebuild from the WAL or from a peer would hide that the store was not understood.
+fn assert_nothing_quarantined(server: &Server) {
+    let quarantined = files::list(&server.data_dir().join("member/quarantine"));
+
+    assert!(quarantined.is_empty(), "{}", server.log_tail());
 }
 
 #[test]
@@ -77,4 +89,77 @@ fn data_dir_of_version_c1dab5f5_opens() {
 #[test]
 fn data_dir_of_version_d2d24ba3_opens() {
     assert_opens_with_all_data("norn-d2d24ba3", 4_026_632_861, false);
+}
+
+#[test]
+fn data_dir_of_version_552cf8ed_opens() {
+    assert_opens_with_all_data("norn-552cf8ed", 3_231_193_697, false);
+}
+
+/// Prepares a member of the sample `norn-552cf8ed-transfer`.
+///
+/// The member `n2` has the same data as the other samples. It was killed early in a transfer of
+/// segments, which it received because the store had grown to 34 MiB without it. The cluster then
+/// deleted and compacted those keys, so that the directory of `n3` is small. `n1` is not kept.
+///
+/// The stored peer URLs name Unix sockets in the working directory, which is `socket_dir`.
+fn transfer_member(name: &str, socket_dir: &Path) -> Server {
+    let url = format!("unix://{name}:2380");
+    let mut setup = ServerSetup::default()
+        .flag(format!("--listen-peer-urls={url}"))
+        .flag(format!("--initial-advertise-peer-urls={url}"));
+    setup.name = name.to_owned();
+    setup.initial_cluster = Some(format!("{name}={url}"));
+    setup.omitted =
+        ["--listen-peer-urls", "--initial-advertise-peer-urls"].map(String::from).into();
+    setup.dir = Some(socket_dir.to_owned());
+
+    let server = Server::prepare(setup);
+    copy_sample(&format!("norn-552cf8ed-transfer/{name}"), &server);
+    server
+}
+
+fn has_partial_transfer(server: &Server) -> bool {
+    let paths = files::list(&server.data_dir().join("member"));
+
+    paths.iter().any(|path| path.to_string_lossy().starts_with("rev.received-"))
+}
+
+#[test]
+fn data_dir_of_version_552cf8ed_opens_in_the_middle_of_a_transfer() {
+    let socket_dir = tempfile::tempdir().unwrap();
+    let mut receiver = transfer_member("n2", socket_dir.path());
+    assert!(has_partial_transfer(&receiver));
+
+    // A quorum is needed for the reads, and a leader would replace the data.
+    receiver.setup.flags.push("--force-new-cluster".to_owned());
+    receiver.try_start().unwrap();
+
+    assert_complete(&receiver, 2_046_307_150);
+    assert!(!nornctl(&receiver, ROOT, "scrub").contains("Damage"));
+    assert_nothing_quarantined(&receiver);
+}
+
+#[test]
+fn member_of_version_552cf8ed_catches_up_after_an_interrupted_transfer() {
+    let socket_dir = tempfile::tempdir().unwrap();
+    let mut members = ["n2", "n3"].map(|name| transfer_member(name, socket_dir.path()));
+
+    for member in &mut members {
+        member.launch();
+    }
+    members[0].wait_log("applied snapshot");
+
+    for member in &mut members {
+        member.wait_ready();
+        assert_eq!(nornctl(member, ROOT, "get after-transfer"), "after-transfer\n1\n");
+
+        // This is the hash that the old version reported for `n3`.
+        let hashes = nornctl(member, ROOT, "endpoint hashkv -w json");
+        assert!(
+            hashes.contains(r#""hash":3677219239,"compact_revision":141,"hash_revision":166"#),
+            "{hashes}"
+        );
+        assert_nothing_quarantined(member);
+    }
 }

@@ -211,6 +211,17 @@ fn archive_of_release_0_3_is_restored_verified_and_continued() {
     });
 }
 
+#[test]
+fn archive_of_release_0_4_is_restored_verified_and_continued() {
+    restore_verify_and_continue(&ReleaseSample {
+        directory: "release-0.4.0",
+        hashes: include_str!("../format-1/release-0.4.0.hashes"),
+        last_revision: 42,
+        counts: "Intact segments: 47. Replayed snapshots: 2. Matching hashes: 9.",
+        lease: 0x5c79_5607_c41c_587f,
+    });
+}
+
 fn restore_verify_and_continue(sample: &ReleaseSample) {
     let mut backup = crate::errors::fixture(sample.directory);
     assert!(backup.path("backup/timeline-1/packs/00000000/000000000001-000000000032").exists());
