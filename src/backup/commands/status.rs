@@ -1,7 +1,5 @@
 //! `status`: whether the latest revision can be restored now, and is recent.
 
-use std::time::Duration;
-
 use norn_archive::ports::Host as _;
 use norn_archive::{Error, Health, Point};
 use norn_command::exit::{self, CommandResult};
@@ -26,12 +24,15 @@ pub(crate) async fn run(args: &Arguments) -> CommandResult {
         }
         other => other?,
     };
+    let start = host.now();
     let result = archive.check(timeline).await;
     host.end_progress();
 
-    // A time in the future is from a wrong clock, and must not hide that the follower has stopped.
-    // An old timeline has ended on purpose.
-    let age = |health: &Health| Duration::from_millis(host.now().0.abs_diff(health.confirmed.0));
+    // The duration of the check is not part of the age, because a slow listing may miss what is
+    // written meanwhile. A time in the future is from a wrong clock, and must not hide that the
+    // follower has stopped. An old timeline has ended on purpose.
+    let end = host.now();
+    let age = |health: &Health| start.since(health.confirmed).max(health.confirmed.since(end));
     let mut is_stalled = result.as_ref().is_ok_and(|health| age(health) > max_age);
     if is_stalled && timeline.is_some() {
         let latest = archive.check(None).await;
