@@ -150,10 +150,10 @@ impl Arguments {
     ) -> CommandResult<(Archive, Rc<RealHost>)> {
         let target = self.target()?;
         let key = self.key()?;
-        let store = store::open(target, access);
+        let host = Rc::new(RealHost::new(temporary_dir));
+        let store = store::open(target, access, &host);
         let store =
             store.map_err(|error| failure(format!("{}: {error}", go::quote(target.as_bytes()))))?;
-        let host = Rc::new(RealHost::new(temporary_dir));
         Ok((Archive::new(store, host.clone(), key), host))
     }
 

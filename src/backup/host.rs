@@ -18,11 +18,26 @@ pub(crate) struct RealHost {
     temporary_dir: PathBuf,
     /// The operation whose progress is shown.
     progress: RefCell<Option<(&'static str, Progress)>>,
+    /// A problem of the store that fails no request yet, with its remedy.
+    store_warning: RefCell<Option<String>>,
 }
 
 impl RealHost {
     pub(crate) fn new(temporary_dir: PathBuf) -> RealHost {
-        RealHost { start: Instant::now(), temporary_dir, progress: RefCell::new(None) }
+        RealHost {
+            start: Instant::now(),
+            temporary_dir,
+            progress: RefCell::new(None),
+            store_warning: RefCell::new(None),
+        }
+    }
+
+    pub(crate) fn store_warning(&self) -> Option<String> {
+        self.store_warning.borrow().clone()
+    }
+
+    pub(crate) fn set_store_warning(&self, warning: String) {
+        self.store_warning.replace(Some(warning));
     }
 
     /// Erases the progress line, before other output.

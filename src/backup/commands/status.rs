@@ -40,11 +40,20 @@ pub(crate) async fn run(args: &Arguments) -> CommandResult {
         host.end_progress();
     }
 
+    let warning = host.store_warning();
     if is_json {
-        println!("{}", to_json(&result, is_stalled));
+        let mut status = to_json(&result, is_stalled);
+        if let Some(warning) = warning {
+            status["warning"] = warning.into();
+        }
+        println!("{status}");
     } else {
         println!("{}", to_text(&result, is_stalled));
+        if let Some(warning) = warning {
+            println!("Warning: {warning}.");
+        }
     }
+
     if result.is_ok() && !is_stalled { Ok(()) } else { exit::failed("") }
 }
 

@@ -4,6 +4,7 @@ mod directory;
 mod error;
 mod listing;
 mod s3;
+mod slow_listing;
 mod transport;
 
 use std::path::PathBuf;
@@ -12,6 +13,7 @@ use std::rc::Rc;
 use norn_archive::ports::ObjectStore;
 
 use self::error::OpenError;
+use crate::host::RealHost;
 
 /// Whether a command writes to the store.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -20,15 +22,20 @@ pub(crate) enum Access {
     Write,
 }
 
-/// Opens a directory, or `s3://BUCKET/PREFIX`.
-pub(crate) fn open(target: &str, access: Access) -> Result<Rc<dyn ObjectStore>, OpenError> {
+/// Opens a directory, or `s3://BUCKET/PREFIX`. The store reports its warnings to `host`.
+pub(crate) fn open(
+    target: &str,
+    access: Access,
+    host: &Rc<RealHost>,
+) -> Result<Rc<dyn ObjectStore>, OpenError> {
     let directory = |path: &str| -> Result<Rc<dyn ObjectStore>, OpenError> {
         let opened = directory::Directory::open(PathBuf::from(path), access == Access::Write);
         Ok(Rc::new(opened?))
     };
     match target.split_once(':').map(|(scheme, rest)| (scheme.to_lowercase(), rest)) {
         Some((scheme, rest)) if scheme == "s3" => {
-            Ok(Rc::new(s3::Bucket::open(rest.strip_prefix("//").unwrap_or_default())?))
+            let location = rest.strip_prefix("//").unwrap_or_default();
+            Ok(Rc::new(s3::Bucket::open(location, Rc::clone(host))?))
         }
         Some((scheme, rest)) if scheme == "file" && rest.starts_with("///") => {
             directory(&rest[2..])

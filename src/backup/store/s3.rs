@@ -1,6 +1,7 @@
 //! A prefix of an S3 bucket as an object store. It is configured by the usual `AWS_` variables.
 
 use std::io::{self, ErrorKind};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,14 +12,16 @@ use norn_archive::ports::{ObjectStore, StoreFuture};
 use norn_trust::TrustStore;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::client::{HttpError, HttpErrorKind};
-use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
+use object_store::list::{PaginatedListOptions, PaginatedListResult, PaginatedListStore as _};
 use object_store::path::Path;
 use object_store::{Error, ObjectStore as _, ObjectStoreExt as _};
 use object_store::{PutMode, RetryConfig};
 
 use super::error::OpenError;
 use super::listing::Marker;
-use super::transport::{Connector, is_on};
+use super::slow_listing::{ListingTimer, Pace, Timed};
+use super::transport::{Connector, MayStall, is_on};
+use crate::host::RealHost;
 use crate::times::parse_duration;
 
 /// Retries within one request. They are few and short, because the archive retries whole
@@ -30,17 +33,20 @@ const REJECTIONS: [&str; 4] =
     ["NotImplemented", "NotSupported", "InvalidArgument", "InvalidRequest"];
 /// The library's default.
 const DEFAULT_REGION: &str = "us-east-1";
+/// The name that is read to see whether the store responds. No object has it.
+const PROBED_NAME: &str = "timeline-0/probe";
 
 pub(crate) struct Bucket {
     client: AmazonS3,
     prefix: Path,
     /// The region for which requests are signed. `None`: they are not signed.
     region: Option<String>,
+    listing_timer: ListingTimer,
 }
 
 impl Bucket {
     /// Opens `BUCKET/PREFIX`, without a request.
-    pub(crate) fn open(location: &str) -> Result<Bucket, OpenError> {
+    pub(crate) fn open(location: &str, host: Rc<RealHost>) -> Result<Bucket, OpenError> {
         let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || ".-_".contains(c);
         if bucket.is_empty() || !bucket.chars().all(is_allowed) {
@@ -59,7 +65,9 @@ impl Bucket {
             .with_checksum_algorithm(Checksum::SHA256)
             .with_disable_bulk_delete(true);
         check_credentials(&builder)?;
-        builder = builder.with_http_connector(connector()?);
+        let connector = connector()?;
+        let timeout = connector.timeout;
+        builder = builder.with_http_connector(connector);
 
         let endpoint = builder.get_config_value(&Key::S3Endpoint);
         if let Some(endpoint) = endpoint.or_else(|| builder.get_config_value(&Key::Endpoint)) {
@@ -75,7 +83,29 @@ impl Bucket {
         let is_signed = !builder.get_config_value(&Key::SkipSignature).is_some_and(|on| is_on(&on));
         let region = builder.get_config_value(&Key::Region).unwrap_or(DEFAULT_REGION.to_owned());
         let client = builder.build().map_err(|error| describe(&error))?;
-        Ok(Bucket { client, prefix, region: is_signed.then_some(region) })
+        let listing_timer =
+            ListingTimer::new(host, key_prefix(&prefix).unwrap_or_default(), timeout);
+        Ok(Bucket { client, prefix, region: is_signed.then_some(region), listing_timer })
+    }
+
+    /// Makes one request for a page of the target's listing. `token` is `None` for the first page.
+    async fn request_page(&self, token: Option<&str>) -> io::Result<PaginatedListResult> {
+        let mut options = match token {
+            Some(token) => self.next_page(token).await.map_err(|error| describe(&error))?,
+            None => PaginatedListOptions::default(),
+        };
+        options.extensions.insert(MayStall);
+
+        let page = self.client.list_paginated(key_prefix(&self.prefix).as_deref(), options).await;
+        page.map_err(|error| describe(&error))
+    }
+
+    /// Succeeds if the store sends any response to a read, even a refusal.
+    async fn probe(&self) -> io::Result<()> {
+        match self.client.get(&self.path(PROBED_NAME)).await {
+            Err(error) if transport_error(&error).is_some() => Err(describe(&error)),
+            _ => Ok(()),
+        }
     }
 
     /// The options for the page that a continuation token names.
@@ -105,6 +135,11 @@ impl Bucket {
     fn path(&self, name: &str) -> Path {
         self.prefix.parts().chain(Path::from(name).parts()).collect()
     }
+}
+
+/// The beginning of all keys under a path. `None`: the path is the bucket's root.
+fn key_prefix(path: &Path) -> Option<String> {
+    (!path.as_ref().is_empty()).then(|| format!("{path}/"))
 }
 
 /// The value of a variable, without the line break or byte order mark of a secret that was made
@@ -166,19 +201,26 @@ fn check_credentials(builder: &AmazonS3Builder) -> Result<(), OpenError> {
     Ok(())
 }
 
+/// The error itself, and then its causes.
+fn causes(error: &Error) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {
+    std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source())
+}
+
+/// The reason why a request got no response, if it got none.
+fn transport_error(error: &Error) -> Option<&HttpError> {
+    causes(error).find_map(|cause| cause.downcast_ref())
+}
+
 /// The error with its root cause, such as a refused connection, which its own text omits.
 fn describe(error: &Error) -> io::Error {
-    let causes =
-        || std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
     let text = error.to_string();
-    let cause = causes().last().map(ToString::to_string);
+    let cause = causes(error).last().map(ToString::to_string);
     let text = match cause.filter(|cause| !text.contains(cause)) {
         Some(cause) => format!("{text}: {cause}"),
         None => text,
     };
 
-    let transport = causes().find_map(|cause| cause.downcast_ref::<HttpError>());
-    let kind = match (transport.map(HttpError::kind), status_in(&text)) {
+    let kind = match (transport_error(error).map(HttpError::kind), status_in(&text)) {
         (Some(HttpErrorKind::Unknown), _) => ErrorKind::Other,
         (Some(_), _) if text.contains("invalid peer certificate") => ErrorKind::Other,
         (Some(_), _) => ErrorKind::Interrupted,
@@ -246,12 +288,14 @@ impl ObjectStore for Bucket {
 
     fn list<'a>(&'a self, visit: &'a mut dyn FnMut(&str)) -> StoreFuture<'a, ()> {
         Box::pin(async move {
-            let prefix = (!self.prefix.as_ref().is_empty()).then(|| format!("{}/", self.prefix));
-            let mut options = PaginatedListOptions::default();
-            let mut previous = None;
+            let mut pace = Pace::default();
+            let mut previous: Option<String> = None;
             loop {
-                let page = self.client.list_paginated(prefix.as_deref(), options).await;
-                let page = page.map_err(|error| describe(&error))?;
+                let request = async || self.request_page(previous.as_deref()).await;
+                let probe = async || self.probe().await;
+                let Timed { page, duration } = self.listing_timer.page(request, probe).await?;
+                pace.add_page(page.result.objects.len(), duration);
+
                 for object in page.result.objects {
                     if let Some(name) = object.location.as_ref().strip_prefix(self.prefix.as_ref())
                     {
@@ -260,9 +304,9 @@ impl ObjectStore for Bucket {
                 }
 
                 let Some(token) = page.page_token.filter(|token| !token.is_empty()) else {
+                    self.listing_timer.finish(&pace);
                     return Ok(());
                 };
-                options = self.next_page(&token).await.map_err(|error| describe(&error))?;
                 if Marker::key_in(&token).is_some() && previous.as_ref() == Some(&token) {
                     return Err(io::Error::other(
                         "the store repeats the first page: use one that supports ListObjectsV2",

@@ -1,5 +1,6 @@
 //! The HTTP client under the S3 library. A request fails when it makes no progress, however long it
-//! takes, and certificates are verified by the rules of Norn's other programs.
+//! takes, unless it is [`MayStall`]. Certificates are verified by the rules of Norn's other
+//! programs.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -33,6 +34,10 @@ const BUFFERED_BYTES_MAX: usize = 6 << 20;
 const BYTES_PER_SECOND_MIN: usize = 30_000;
 /// A page of 1,000 keys of the maximum length, each fully escaped, is smaller.
 const LISTING_BYTES_MAX: usize = 16 << 20;
+
+/// An extension of a request that may make no progress for long. Its sender limits the wait.
+#[derive(Clone)]
+pub(crate) struct MayStall;
 
 /// Creates the clients for the store, and for the services that issue credentials.
 #[derive(Debug)]
@@ -106,10 +111,16 @@ impl HttpService for Transport {
             marker.apply(&mut request)?;
         }
         let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type="));
-        let (mut parts, body) = http::Response::from(self.send(request).await?).into_parts();
+        let may_stall = request.extensions().get::<MayStall>().is_some();
+        let (mut parts, body) =
+            http::Response::from(self.send(request, may_stall).await?).into_parts();
 
-        let pieces = stream::try_unfold(body.into_data_stream(), async |mut body| {
-            let piece = timeout(BODY_STALL, body.next()).await.map_err(|_| stalled(BODY_STALL))?;
+        let pieces = stream::try_unfold(body.into_data_stream(), move |mut body| async move {
+            let piece = if may_stall {
+                body.next().await
+            } else {
+                timeout(BODY_STALL, body.next()).await.map_err(|_| stalled(BODY_STALL))?
+            };
             Ok(piece.transpose().map_err(convert)?.map(|piece| (piece, body)))
         });
         if !is_listing {
@@ -137,7 +148,11 @@ impl HttpService for Transport {
 
 impl Transport {
     /// Sends a request, and waits for the head of its response.
-    async fn send(&self, request: HttpRequest) -> Result<reqwest::Response, HttpError> {
+    async fn send(
+        &self,
+        request: HttpRequest,
+        may_stall: bool,
+    ) -> Result<reqwest::Response, HttpError> {
         let (parts, body) = request.into_parts();
         let content = body.collect().await?.to_bytes();
         let buffered = content.len().min(BUFFERED_BYTES_MAX);
@@ -159,6 +174,10 @@ impl Transport {
         }
 
         let mut response = std::pin::pin!(request.headers(parts.headers).send());
+        if may_stall {
+            return response.await.map_err(convert);
+        }
+
         loop {
             let last = *lock(&progress);
             tokio::select! {

@@ -8,3 +8,4 @@ mod restore;
 mod s3;
 mod support;
 mod undo;
+mod versioning;

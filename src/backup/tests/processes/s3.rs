@@ -2,7 +2,7 @@
 //! environment except for a loopback endpoint and made-up keys.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{self, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -14,17 +14,17 @@ use norn_tests::{Server, poll};
 
 use crate::support::{Backup, Kv, TIMEOUT};
 
-const MINIO: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/minio/bin/minio");
-const USER: &str = "tester";
-const PASSWORD: &str = "tester-secret";
+pub(crate) const MINIO: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/minio/bin/minio");
+pub(crate) const USER: &str = "tester";
+pub(crate) const PASSWORD: &str = "tester-secret";
 
-struct Minio {
+pub(crate) struct Minio {
     child: Child,
-    port: Port,
+    pub port: Port,
 }
 
 impl Minio {
-    fn start(dir: &Path) -> Minio {
+    pub(crate) fn start(dir: &Path) -> Minio {
         std::fs::create_dir_all(dir.join("data/bucket")).unwrap();
         let port = Port::reserve().unwrap();
         let mut command = Command::new(MINIO);
@@ -54,7 +54,29 @@ impl Drop for Minio {
     }
 }
 
-fn exchange(address: &str, request: &[u8]) -> io::Result<Vec<u8>> {
+pub(crate) struct Request {
+    pub head: String,
+    body: Vec<u8>,
+}
+
+impl Request {
+    /// The request as it is sent to a server that is to close the connection after its response.
+    pub(crate) fn with_connection_close(&self) -> Vec<u8> {
+        [self.head.trim_end().as_bytes(), b"\r\nconnection: close\r\n\r\n", &self.body].concat()
+    }
+}
+
+pub(crate) fn read_request(reader: &mut impl io::BufRead) -> io::Result<Request> {
+    let mut head = String::new();
+    while reader.read_line(&mut head)? > 2 {}
+
+    let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+    let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
+    reader.read_exact(&mut body)?;
+    Ok(Request { head, body })
+}
+
+pub(crate) fn exchange(address: &str, request: &[u8]) -> io::Result<Vec<u8>> {
     let mut server = TcpStream::connect(address)?;
     let mut response = Vec::new();
     server.write_all(request)?;
@@ -80,12 +102,9 @@ type Faults = Arc<Mutex<VecDeque<Fault>>>;
 /// Relays one request.
 fn relay(mut client: TcpStream, server: &str, faults: &Faults) -> io::Result<()> {
     let mut reader = BufReader::new(client.try_clone()?);
-    let mut head = String::new();
-    while reader.read_line(&mut head)? > 2 {}
-    let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
-    let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
-    reader.read_exact(&mut body)?;
-    let request = [head.trim_end().as_bytes(), b"\r\nconnection: close\r\n\r\n", &body].concat();
+    let received = read_request(&mut reader)?;
+    let request = received.with_connection_close();
+    let Request { head, mut body } = received;
     match head.starts_with("PUT ").then(|| faults.lock().unwrap().pop_front()).flatten() {
         None => client.write_all(&exchange(server, &request)?),
         Some(Fault::Refused(status)) => {
@@ -189,11 +208,7 @@ fn serve_odd_bucket(
     failures: &AtomicUsize,
 ) -> io::Result<()> {
     let mut reader = BufReader::new(stream);
-    let mut head = String::new();
-    while reader.read_line(&mut head)? > 2 {}
-    let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
-    let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
-    reader.read_exact(&mut body)?;
+    let Request { head, body } = read_request(&mut reader)?;
     let path = head.split(' ').nth(1).unwrap_or_default().trim_start_matches("/bucket/");
     let mut objects = objects.lock().unwrap();
     let (status, body) = if head.contains("if-none-match") {
