@@ -42,6 +42,8 @@ pub(crate) struct SimStore {
     pub unreadable: RefCell<BTreeMap<String, io::ErrorKind>>,
     /// Objects that listings omit.
     pub unlisted: RefCell<BTreeSet<String>>,
+    /// The delay of each page of a listing, between the reading of its names and the response.
+    pub page_delay_ms: Cell<u64>,
     /// The names that were read.
     pub reads: RefCell<BTreeSet<String>>,
     /// Requests as S3 counts them: a listing takes one for each thousand names.
@@ -158,6 +160,11 @@ impl ObjectStore for SimStore {
             for parity in [0, 1] {
                 let page =
                     self.request(|objects| objects.keys().cloned().collect::<Vec<_>>()).await?;
+                let delay_ms = self.page_delay_ms.get();
+                if let Some(sim) = self.sim.as_ref().filter(|_| delay_ms > 0) {
+                    sim.delay(delay_ms..delay_ms + 1).await;
+                }
+
                 let is_on_page = |name: &&String| {
                     name.bytes().last().unwrap_or(0) % 2 == parity
                         && !self.unlisted.borrow().contains(*name)

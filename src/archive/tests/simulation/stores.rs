@@ -24,6 +24,35 @@ fn hung_store_is_unhealthy_although_the_cluster_is_idle() {
     assert!(process.follower.status().is_restorable);
 }
 
+/// Merging deletes most of the listed segments before such a listing ends.
+#[test]
+fn listing_of_ten_minutes_delays_no_takeover_and_fails_no_reader() {
+    let (world, first) = followed(|_| {});
+    let processes = [first, world.follow()];
+    world.write_for(5000);
+    world.store.page_delay_ms.set(300_000);
+    let load = world.load(2000..4000);
+    world.sim.run(1_500_000);
+
+    let revision = world.revision();
+    let archive = world.slow_archive();
+    let (history, health, verification) = world.block_on(async move {
+        let history = History::load(&archive, Selection::new(Target::Latest, None)).await;
+        (history.unwrap(), archive.check(None).await.unwrap(), archive.verify().await.unwrap())
+    });
+    let restored = Restored::from(&history);
+    assert!(restored.revision >= revision && restored.matches(&world.cluster.database.borrow()));
+    assert_eq!((health.problems, verification.catalog.problems()), (Vec::new(), Vec::new()));
+    assert!(processes.iter().all(|process| process.follower.status().is_restorable));
+
+    let writer = processes.iter().find(|process| !process.follower.status().is_standby).unwrap();
+    assert!(writer.follower.status().packs > 0);
+    world.sim.kill(load);
+    world.sim.kill(writer.task);
+    world.write_for(7000);
+    world.assert_caught_up(None);
+}
+
 #[test]
 fn store_without_conditions_is_reported_and_survives_an_overlap() {
     for conditions in [Conditions::Honoured, Conditions::Ignored, Conditions::Rejected] {
