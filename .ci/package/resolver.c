@@ -17,12 +17,22 @@
 
 static const char SEPARATORS[] = " \t\r\n";
 
+// Replaces each action, such as `[NOTFOUND=return]`, with spaces.
+static void remove_actions(char *sources) {
+  for (char *action = strchr(sources, '['); action != NULL; action = strchr(action, '[')) {
+    size_t length = strcspn(action, "]");
+    memset(action, ' ', action[length] == ']' ? length + 1 : length);
+  }
+}
+
 // Returns the built-in sources that stand for those of a `hosts:` line, in its order. The line is modified.
 static const char *builtin_sources(char *sources) {
   bool has_files = false;
   bool has_dns = false;
   bool has_module = false;
   bool is_dns_first = false;
+
+  remove_actions(sources);
 
   char *rest;
   for (char *source = strtok_r(sources, SEPARATORS, &rest); source != NULL; source = strtok_r(NULL, SEPARATORS, &rest)) {
@@ -31,7 +41,7 @@ static const char *builtin_sources(char *sources) {
     } else if (strcmp(source, "dns") == 0) {
       has_dns = true;
       is_dns_first = is_dns_first || !has_files;
-    } else if (strpbrk(source, "[=]") == NULL) {
+    } else {
       has_module = true;
     }
   }
