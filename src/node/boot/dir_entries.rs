@@ -8,6 +8,8 @@ use crate::config::layout::{
     EXPORT_PREFIX, IMPORTED_MARKER, LINEAGE_FILE, TAKEN_OVER_DB_PREFIX, UNUSED_DB_PREFIX,
 };
 
+/// Begins the names of the markers that the entry point of a container image keeps in `member`.
+const IMAGE_PREFIX: &str = "image-";
 /// Maximum number of names in one log line. An operator needs examples, not the whole directory.
 const UNKNOWN_LISTED_MAX: usize = 20;
 
@@ -148,7 +150,8 @@ pub(super) fn find_unknown(
         // The server resumes these transfers, or removes their directories.
         let is_transfer = revlog::TransferId::of_dir(rev_dir, name).is_some();
         let is_own = own.iter().any(|own| own == name);
-        is_own || is_transfer || name == ".lock" || name.starts_with(LINEAGE_FILE)
+        let is_of_server = name.starts_with(LINEAGE_FILE) || name.starts_with(IMAGE_PREFIX);
+        is_own || is_transfer || is_of_server || name == ".lock"
     })?;
     collect(wal_dir, &|name| name == IMPORTED_MARKER || ends(name, &[".wal", ".tmp", ".broken"]))?;
     collect(rev_dir, &|name| revlog::is_own_file(name) || name == identity::FILE)?;

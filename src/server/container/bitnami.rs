@@ -10,17 +10,18 @@ use std::path::{Path, PathBuf};
 use norn_go::urls;
 
 use super::access::Access;
-use super::data_dir::{BITNAMI_DATA_DIR, has_store, has_store_of_etcd};
+use super::data_dir::{BITNAMI_DATA_DIR, has_empty_store, has_store, has_store_of_etcd};
 use super::error::Refusal;
 use super::files::FileSystem;
 use super::invocation::{Invocation, User};
 use super::mounts::Mounts;
-use super::plan::{IgnoredSetting, Restore, ServerStart};
+use super::plan::{Restore, ServerStart, Warning};
 use super::settings::Settings;
 use super::variables::Variables;
 
 pub(super) const ROOT_PASSWORD: &str = "ETCD_ROOT_PASSWORD";
 const ALLOW_NO_AUTH: &str = "ALLOW_NONE_AUTHENTICATION";
+const START_FROM_SNAPSHOT: &str = "ETCD_START_FROM_SNAPSHOT";
 /// Bitnami's image writes the variables with this prefix into a configuration file.
 const CONFIG_PREFIX: &str = "ETCD_CFG_";
 
@@ -30,7 +31,7 @@ const INIT_SNAPSHOTS_DIR: &str = "/init-snapshot";
 
 /// In a data directory, this file records that etcd ran there with settings under which it may have
 /// ignored the root password. Once Norn has taken the store over, nothing else shows that.
-const IGNORES_PASSWORD_MARKER: &str = "member/ignores-root-password";
+const IGNORES_PASSWORD_MARKER: &str = "member/image-ignores-root-password";
 
 /// The password reaches the server through a pipe, which holds at least this much without a reader.
 const PASSWORD_BYTES_MAX: usize = 4096;
@@ -58,7 +59,7 @@ const READ_FROM_FILES: &[&str] = &[
     ROOT_PASSWORD,
     "ETCD_SNAPSHOTS_DIR",
     "ETCD_SNAPSHOT_HISTORY_LIMIT",
-    "ETCD_START_FROM_SNAPSHOT",
+    START_FROM_SNAPSHOT,
     "ETCD_TRUSTED_CA_FILE",
 ];
 
@@ -105,6 +106,14 @@ pub(super) fn has_variables(variables: &Variables) -> bool {
         || !variables.with_prefix(CONFIG_PREFIX).is_empty()
 }
 
+/// Whether the user expects something of Bitnami's start script. An empty password counts: its
+/// secret may be missing, and the member must not serve without it.
+pub(super) fn expects_start_script(variables: &Variables) -> bool {
+    let is_defined = |name| !variables.with_prefix(name).is_empty();
+
+    is_defined(ROOT_PASSWORD) || is_defined(ALLOW_NO_AUTH) || variables.is_yes(START_FROM_SNAPSHOT)
+}
+
 pub(super) fn has_mounts(mounts: &Mounts) -> bool {
     mounts.has_mount_under("/bitnami") || mounts.has_mount_under("/opt/bitnami")
 }
@@ -148,10 +157,15 @@ impl Bitnami<'_> {
             return Ok(false);
         }
 
-        // Once Norn has run in the named directory, the other store is known to be older.
         let has_bitnami_store = has_store(self.files, &bitnami);
         if has_bitnami_store && has_store_of_etcd(self.files, &named) {
             return Err(Refusal::TwoStores { named, bitnami });
+        }
+
+        // A member that has run on Norn in the named directory continues there.
+        if has_bitnami_store && has_store(self.files, &named) {
+            start.warnings.push(Warning::SecondStore { used: named, unused: bitnami });
+            return Ok(false);
         }
 
         let is_new_member = !has_bitnami_store && self.mounts.is_on_volume(&named);
@@ -160,7 +174,7 @@ impl Bitnami<'_> {
         }
 
         start.variables.remove("ETCD_DATA_DIR");
-        start.ignored.push(IgnoredSetting::DataDir { named });
+        start.warnings.push(Warning::IgnoredDataDir { named });
         Ok(true)
     }
 
@@ -226,7 +240,7 @@ impl Bitnami<'_> {
 
             if is_marked || has_store_of_etcd(self.files, data_dir) {
                 start.marker = (!is_marked).then(|| marker.clone());
-                start.ignored.push(IgnoredSetting::Password { marker });
+                start.warnings.push(Warning::IgnoredPassword { marker });
                 return Ok(());
             }
         }
@@ -241,17 +255,26 @@ impl Bitnami<'_> {
         member: Member<'_>,
     ) -> Result<(), Refusal> {
         if start.variables.is_yes("ETCD_DISASTER_RECOVERY") {
-            start.ignored.push(IgnoredSetting::DisasterRecovery);
+            start.warnings.push(Warning::IgnoredDisasterRecovery);
         }
 
         let Some((settings, data_dir)) = member else { return Ok(()) };
-        if !start.variables.is_yes("ETCD_START_FROM_SNAPSHOT") || has_store(self.files, data_dir) {
+        if !start.variables.is_yes(START_FROM_SNAPSHOT) {
+            return Ok(());
+        }
+        if has_store(self.files, data_dir) && !has_empty_store(self.files, data_dir) {
+            start.warnings.push(Warning::LeftoverSnapshot);
             return Ok(());
         }
 
-        // A running cluster would reject the restored member, because it belongs to a new cluster.
-        if joins_running_cluster(settings) {
-            start.ignored.push(IgnoredSetting::Snapshot);
+        // A restore starts a new cluster. The variable tends to stay in a compose file, so it must
+        // not overrule a state with which an empty member waits for the cluster that exists.
+        let state = settings.values().text("initial-cluster-state");
+        if state == "auto" {
+            return Err(Refusal::SnapshotWithAuto);
+        }
+        if state == "join" || (state == "existing" && has_other_members(settings)) {
+            start.warnings.push(Warning::IgnoredSnapshot);
             return Ok(());
         }
         if settings.get("discovery-srv").or(settings.get("discovery-endpoints")).is_some() {
@@ -269,7 +292,10 @@ impl Bitnami<'_> {
             return Err(Refusal::NoSnapshot(snapshot));
         }
 
-        start.restore = Some(Restore { snapshot, settings: settings.values().clone() });
+        let cannot_read = |user| !Access { files: self.files, user }.can_read(&snapshot);
+        let needs_root = start.user.as_ref().is_some_and(cannot_read);
+
+        start.restore = Some(Restore { snapshot, needs_root, settings: settings.values().clone() });
         Ok(())
     }
 }
@@ -286,9 +312,7 @@ fn names_password_file(start: &ServerStart, member: Member<'_>) -> bool {
         || start.arguments.iter().any(|argument| argument.to_string_lossy().contains(FLAG))
 }
 
-fn joins_running_cluster(settings: &Settings) -> bool {
+fn has_other_members(settings: &Settings) -> bool {
     let members = urls::parse_cluster(settings.get("initial-cluster").unwrap_or_default());
-
-    settings.get("initial-cluster-state") == Some("existing")
-        && members.is_ok_and(|members| members.len() > 1)
+    members.is_ok_and(|members| members.len() > 1)
 }

@@ -132,6 +132,11 @@ fn client(mut variables: Variables, uses_tls: bool, files: &dyn FileSystem) -> C
     for flag in flags.iter().filter_map(|word| word.strip_prefix("--")) {
         let name = flag.split_once('=').map_or(flag, |(name, _)| name);
         variables.remove(&format!("ETCDCTL_{}", name.to_ascii_uppercase().replace('-', "_")));
+
+        // This flag has its own password.
+        if name == "user" {
+            variables.remove("ETCDCTL_PASSWORD");
+        }
     }
 
     Client { flags, variables }

@@ -239,6 +239,14 @@ pub(super) fn has_store(files: &dyn FileSystem, dir: &Path) -> bool {
     parts.iter().any(|part| files.is_dir(part) || is_denied(part))
 }
 
+/// Whether `dir` has a store whose directories are empty, as after a first start that failed.
+pub(super) fn has_empty_store(files: &dyn FileSystem, dir: &Path) -> bool {
+    let parts = ["member/rev", "member/snap", "member/wal"].map(|part| dir.join(part));
+    let mut names = parts.iter().flat_map(|part| files.list(part));
+
+    has_store(files, dir) && names.all(|name| name == "lost+found")
+}
+
 /// Whether `dir` has a store that Norn has neither taken over nor restored.
 pub(super) fn has_store_of_etcd(files: &dyn FileSystem, dir: &Path) -> bool {
     let is_taken_over = files.is_dir(&dir.join("member/rev"));

@@ -80,7 +80,7 @@ fn decide_server(
     };
 
     let mut start = ServerStart {
-        ignored: Vec::new(),
+        warnings: Vec::new(),
         user: None,
         marker: None,
         restore: None,
@@ -124,6 +124,8 @@ impl Member<'_> {
         // etcd's image can use one of Bitnami's volumes only if a setting names the directory.
         let given = Settings::read(&start.arguments, &start.variables, self.files);
         let names_data_dir = given.is_some_and(|given| given.get("data-dir").is_some());
+        let is_for_etcd = names_data_dir && !bitnami::expects_start_script(&start.variables);
+
         let has_variables = bitnami::has_variables(&start.variables);
         let has_mounts = bitnami::has_mounts(self.mounts);
 
@@ -131,7 +133,7 @@ impl Member<'_> {
             ServerCommand::BitnamiScript => true,
             ServerCommand::Named(_) => has_variables || has_mounts,
             // Without its variables, Bitnami's start script would have refused these settings.
-            ServerCommand::Implicit => has_variables || (has_mounts && !names_data_dir),
+            ServerCommand::Implicit => has_variables || (has_mounts && !is_for_etcd),
         };
         if !is_for_bitnami {
             return self.apply_defaults(start, None).map(drop);

@@ -41,11 +41,15 @@ pub(super) fn execute(plan: Plan) -> Result<(), ExecuteError> {
 }
 
 fn start_server(mut start: ServerStart) -> Result<(), ExecuteError> {
-    for setting in &start.ignored {
-        eprintln!("warning: {setting}");
+    for warning in &start.warnings {
+        eprintln!("warning: {warning}");
     }
 
-    // This comes first, so that the new files and the pipe belong to the server's user.
+    if let Some(restore) = start.restore.take_if(|restore| restore.needs_root) {
+        restore_snapshot(&restore, &start.variables)?;
+    }
+
+    // The files and the pipe that follow must belong to the server's user.
     if let Some(user) = &start.user {
         change_user(user).map_err(|source| ExecuteError::ChangeUser { uid: user.uid, source })?;
     }

@@ -34,8 +34,7 @@ pub(super) enum Plan {
 /// The steps that precede the server, in the order of the fields, and then its command line.
 #[derive(Debug)]
 pub(super) struct ServerStart {
-    /// Each is reported as a warning.
-    pub(super) ignored: Vec<IgnoredSetting>,
+    pub(super) warnings: Vec<Warning>,
     /// The user to change to.
     pub(super) user: Option<User>,
     /// An empty file to create durably.
@@ -52,6 +51,9 @@ pub(super) struct ServerStart {
 #[derive(Debug)]
 pub(super) struct Restore {
     pub(super) snapshot: PathBuf,
+    /// Whether only root can read the snapshot, so that the restore must precede the change of the
+    /// user. `nornutl` then gives its files to the owner of their directory.
+    pub(super) needs_root: bool,
     /// The server's settings, from which the member's name, its URLs and its cluster follow.
     pub(super) settings: FlagValues,
 }
@@ -85,36 +87,49 @@ pub(super) enum Endpoints {
     },
 }
 
-/// A setting that has no effect, although it would have one in Bitnami's image.
+/// Something that the user may not expect, and that does not prevent the start.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum IgnoredSetting {
-    DataDir { named: PathBuf },
-    Password { marker: PathBuf },
-    Snapshot,
-    DisasterRecovery,
+pub(super) enum Warning {
+    IgnoredDataDir { named: PathBuf },
+    IgnoredPassword { marker: PathBuf },
+    IgnoredSnapshot,
+    IgnoredDisasterRecovery,
+    SecondStore { used: PathBuf, unused: PathBuf },
+    LeftoverSnapshot,
 }
 
-impl fmt::Display for IgnoredSetting {
+impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            IgnoredSetting::DataDir { named } => write!(
+            Warning::IgnoredDataDir { named } => write!(
                 f,
                 "ETCD_DATA_DIR is ignored, as in Bitnami's image: {} has no data",
                 named.display()
             ),
-            IgnoredSetting::Password { marker } => write!(
+            Warning::IgnoredPassword { marker } => write!(
                 f,
                 "ETCD_ROOT_PASSWORD is ignored, and authentication stays on or off as etcd left it: \
                  these settings also fit etcd's own image, whose clients may have no password. To \
                  enable authentication, delete {} and restart",
                 marker.display()
             ),
-            IgnoredSetting::Snapshot => f.write_str(
-                "ETCD_START_FROM_SNAPSHOT is ignored: with the cluster state \"existing\", this \
-                 member gets its data from the other members. To restore the snapshot on all of \
-                 them instead, set ETCD_INITIAL_CLUSTER_STATE=new",
+            Warning::IgnoredSnapshot => f.write_str(
+                "ETCD_START_FROM_SNAPSHOT is ignored: with its cluster state, this member gets its \
+                 data from the other members. To restore the snapshot on all of them instead, set \
+                 ETCD_INITIAL_CLUSTER_STATE=new",
             ),
-            IgnoredSetting::DisasterRecovery => write!(
+            Warning::LeftoverSnapshot => f.write_str(
+                "remove ETCD_START_FROM_SNAPSHOT: this member has its data, and would go back to \
+                 the snapshot if it lost its volume",
+            ),
+            Warning::SecondStore { used, unused } => write!(
+                f,
+                "this member uses {}, which ETCD_DATA_DIR names, and not the store of Bitnami's \
+                 image in {}. To use that one, remove the variable",
+                used.display(),
+                unused.display()
+            ),
+            Warning::IgnoredDisasterRecovery => write!(
                 f,
                 "ETCD_DISASTER_RECOVERY is ignored: Norn never replaces a member's data with an \
                  older snapshot by itself. If the other members do not respond: {}",

@@ -6,10 +6,10 @@ use norn_server::config::MemberConfig;
 
 use super::container::Container;
 use crate::container::execute::restore_arguments;
-use crate::container::plan::IgnoredSetting;
+use crate::container::plan::Warning;
 
 const DATA: &str = "/bitnami/etcd/data";
-const MARKER: &str = "/bitnami/etcd/data/member/ignores-root-password";
+const MARKER: &str = "/bitnami/etcd/data/member/image-ignores-root-password";
 const NAMED: &str = "ETCD_DATA_DIR=/bitnami/etcd/data";
 
 fn with_password() -> Container {
@@ -158,15 +158,26 @@ fn volume_without_bitnamis_variables_is_run_as_by_etcds_image() {
 }
 
 #[test]
+fn request_for_the_start_script_is_never_dropped() {
+    let container = Container::drop_in().volume("/bitnami/etcd").file("/empty", "").env(NAMED);
+
+    for variable in
+        ["ETCD_ROOT_PASSWORD=", "ETCD_ROOT_PASSWORD_FILE=/empty", "ETCD_START_FROM_SNAPSHOT=yes"]
+    {
+        container.clone().env(variable).assert_refused("Set ETCD_ROOT_PASSWORD");
+    }
+}
+
+#[test]
 fn password_that_etcd_may_have_ignored_stays_ignored() {
     let first = with_password().env(NAMED).etcd_store(DATA).start();
     assert!(first.root_password.is_none());
     assert_eq!(first.marker.as_deref(), Some(Path::new(MARKER)));
-    assert_eq!(first.ignored, [IgnoredSetting::Password { marker: MARKER.into() }]);
+    assert_eq!(first.warnings, [Warning::IgnoredPassword { marker: MARKER.into() }]);
 
     let second = with_password().env(NAMED).norn_store(DATA).file(MARKER, "").start();
     assert!(second.root_password.is_none() && second.marker.is_none());
-    assert_eq!(second.ignored, first.ignored);
+    assert_eq!(second.warnings, first.warnings);
 }
 
 #[test]
@@ -195,7 +206,7 @@ fn data_dir_variable_is_ignored_unless_it_leads_to_the_data() {
         let start = with_store().env(&format!("ETCD_DATA_DIR={named}")).start();
 
         assert_eq!(start.variables.text("ETCD_DATA_DIR").unwrap(), DATA);
-        assert!(matches!(start.ignored[..], [IgnoredSetting::DataDir { .. }]), "{start:?}");
+        assert!(matches!(start.warnings[..], [Warning::IgnoredDataDir { .. }]), "{start:?}");
         assert!(start.user.is_some());
     }
 
@@ -211,7 +222,10 @@ fn data_dir_variable_is_ignored_unless_it_leads_to_the_data() {
     assert_eq!(on_volume.clone().etcd_store("/data").data_dir().unwrap(), "/data");
 
     let with_second = on_volume.etcd_store(DATA);
-    assert_eq!(with_second.clone().norn_store("/data").data_dir().unwrap(), "/data");
+    let continued = with_second.clone().norn_store("/data").start();
+    assert_eq!(continued.variables.text("ETCD_DATA_DIR").unwrap(), "/data");
+    assert!(matches!(continued.warnings[..], [Warning::SecondStore { .. }]), "{continued:?}");
+
     with_second.etcd_store("/data").assert_refused("there are two stores");
 }
 
@@ -239,14 +253,17 @@ fn snapshot_is_restored_with_the_members_own_settings() {
 
 #[test]
 fn snapshot_never_replaces_data() {
-    assert!(with_snapshot().etcd_store(DATA).start().restore.is_none());
+    let restarted = with_snapshot().etcd_store(DATA).start();
+    assert!(restarted.restore.is_none());
+    assert_eq!(restarted.warnings, [Warning::LeftoverSnapshot]);
+
     assert!(with_snapshot().script("etcd").start().restore.is_none());
     with_snapshot().etcd_store("/bitnami/etcd/old").assert_refused("store in /bitnami/etcd/old");
 
     let recovering = with_store().file("/snapshots/db-1", "").env("ETCD_DISASTER_RECOVERY=yes");
     let start = recovering.start();
     assert!(start.restore.is_none());
-    assert_eq!(start.ignored, [IgnoredSetting::DisasterRecovery]);
+    assert_eq!(start.warnings, [Warning::IgnoredDisasterRecovery]);
 }
 
 #[test]
@@ -256,7 +273,23 @@ fn member_that_joins_a_running_cluster_restores_nothing() {
 
     let start = existing.env("ETCD_INITIAL_CLUSTER=a=http://a:1,default=http://b:1").start();
     assert!(start.restore.is_none());
-    assert_eq!(start.ignored, [IgnoredSetting::Snapshot]);
+    assert_eq!(start.warnings, [Warning::IgnoredSnapshot]);
+
+    assert!(with_snapshot().env("ETCD_INITIAL_CLUSTER_STATE=join").start().restore.is_none());
+    with_snapshot().env("ETCD_INITIAL_CLUSTER_STATE=auto").assert_refused("it is unclear");
+}
+
+#[test]
+fn empty_directories_are_no_reason_to_skip_the_snapshot() {
+    assert!(with_snapshot().dir("/bitnami/etcd/data/member/wal").start().restore.is_some());
+}
+
+#[test]
+fn root_restores_a_snapshot_that_only_it_can_read() {
+    let needs_root = |container: Container| container.start().restore.unwrap().needs_root;
+
+    assert!(!needs_root(with_snapshot()));
+    assert!(needs_root(with_snapshot().mode("/init-snapshot/db", 0, 0o600)));
 }
 
 #[test]

@@ -48,6 +48,11 @@ fn health_check_uses_the_members_own_settings() {
             "https://a:1",
             "ETCDCTL_KEY=/k --insecure-skip-tls-verify --cert=/d",
         ),
+        (
+            "ETCD_ROOT_PASSWORD=p ETCD_EXTRA_AUTH_FLAGS=--user=a:b".into(),
+            "http://127.0.0.1:2379",
+            "--user=a:b",
+        ),
     ] {
         let container = Container::drop_in().file("/c", "").file("/k", "").env(&variables);
         let Plan::HealthCheck { client, endpoint } = container.script("healthcheck.sh").plan()
