@@ -34,6 +34,24 @@ jobs:
       - uses: ./.github/actions/setup
       - run: .ci/runner/as-root .ci/run helm-full hosts
 
+  userlands:
+    name: the packages in other userlands
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
+      - run: .ci/runner/as-root .ci/run userlands
+
+  arm64:
+    name: arm64 under emulation
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
+      - run: .ci/runner/as-root .ci/run arm64
+
   timing:
     name: latency and outages
     runs-on: ubuntu-24.04
