@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use norn_go::urls;
 
 use super::access::Access;
-use super::data_dir::{BITNAMI_DATA_DIR, has_empty_store, has_store, has_store_of_etcd};
+use super::data_dir::{BITNAMI_DATA_DIR, has_data, has_store_of_etcd};
 use super::error::Refusal;
 use super::files::FileSystem;
 use super::invocation::{Invocation, User};
@@ -20,6 +20,7 @@ use super::settings::Settings;
 use super::variables::Variables;
 
 pub(super) const ROOT_PASSWORD: &str = "ETCD_ROOT_PASSWORD";
+pub(super) const PASSWORD_FLAG: &str = "initial-root-password-file";
 const ALLOW_NO_AUTH: &str = "ALLOW_NONE_AUTHENTICATION";
 const START_FROM_SNAPSHOT: &str = "ETCD_START_FROM_SNAPSHOT";
 /// Bitnami's image writes the variables with this prefix into a configuration file.
@@ -100,9 +101,12 @@ fn read_value(files: &dyn FileSystem, variable: &str, path: PathBuf) -> Result<S
     Ok(line.to_owned())
 }
 
+/// A file for the password counts even if it is empty, so this takes the container's own variables.
 pub(super) fn has_variables(variables: &Variables) -> bool {
-    variables.has(ALLOW_NO_AUTH)
-        || variables.has(ROOT_PASSWORD)
+    let is_set = |name| variables.has(name) || variables.has(&format!("{name}_FILE"));
+
+    is_set(ALLOW_NO_AUTH)
+        || is_set(ROOT_PASSWORD)
         || !variables.with_prefix(CONFIG_PREFIX).is_empty()
 }
 
@@ -157,19 +161,19 @@ impl Bitnami<'_> {
             return Ok(false);
         }
 
-        let has_bitnami_store = has_store(self.files, &bitnami);
+        let has_bitnami_store = has_data(self.files, &bitnami);
         if has_bitnami_store && has_store_of_etcd(self.files, &named) {
             return Err(Refusal::TwoStores { named, bitnami });
         }
 
         // A member that has run on Norn in the named directory continues there.
-        if has_bitnami_store && has_store(self.files, &named) {
+        if has_bitnami_store && has_data(self.files, &named) {
             start.warnings.push(Warning::SecondStore { used: named, unused: bitnami });
             return Ok(false);
         }
 
         let is_new_member = !has_bitnami_store && self.mounts.is_on_volume(&named);
-        if is_new_member || has_store(self.files, &named) {
+        if is_new_member || has_data(self.files, &named) {
             return Ok(false);
         }
 
@@ -262,7 +266,7 @@ impl Bitnami<'_> {
         if !start.variables.is_yes(START_FROM_SNAPSHOT) {
             return Ok(());
         }
-        if has_store(self.files, data_dir) && !has_empty_store(self.files, data_dir) {
+        if has_data(self.files, data_dir) {
             start.warnings.push(Warning::LeftoverSnapshot);
             return Ok(());
         }
@@ -302,14 +306,12 @@ impl Bitnami<'_> {
 
 /// Whether the user has set Norn's own flag, which takes precedence over Bitnami's variables.
 fn names_password_file(start: &ServerStart, member: Member<'_>) -> bool {
-    const FLAG: &str = "initial-root-password-file";
-
     if let Some((settings, _)) = member {
-        return settings.has_own_flag(FLAG);
+        return settings.has_own_flag(PASSWORD_FLAG);
     }
 
     start.variables.has("ETCD_INITIAL_ROOT_PASSWORD_FILE")
-        || start.arguments.iter().any(|argument| argument.to_string_lossy().contains(FLAG))
+        || start.arguments.iter().any(|argument| argument.to_string_lossy().contains(PASSWORD_FLAG))
 }
 
 fn has_other_members(settings: &Settings) -> bool {

@@ -225,7 +225,7 @@ impl Placement<'_> {
 
 /// Whether `dir` has the data of a member of etcd or Norn. A directory that this user cannot enter
 /// counts if its name suggests that.
-pub(super) fn has_store(files: &dyn FileSystem, dir: &Path) -> bool {
+fn has_store(files: &dyn FileSystem, dir: &Path) -> bool {
     let is_denied = |path: &Path| {
         files.metadata(path).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
     };
@@ -239,12 +239,14 @@ pub(super) fn has_store(files: &dyn FileSystem, dir: &Path) -> bool {
     parts.iter().any(|part| files.is_dir(part) || is_denied(part))
 }
 
-/// Whether `dir` has a store whose directories are empty, as after a first start that failed.
-pub(super) fn has_empty_store(files: &dyn FileSystem, dir: &Path) -> bool {
+/// Like [`has_store`], but the directories of a store are not enough. They can be left from a first
+/// start that failed, or be the mount point of a volume for the WAL.
+pub(super) fn has_data(files: &dyn FileSystem, dir: &Path) -> bool {
     let parts = ["member/rev", "member/snap", "member/wal"].map(|part| dir.join(part));
+    let is_visible = parts.iter().any(|part| files.is_dir(part));
     let mut names = parts.iter().flat_map(|part| files.list(part));
 
-    has_store(files, dir) && names.all(|name| name == "lost+found")
+    has_store(files, dir) && (!is_visible || names.any(|name| name != "lost+found"))
 }
 
 /// Whether `dir` has a store that Norn has neither taken over nor restored.
@@ -252,7 +254,7 @@ pub(super) fn has_store_of_etcd(files: &dyn FileSystem, dir: &Path) -> bool {
     let is_taken_over = files.is_dir(&dir.join("member/rev"));
     let is_restored = files.is_file(&dir.join("member/lineage.json"));
 
-    has_store(files, dir) && !is_taken_over && !is_restored
+    has_data(files, dir) && !is_taken_over && !is_restored
 }
 
 fn is_named_for_data(dir: &Path) -> bool {

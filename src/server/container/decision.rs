@@ -121,12 +121,15 @@ impl Member<'_> {
     ) -> Result<(), Refusal> {
         bitnami::read_variable_files(&mut start.variables, self.files)?;
 
-        // etcd's image can use one of Bitnami's volumes only if a setting names the directory.
+        // etcd's image can use one of Bitnami's volumes only if a setting names the directory. It
+        // has neither Bitnami's start script nor Norn's flag for a password.
         let given = Settings::read(&start.arguments, &start.variables, self.files);
-        let names_data_dir = given.is_some_and(|given| given.get("data-dir").is_some());
-        let is_for_etcd = names_data_dir && !bitnami::expects_start_script(&start.variables);
+        let names_data_dir = given.as_ref().is_some_and(|given| given.get("data-dir").is_some());
+        let is_for_etcd = names_data_dir
+            && !bitnami::expects_start_script(&start.variables)
+            && !given.is_some_and(|given| given.has_own_flag(bitnami::PASSWORD_FLAG));
 
-        let has_variables = bitnami::has_variables(&start.variables);
+        let has_variables = bitnami::has_variables(&self.invocation.variables);
         let has_mounts = bitnami::has_mounts(self.mounts);
 
         let is_for_bitnami = match command {

@@ -81,7 +81,8 @@ pub(super) enum Refusal {
     #[error(
         "with the cluster state \"auto\", it is unclear whether this member should restore the \
          snapshot or join the others. If all members have lost their data, set \
-         ETCD_INITIAL_CLUSTER_STATE=new for this start. Otherwise remove ETCD_START_FROM_SNAPSHOT"
+         ETCD_INITIAL_CLUSTER_STATE=new for this start, with each member's ETCD_NAME and peer \
+         URLs. Otherwise remove ETCD_START_FROM_SNAPSHOT"
     )]
     SnapshotWithAuto,
     #[error("ETCD_SNAPSHOT_HISTORY_LIMIT is {0:?}. Set it to the number of old snapshots to keep")]
@@ -110,7 +111,7 @@ pub(super) enum ExecuteError {
     RestoreSettings(#[source] Box<ConfigError>),
     #[error(
         "nornd is not started: {snapshot} could not be restored ({status}). Correct the error \
-         above. The data directory must be empty, so mount a volume of its own one level higher"
+         above. If the data directory has only lost+found, mount its volume one level higher"
     )]
     Restore { snapshot: PathBuf, status: ExitStatus },
     #[error("no snapshot is saved: cannot resolve {domain}: {source}. Check ETCD_CLUSTER_DOMAIN")]

@@ -109,8 +109,9 @@ impl fmt::Display for Warning {
             Warning::IgnoredPassword { marker } => write!(
                 f,
                 "ETCD_ROOT_PASSWORD is ignored, and authentication stays on or off as etcd left it: \
-                 these settings also fit etcd's own image, whose clients may have no password. To \
-                 enable authentication, delete {} and restart",
+                 these settings also fit etcd's own image, whose clients may have no password. \
+                 Remove the variable from all members, because a new member would use it. To enable \
+                 authentication instead, delete {} on all members, and restart them",
                 marker.display()
             ),
             Warning::IgnoredSnapshot => f.write_str(

@@ -166,6 +166,12 @@ fn request_for_the_start_script_is_never_dropped() {
     {
         container.clone().env(variable).assert_refused("Set ETCD_ROOT_PASSWORD");
     }
+
+    let without_volume = Container::drop_in().file("/empty", "");
+    without_volume.env("ETCD_ROOT_PASSWORD_FILE=/empty").assert_refused("Set ETCD_ROOT_PASSWORD");
+
+    let start = container.env("ETCD_INITIAL_ROOT_PASSWORD_FILE=/empty").start();
+    assert!(start.variables.has("ETCD_LISTEN_CLIENT_URLS") && start.user.is_some(), "{start:?}");
 }
 
 #[test]
@@ -191,6 +197,7 @@ fn password_applies_wherever_etcds_image_cannot_have_run() {
         with_password().etcd_store(DATA).env("ETCD_DATA_DIR=/bitnami/etcd"),
         with_password().etcd_store(DATA).env(NAMED).file(config, format!("data-dir: {DATA}")),
         with_password().env(NAMED),
+        with_password().env(NAMED).volume("/bitnami/etcd/data/member/wal"),
         // The first start was killed before it had enabled authentication, or after its restore.
         with_password().env(NAMED).norn_store(DATA),
         with_password().env(NAMED).etcd_store(DATA).file(lineage, ""),
@@ -222,6 +229,8 @@ fn data_dir_variable_is_ignored_unless_it_leads_to_the_data() {
     assert_eq!(on_volume.clone().etcd_store("/data").data_dir().unwrap(), "/data");
 
     let with_second = on_volume.etcd_store(DATA);
+    assert_eq!(with_second.clone().dir("/data/member/wal").data_dir().unwrap(), DATA);
+
     let continued = with_second.clone().norn_store("/data").start();
     assert_eq!(continued.variables.text("ETCD_DATA_DIR").unwrap(), "/data");
     assert!(matches!(continued.warnings[..], [Warning::SecondStore { .. }]), "{continued:?}");
