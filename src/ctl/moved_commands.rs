@@ -42,8 +42,8 @@ static MOVED: &[CommandSpec] = &[command(
     &[command("restore", RESTORE_FLAGS, &[]), command("status", &[], &[])],
 )];
 
-/// Replaces this process with `nornutl` if `args`, which name no command of `grammar`, name one that
-/// has moved.
+/// Replaces this process with `nornutl` if `args`, which name no command of `grammar`, name one
+/// that has moved.
 pub(crate) fn forward(grammar: &CliSpec, args: &[String]) -> CommandResult {
     let moved = CliSpec { program: grammar.program.clone(), commands: MOVED, ..*grammar };
     let Ok(ParseOutcome::Run(line)) = moved.parse(args, &[]) else { return Ok(()) };

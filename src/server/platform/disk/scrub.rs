@@ -130,8 +130,8 @@ struct DeviceReader<'a> {
     file: File,
     /// Whether the file system supports `O_DIRECT`. If not, cached pages are dropped before a read.
     is_direct: Cell<bool>,
-    /// The alignment of the offset, the length and the buffer of each read. Some file systems demand
-    /// whole pages for `O_DIRECT`, and the kernel drops only whole pages from its cache.
+    /// The alignment of the offset, the length and the buffer of each read. Some file systems
+    /// demand whole pages for `O_DIRECT`, and the kernel drops only whole pages from its cache.
     page_bytes: usize,
     is_wanted: &'a dyn Fn() -> bool,
     bytes: Cell<u64>,
