@@ -16,7 +16,7 @@ use super::files::FileSystem;
 use super::invocation::{Invocation, User};
 use super::mounts::Mounts;
 use super::plan::{Restore, ServerStart, Warning};
-use super::settings::Settings;
+use super::settings::{Settings, piped_config_file};
 use super::variables::Variables;
 
 pub(super) const ROOT_PASSWORD: &str = "ETCD_ROOT_PASSWORD";
@@ -262,10 +262,13 @@ impl Bitnami<'_> {
             start.warnings.push(Warning::IgnoredDisasterRecovery);
         }
 
-        let Some((settings, data_dir)) = member else { return Ok(()) };
         if !start.variables.is_yes(START_FROM_SNAPSHOT) {
             return Ok(());
         }
+
+        let Some((settings, data_dir)) = member else {
+            return self.check_start_without_restore(start);
+        };
         if has_data(self.files, data_dir) {
             start.warnings.push(Warning::LeftoverSnapshot);
             return Ok(());
@@ -301,6 +304,20 @@ impl Bitnami<'_> {
 
         start.restore = Some(Restore { snapshot, needs_root, settings: settings.values().clone() });
         Ok(())
+    }
+
+    /// A restore needs the member's settings. Without them, the member may start only if the
+    /// directory of the variables has data.
+    fn check_start_without_restore(&self, start: &ServerStart) -> Result<(), Refusal> {
+        let data_dir = start.variables.get("ETCD_DATA_DIR").unwrap_or(BITNAMI_DATA_DIR.as_ref());
+        if has_data(self.files, &self.invocation.working_dir.join(data_dir)) {
+            return Ok(());
+        }
+
+        match piped_config_file(&start.arguments, &start.variables, self.files) {
+            Some(path) => Err(Refusal::SnapshotWithPipe(path)),
+            None => Ok(()),
+        }
     }
 }
 

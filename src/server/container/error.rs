@@ -79,6 +79,11 @@ pub(super) enum Refusal {
     )]
     SnapshotWithDiscovery,
     #[error(
+        "ETCD_START_FROM_SNAPSHOT needs the member's settings, but {0} is not a regular file, so \
+         only the server can read it. Save the configuration in a file"
+    )]
+    SnapshotWithPipe(String),
+    #[error(
         "with the cluster state \"auto\", it is unclear whether this member should restore the \
          snapshot or join the others. If all members have lost their data, set \
          ETCD_INITIAL_CLUSTER_STATE=new for this start, with each member's ETCD_NAME and peer \

@@ -6,7 +6,7 @@ use std::path::Path;
 use norn_server::config::file as config_file;
 use norn_server::config::flags::{self, FLAGS, FlagValues, FlagsError, ParseArgsError};
 
-use super::files::FileSystem;
+use super::files::{FileKind, FileSystem};
 use super::variables::Variables;
 
 #[derive(Debug)]
@@ -25,7 +25,7 @@ impl Settings {
         variables: &Variables,
         files: &dyn FileSystem,
     ) -> Option<Settings> {
-        let given = flags::parse_args(&to_text(arguments)?, variables.with_prefix("ETCD_")).ok()?;
+        let given = read_given(arguments, variables)?;
 
         let from_file = match given.text("config-file") {
             "" => None,
@@ -82,6 +82,20 @@ impl Settings {
     }
 }
 
+/// The path of the configuration file, if it is a pipe. Only in that case does the server start
+/// with settings that [`Settings::read`] cannot return.
+pub(super) fn piped_config_file(
+    arguments: &[OsString],
+    variables: &Variables,
+    files: &dyn FileSystem,
+) -> Option<String> {
+    let given = read_given(arguments, variables)?;
+    let path = given.text("config-file");
+
+    let metadata = files.metadata(Path::new(path)).ok()?;
+    (metadata.kind == FileKind::Special).then(|| path.to_owned())
+}
+
 /// Whether the server would run a member with these arguments, and not a proxy or its help.
 pub(super) fn starts_member(arguments: &[OsString]) -> bool {
     if arguments.first().is_some_and(is_proxy_command) {
@@ -97,6 +111,10 @@ pub(super) fn starts_member(arguments: &[OsString]) -> bool {
 
 pub(super) fn is_proxy_command(argument: &OsString) -> bool {
     argument == "gateway" || argument == "grpc-proxy"
+}
+
+fn read_given(arguments: &[OsString], variables: &Variables) -> Option<FlagValues> {
+    flags::parse_args(&to_text(arguments)?, variables.with_prefix("ETCD_")).ok()
 }
 
 fn to_text(arguments: &[OsString]) -> Option<Vec<String>> {

@@ -302,6 +302,18 @@ fn root_restores_a_snapshot_that_only_it_can_read() {
 }
 
 #[test]
+fn snapshot_is_not_skipped_because_the_configuration_is_a_pipe() {
+    let piped = with_snapshot().pipe("/c").args("--config-file /c");
+
+    piped.assert_refused("/c is not a regular file");
+    assert!(piped.etcd_store(DATA).start().restore.is_none());
+
+    // The server reports these mistakes itself, and does not start.
+    assert!(with_snapshot().args("--config-file /missing").start().restore.is_none());
+    assert!(with_snapshot().args("--nmae a").start().restore.is_none());
+}
+
+#[test]
 fn member_does_not_start_empty_if_its_snapshot_cannot_be_restored() {
     let misspelt = with_snapshot().env("ETCD_INIT_SNAPSHOT_FILENAME=bd");
     misspelt.assert_refused("/init-snapshot/bd is not a file");
