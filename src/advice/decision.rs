@@ -1,12 +1,19 @@
 //! Derives what the operator of a member should do from what the member knows.
+//!
+//! A remedy is the one next step. The advice that follows it depends on what that step has shown.
 
-use crate::instructions::{self, OVERRIDE_FLAG, names};
+use crate::instructions::{self, names};
 use crate::new_cluster::{Obstacle, find_obstacle};
 use crate::remedy::{Advice, Remedy};
-use crate::situation::{Activity, Data, Directory, Mode, Server, Situation, Source};
+use crate::situation::{Activity, Data, Directory, Mode, QueryFailure, Server, Situation, Source};
+use crate::succession::find_other_clusters;
 
 /// Decides what the operator of a member should do.
 pub fn advise(situation: &Situation) -> Advice {
+    if situation.has_diverged {
+        return for_diverged_member(situation);
+    }
+
     let Some(own) = situation.own.data() else {
         return match situation.own.directory {
             Directory::Empty { .. } => for_empty_member(situation),
@@ -17,9 +24,8 @@ pub fn advise(situation: &Situation) -> Advice {
     match own.activity {
         Activity::Running => for_running_member(situation, own),
         Activity::Removed | Activity::Superseded => for_stopped_member(situation, own),
-        Activity::Unchecked | Activity::Confirming | Activity::Expired => {
-            for_new_cluster(situation, own)
-        }
+        Activity::Unchecked | Activity::Confirming => for_new_cluster(situation),
+        Activity::Expired => for_expired_cluster(situation, own),
     }
 }
 
@@ -31,6 +37,20 @@ fn for_empty_member(situation: &Situation) -> Advice {
     let Situation { own, peers, .. } = situation;
     let states = situation.describe_peers();
 
+    // Such a cluster has its own list, as a standby has after a failover.
+    let has_listed_member =
+        |cluster| situation.holders().any(|(peer, data)| peer.is_listed && data.cluster == cluster);
+    if let Some((host, data)) = situation.available_peers().find(|(_, data)| data.has_leader)
+        && !has_listed_member(data.cluster)
+    {
+        let finding = format!("a cluster serves whose members are not listed ({states})");
+        let instruction = format!(
+            "To join it, add {} to --initial-cluster, and restart this member",
+            host.peer_urls.join(",")
+        );
+        return advice(Remedy::CorrectFlags, own, finding, instruction);
+    }
+
     let mut available = situation.available_peers().map(|(_, data)| data.cluster);
     if let Some(first) = available.next() {
         if available.all(|cluster| cluster == first) {
@@ -38,7 +58,7 @@ fn for_empty_member(situation: &Situation) -> Advice {
         }
 
         let finding = format!("the listed members belong to several clusters ({states})");
-        return advice(Remedy::ChooseCluster, own, finding, Remedy::ChooseCluster.summary().into());
+        return choose_cluster(situation, finding);
     }
 
     if situation.holders().next().is_some() {
@@ -59,8 +79,8 @@ fn for_empty_member(situation: &Situation) -> Advice {
     // All members name the same one, so that only one is restored.
     let first = peers.iter().chain([own]).min_by_key(|server| &server.name).unwrap_or(own);
     let instruction = format!(
-        "Check that the volumes are mounted, and that --initial-cluster lists all members. If all \
-         data is lost, restore a backup: {}. For a first start, set --initial-cluster-state=auto",
+        "For a first start, run `nornctl init`. If the cluster has had data, check that the \
+         volumes are mounted, and then restore a backup: {}",
         instructions::restore(first, situation.suffix)
     );
     advice(Remedy::Restore, first, finding, instruction)
@@ -79,9 +99,19 @@ fn for_unknown_peers(situation: &Situation, finding: &str) -> Option<Advice> {
         return Some(advice(Remedy::CorrectFlags, own, finding.to_owned(), instruction));
     }
 
+    let has_tls_error = |peer: &&Server| peer.is_silent() && peer.failure == QueryFailure::Tls;
+    if peers.iter().any(|peer| has_tls_error(&peer)) {
+        let instruction = format!(
+            "A server runs at {}, but TLS fails. Correct the peer certificate that the error names, \
+             or the host's clock if the error is about a time",
+            names(peers.iter().filter(has_tls_error))
+        );
+        return Some(advice(Remedy::CorrectFlags, own, finding.to_owned(), instruction));
+    }
+
     let first = peers.iter().find(|peer| peer.is_silent())?;
     let instruction = format!(
-        "Start {}, or repair the connection: DNS, firewalls and peer certificates",
+        "Start {}, or repair the connection",
         names(peers.iter().filter(|peer| peer.is_silent()))
     );
     Some(advice(Remedy::StartMembers, first, finding.to_owned(), instruction))
@@ -107,43 +137,48 @@ fn without_leader(situation: &Situation, finding: String) -> Advice {
     };
     let Some(&(newest_server, newest)) = candidates.iter().max_by_key(by_position) else {
         return for_unknown_peers(situation, &finding)
-            .unwrap_or_else(|| Advice::wait(&own.name, finding));
+            .unwrap_or_else(|| without_survivor(situation, finding));
     };
 
     if let Some(server) = find_outdated_directory(situation, newest) {
         return find_directory(server, finding);
     }
-
-    let is_comparable =
-        |(_, data): &(&Server, &Data)| data.cluster == newest.cluster && data.position.is_some();
-    let is_newest_known = candidates.iter().all(is_comparable);
-    let recovery = if is_newest_known {
-        format!(
-            "run nornutl recover on {}, which has the newest log of those that respond: {}",
-            newest_server.name,
-            instructions::recover(situation, newest_server)
-        )
-    } else {
-        "stop the members that are left, and run nornutl recover on copies of all their \
-         data directories"
-            .to_owned()
-    };
-
-    if let Some(mut advice) = for_unknown_peers(situation, &finding) {
-        if advice.remedy == Remedy::StartMembers && own.data().is_some() {
-            advice.instruction += &format!(". Only if their data is lost for good, {recovery}");
-        }
+    if let Some(advice) = for_unknown_peers(situation, &finding) {
         return advice;
     }
 
-    if candidates.iter().any(|(_, data)| data.cluster != newest.cluster) {
-        return advice(Remedy::ChooseCluster, own, finding, Remedy::ChooseCluster.summary().into());
+    // A member that has stopped beside one that has not has another history.
+    let has_stopped = |data: &Data| data.activity == Activity::Superseded;
+    let is_other_side =
+        |data: &Data| data.cluster != newest.cluster || has_stopped(data) != has_stopped(newest);
+    if candidates.iter().any(|(_, data)| is_other_side(data)) {
+        return choose_cluster(situation, finding);
+    }
+
+    // etcd does not report the end of its log.
+    if candidates.iter().any(|(_, data)| data.position.is_none()) {
+        return advice(Remedy::Recover, own, finding, Remedy::Recover.summary().to_owned());
     }
 
     let instruction = format!(
-        "Check that the volumes of the other members are mounted. If their data is lost, {recovery}"
+        "Check that the volumes of the other members are mounted. If their data is lost, run \
+         nornutl recover on {}, which has the newest log: {}",
+        newest_server.name,
+        instructions::recover(newest_server)
     );
     advice(Remedy::Recover, newest_server, finding, instruction)
+}
+
+/// The advice if every server has responded, and none has data that a cluster has served.
+fn without_survivor(situation: &Situation, finding: String) -> Advice {
+    let expired = situation.holders().filter(|(_, data)| data.activity == Activity::Expired);
+    let Some((server, _)) = expired.max_by_key(|(server, data)| (data.revision, &server.name))
+    else {
+        return Advice::wait(&situation.own.name, finding);
+    };
+
+    let instruction = format!("Repeat the recovery: {}", instructions::recover(server));
+    advice(Remedy::Recover, server, finding, instruction)
 }
 
 /// Finds a server whose member has been replaced at the same URL. The replacement has run there, so
@@ -247,46 +282,87 @@ fn beside_available_cluster(situation: &Situation, own: &Data, finding: &str) ->
     }
 
     let (host, other) = situation.available_peers().next()?;
-    Some(choose_cluster(situation, host, other, finding.to_owned()))
+    Some(for_own_writes(situation, own, (host, other), finding.to_owned()))
 }
 
-fn choose_cluster(situation: &Situation, host: &Server, other: &Data, finding: String) -> Advice {
+/// The advice for a member that does not serve, and may have writes that the available cluster of
+/// `other` lacks.
+fn for_own_writes(
+    situation: &Situation,
+    own: &Data,
+    (host, other): (&Server, &Data),
+    finding: String,
+) -> Advice {
+    // Clients of this side would wait for revisions that the other has not reached. Only a recovery
+    // raises them.
+    if other.position.is_some() && other.revision < own.revision && !own.has_never_had_leader() {
+        return choose_cluster(situation, finding);
+    }
+
+    let source = other.source.as_ref().and_then(|source| source.ancestor_for(own));
+    let writes = match source.filter(|source| source.revision < own.revision) {
+        Some(source) => format!("revisions {} to {}", source.revision + 1, own.revision),
+        None => "writes that only this member has".to_owned(),
+    };
+
     let instruction = format!(
-        "Each side may have writes that the other lacks. Save a snapshot of each side that serves, \
-         and choose one. To keep this side, stop the members of the cluster of {} and move their \
-         files aside, or correct the URLs if it is unrelated. To give this side up, {}",
+        "To keep the cluster of {}, and give up the {writes}, {}. To keep those instead, stop that \
+         cluster, and run `nornutl recover` on this member's data directory",
         host.name,
         instructions::replace(situation, host, other)
     );
-
     advice(Remedy::ChooseCluster, &situation.own, finding, instruction)
+}
+
+/// The advice for two sides of which each may have writes. It is the same on all their members.
+fn choose_cluster(situation: &Situation, finding: String) -> Advice {
+    let instruction = Remedy::ChooseCluster.summary().trim_end_matches('.').to_owned();
+    advice(Remedy::ChooseCluster, &situation.own, finding, instruction)
+}
+
+fn for_diverged_member(situation: &Situation) -> Advice {
+    let finding = format!(
+        "this member has committed entries that its leader contradicts, as after a rollback of the \
+         other members' disks, so it serves nothing ({})",
+        situation.describe_peers()
+    );
+
+    choose_cluster(situation, finding)
 }
 
 fn for_running_member(situation: &Situation, own: &Data) -> Advice {
     let name = &situation.own.name;
     let states = situation.describe_peers();
-    let is_foreign = |(_, data): &(&Server, &Data)| own.is_foreign(data);
 
     if own.has_leader {
         let finding = format!("cluster {:x} has met another cluster ({states})", own.cluster);
-        return match situation.available_peers().find(is_foreign) {
-            Some((host, other)) => choose_cluster(situation, host, other, finding),
-            None => {
-                let instruction = "This cluster keeps serving. Read the log of the other server, \
-                                   and stop it, or correct the URL or DNS record that leads there";
-                advice(Remedy::ChooseCluster, &situation.own, finding, instruction.to_owned())
-            }
-        };
+        if !find_other_clusters(situation).is_empty() {
+            return choose_cluster(situation, finding);
+        }
+
+        let instruction = "This cluster keeps serving. Read the advice of the other server, which \
+                           may have writes that this cluster lacks";
+        return advice(Remedy::ChooseCluster, &situation.own, finding, instruction.to_owned());
     }
 
     let has_peer_with_leader = situation.available_peers().any(|(_, data)| data.has_leader);
     let finding = if has_peer_with_leader {
         format!("other members have a leader ({states}), but this one has none ({})", situation.own)
+    } else if situation.peers.iter().any(|peer| peer.is_silent() || peer.has_refused()) {
+        // The others may well have one.
+        format!("this member has no leader ({states}; {})", situation.own)
     } else {
         format!("the cluster has no leader ({states}; {})", situation.own)
     };
 
-    if situation.is_available(own) || situation.available_peers().any(|peer| !is_foreign(&peer)) {
+    // The others have bootstrapped again, or were restored, under the old IDs.
+    if situation.has_met_other_log && has_peer_with_leader {
+        return choose_cluster(situation, format!("{finding}, and their log has another origin"));
+    }
+
+    let is_own_cluster = |(_, data): (&Server, &Data)| !own.is_foreign(data);
+    let can_elect = situation.is_available(own) || situation.available_peers().any(is_own_cluster);
+    if can_elect && !has_moved_majority(situation, own) {
         let instruction = format!(
             "Enough voters are running. If this lasts, check that {name} and its peers can dial \
              each other's peer URLs, and that their disks accept writes"
@@ -294,8 +370,45 @@ fn for_running_member(situation: &Situation, own: &Data) -> Advice {
         return advice(Remedy::RepairConnections, &situation.own, finding, instruction);
     }
 
+    if can_elect {
+        return for_moved_members(situation, own, finding);
+    }
+
     beside_available_cluster(situation, own, &finding)
         .unwrap_or_else(|| without_leader(situation, finding))
+}
+
+/// Whether so many voters run at other URLs than their registered ones that the others are no
+/// quorum.
+fn has_moved_majority(situation: &Situation, own: &Data) -> bool {
+    let has_moved = |(server, data): &(&Server, &Data)| {
+        let is_voter = own.voters().any(|voter| voter.id == data.member);
+        is_voter && !own.is_foreign(data) && !data.has_leader && !server.is_at_registered_url()
+    };
+
+    let voters = own.voters().count();
+    let moved = situation.holders().filter(has_moved).count();
+    voters.saturating_sub(moved) <= voters / 2
+}
+
+/// The advice for members that all run, but dial each other at URLs that they no longer have.
+fn for_moved_members(situation: &Situation, own: &Data, finding: String) -> Advice {
+    let mut others = situation.clone();
+    others.peers.retain(|peer| peer.data().is_some_and(|data| own.is_foreign(data)));
+    if let Some(advice) = beside_available_cluster(&others, own, &finding) {
+        return advice;
+    }
+
+    let members = situation.holders().filter(|(_, data)| !own.is_foreign(data));
+    let newest = members.max_by_key(|(server, data)| (data.position, &server.name));
+    let newest = newest.map_or(&situation.own, |(server, _)| server);
+
+    let instruction = format!(
+        "The members are registered with other peer URLs than they have now. Stop all of them. Then \
+         {}",
+        instructions::recover(newest)
+    );
+    advice(Remedy::Recover, newest, finding, instruction)
 }
 
 fn for_stopped_member(situation: &Situation, own: &Data) -> Advice {
@@ -309,8 +422,8 @@ fn for_stopped_member(situation: &Situation, own: &Data) -> Advice {
 
     let finding = match (own.activity, replacement) {
         (Activity::Superseded, _) => format!(
-            "another cluster has taken the place of this member's, so it serves nothing \
-             ({own_server}; {states})"
+            "another cluster has taken the place of this member's, so it serves nothing until it \
+             joins that cluster, or is passed to nornutl recover ({own_server}; {states})"
         ),
         (_, Some(replacement)) => format!(
             "this member was removed from the cluster, and replaced by member {:x} at the same \
@@ -320,75 +433,43 @@ fn for_stopped_member(situation: &Situation, own: &Data) -> Advice {
         (_, None) => format!("this member was removed from the cluster ({states})"),
     };
 
-    let mut advice = beside_available_cluster(situation, own, &finding)
-        .unwrap_or_else(|| without_leader(situation, finding));
-
-    if own.activity == Activity::Superseded && advice.remedy != Remedy::Replace {
-        advice.instruction += &format!(
-            ". Once the other cluster is stopped for good, {OVERRIDE_FLAG} lets this member serve \
-             again"
-        );
-    }
-    advice
+    beside_available_cluster(situation, own, &finding)
+        .unwrap_or_else(|| without_leader(situation, finding))
 }
 
-fn for_new_cluster(situation: &Situation, own: &Data) -> Advice {
-    let own_server = &situation.own;
-    let states = situation.describe_peers();
+/// The advice during the check of a new cluster.
+fn for_new_cluster(situation: &Situation) -> Advice {
+    let name = &situation.own.name;
 
-    if own.activity == Activity::Expired {
-        let finding = format!(
-            "the restore or recovery of this member has expired, because another cluster kept \
-             serving ({states})"
-        );
-        let mut advice = beside_available_cluster(situation, own, &finding)
-            .or_else(|| for_unknown_peers(situation, &finding))
-            .unwrap_or_else(|| without_leader(situation, finding));
-
-        advice.instruction += &format!(". To serve it all the same, set {OVERRIDE_FLAG}");
-        return advice;
+    if let Some(Obstacle::Rival(peer)) = find_obstacle(situation) {
+        let finding = format!("{} was restored or recovered too, and goes first", peer.name);
+        return Advice::wait(name, finding);
     }
 
-    let how_to_override = |peer: &Server| {
-        format!(
-            "To go on with this member's data instead, stop {} and every other old member, and \
-             move their data aside. {OVERRIDE_FLAG} overrides this check",
-            peer.name
-        )
-    };
+    let finding = format!("checking that no other cluster serves ({})", situation.describe_peers());
 
-    match find_obstacle(situation) {
-        None => Advice::wait(&own_server.name, "checking that no other cluster serves"),
-        Some(Obstacle::Rival(peer)) => {
-            let finding = format!("{} was restored or recovered too, and goes first", peer.name);
-            Advice::wait(&own_server.name, finding)
-        }
-        Some(Obstacle::NewerData(peer)) => {
-            let finding = format!(
-                "this member would start a new cluster, but {} may have newer data ({states})",
-                peer.name
-            );
-            let instruction = format!(
-                "To keep that data, {}. {}",
-                instructions::recover(situation, peer),
-                how_to_override(peer)
-            );
-            advice(Remedy::Recover, peer, finding, instruction)
-        }
-        Some(Obstacle::Available(peer)) => {
-            let finding = format!("this member would start a second cluster ({states})");
-            let mut advice = beside_available_cluster(situation, own, &finding)
-                .or_else(|| for_unknown_peers(situation, &finding))
-                .unwrap_or_else(|| Advice::wait(&own_server.name, &finding));
+    // A peer that cannot be reached need not be started.
+    let mut with_tls_errors = situation.clone();
+    with_tls_errors.peers.retain(|peer| peer.failure == QueryFailure::Tls);
 
-            advice.instruction += &format!(". {}", how_to_override(peer));
-            advice
-        }
-    }
+    for_unknown_peers(&with_tls_errors, &finding).unwrap_or_else(|| Advice::wait(name, finding))
+}
+
+/// The advice for a new cluster that has failed its check.
+fn for_expired_cluster(situation: &Situation, own: &Data) -> Advice {
+    let finding = format!(
+        "this member has given up its recovery, which would start a second cluster or lose newer \
+         data. It starts one only if the other members are stopped, and nornutl recover is \
+         repeated ({})",
+        situation.describe_peers()
+    );
+
+    beside_available_cluster(situation, own, &finding)
+        .unwrap_or_else(|| without_leader(situation, finding))
 }
 
 fn for_unusable_member(situation: &Situation) -> Advice {
-    let Situation { own, peers, .. } = situation;
+    let own = &situation.own;
     let states = situation.describe_peers();
 
     // The files may not tell their cluster, so a cluster must know this member by its URL.
@@ -404,48 +485,45 @@ fn for_unusable_member(situation: &Situation) -> Advice {
             return advice(Remedy::Replace, own, finding, steps);
         }
 
-        let instruction = format!(
-            "That cluster was restored or recovered, and does not know this member, whose files may \
-             hold later writes. First save what is readable with `{}`. {steps}",
-            instructions::salvage(own)
+        let finding = format!(
+            "{finding}, but their cluster was recovered without this member, whose files may hold \
+             later writes"
         );
-        return advice(Remedy::Salvage, own, finding, instruction);
+        return advice(Remedy::Salvage, own, finding, format!("{steps}. Keep its old files"));
     }
 
     let finding = format!("no other member is known to have all the data ({states})");
-    let salvage = instructions::salvage(own);
+    if let Some(mut advice) = for_unknown_peers(situation, &finding) {
+        advice.instruction = format!(
+            "Keep this directory. {}. Then start this member again, for the next step",
+            advice.instruction
+        );
+        return advice;
+    }
 
-    let mut advice = match for_unknown_peers(situation, &finding) {
-        Some(mut advice) => {
-            advice.instruction = format!(
-                "Keep this directory. {}. Then start this member again, for the next step. Only if \
-                 their data is lost too, save what is readable with `{salvage}`",
-                advice.instruction
-            );
-            advice
-        }
-        None => {
-            let instruction = format!(
-                "Keep this directory. Restore a backup (nornutl snapshot restore), or save what is \
-                 readable with `{salvage}`, which prints the next step"
-            );
-            advice(Remedy::Salvage, own, finding, instruction)
-        }
+    let has_survived = |peer: &&Server| peer.data().is_some_and(|data| data.is_used);
+    let survivors = situation.peers.iter().filter(has_survived);
+    let newest = survivors.max_by_key(|peer| peer.data().map(|data| data.position));
+
+    let instruction = match newest {
+        Some(survivor) => format!(
+            "Keep this directory, and add a copy of it to the recovery of {}: {}",
+            survivor.name,
+            instructions::recover(survivor)
+        ),
+        None => format!(
+            "Keep this directory, and recover what is readable in it: {}",
+            instructions::recover(own)
+        ),
     };
 
-    let survivors = names(peers.iter().filter(|peer| peer.data().is_some()));
-    if advice.remedy == Remedy::Salvage && !survivors.is_empty() {
-        advice.instruction += &format!(
-            ". {survivors} may have more: pass copies of all the directories to nornutl recover, \
-             which chooses the newest"
-        );
-    }
-
     // With etcd's states, the list is often shorter than the membership.
-    if situation.mode == Mode::Manual {
-        advice.instruction += ". If other members have a quorum, remove this member from the \
-                               cluster and add it again (nornctl member replace, or member remove and \
-                               member add)";
-    }
-    advice
+    let instruction = match situation.mode {
+        Mode::Manual if situation.peers.is_empty() => format!(
+            "If other members have a quorum, remove this member from the cluster and add it again \
+             (nornctl member replace). Otherwise: {instruction}"
+        ),
+        _ => instruction,
+    };
+    advice(Remedy::Salvage, newest.unwrap_or(own), finding, instruction)
 }

@@ -1,6 +1,6 @@
 //! The steps of the remedies, as sentences with commands. No command deletes a file.
 
-use crate::situation::{Activity, Data, Member, Mode, Role, Server, Situation};
+use crate::situation::{Data, Member, Mode, Role, Server, Situation};
 
 /// The flag that overrides every check of a new cluster.
 pub const OVERRIDE_FLAG: &str = "--skip-cluster-check";
@@ -9,11 +9,16 @@ pub const OVERRIDE_FLAG: &str = "--skip-cluster-check";
 pub const AUTOMATIC_REJOIN: &str = "A member with --initial-cluster-state=auto or join needs only an \
      empty data directory, and keeps its configuration.";
 
+/// How a node's error ends if its leader contradicts entries that it has committed. The server
+/// replaces it with advice.
+pub const DIVERGED: &str = "stop all members, and pass their data directories to nornutl recover, \
+     which shows the writes that each lacks";
+
 /// The placeholder for the directory of a peer that has not named it.
 const UNKNOWN_DIR: &str = "DATA_DIR";
 
 /// Quotes a word for a POSIX shell, if it needs that.
-fn quote(word: &str) -> String {
+pub fn shell_word(word: &str) -> String {
     let is_plain =
         |character: char| character.is_ascii_alphanumeric() || "%+,-./:=@_".contains(character);
     if !word.is_empty() && word.chars().all(is_plain) {
@@ -30,14 +35,14 @@ fn data_dir(server: &Server) -> &str {
 /// The command that empties a server's directories, and keeps their files. It renames `member`,
 /// because the data directory and the WAL directory may be mount points.
 fn move_aside(server: &Server, suffix: u64) -> String {
-    let member = quote(&format!("{}/member", data_dir(server)));
+    let member = shell_word(&format!("{}/member", data_dir(server)));
     let kept = format!("{}/member.old-{suffix}", data_dir(server));
-    let rename = format!("mv -T {member} {}", quote(&kept));
+    let rename = format!("mv -T {member} {}", shell_word(&kept));
 
     let Some(wal_dir) = &server.wal_dir else { return rename };
 
-    let wal_dir = quote(wal_dir);
-    let kept_wal = quote(&format!("{kept}/wal"));
+    let wal_dir = shell_word(wal_dir);
+    let kept_wal = shell_word(&format!("{kept}/wal"));
     format!(
         "{rename} && mkdir -p {kept_wal} && find {wal_dir} -maxdepth 1 -type f -exec mv -t \
          {kept_wal} {{}} +"
@@ -48,7 +53,7 @@ fn move_aside(server: &Server, suffix: u64) -> String {
 pub(crate) fn replace(situation: &Situation, host: &Server, target: &Data) -> String {
     let own = &situation.own;
     let name = &own.name;
-    let urls = quote(&own.peer_urls.join(","));
+    let urls = shell_word(&own.peer_urls.join(","));
     let stop = format!("stop {name}, and run `{}` on its host", move_aside(own, situation.suffix));
 
     let target = situation.newest_in_cluster(target);
@@ -58,14 +63,14 @@ pub(crate) fn replace(situation: &Situation, host: &Server, target: &Data) -> St
         return format!(
             "{stop}. Then run `nornctl member remove {id:x}` and `nornctl member add {} --learner \
              --peer-urls={urls}`, and start {name} with the settings that it prints",
-            quote(name)
+            shell_word(name)
         );
     }
 
     if situation.mode == Mode::Manual {
         let argument = match registered {
-            Some(member) => format!("{:x} --name={}", member.id, quote(name)),
-            None => format!("{} --peer-urls={urls}", quote(name)),
+            Some(member) => format!("{:x} --name={}", member.id, shell_word(name)),
+            None => format!("{} --peer-urls={urls}", shell_word(name)),
         };
         return format!(
             "{stop}. Then run `nornctl member replace {argument}` against {}, and start {name} \
@@ -79,7 +84,7 @@ pub(crate) fn replace(situation: &Situation, host: &Server, target: &Data) -> St
     if !target.members.is_empty() && !situation.peers.iter().any(is_listed) {
         return format!(
             "{stop}. Then start it with --initial-cluster-state=join --initial-cluster={}",
-            quote(&initial_cluster(own, target))
+            shell_word(&initial_cluster(own, target))
         );
     }
 
@@ -102,83 +107,66 @@ fn initial_cluster(own: &Server, target: &Data) -> String {
 }
 
 /// How a survivor becomes a new cluster.
-///
-/// A member that waits to start a cluster of its own does so as soon as the survivor is down. It
-/// must therefore be stopped first.
-pub(crate) fn recover(situation: &Situation, survivor: &Server) -> String {
-    let is_waiting = |(_, data): &(&Server, &Data)| {
-        matches!(data.activity, Activity::Unchecked | Activity::Confirming)
-    };
-    let waiting = names(situation.holders().filter(is_waiting).map(|(server, _)| server));
+pub(crate) fn recover(survivor: &Server) -> String {
+    let name = &survivor.name;
+    let dir = shell_word(data_dir(survivor));
+    let mut command = format!("nornutl recover {dir}");
+    let mut flags = String::new();
 
-    let steps = recover_in_place(survivor);
-    if waiting.is_empty() {
-        return steps;
+    // `recover` cannot exchange two directories at once.
+    if let Some(wal_dir) = &survivor.wal_dir {
+        let link = shell_word(&format!("{}/member/wal", data_dir(survivor)));
+        let new_dir = shell_word(&format!("{}/recovered", data_dir(survivor)));
+        let new_wal = shell_word(&format!("{wal_dir}/recovered"));
+
+        command = format!(
+            "ln -sfT {} {link} && {command} --data-dir {new_dir} --wal-dir {new_wal}",
+            shell_word(wal_dir)
+        );
+        flags = format!(" with --data-dir={new_dir} --wal-dir={new_wal}");
+    }
+
+    // The command replaces a directory without a WAL only if it is told to.
+    if survivor.data().is_none() && survivor.wal_dir.is_none() {
+        command += &format!(" --data-dir {dir}");
+    }
+
+    // The command takes the member's name and URLs from its directory, unless it is given others.
+    if !survivor.is_at_registered_url() {
+        command += &identity_flags(survivor);
     }
 
     format!(
-        "first stop {waiting}, or a cluster starts there as soon as {0} is down. Then {steps}. \
-         Once {0} serves, start {waiting} again",
-        survivor.name
+        "stop {name}, run `{command}` on its host, and start it{flags}. If you have a continuous \
+         backup or a snapshot, add it to the command, because it may be newer"
     )
 }
 
-fn recover_in_place(survivor: &Server) -> String {
-    let name = &survivor.name;
-    let dir = quote(data_dir(survivor));
-
-    match &survivor.wal_dir {
-        None => format!("stop {name}, run `nornutl recover {dir}` on its host, and start it"),
-        // `recover` cannot exchange two directories at once.
-        Some(wal_dir) => {
-            let link = quote(&format!("{}/member/wal", data_dir(survivor)));
-            let new_dir = quote(&format!("{}/recovered", data_dir(survivor)));
-            let new_wal = quote(&format!("{wal_dir}/recovered"));
-            format!(
-                "stop {name}, run `ln -sT {} {link} && nornutl recover {dir} --data-dir {new_dir} \
-                 --wal-dir {new_wal}` on its host, and start it with --data-dir={new_dir} \
-                 --wal-dir={new_wal}",
-                quote(wal_dir)
-            )
-        }
-    }
-}
-
-/// How an empty server becomes a new cluster from a snapshot.
+/// How an empty server becomes a new cluster from a backup.
 pub(crate) fn restore(server: &Server, suffix: u64) -> String {
     let name = &server.name;
-    let mut command = format!(
-        "nornutl recover backup.db --data-dir {} --name {} --initial-advertise-peer-urls {}",
-        quote(data_dir(server)),
-        quote(name),
-        quote(&server.peer_urls.join(","))
-    );
+    let dir = shell_word(data_dir(server));
+    let mut command = format!("nornutl recover BACKUP --data-dir {dir}{}", identity_flags(server));
 
-    // The WAL directory of a restore must not exist yet.
+    // The WAL directory of a new member must not exist yet.
     let mut flags = String::new();
     if let Some(wal_dir) = &server.wal_dir {
-        let new_wal = quote(&format!("{wal_dir}/restored-{suffix}"));
+        let new_wal = shell_word(&format!("{wal_dir}/restored-{suffix}"));
         command += &format!(" --wal-dir {new_wal}");
         flags = format!(" with --wal-dir={new_wal}");
     }
 
-    // After a failed attempt, the directory has already been moved.
-    let member = quote(&format!("{}/member", data_dir(server)));
     format!(
-        "stop {name}, run `{{ ! test -e {member} || {{ {}; }}; }} && {command}` on its host with \
-         your snapshot as backup.db, and start it{flags}",
-        move_aside(server, suffix)
+        "stop {name}, run `{command}` on its host with your continuous backup or snapshot as \
+         BACKUP, and start it{flags}"
     )
 }
 
-/// The command that saves what is readable in a server's directories.
-pub(crate) fn salvage(server: &Server) -> String {
-    let mut command = format!("nornutl salvage {} --output salvaged.db", quote(data_dir(server)));
-    if let Some(wal_dir) = &server.wal_dir {
-        command += &format!(" --wal-dir {}", quote(wal_dir));
-    }
+fn identity_flags(server: &Server) -> String {
+    let name = shell_word(&server.name);
+    let urls = shell_word(&server.peer_urls.join(","));
 
-    command
+    format!(" --name {name} --initial-advertise-peer-urls {urls}")
 }
 
 /// The names of some servers, for a sentence.

@@ -2,32 +2,40 @@
 //!
 //! | function | question |
 //! |---|---|
-//! | [`find_obstacle`] | may a restored or recovered cluster begin to serve? |
-//! | [`find_successor`] | must a member stop, because another cluster has taken its place? |
-//! | [`advise`] | what should the operator do? |
+//! | [`decide`] | does a member serve, wait, give up a recovery, or stop for a successor? |
+//! | [`advise`] | what should the operator do next? |
 //!
-//! All three follow the same two rules. A server that does not respond proves nothing. Data is
+//! Both follow the same two rules. A server that does not respond proves nothing. Data is
 //! given up only if a running cluster is known to have all of it, and even then it is only moved
 //! aside. `docs/internals/membership.md` has the tables.
 
 #![warn(missing_docs)]
 
 mod decision;
+#[cfg(test)]
+mod generated_tests;
 mod instructions;
+mod kinship;
 mod lineage;
 mod new_cluster;
 mod remedy;
+mod revision;
 mod situation;
 mod succession;
 #[cfg(test)]
 mod tests;
+mod verdict;
 
 pub use decision::advise;
-pub use instructions::{AUTOMATIC_REJOIN, OVERRIDE_FLAG};
+pub use instructions::{AUTOMATIC_REJOIN, DIVERGED, OVERRIDE_FLAG, shell_word};
+pub use kinship::{Fork, is_related};
 pub use lineage::{Lineage, Successor};
 pub use new_cluster::{Obstacle, find_obstacle};
 pub use remedy::{Advice, Remedy};
+pub use revision::{FirstRevision, first_revision};
 pub use situation::{
-    Activity, Data, Directory, Member, Mode, Position, Role, Server, Situation, Source,
+    Activity, Data, Directory, Member, Mode, Position, QueryFailure, Role, Server, Situation,
+    Source,
 };
-pub use succession::find_successor;
+pub use succession::{find_other_clusters, find_successor};
+pub use verdict::{Verdict, decide};

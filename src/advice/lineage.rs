@@ -15,6 +15,9 @@ pub struct Successor {
     pub cluster: u64,
     /// The peer URLs of the server at which it was found.
     pub peer_urls: Vec<String>,
+    /// A revision that it had reached. A later recovery begins above it.
+    #[serde(default)]
+    pub revision: i64,
 }
 
 /// The contents of the file.
@@ -30,8 +33,8 @@ pub struct Lineage {
     pub initial_state: Option<u64>,
     /// Whether `--force-new-cluster` was carried out or became needless, and is still set.
     pub has_used_force: bool,
-    /// Whether the member has met a leader or newer data while it waited to start a new cluster.
-    /// That cluster then supersedes no other.
+    /// Whether Norn 0.4 has met a leader or newer data while it waited to start a new cluster. That
+    /// cluster then supersedes no other.
     pub is_contested: bool,
     /// Whether the member has given up starting as a new cluster.
     pub is_expired: bool,
@@ -39,6 +42,13 @@ pub struct Lineage {
     pub successor: Option<Successor>,
     /// An earlier successor, against which the operator has chosen this member's cluster.
     pub rejected: Option<u64>,
+    /// Whether the cluster was recovered as a rehearsal, and so supersedes no other.
+    pub is_rehearsal: bool,
+    /// Whether the member has stopped, because its leader contradicts its committed entries.
+    pub has_diverged: bool,
+    /// Whether the member has the state `auto` or `join`. `None`: it does if its ID is a generated
+    /// one.
+    pub is_automatic: Option<bool>,
 }
 
 impl Lineage {

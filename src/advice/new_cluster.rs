@@ -1,6 +1,7 @@
 //! The check that a restored or recovered cluster must pass before it serves.
 
-use crate::situation::{Activity, Data, Directory, Server, Situation, Source};
+use crate::kinship;
+use crate::situation::{Activity, Data, Directory, QueryFailure, Server, Situation};
 
 /// Why a new cluster must not serve yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +33,26 @@ pub fn find_obstacle(situation: &Situation) -> Option<Obstacle<'_>> {
     }
 
     others().find(|peer| goes_first(&situation.own, own, peer)).map(Obstacle::Rival)
+}
+
+/// Whether a listed server runs, but has not said what it holds. Unlike one that cannot be reached,
+/// it will once it has started, or once its certificate is corrected.
+pub(crate) fn has_undecided_peer(situation: &Situation) -> bool {
+    let is_undecided =
+        |peer: &Server| peer.is_silent() && peer.failure != QueryFailure::Unreachable;
+
+    situation.peers.iter().any(|peer| peer.is_listed && is_undecided(peer))
+}
+
+/// Whether a member with `--force-new-cluster` would have a quorum with its peers, if it were not
+/// forced.
+pub(crate) fn has_quorum_without_force(situation: &Situation) -> bool {
+    let Some(own) = &situation.without_force else { return false };
+
+    let mut unforced = situation.clone();
+    unforced.own.directory = Directory::Data(own.clone());
+
+    unforced.available_peers().any(|(_, data)| data.cluster == own.cluster)
 }
 
 /// Whether a peer is one of several members that were restored as one cluster. A sole voter has no
@@ -69,14 +90,10 @@ fn has_newer_data(own: &Data, peer: &Server) -> bool {
     own.source.is_none() || is_related(own, peer)
 }
 
-/// Whether a peer belongs to an ancestor, or descends from one. The address of an old member may
-/// have gone to an unrelated cluster.
+/// Whether a peer belongs to the member's lineage. The address of an old member may have gone to an
+/// unrelated cluster.
 fn is_related(own: &Data, peer: &Server) -> bool {
-    let (Some(source), Some(data)) = (&own.source, peer.data()) else { return false };
-    let is_common = |theirs: &Source| source.ancestors().any(|ours| ours.is_same_cluster(theirs));
-
-    source.ancestor_for(data).is_some()
-        || data.source.iter().flat_map(Source::ancestors).any(is_common)
+    peer.data().is_some_and(|data| kinship::is_related(own, data))
 }
 
 /// Of several servers that each would start a cluster, the one with the newest copy goes first, and

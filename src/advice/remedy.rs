@@ -37,7 +37,7 @@ remedies! {
     /// Some members do not respond.
     StartMembers: "start-members",
         "Start the members that do not respond, with their data. Only if a majority has lost its \
-         data for good, stop the others, and pass all their directories to `nornutl recover`.";
+         data for good, run `nornutl recover`.";
     /// Enough members run, but they have no leader in common.
     RepairConnections: "repair-connections",
         "Check that the members reach each other's peer URLs, and that their disks accept writes.";
@@ -52,16 +52,17 @@ remedies! {
         "If the other members have a quorum, move the member's files aside, and replace it.";
     /// The quorum is lost, and every survivor is known.
     Recover: "recover",
-        "Stop the survivors, and pass all their data directories to `nornutl recover`.";
+        "Stop the survivors, and pass their data directories and your backup to `nornutl recover`.";
     /// Every member is empty.
     Restore: "restore",
-        "Check the mounts. If all data is lost, restore a backup on one member.";
+        "Check the mounts. If all data is lost, pass your backup to `nornutl recover`.";
     /// The member's files are damaged, and no other copy is known.
     Salvage: "salvage",
-        "Keep the directory. Restore a backup, or save what is readable with `nornutl salvage`.";
+        "Pass the damaged directory and your backup to `nornutl recover`.";
     /// Two clusters may each have writes that the other lacks.
     ChooseCluster: "choose-cluster",
-        "Save a snapshot of each cluster, choose the one to keep, and stop the other.";
+        "Stop the members of both sides, and pass a data directory of each to `nornutl recover`, \
+         which shows the writes that each lacks.";
 }
 
 /// What is wrong, and what to do about it.
@@ -98,10 +99,8 @@ impl Advice {
             member: member.to_owned(),
             finding: format!("a peer URL of {member} does not lead to this server ({cause})"),
             instruction: format!(
-                "Give each member its own name and URL in --initial-cluster, and check DNS and \
-                 --listen-peer-urls. If this server is a copy of {member}, stop it. If the network \
-                 only keeps it from dialling itself, start it once with {}",
-                crate::instructions::OVERRIDE_FLAG
+                "Make that URL lead to this server alone: correct --initial-cluster, \
+                 --listen-peer-urls or DNS, or stop the other {member}"
             ),
         }
     }

@@ -88,11 +88,11 @@ pub enum Activity {
     Unchecked,
     /// It has passed one round of that check, and serves unless the next one fails.
     Confirming,
-    /// It has failed that check for so long that it no longer tries.
+    /// It has failed that check, and no longer tries.
     Expired,
     /// A peer has told it that it was removed.
     Removed,
-    /// It has stopped, because another cluster has taken the place of its own.
+    /// It has stopped, because another cluster or history has taken the place of its own.
     Superseded,
 }
 
@@ -110,6 +110,17 @@ pub struct Source {
     pub position: Option<Position>,
     /// The revision of the copy, before it was raised.
     pub revision: i64,
+    /// The revision at which the new cluster began. `None` if it was forced, or made by Norn 0.4.
+    #[serde(default)]
+    pub first_revision: Option<i64>,
+    /// Orders the clusters of a lineage: the [`first_revision`](crate::first_revision) of the time
+    /// at which the new cluster was made, whether or not it began there.
+    #[serde(default)]
+    pub epoch: Option<i64>,
+    /// Whether the new cluster is meant to be the only one, as after `nornutl recover`. A restore
+    /// may be a clone, and a rehearsal is one.
+    #[serde(default)]
+    pub is_recovery: bool,
     /// Whether the new cluster has taken over a peer URL of the source, and has found that the
     /// source could not go on. Only then do the members of the source stop for it.
     pub is_superseded: bool,
@@ -148,9 +159,15 @@ impl Source {
         self.members.iter().any(|member| member.is_at(urls))
     }
 
-    /// Marks the ancestors that had a member at these URLs as superseded.
+    /// Whether a new cluster at these URLs takes the place of this source: a member of the source,
+    /// or of an earlier one, was registered with one of them.
+    pub fn is_replaced_at(&self, urls: &[String]) -> bool {
+        self.ancestors().any(|ancestor| ancestor.had_member_at(urls))
+    }
+
+    /// Marks the ancestors whose place a new cluster at these URLs takes as superseded.
     pub fn supersede_at(&mut self, urls: &[String]) {
-        self.is_superseded |= self.had_member_at(urls);
+        self.is_superseded |= self.is_replaced_at(urls);
 
         if let Some(earlier) = &mut self.earlier {
             earlier.supersede_at(urls);
@@ -195,6 +212,12 @@ impl Source {
             return false;
         }
 
+        // After a rollback, a later term may have fewer writes. A forced cluster has no first
+        // revision, and the revision of its copy lags behind its log.
+        if self.first_revision.is_some() && data.revision > self.revision {
+            return false;
+        }
+
         match self.position {
             Some(copied) => held <= copied,
             // A member that does not run has not applied the end of its log. That matters only if
@@ -213,8 +236,13 @@ impl Source {
 
     /// Whether `data` may only have the same IDs, because it was restored with the same token.
     pub(crate) fn may_be_unrelated_to(&self, data: &Data) -> bool {
-        let is_from_member = self.cluster.is_some();
-        is_from_member && data.initial_state.is_some() && data.initial_state != self.initial_state
+        let has_other_state =
+            data.initial_state.is_some() && data.initial_state != self.initial_state;
+
+        // A snapshot has no initial state to compare. A restore that has left a record can be
+        // ordered by that.
+        let is_from_member = self.member.is_some();
+        has_other_state && (is_from_member || data.source.is_none())
     }
 
     /// Whether both are copies of one cluster.
@@ -307,6 +335,7 @@ impl Data {
 /// What is known about a server's data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[allow(clippy::large_enum_variant, reason = "a situation has only a few servers")]
 pub enum Directory {
     /// The server has not responded, so it may hold anything.
     Unknown {
@@ -331,6 +360,19 @@ pub enum Directory {
     Data(Data),
 }
 
+/// Why a peer's directory is [unknown](Directory::Unknown).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum QueryFailure {
+    /// No server has responded.
+    #[default]
+    Unreachable,
+    /// The server is opening its data directory.
+    Starting,
+    /// A server runs there, but one side refuses the other's certificate.
+    Tls,
+}
+
 /// A server: the one that asks, or a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -349,6 +391,8 @@ pub struct Server {
     pub wal_dir: Option<String>,
     /// What it holds.
     pub directory: Directory,
+    /// Why that is unknown, if it is.
+    pub failure: QueryFailure,
 }
 
 impl Server {
@@ -362,6 +406,7 @@ impl Server {
             data_dir: None,
             wal_dir: None,
             directory,
+            failure: QueryFailure::Unreachable,
         }
     }
 
@@ -373,6 +418,12 @@ impl Server {
         }
     }
 
+    /// Whether its log has it at the URLs at which it was dialled.
+    pub(crate) fn is_at_registered_url(&self) -> bool {
+        let member = self.data().and_then(|data| data.member_with_id(data.member));
+        member.is_some_and(|member| member.is_at(&self.peer_urls))
+    }
+
     pub(crate) fn is_silent(&self) -> bool {
         matches!(self.directory, Directory::Unknown { .. })
     }
@@ -381,13 +432,17 @@ impl Server {
         matches!(self.directory, Directory::Refused { .. })
     }
 
-    /// Whether it can vote as the member `id` of this cluster.
-    fn runs_as(&self, cluster: u64, id: u64) -> bool {
+    /// Whether it can vote as this member of this cluster.
+    fn runs_as(&self, cluster: u64, voter: &Member) -> bool {
         match &self.directory {
             // The server is an initial member, and is about to start.
-            Directory::Empty { member } => *member == id,
+            Directory::Empty { member } => *member == voter.id,
             Directory::Data(data) => {
-                data.activity == Activity::Running && (data.cluster, data.member) == (cluster, id)
+                // With the state `new`, a member that has lost its disk starts under its old ID.
+                let has_lost_data = voter.has_run && !data.is_used;
+                let has_identity = (data.cluster, data.member) == (cluster, voter.id);
+
+                data.activity == Activity::Running && has_identity && !has_lost_data
             }
             _ => false,
         }
@@ -436,12 +491,42 @@ pub struct Situation {
     pub peers: Vec<Server>,
     /// The ending of the names under which files are moved aside, such as a Unix time.
     pub suffix: u64,
+    /// Whether the member has begun its cluster by itself, on an empty directory.
+    pub has_bootstrapped_alone: bool,
+    /// Whether a peer has sent it a message with another log ID.
+    pub has_met_other_log: bool,
+    /// Whether its leader contradicts entries that the member has committed.
+    pub has_diverged: bool,
+    /// A successor against which the operator has chosen the member's cluster.
+    pub rejected: Option<u64>,
+    /// With `--force-new-cluster`, what the member would report without that flag.
+    pub without_force: Option<Data>,
 }
 
 impl Situation {
     /// What `own` knows after it has queried `peers`.
     pub fn new(mode: Mode, own: Server, peers: Vec<Server>) -> Situation {
-        Situation { mode, own, peers, suffix: 0 }
+        Situation {
+            mode,
+            own,
+            peers,
+            suffix: 0,
+            has_bootstrapped_alone: false,
+            has_met_other_log: false,
+            has_diverged: false,
+            rejected: None,
+            without_force: None,
+        }
+    }
+
+    /// Completes the data of a member that was added by hand, and so has no record of its cluster's
+    /// source, with the record of another member.
+    pub(crate) fn with_inherited_source(&self, data: &Data) -> Data {
+        let mut members = self.holders().filter(|(_, other)| !data.is_foreign(other));
+        let source =
+            data.source.clone().or_else(|| members.find_map(|(_, other)| other.source.clone()));
+
+        Data { source, ..data.clone() }
     }
 
     /// The servers with data, including the member itself.
@@ -463,7 +548,7 @@ impl Situation {
         let newest = self.newest_in_cluster(data);
         let is_running = |voter: &&Member| {
             let mut servers = self.peers.iter().chain([&self.own]);
-            servers.any(|server| server.runs_as(data.cluster, voter.id))
+            servers.any(|server| server.runs_as(data.cluster, voter))
         };
         newest.voters().filter(is_running).count() > newest.voters().count() / 2
     }

@@ -1,49 +1,36 @@
 //! When a running member must stop for another cluster.
 //!
 //! Stopping is the only reaction that can take a healthy cluster down. So it needs a proof that
-//! neither an unrelated cluster nor a test recovery from a copy can give. Every other contact
-//! between two clusters is only reported.
+//! neither an unrelated cluster nor a rehearsal can give. Every other contact between two clusters
+//! is only reported.
 
+use crate::kinship::{Kinship, kinship};
 use crate::lineage::Successor;
-use crate::situation::{Activity, Data, Server, Situation};
+use crate::situation::{Data, Server, Situation};
 
 /// Finds the cluster that has taken the place of the member's own.
 ///
 /// `has_bootstrapped_alone`: the member has begun its cluster by itself, on an empty directory.
 pub fn find_successor(situation: &Situation, has_bootstrapped_alone: bool) -> Option<Successor> {
-    let own = situation.own.data()?;
+    let own = situation.with_inherited_source(situation.own.data()?);
 
-    situation.peers.iter().find_map(|peer| {
-        let data = peer.data()?;
-        if data.cluster == own.cluster || data.activity != Activity::Running {
-            return None;
+    let has_taken_over = |(peer, data): &(&Server, &Data)| {
+        if data.cluster == own.cluster || situation.rejected == Some(data.cluster) {
+            return false;
         }
 
-        let was_wiped = has_bootstrapped_alone && was_member_of(&situation.own, own, data);
-        let successor = Successor { cluster: data.cluster, peer_urls: peer.peer_urls.clone() };
-        (was_wiped || was_recovered_by(situation, own, peer, data)).then_some(successor)
-    })
-}
-
-/// Whether the peer's cluster is a recovery of the member's own.
-fn was_recovered_by(situation: &Situation, own: &Data, peer: &Server, data: &Data) -> bool {
-    let source = data.source.as_ref().and_then(|source| source.ancestor_for(own));
-    let Some(source) = source.filter(|source| source.is_superseded) else { return false };
-    if source.cluster != Some(own.cluster) || source.may_be_unrelated_to(own) {
-        return false;
-    }
-
-    // A test recovery runs at other URLs.
-    let has_taken_a_url = own.member_at(&peer.peer_urls).is_some();
-
-    // A recovery replaces a member. If that member still runs, a copy of it was recovered.
-    let is_original = |server: &Server| {
-        let member = own.member_at(&server.peer_urls).map(|member| member.id);
-        server.is_connected && member == source.member
+        // While the member that is registered at this URL is connected, only DNS has gone astray.
+        let is_successor = !peer.is_connected && kinship(&own, data) == Kinship::Successor;
+        is_successor || (has_bootstrapped_alone && was_member_of(&situation.own, &own, data))
     };
-    let was_copied = source.member == Some(own.member) || situation.peers.iter().any(is_original);
+    let (peer, data) = situation.available_peers().find(has_taken_over)?;
 
-    has_taken_a_url && !was_copied
+    let epoch = data.source.as_ref().and_then(|source| source.epoch);
+    Some(Successor {
+        cluster: data.cluster,
+        peer_urls: peer.peer_urls.clone(),
+        revision: data.revision.max(epoch.unwrap_or(0)),
+    })
 }
 
 /// Whether a member that has always been alone ran in the cluster of `data` before. It has then
@@ -54,4 +41,18 @@ fn was_member_of(own_server: &Server, own: &Data, data: &Data) -> bool {
     let was_here = predecessor.is_some_and(|old| old.has_run && old.name == own_server.name);
 
     has_always_been_alone && data.has_leader && was_here
+}
+
+/// Finds the peers that serve another cluster than the member's own.
+pub fn find_other_clusters(situation: &Situation) -> Vec<&Server> {
+    let Some(own) = situation.own.data() else { return Vec::new() };
+
+    // Two restores with one token may have the same cluster ID and members, so their reports look
+    // alike. Only their log IDs tell them apart.
+    let is_other = |(_, data): &(&Server, &Data)| {
+        let has_other_leader = data.has_leader && data.leader != own.leader;
+        kinship(own, data) != Kinship::Same || (situation.has_met_other_log && has_other_leader)
+    };
+
+    situation.available_peers().filter(is_other).map(|(peer, _)| peer).collect()
 }

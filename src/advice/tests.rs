@@ -1,4 +1,4 @@
-//! The three decisions, as tables. The members `a`, `b` and `c` have the IDs 1, 2 and 3 in the
+//! The decisions, as tables. The members `a`, `b` and `c` have the IDs 1, 2 and 3 in the
 //! cluster [`OLD`], and `a` is the one that asks.
 
 use crate::*;
@@ -6,11 +6,11 @@ use crate::*;
 const OLD: u64 = 0x100;
 const NEW: u64 = 0x200;
 
-fn urls(name: &str) -> Vec<String> {
+pub(crate) fn urls(name: &str) -> Vec<String> {
     vec![format!("http://{name}:2380")]
 }
 
-fn member(name: &str, id: u64) -> Member {
+pub(crate) fn member(name: &str, id: u64) -> Member {
     Member { id, name: name.to_owned(), peer_urls: urls(name), role: Role::Voter, has_run: true }
 }
 
@@ -38,6 +38,7 @@ fn recovered(name: &str, from: &Data, activity: Activity) -> Data {
         is_superseded: activity == Activity::Running,
         initial_state: from.initial_state,
         earlier: from.source.clone().map(Box::new),
+        ..Source::default()
     };
 
     Data {
@@ -47,6 +48,7 @@ fn recovered(name: &str, from: &Data, activity: Activity) -> Data {
         has_leader: activity == Activity::Running,
         members: vec![member(name, 10 + from.member)],
         source: Some(source),
+        revision: from.revision + 1000,
         position: Some(Position::new(if activity == Activity::Running { 2 } else { 1 }, 1)),
         ..old(0, 1)
     }
@@ -183,7 +185,8 @@ fn data_is_given_up_only_for_a_cluster_that_has_all_of_it() {
 
     assert_advice([Directory::Unusable, led(old(2, 7)), silent()], Remedy::Replace, "a");
     assert_advice([Directory::Unusable, has(old(2, 7)), silent()], Remedy::StartMembers, "c");
-    assert_advice([Directory::Unusable, has(old(2, 7)), empty()], Remedy::Salvage, "a");
+    assert_advice([Directory::Unusable, has(old(2, 7)), empty()], Remedy::Salvage, "b");
+    assert_advice([Directory::Unusable, empty(), empty()], Remedy::Salvage, "a");
 }
 
 #[test]
@@ -266,13 +269,16 @@ fn only_a_recovery_in_a_members_place_supersedes_its_cluster() {
     }
 
     assert!(stops(|_| {}));
-    assert!(!stops(|situation| situation.peers[1].peer_urls = urls("rehearsal")));
     assert!(!stops(|situation| source(situation).is_superseded = false));
     assert!(!stops(|situation| source(situation).cluster = Some(7)));
-    assert!(!stops(|situation| source(situation).member = Some(1)));
-    assert!(!stops(|situation| {
-        source(situation).member = Some(2);
-        situation.peers[0].is_connected = true;
+    assert!(!stops(|situation| situation.peers[1].is_connected = true));
+    assert!(!stops(|situation| situation.rejected = Some(NEW + 3)));
+
+    // It makes no difference which copy was used.
+    assert!(stops(|situation| source(situation).member = Some(1)));
+    assert!(stops(|situation| {
+        let source = source(situation);
+        (source.cluster, source.member, source.position) = (None, None, None);
     }));
 }
 
@@ -338,7 +344,7 @@ fn equal_cluster_id_is_no_evidence_of_a_newer_copy() {
     for other in [once, twice] {
         for (index, remedy) in [(7, Remedy::Replace), (8, Remedy::ChooseCluster)] {
             let removed = doing(Activity::Removed, old(1, index));
-            let needless = has(recovered("a", &old(1, index), Activity::Unchecked));
+            let needless = has(recovered("a", &old(1, index), Activity::Expired));
 
             assert_advice([removed, has(other.clone()), silent()], remedy, "a");
             assert_advice([needless, has(other.clone()), silent()], remedy, "a");
@@ -368,11 +374,77 @@ fn clusters_with_one_id_differ_by_their_leaders_and_members() {
 }
 
 #[test]
-fn waiting_member_is_stopped_before_a_survivor_is_recovered() {
-    let waiting = has(recovered("b", &old(2, 3), Activity::Unchecked));
-    let text = assert_advice([has(old(1, 7)), waiting, empty()], Remedy::Recover, "a");
+fn recovery_that_has_given_up_is_repeated_only_if_nothing_newer_is_left() {
+    let expired = || has(recovered("b", &old(2, 3), Activity::Expired));
 
-    assert!(text.contains("first stop b,"), "{text}");
+    assert_advice([has(old(1, 7)), expired(), empty()], Remedy::Recover, "a");
+    assert_advice([empty(), expired(), empty()], Remedy::Recover, "b");
+}
+
+#[test]
+fn wiped_members_under_their_old_ids_are_no_quorum() {
+    let wiped =
+        |id| has(Data { is_used: false, position: Some(Position::new(1, 3)), ..old(id, 1) });
+
+    assert_advice([Directory::Unusable, wiped(2), has(old(3, 9))], Remedy::Salvage, "c");
+    assert_advice([has(old(1, 9)), wiped(2), wiped(3)], Remedy::Recover, "a");
+}
+
+#[test]
+fn peer_with_a_tls_error_is_not_taken_for_stopped() {
+    for (own, verdict) in [
+        (old(1, 7), Verdict::Serve),
+        (recovered("a", &old(1, 7), Activity::Unchecked), Verdict::Wait),
+    ] {
+        let mut situation = situation(Mode::Join, [has(own), silent(), silent()]);
+        situation.peers[0].failure = QueryFailure::Tls;
+
+        let advice = advise(&situation);
+        assert_eq!((decide(&situation), advice.remedy), (verdict, Remedy::CorrectFlags));
+        assert!(advice.instruction.contains("clock") && !advice.instruction.contains("recover"));
+    }
+}
+
+#[test]
+fn members_at_new_urls_are_recovered_there() {
+    let mut situation = situation(Mode::Join, [has(old(1, 7)), has(old(2, 9)), has(old(3, 7))]);
+    for server in situation.peers.iter_mut().chain([&mut situation.own]) {
+        server.peer_urls = urls(&format!("new-{}", server.name));
+    }
+
+    let advice = advise(&situation);
+    assert_eq!((advice.remedy, advice.member.as_str()), (Remedy::Recover, "b"));
+    assert!(advice.instruction.contains("-peer-urls http://new-b:2380`"), "{advice}");
+}
+
+#[test]
+fn empty_member_is_not_restored_beside_an_unlisted_cluster() {
+    let standby = has(recovered("c", &old(3, 7), Activity::Running));
+    let mut situation = situation(Mode::Join, [empty(), empty(), standby]);
+    situation.peers[1].is_listed = false;
+
+    let advice = advise(&situation);
+    assert!(advice.instruction.starts_with("To join it, add http://c:2380 "), "{advice}");
+}
+
+#[test]
+fn other_history_under_the_same_ids_needs_a_choice() {
+    let stopped = |id| doing(Activity::Superseded, old(id, 7));
+    assert_advice([has(old(1, 9)), stopped(2), stopped(3)], Remedy::ChooseCluster, "a");
+
+    let bootstrapped = |id| led(Data { leader: 2, ..old(id, 4) });
+    let mut situation = situation(Mode::Manual, [has(old(1, 9)), bootstrapped(2), bootstrapped(3)]);
+    situation.has_met_other_log = true;
+    assert_eq!(advise(&situation).remedy, Remedy::ChooseCluster);
+}
+
+#[test]
+fn side_with_higher_revisions_is_given_up_only_by_a_recovery() {
+    let needless = recovered("a", &old(1, 7), Activity::Running);
+    let stopped = doing(Activity::Superseded, Data { has_leader: false, ..needless });
+
+    let text = assert_advice([stopped, led(old(2, 9)), silent()], Remedy::ChooseCluster, "a");
+    assert!(!text.contains("mv -T"), "{text}");
 }
 
 #[test]
@@ -390,7 +462,7 @@ fn force_drops_a_member_that_its_log_never_knew() {
         Data { members: vec![member("a", 4), member("b", 2), member("c", 3)], ..old(4, 9) };
     let forced = has(forced("b", &old(2, 7)));
 
-    let needless = has(recovered("a", &successor, Activity::Unchecked));
+    let needless = has(recovered("a", &successor, Activity::Expired));
     assert_advice([needless, forced.clone(), silent()], Remedy::ChooseCluster, "a");
 
     let alone = Data { members: vec![member("a", 4), member("c", 3)], ..successor };
@@ -400,7 +472,7 @@ fn force_drops_a_member_that_its_log_never_knew() {
 #[test]
 fn forced_member_that_has_served_holds_more_than_its_source() {
     let served = recovered("a", &old(1, 7), Activity::Running);
-    let forced = doing(Activity::Unchecked, Data { has_leader: false, ..served });
+    let forced = doing(Activity::Expired, Data { has_leader: false, ..served });
 
     assert_advice([forced, led(old(2, 7)), silent()], Remedy::ChooseCluster, "a");
 }
