@@ -60,14 +60,16 @@ impl Log {
     /// Stops the node after raft has found a safety violation. If this member has lost entries, it
     /// is also marked so that it does not vote again.
     fn fail_on(&self, turn: &mut Turn, violation: &SafetyViolation) {
-        if matches!(violation, SafetyViolation::Lost { .. }) {
-            turn.has_lost_entries = true;
-        }
+        // A member that lacks entries is replaced. One with other entries may be the only one that
+        // has kept them.
+        let has_lost_entries = matches!(violation, SafetyViolation::Lost { .. });
+        turn.has_lost_entries |= has_lost_entries;
+        let remedy = if has_lost_entries { REMEDY } else { norn_advice::DIVERGED };
 
         turn.fail(&format!(
             "{violation}: a member has voted after losing its data, or data was copied from \
              another time. What was acknowledged may be missing on one side, so keep the files of \
-             this member ({}), and compare them with what the cluster has; {REMEDY}",
+             this member ({}); {remedy}",
             self.raft.id()
         ));
     }

@@ -18,12 +18,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use norn_advice::shell_word;
 use norn_node::{LogOrigin, Member, Members, Node, NodeInput, SERVER_VERSION, Start, cluster_id};
 
 use self::auto::{Applicant, Entry};
 pub(crate) use self::error::BootstrapError;
+use self::survey::{Membership, query_membership};
 use crate::config::MemberConfig;
-use crate::connections::dialer::{self, Dialer};
+use crate::connections::dialer::{Dialer, RESPONSE_TIMEOUT};
 use crate::event_loop::Core;
 use crate::peers::transport::server_version;
 use crate::platform::runtime::{task, time};
@@ -126,10 +128,6 @@ pub(crate) fn other_urls(config: &MemberConfig) -> Vec<String> {
     urls
 }
 
-fn parse_members(body: &[u8]) -> Option<Vec<Member>> {
-    serde_json::from_slice(body).ok()
-}
-
 /// What a peer knows about this member.
 enum PeerKnowledge {
     /// The peer is unreachable or has no member list yet.
@@ -153,11 +151,11 @@ async fn query_peer(
     own: &[String],
     timeout: Duration,
 ) -> PeerKnowledge {
-    let result = time::timeout(timeout, dialer.get_with_headers(url, "/members")).await;
-    let Ok(Ok((200, body, headers))) = result else { return PeerKnowledge::Unavailable };
-    let cluster = dialer::cluster_id(&headers);
-    let initial_state = initial_state::from_headers(&headers);
-    let Some(members) = parse_members(&body) else { return PeerKnowledge::Unavailable };
+    let Some(Membership { cluster, members, initial_state }) =
+        query_membership(dialer, url, timeout).await
+    else {
+        return PeerKnowledge::Unavailable;
+    };
 
     let is_awaited = |member: &Member| !has_run(member) && sorted(&member.peer_urls) == sorted(own);
     // The members of a cluster that has never run come only from flags, which may be wrong.
@@ -396,7 +394,7 @@ pub(crate) fn check_directory(
     let urls = sorted(&config.advertise_peer_urls);
     let Some(owner) = members.member(id) else { return Ok(()) };
     let Some(configured) = members.iter().find(|member| sorted(&member.peer_urls) == urls) else {
-        return check_not_cloned(config, owner);
+        return check_not_cloned(config, owner, members);
     };
 
     // Both the name and the URLs may change. The directory belongs to someone else if the
@@ -417,7 +415,11 @@ pub(crate) fn check_directory(
 
 /// Refuses the directory of a member with another name and other URLs, such as a cloned volume
 /// that a new member was given. With `auto` and `join`, a member that moves is replaced instead.
-fn check_not_cloned(config: &MemberConfig, owner: &Member) -> Result<(), BootstrapError> {
+fn check_not_cloned(
+    config: &MemberConfig,
+    owner: &Member,
+    members: &Members,
+) -> Result<(), BootstrapError> {
     let has_own_url = owner.peer_urls.iter().any(|url| config.advertise_peer_urls.contains(url));
     let is_other_member = has_run(owner) && owner.name != config.name && !has_own_url;
 
@@ -426,14 +428,26 @@ fn check_not_cloned(config: &MemberConfig, owner: &Member) -> Result<(), Bootstr
     let is_checked =
         config.auto_mode().is_some() && !config.force_new_cluster && !config.skips_cluster_check();
 
-    if is_other_member && is_listed && is_checked {
-        return Err(BootstrapError::ClonedDirectory {
-            data_dir: config.data_dir.clone(),
-            owner_id: owner.id,
+    if !is_other_member || !is_listed || !is_checked {
+        return Ok(());
+    }
+
+    // If the list has none of the members, no peer is left that could replace this one.
+    let mut listed_urls = config.initial_cluster.values().flatten();
+    if !listed_urls.any(|url| members.iter().any(|member| member.peer_urls.contains(url))) {
+        return Err(BootstrapError::Renamed {
             owner_name: owner.name.clone(),
+            data_dir: shell_word(&survey::absolute(&config.data_dir)),
+            name: shell_word(&config.name),
+            urls: shell_word(&survey::own_urls(config).join(",")),
         });
     }
-    Ok(())
+
+    Err(BootstrapError::ClonedDirectory {
+        data_dir: config.data_dir.clone(),
+        owner_id: owner.id,
+        owner_name: owner.name.clone(),
+    })
 }
 
 /// Joins a cluster: asks the peers for its members, and finds this member among them. A peer that
@@ -442,10 +456,8 @@ async fn join(config: &MemberConfig, dialer: &Dialer) -> Result<Start, Bootstrap
     let own = own_urls(config)?;
     let mut mismatch = None;
     for url in other_urls(config) {
-        let Ok((200, body, cluster_id)) = dialer.get_with_cluster(&url, "/members").await else {
-            continue;
-        };
-        let Some(members) = parse_members(&body) else { continue };
+        let membership = query_membership(dialer, &url, RESPONSE_TIMEOUT).await;
+        let Some(Membership { cluster: cluster_id, members, .. }) = membership else { continue };
         let member_id = match find_self(config, cluster_id, &members).await {
             Ok(id) => id,
             Err(error) => {

@@ -231,13 +231,19 @@ async fn serve_connection(
         Some(_) if is_plain => (MaybeTlsStream::plain(stream), None),
         Some(tls) => {
             // Boxed, so that connections without TLS do not carry the size of a handshake.
-            let accepting = Box::pin(tls.accept(stream, &core.log));
+            let accepting = Box::pin(tls.try_accept(stream, &core.log));
             let accepted = runtime::select! {
                 accepted = accepting => accepted,
                 _ = stop.wait_for(|stop| *stop) => return,
             };
-            let Some((stream, tls_peer)) = accepted else { return };
-            (stream, Some(tls_peer))
+            match accepted {
+                Ok((stream, tls_peer)) => (stream, Some(tls_peer)),
+                Err(rejection) if serves == ListenerKind::Peers => {
+                    drop(context);
+                    return Box::pin(peer_api::rejected::serve(&core, &config, *rejection)).await;
+                }
+                Err(_) => return,
+            }
         }
     };
 

@@ -1,5 +1,6 @@
 //! The peer HTTP API: raft streams and messages, snapshots, members and leases.
 
+pub(crate) mod rejected;
 mod snapshots;
 pub(crate) mod version_limit;
 

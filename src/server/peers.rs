@@ -1,5 +1,6 @@
 //! Connections to other members, in the format of etcd's package rafthttp.
 
+mod clock_drift;
 pub(crate) mod codec;
 pub(crate) mod database_claims;
 mod encounters;
@@ -12,4 +13,5 @@ pub(crate) mod resumable;
 pub(crate) mod segment_directories;
 pub(crate) mod transport;
 
+pub(crate) use encounters::Encounters;
 pub use transport::{LocalMember, Transport};

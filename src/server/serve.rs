@@ -4,6 +4,7 @@ mod data_dir;
 pub(crate) mod error;
 mod flight;
 mod gate;
+mod init;
 mod initial_auth;
 mod listeners;
 mod node_config;
@@ -203,7 +204,6 @@ async fn run_once(
 
     // Open the data directory and the node. With `auto` and `join`, the ports respond meanwhile.
     let applicant = Applicant::new(&config, &log);
-    let verification = config.cert_verification();
     let opening = Opening {
         log: &log,
         applicant: applicant.clone(),
@@ -212,8 +212,8 @@ async fn run_once(
         is_removed: process.is_removed,
     };
     let member = runtime::select! {
-        member = opening.open(config, dialer) => member?,
-        never = waiting::serve(listeners.all(), &tls.client, verification, applicant.as_deref(), &log) => match never {},
+        member = opening.open(Rc::clone(&config), dialer) => member?,
+        never = waiting::serve(listeners.all(), &tls.client, &config, applicant.as_deref(), &log) => match never {},
         _ = trigger.requested() => return Ok(CANCELLED),
     };
     let Some(member) = member else { return Ok(RunOutcome::StartOver) };
@@ -230,7 +230,7 @@ async fn run_once(
     let clients = client_listeners.listeners.iter();
     let reached = runtime::select! {
         reached = member.wait_until_ready() => reached?,
-        never = waiting::serve(clients, &tls.client, verification, applicant.as_deref(), &log) => match never {},
+        never = waiting::serve(clients, &tls.client, config, applicant.as_deref(), &log) => match never {},
         _ = trigger.requested() => {
             core.close();
             return Ok(CANCELLED);

@@ -89,5 +89,5 @@ pub const ACCESS_REMEDY: &str = "Check that the disk is mounted and works, and t
 /// that the member has sent since.
 pub const REMEDY: &str = "if the other members have a quorum, move this member's files aside, and \
      start it. Unless it has the state auto or join, first remove this member from the cluster and \
-     add it again (nornctl member replace). Without such a quorum, keep the files, and restore a \
-     snapshot (nornutl snapshot restore) or save what is readable (nornutl salvage)";
+     add it again (nornctl member replace). Without such a quorum, keep the files, and pass them \
+     and your backup to nornutl recover";

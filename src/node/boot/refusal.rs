@@ -16,14 +16,14 @@ pub(super) fn explain(refusal: BootRefusal, config: &Config) -> BootError {
     BootError(match refusal {
         BootRefusal::NoWal { evidence } if evidence == db => format!(
             "{db} exists, but there is no write-ahead log in {wal}. {check}. If the file is a backup, restore it into an empty \
-             directory (nornutl snapshot restore). If the log is lost: {REMEDY}"
+             directory (nornutl recover). If the log is lost: {REMEDY}"
         ),
         BootRefusal::NoWal { evidence } => format!(
             "{evidence} exists, but there is no write-ahead log in {wal}. {check}. If the log is lost: {REMEDY}"
         ),
         BootRefusal::Misplaced(file) => format!(
-            "{file} looks like data, but startup ignores it at that path. If it is a backup, restore it into an empty directory (nornutl \
-             snapshot restore). If it is part of a member, --data-dir must name the directory that contains member/. Otherwise \
+            "{file} looks like data, but startup ignores it at that path. If it is a backup, restore it into an empty directory \
+             (nornutl recover). If it is part of a member, --data-dir must name the directory that contains member/. Otherwise \
              move it away"
         ),
         BootRefusal::DamagedWal(what) => what,
@@ -44,7 +44,7 @@ pub(super) fn explain(refusal: BootRefusal, config: &Config) -> BootError {
         ),
         BootRefusal::AheadOfWal { source: StateSource::Database, index, last } => format!(
             "{db} has applied entry {index}, the write-ahead log ends at {last}: they are not of the same time or member. If the \
-             file is a backup, move it away, or restore it into an empty directory (nornutl snapshot restore). Otherwise {REMEDY}"
+             file is a backup, move it away, or restore it into an empty directory (nornutl recover). Otherwise {REMEDY}"
         ),
         BootRefusal::AheadOfWal { index, last, .. } => format!(
             "the revision log {rev} has applied entry {index}, the write-ahead log ends at {last}. {check}. If the log is lost: {REMEDY}"
@@ -53,7 +53,7 @@ pub(super) fn explain(refusal: BootRefusal, config: &Config) -> BootError {
             "{db} is the database of a cluster that does not have this member, or was written with another log than {wal}, or is older \
              than that log's snapshot. After a restore, pass the --wal-dir that the restore has written; but if etcd has created this \
              log since, start and stop etcd once. Otherwise move the file away, or restore it into an empty directory \
-             (nornutl snapshot restore)"
+             (nornutl recover)"
         ),
         BootRefusal::OnlyWal => format!(
             "there is a write-ahead log in {wal}, but neither {rev} nor {db}. {check}. A new member needs an empty --wal-dir, too. \

@@ -225,7 +225,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
         let unknown = dir_entries::find_unknown(self.disk, config).unwrap_or_default();
         if !unknown.is_empty() {
             let files = unknown.iter().map(FileName::as_str).collect::<Vec<_>>().join(", ");
-            let text = "the data directory has files that are not used; check --data-dir, and restore backups with nornutl snapshot restore";
+            let text = "the data directory has files that are not used; check --data-dir, and restore backups with nornutl recover";
             self.notes.push((text, vec![("files", files)]));
         }
         Ok(retired)
@@ -275,7 +275,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
         } else {
             (
                 UNUSED_DB_PREFIX,
-                "this database is older than the member's data, and is NOT used; to go back to a backup, run nornutl snapshot restore",
+                "this database is older than the member's data, and is NOT used; to go back to a backup, run nornutl recover",
             )
         };
 

@@ -31,8 +31,8 @@ use self::decision::{Decision, EmptyMember};
 use self::directory_watch::DirectoryWatch;
 use self::own_urls::OwnUrls;
 use super::protocol::{
-    self, Cluster, Directory, JOIN_PATH, Join, QUERY_PATH, Query, Refusal, Report, SELF_PATH,
-    Sender,
+    self, Cluster, Details, Directory, JOIN_PATH, Join, Origin, QUERY_PATH, Query, Refusal, Report,
+    SELF_PATH, Sender,
 };
 use super::report;
 use super::survey::{Round, Survey, data_of};
@@ -41,6 +41,8 @@ use crate::connections::dialer::Dialer;
 use crate::connections::reply::Body;
 use crate::event_loop::{Core, Phase};
 use crate::log::Log;
+use crate::peers::Encounters;
+use crate::platform::runtime::time::Instant;
 use crate::platform::runtime::{self, time};
 use crate::telemetry::wait_status::WaitStatus;
 
@@ -48,6 +50,10 @@ use crate::telemetry::wait_status::WaitStatus;
 /// TLS handshake, and the longest pause adds to the time of a bootstrap.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_millis(250);
+
+/// How long a request of `nornctl init` permits a bootstrap. The command repeats its request while
+/// it runs, so a permission cannot be left behind.
+const INIT_PERMISSION_TIME: Duration = Duration::from_secs(3);
 
 /// How a node starts.
 pub(crate) struct Entry {
@@ -80,6 +86,12 @@ pub(crate) struct Applicant {
     claimed_by: Cell<Option<u64>>,
     /// The report with which a server that has data responds to queries while it waits.
     held: RefCell<Option<Report>>,
+    /// Whether the data directory is known to belong to a member.
+    pub(crate) has_data: Cell<bool>,
+    /// When `nornctl init` last asked for a bootstrap.
+    init_requested_at: Cell<Option<Instant>>,
+    /// The clusters whose members have recently queried this server.
+    callers: Encounters,
     own_urls: OwnUrls,
     /// The lineage with which the start begins again. A full disk may have kept it from being
     /// saved.
@@ -103,6 +115,9 @@ impl Applicant {
             id: Cell::new(None),
             claimed_by: Cell::new(None),
             held: RefCell::new(None),
+            has_data: Cell::new(false),
+            init_requested_at: Cell::new(None),
+            callers: Encounters::default(),
             own_urls: OwnUrls::new(),
             lineage: Cell::new(None),
             directory: OnceCell::new(),
@@ -111,6 +126,24 @@ impl Applicant {
 
     fn may_bootstrap(&self) -> bool {
         self.config.auto_mode() == Some(AutoMode::BootstrapOrJoin)
+    }
+
+    /// Whether the data directory is known to be empty.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.id.get().is_some()
+    }
+
+    /// Permits a bootstrap for the next few seconds, whatever the members' states.
+    pub(crate) fn request_init(&self) {
+        if !self.is_init_requested() {
+            self.log.info("nornctl init has asked for a new, empty cluster", &[]);
+        }
+
+        self.init_requested_at.set(Some(Instant::now()));
+    }
+
+    fn is_init_requested(&self) -> bool {
+        self.init_requested_at.get().is_some_and(|at| at.elapsed() < INIT_PERMISSION_TIME)
     }
 
     /// Replaces this server's member ID with a new random one, which no peer has claimed yet.
@@ -147,6 +180,9 @@ impl Applicant {
         let query: Query = protocol::read(request).await?;
         query.check(&self.config, self.held.borrow().as_ref())?;
         self.own_urls.record_arrival(&query.url);
+        if let Some(Origin { cluster, url: Some(url), .. }) = query.origin {
+            self.callers.record(cluster, Some(url));
+        }
 
         // The result of the inspection is void if the directory has changed since.
         if self.has_directory_changed().await {
@@ -169,7 +205,14 @@ impl Applicant {
 
         let list = self.config.initial_cluster.clone();
         let directory = Directory::Empty { list, may_bootstrap: self.may_bootstrap() };
-        Ok(Report { id, directory, details: Some(report::details(&self.config)) })
+        let is_init_requested = self.is_init_requested();
+        let details =
+            Details { is_init_requested, callers: self.callers(), ..report::details(&self.config) };
+        Ok(Report { id, directory, details: Some(details) })
+    }
+
+    fn callers(&self) -> Vec<String> {
+        self.callers.recent().into_iter().filter_map(|(_, url)| url).collect()
     }
 
     pub(crate) async fn has_directory_changed(&self) -> bool {
@@ -193,7 +236,13 @@ impl Applicant {
             let sender = Sender { id, claims: confirming.is_some() };
             let round = survey.query(sender).await;
 
-            let own = EmptyMember { name, id, list, may_bootstrap: self.may_bootstrap() };
+            let own = EmptyMember {
+                name,
+                id,
+                list,
+                may_bootstrap: self.may_bootstrap(),
+                is_init_requested: self.is_init_requested(),
+            };
             let confirmed = confirming.take();
             let decision = decision::decide(&own, &round, confirmed.as_deref());
             let is_allowed = self.may_act_on(&decision, dialer).await;
@@ -236,12 +285,16 @@ impl Applicant {
     }
 
     /// Reports what an empty member waits for. The newest log may be on a member that is not
-    /// listed, such as a standby, so this also queries the members that the peers know.
+    /// listed, such as a standby, so this also queries the members that the peers know, and those
+    /// that have called.
     async fn explain_block(&self, dialer: &Dialer, id: u64, listed: &Round) {
         let mut survey = self.survey(dialer);
         survey.skip_listed();
         for data in listed.values().flatten().filter_map(data_of) {
             survey.add_members(&data.members, data.member);
+        }
+        for url in self.callers() {
+            survey.add("", &[url]);
         }
         let unlisted = survey.query(Sender { id, claims: false }).await;
 

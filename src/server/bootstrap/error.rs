@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use norn_advice::{Advice, OVERRIDE_FLAG};
+use norn_advice::Advice;
 use norn_node::SERVER_VERSION;
 use norn_storage::REMEDY;
 
@@ -83,10 +83,17 @@ pub(crate) enum BootstrapError {
     #[error(
         "the data directory {data_dir} belongs to member {owner_id:x} ({owner_name}), which has \
          other URLs: two members with one identity would lose data. Start this member with its own \
-         directory (--data-dir). If it is that member under a new name, start it once with \
-         {OVERRIDE_FLAG}. Otherwise {REMEDY}"
+         directory (--data-dir). Otherwise {REMEDY}"
     )]
     ClonedDirectory { data_dir: PathBuf, owner_id: u64, owner_name: String },
+    /// All hosts have new names. The fields of the command are quoted for a shell.
+    #[error(
+        "the data directory belongs to {owner_name}, and --initial-cluster has no member of its \
+         cluster. If all hosts were renamed, stop all members, and run this on one of them, with \
+         copies of the others' data directories as further arguments: `nornutl recover {data_dir} \
+         --data-dir {data_dir} --name {name} --initial-advertise-peer-urls {urls}`"
+    )]
+    Renamed { owner_name: String, data_dir: String, name: String, urls: String },
     /// The logs have the same IDs and first entries, but begin with different data.
     #[error(
         "the member at {url} {difference}, so they would serve different data. Stop all members, \

@@ -5,7 +5,11 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use norn_advice::{Advice, Data, Directory, Remedy, Situation, advise, find_successor};
+use futures_util::future::join;
+use norn_advice::{
+    Advice, Data, Directory, Remedy, Server, Situation, Source, Verdict, advise, decide,
+    find_other_clusters, is_related,
+};
 use norn_node::{NodeInput, cluster_id, is_generated_member_id};
 
 use super::protocol::{self, Origin, Sender};
@@ -20,15 +24,17 @@ use crate::platform::runtime::{self, time};
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Pause between two surveys, each of which costs every peer a TLS handshake.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval at which a member with a leader queries the listed servers that are not members. Two
-/// clusters that only list each other would not meet otherwise.
+/// Interval at which a member with a leader queries the servers that it knows, but that are not
+/// members. Their clusters would not meet this one otherwise.
 const STRANGERS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs for the lifetime of the server.
 pub(crate) async fn run(core: Rc<Core>, config: Rc<MemberConfig>) {
     let encounters = &core.transport.encounters;
     let mut led_at = Instant::now();
-    let mut surveyed_at = Instant::now();
+    // The first survey is due at once, because a successor may have started while this member was
+    // down.
+    let mut surveyed_at: Option<Instant> = None;
 
     loop {
         runtime::select! {
@@ -47,8 +53,9 @@ pub(crate) async fn run(core: Rc<Core>, config: Rc<MemberConfig>) {
         // The member counts as leaderless only after an election timeout, so that an ordinary
         // election is not reported.
         let is_leaderless = led_at.elapsed() > Duration::from_millis(election_timeout);
-        let is_survey_due =
-            surveyed_at.elapsed() >= STRANGERS_INTERVAL && lists_strangers(&core, &config);
+        core.status.missing_members.set(count_missing_members(&core, &config));
+        let is_survey_due = surveyed_at.is_none_or(|at| at.elapsed() >= STRANGERS_INTERVAL)
+            && knows_strangers(&core, &config);
         let needs_survey = is_leaderless || !encounters.recent().is_empty() || is_survey_due;
         if !needs_survey {
             core.status.set_finding(None);
@@ -56,13 +63,9 @@ pub(crate) async fn run(core: Rc<Core>, config: Rc<MemberConfig>) {
         }
 
         let situation = survey(&core, &config).await;
-        surveyed_at = Instant::now();
+        surveyed_at = Some(Instant::now());
 
-        // A successor that the operator has overridden does not stop the member again.
-        let rejected = core.history.lineage.borrow().rejected;
-        if let Some(successor) = find_successor(&situation, has_bootstrapped_alone(&core))
-            && rejected != Some(successor.cluster)
-        {
+        if let Verdict::Stop(successor) = decide(&situation) {
             let reason = format!("cluster {:x} has taken the place of this one", successor.cluster);
             core.history.lineage.borrow_mut().successor = Some(successor);
             core.enqueue(NodeInput::Fail { reason });
@@ -75,18 +78,61 @@ pub(crate) async fn run(core: Rc<Core>, config: Rc<MemberConfig>) {
     }
 }
 
-/// Whether `--initial-cluster` names a server that is not a member. With `new` and `existing`,
-/// operators do not keep that list current, so it is ignored.
-fn lists_strangers(core: &Core, config: &MemberConfig) -> bool {
-    let is_member = |urls: &Vec<String>| {
-        core.with_node(|node| {
-            node.members()
-                .iter()
-                .any(|member| member.peer_urls.iter().any(|url| urls.contains(url)))
-        })
+/// Whether a member is registered with one of these URLs.
+fn is_member_at(core: &Core, urls: &[String]) -> bool {
+    core.with_node(|node| {
+        node.members().iter().any(|member| member.peer_urls.iter().any(|url| urls.contains(url)))
+    })
+}
+
+/// The number of entries in `--initial-cluster` that this cluster has never had as members, as
+/// after a restore on one member alone. Once a member was removed, the list may just be outdated.
+fn count_missing_members(core: &Core, config: &MemberConfig) -> usize {
+    if core.with_node(|node| node.members().removed().next().is_some()) {
+        return 0;
+    }
+
+    let has_name =
+        |name: &str| core.with_node(|node| node.members().iter().any(|m| m.name == name));
+    let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
+
+    others.filter(|(name, urls)| !has_name(name) && !is_member_at(core, urls)).count()
+}
+
+/// Whether `--initial-cluster` or the source of a recovery names a server that is not a member.
+fn knows_strangers(core: &Core, config: &MemberConfig) -> bool {
+    // With `new` and `existing`, operators do not keep the list current.
+    let lists_strangers = match config.auto_mode() {
+        Some(_) => !config.initial_cluster.values().all(|urls| is_member_at(core, urls)),
+        None => core.status.missing_members.get() > 0,
     };
 
-    config.auto_mode().is_some() && !config.initial_cluster.values().all(is_member)
+    lists_strangers || recovered_elsewhere(core).is_some()
+}
+
+/// The source of a recovery, with only those members whose URLs this cluster does not have. They
+/// would never dial this cluster if they returned.
+fn recovered_elsewhere(core: &Core) -> Option<Source> {
+    let mut source = core.history.lineage.borrow().source.clone()?;
+    source.members.retain(|member| !is_member_at(core, &member.peer_urls));
+
+    (source.is_recovery && !source.members.is_empty()).then_some(source)
+}
+
+/// Queries the unlisted members of the source, and returns those that still belong to the lineage.
+/// The query names no URL, so a stranger that has got one of their addresses reports nothing.
+async fn survey_source(core: &Core, config: &MemberConfig, own: &Data) -> Vec<Server> {
+    let Some(source) = recovered_elsewhere(core) else { return Vec::new() };
+
+    let mut survey = Survey::of_list(config, &core.transport.dialer);
+    survey.skip_listed();
+    survey.origin = source.cluster.map(Origin::of_cluster);
+    // No member has the ID 0, so none is left out by its ID.
+    survey.add_members(&source.members, 0);
+
+    let mut peers = survey.run(Directory::Data(own.clone())).await.peers;
+    peers.retain(|peer| peer.data().is_some_and(|data| is_related(own, data)));
+    peers
 }
 
 /// Whether this member was its cluster's only initial member, under a generated ID. The cluster ID
@@ -115,7 +161,14 @@ async fn survey(core: &Core, config: &MemberConfig) -> Situation {
         }
     }
 
-    let mut situation = survey.run(Directory::Data(before)).await;
+    let (mut situation, relatives) =
+        join(survey.run(Directory::Data(before.clone())), survey_source(core, config, &before))
+            .await;
+    situation.peers.extend(relatives);
+
+    situation.has_bootstrapped_alone = has_bootstrapped_alone(core);
+    situation.has_met_other_log = core.with_node(|node| node.has_met_other_log());
+    situation.rejected = core.history.lineage.borrow().rejected;
 
     // The survey may have taken seconds, so the member's own data is read again.
     let own = own_data();
@@ -133,16 +186,8 @@ async fn survey(core: &Core, config: &MemberConfig) -> Situation {
 async fn record_other_clusters(core: &Core, config: &MemberConfig, situation: &Situation) {
     let own = situation.own.data().expect("the member has data");
 
-    // Two restores with one token may have the same cluster ID and members, so their reports look
-    // alike. Only the node, which compares log IDs, can tell them apart.
-    let has_met_other_log = core.with_node(|node| node.has_met_other_log());
-    let is_other = |data: &&Data| {
-        let has_other_log = has_met_other_log && data.has_leader && data.leader != own.leader;
-        (own.is_foreign(data) || has_other_log) && situation.is_available(data)
-    };
-
-    for peer in &situation.peers {
-        let Some(data) = peer.data().filter(is_other) else { continue };
+    for peer in find_other_clusters(situation) {
+        let data = peer.data().expect("a cluster's server has data");
         core.transport.encounters.record(data.cluster, peer.peer_urls.first().cloned());
 
         // Tell a peer with the same cluster ID about the conflict. It would otherwise have no

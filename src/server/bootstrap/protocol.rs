@@ -1,7 +1,10 @@
 //! The requests on the peer port by which members find their cluster. All are POSTs of JSON.
-//! A refusal has a text for the operator, and status 401 for another token or else 409.
+//! A refusal has a text for the operator. Its status is 401 for another token, 421 for a connection
+//! that does not fit its certificate, and otherwise 409.
 
 use std::collections::BTreeMap;
+use std::error::Error;
+use std::io;
 
 use bytes::Bytes;
 use http::{Request, Response};
@@ -15,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::MemberConfig;
 use crate::connections::dialer::{self, DialError, Dialer};
 use crate::connections::reply::{Body, JSON, PLAIN, page};
+use crate::peers::transport::error_chain;
 
 /// Takes a [`Query`], and returns a [`Report`].
 pub(crate) const QUERY_PATH: &str = "/norn/member";
@@ -88,6 +92,11 @@ pub(crate) struct Details {
     pub(crate) wal_dir: Option<String>,
     /// Whether the server has `--initial-root-password-file`.
     pub(crate) enables_auth: bool,
+    /// Whether `nornctl init` has just asked the server to bootstrap a cluster.
+    pub(crate) is_init_requested: bool,
+    /// The URLs of the running members that have just queried an empty server. They may belong to a
+    /// cluster that no list names, and are only what those members claim.
+    pub(crate) callers: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -129,12 +138,8 @@ impl Report {
         self.details.as_ref().is_none_or(|details| details.activity == Activity::Running)
     }
 
-    /// Whether this is the server's cluster, or one of its ancestors.
-    fn knows(&self, cluster: u64) -> bool {
-        let mut ancestors = self.source().into_iter().flat_map(Source::ancestors);
-
-        self.cluster().is_some_and(|own| own.id == cluster)
-            || ancestors.any(|source| source.cluster == Some(cluster))
+    pub(crate) fn is_init_requested(&self) -> bool {
+        self.details.as_ref().is_some_and(|details| details.is_init_requested)
     }
 }
 
@@ -158,6 +163,8 @@ pub(crate) enum Refusal {
     OtherUrl(String),
     #[error("it is not a running member: it is starting, or was removed")]
     NotRunning,
+    #[error("it refuses the connection: {0}")]
+    Certificate(String),
     #[error("it is another server")]
     NotTheSender,
     #[error("it admits no members; restart it with --initial-cluster-state=auto or join")]
@@ -192,6 +199,8 @@ pub(crate) enum Failure {
     Silent,
     /// The peer is opening its data directory.
     Starting,
+    /// One side refuses the other's certificate.
+    Tls,
     /// The peer has another token or URL, or has another reason to refuse.
     Refused,
     /// The peer does not know the request, like etcd.
@@ -210,8 +219,11 @@ impl Query {
     pub(crate) fn check(&self, config: &MemberConfig, own: Option<&Report>) -> Result<(), Refusal> {
         // Another token is accepted from a sender of this cluster or of one of its ancestors: with
         // `new` and `existing`, the members of one cluster need not have the same token.
-        let is_related = |origin: &Origin| own.is_some_and(|own| own.knows(origin.cluster));
-        if self.token != config.token && !self.origin.as_ref().is_some_and(is_related) {
+        let origin = self.origin.as_ref().map(|origin| origin.cluster);
+        let is_own_cluster =
+            own.and_then(Report::cluster).is_some_and(|own| Some(own.id) == origin);
+        let is_related = is_own_cluster || own.is_some_and(|own| self.is_from_source_of(own));
+        if self.token != config.token && !is_related {
             return Err(Refusal::Token);
         }
 
@@ -221,6 +233,18 @@ impl Query {
         }
 
         Ok(())
+    }
+
+    /// Whether the sender belongs to a cluster from which that of `own` was recovered. A snapshot
+    /// names only the members of its cluster.
+    pub(crate) fn is_from_source_of(&self, own: &Report) -> bool {
+        let Some(origin) = &self.origin else { return false };
+        let has_sender = |source: &Source| match source.cluster {
+            Some(cluster) => cluster == origin.cluster,
+            None => source.members.iter().any(|member| member.id == self.sender.id),
+        };
+
+        own.source().into_iter().flat_map(Source::ancestors).any(has_sender)
     }
 }
 
@@ -234,6 +258,7 @@ pub(crate) fn respond(result: Result<impl Serialize, Refusal>) -> Response<Body>
     match result {
         Ok(value) => page(200, JSON, to_json(&value)),
         Err(refusal @ Refusal::Token) => page(401, PLAIN, refusal.to_string()),
+        Err(refusal @ Refusal::Certificate(_)) => page(421, PLAIN, refusal.to_string()),
         Err(refusal) => page(409, PLAIN, refusal.to_string()),
     }
 }
@@ -292,13 +317,15 @@ pub(crate) async fn post<Q: Serialize, R: DeserializeOwned>(
                 let failure = if is_starting { Failure::Starting } else { Failure::Refused };
                 (failure, text)
             }
+            Ok((421, text, _)) => (Failure::Tls, String::from_utf8_lossy(&text).into_owned()),
             Ok((404, ..)) => {
                 (Failure::Etcd, "it runs etcd or Norn 0.2, which admit no members".to_owned())
             }
             // Any other status counts as silence: it probably comes from a proxy whose server is
             // down.
             Ok((status, ..)) => (Failure::Silent, format!("status {status}")),
-            Err(error) => (Failure::Silent, error.to_string()),
+            Err(error) if is_tls_error(&*error) => (Failure::Tls, error_chain(&*error)),
+            Err(error) => (Failure::Silent, error_chain(&*error)),
         };
 
         // Keep the first error that is a response, which says more than silence at another URL.
@@ -308,6 +335,15 @@ pub(crate) async fn post<Q: Serialize, R: DeserializeOwned>(
     }
 
     Err(error)
+}
+
+/// Whether a server has accepted the connection, and TLS has then failed. rustls reports all its
+/// errors as invalid data.
+fn is_tls_error(error: &(dyn Error + 'static)) -> bool {
+    let mut causes = std::iter::successors(Some(error), |error| (*error).source());
+    let is_invalid_data = |error: &io::Error| error.kind() == io::ErrorKind::InvalidData;
+
+    causes.any(|cause| cause.downcast_ref().is_some_and(is_invalid_data))
 }
 
 /// Asks the server at `urls` for its report. `origin` is the sender's cluster, if it has one.

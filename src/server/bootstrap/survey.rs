@@ -7,12 +7,15 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::future::{join, join_all};
 use futures_util::stream::FuturesUnordered;
-use norn_advice::{self as advice, Data, Directory, Mode, Server, Situation, Source};
+use norn_advice::{
+    self as advice, Activity, Data, Directory, Mode, QueryFailure, Server, Situation, Source,
+};
 use norn_node::Member;
 
+use super::initial_state;
 use super::protocol::{self, Failure, MemberList, Origin, PeerError, Report, Sender};
 use crate::config::{AutoMode, MemberConfig};
-use crate::connections::dialer::Dialer;
+use crate::connections::dialer::{self, Dialer};
 use crate::platform::runtime::time;
 
 /// How long a round waits for the other members once a leader has responded, if that is all that
@@ -21,6 +24,9 @@ const ROUND_GRACE: Duration = Duration::from_millis(250);
 /// Timeout for each request to a peer that sends no report. One of these requests hangs if the peer
 /// has no leader.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Maximum number of callers that are taken from one report. A server remembers no more.
+const CALLERS_MAX: usize = 8;
 
 /// The advice names a directory after the current time, rounded down to this period. A text that
 /// changed every second would be logged every second.
@@ -54,6 +60,11 @@ impl<'a> Survey<'a> {
         self.targets.clear();
     }
 
+    /// Leaves out the peers at the URLs of these members.
+    pub(crate) fn skip_members(&mut self, members: &[advice::Member]) {
+        self.targets.retain(|_, urls| !members.iter().any(|member| member.is_at(urls)));
+    }
+
     /// Adds a peer, unless one of its URLs is already known. A peer without a unique name is named
     /// after its first URL.
     pub(crate) fn add(&mut self, name: &str, urls: &[String]) {
@@ -79,14 +90,23 @@ impl<'a> Survey<'a> {
         }
     }
 
-    /// Adds the members of those ancestors in which this member has taken over a URL. A rehearsal
-    /// of a restore runs at other URLs, and so never queries its source.
+    /// Adds the members of those ancestors whose place this member takes. A clone runs at other
+    /// URLs, and so never queries its source.
     pub(crate) fn add_replaced_members(&mut self, source: &Source) {
         let own_urls = own_urls(self.config);
 
-        for ancestor in source.ancestors().filter(|ancestor| ancestor.had_member_at(&own_urls)) {
+        for ancestor in source.ancestors().filter(|ancestor| ancestor.is_replaced_at(&own_urls)) {
             // No member has the ID 0, so none is left out by its ID.
             self.add_members(&ancestor.members, 0);
+        }
+    }
+
+    /// Adds the servers that have called the peers of a round.
+    pub(crate) fn add_callers(&mut self, round: &Round) {
+        let details = round.values().flatten().filter_map(|report| report.details.as_ref());
+
+        for url in details.flat_map(|details| details.callers.iter().take(CALLERS_MAX)) {
+            self.add("", std::slice::from_ref(url));
         }
     }
 
@@ -150,6 +170,8 @@ impl<'a> Survey<'a> {
     /// The situation that the responses of a round show.
     pub(crate) fn situation(&self, own: Directory, round: &Round) -> Situation {
         let config = self.config;
+        let peers = round.iter().map(|(name, response)| self.peer(&own, name, response)).collect();
+
         let mut server = Server::new(&config.name, &own_urls(config), own);
         server.data_dir = Some(absolute(&config.data_dir));
         server.wal_dir = config.wal_dir.as_deref().map(absolute);
@@ -159,7 +181,6 @@ impl<'a> Survey<'a> {
             Some(AutoMode::JoinOnly) => Mode::Join,
             None => Mode::Manual,
         };
-        let peers = round.iter().map(|(name, response)| self.peer(name, response)).collect();
 
         let mut situation = Situation::new(mode, server, peers);
         situation.suffix = time::unix().as_secs() / SUFFIX_PERIOD_SECONDS * SUFFIX_PERIOD_SECONDS;
@@ -167,11 +188,11 @@ impl<'a> Survey<'a> {
     }
 
     /// Describes the peer `name` by its response to a query.
-    fn peer(&self, name: &str, response: &Result<Report, PeerError>) -> Server {
+    fn peer(&self, own: &Directory, name: &str, response: &Result<Report, PeerError>) -> Server {
         let directory = match response {
-            Ok(report) => self.directory(report),
+            Ok(report) => self.directory(own, report),
             Err(error) => match error.failure {
-                Failure::Silent | Failure::Starting => {
+                Failure::Silent | Failure::Starting | Failure::Tls => {
                     Directory::Unknown { cause: error.to_string() }
                 }
                 Failure::Refused | Failure::Etcd => {
@@ -182,6 +203,11 @@ impl<'a> Survey<'a> {
 
         let mut peer = Server::new(name, &self.targets[name], directory);
         peer.is_listed = self.config.initial_cluster.contains_key(name);
+        peer.failure = match response.as_ref().map_err(|error| error.failure) {
+            Err(Failure::Starting) => QueryFailure::Starting,
+            Err(Failure::Tls) => QueryFailure::Tls,
+            _ => QueryFailure::Unreachable,
+        };
         if let Ok(Report { details: Some(details), .. }) = response {
             peer.data_dir = Some(details.data_dir.clone());
             peer.wal_dir.clone_from(&details.wal_dir);
@@ -190,8 +216,16 @@ impl<'a> Survey<'a> {
     }
 
     /// What a peer's report shows about its data directory. A leader ID of 0 means no leader.
-    fn directory(&self, report: &Report) -> Directory {
+    fn directory(&self, own: &Directory, report: &Report) -> Directory {
         let Some(mut data) = data_of(report) else { return Directory::Empty { member: report.id } };
+
+        // In a successor, another machine may lead under this member's URL.
+        if let Directory::Data(own) = own
+            && matches!(own.activity, Activity::Running | Activity::Superseded)
+            && own.cluster != data.cluster
+        {
+            return Directory::Data(data);
+        }
 
         // A peer may still take this member for its leader, although this member has just failed.
         // Such a peer counts as having no leader.
@@ -209,14 +243,11 @@ impl<'a> Survey<'a> {
     /// Asks a server that sends no report for its members, and whether it has a leader. The server
     /// has a leader if it responds to a request that needs a linearizable read.
     async fn probe(&self, error: &PeerError) -> Directory {
-        let get = async |path| {
-            let response = self.dialer.get_with_cluster(&error.url, path);
-            let (status, body, cluster) =
-                time::timeout(PROBE_TIMEOUT, response).await.ok()?.ok()?;
-            (status == 200).then_some((body, cluster))
-        };
-        let (members, barrier) = join(get("/members"), get("/downgrade/enabled")).await;
-        let has_leader = barrier.is_some();
+        let barrier =
+            time::timeout(PROBE_TIMEOUT, self.dialer.get(&error.url, "/downgrade/enabled"));
+        let membership = query_membership(self.dialer, &error.url, PROBE_TIMEOUT);
+        let (membership, barrier) = join(membership, barrier).await;
+        let has_leader = matches!(barrier, Ok(Ok((200, _))));
 
         let refused = || Directory::Refused { cause: error.to_string(), has_leader };
 
@@ -225,8 +256,7 @@ impl<'a> Survey<'a> {
         if error.failure == Failure::Refused && self.config.auto_mode().is_some() {
             return refused();
         }
-        let Some((json, cluster)) = members else { return refused() };
-        let Ok(members) = serde_json::from_slice::<Vec<Member>>(&json) else { return refused() };
+        let Some(Membership { cluster, members, .. }) = membership else { return refused() };
 
         let at_url = members.iter().find(|member| member.peer_urls.contains(&error.url));
         let mut data = Data::default();
@@ -238,6 +268,30 @@ impl<'a> Survey<'a> {
 
         Directory::Data(data)
     }
+}
+
+/// What a server says about its cluster in etcd's API, which needs no token.
+pub(super) struct Membership {
+    pub(super) cluster: u64,
+    pub(super) members: Vec<Member>,
+    /// The [`initial_state`] of its log, if it has sent one.
+    pub(super) initial_state: Option<u64>,
+}
+
+/// Asks the server at `url`, which may run etcd, for its members. `None` if it does not tell.
+pub(super) async fn query_membership(
+    dialer: &Dialer,
+    url: &str,
+    timeout: Duration,
+) -> Option<Membership> {
+    let response = time::timeout(timeout, dialer.get_with_headers(url, "/members")).await;
+    let Ok(Ok((200, body, headers))) = response else { return None };
+
+    Some(Membership {
+        cluster: dialer::cluster_id(&headers),
+        members: serde_json::from_slice(&body).ok()?,
+        initial_state: initial_state::from_headers(&headers),
+    })
 }
 
 /// The peer URLs of this member in `--initial-cluster`, or the advertised URLs if it is not listed.

@@ -207,7 +207,7 @@ pub const FLAGS: &[Flag] = &[
         "initial-cluster-state",
         FlagKind::Enum(STATES),
         "new",
-        "On an empty data directory: `auto` bootstraps or joins, `join` only joins; `new` and `existing` are etcd's.",
+        "On an empty data directory: `auto` bootstraps or joins, `join` joins or waits for `nornctl init`; `new` and `existing` are etcd's.",
     ),
     flag(
         "initial-cluster-token",

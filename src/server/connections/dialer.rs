@@ -79,6 +79,11 @@ impl Dialer {
         Dialer { tls, links, local: self.local, connect_timeout: Some(connect_timeout) }
     }
 
+    /// Names this cluster in all later TLS handshakes.
+    pub(crate) fn announce_cluster(&self, cluster: u64) {
+        self.tls.announce_cluster(cluster);
+    }
+
     /// Connects to a member, with TLS if its URL asks for that.
     ///
     /// # Errors

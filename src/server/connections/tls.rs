@@ -7,6 +7,7 @@
 mod acceptor;
 mod allowed_names;
 mod auto_tls;
+mod cluster_claim;
 mod connector;
 mod error;
 mod loader;
@@ -16,6 +17,7 @@ mod options;
 mod plain_or_tls;
 
 pub use acceptor::Acceptor;
+pub(crate) use acceptor::{MisplacedPeer, Rejection};
 pub use auto_tls::ensure_certificate;
 pub use connector::PeerTlsConnector;
 pub use error::{OptionsError, SetupError};

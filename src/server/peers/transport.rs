@@ -18,6 +18,7 @@ use norn_node::{Member, NodeInput, SERVER_VERSION, parse_version};
 use norn_raft::{Message, MessageKind, codec};
 
 use self::stream_reader::StreamReader;
+use super::clock_drift::ClockDriftLog;
 use super::codec::{ChunkedBuffer, Encoder, StreamKind};
 use super::database_claims::DatabaseClaims;
 use super::encounters::Encounters;
@@ -192,6 +193,7 @@ impl Transport {
     pub fn set_identity(&self, id: u64, cluster_id: u64, remotes: &[Member]) {
         self.id.set(id);
         self.cluster_id.set(cluster_id);
+        self.dialer.announce_cluster(cluster_id);
 
         let others = remotes.iter().filter(|member| member.id != id);
         self.remotes
@@ -261,7 +263,7 @@ impl Transport {
             };
             readers.push(task::spawn_local(reader.run()));
         }
-        readers.push(task::spawn_local(Rc::clone(self).probe(id, urls.clone())));
+        readers.push(task::spawn_local(Rc::clone(self).probe(Rc::clone(local), id, urls.clone())));
 
         Peer {
             urls,
@@ -547,13 +549,17 @@ impl Transport {
         }
     }
 
-    /// Probes a member for as long as it is a peer, and records the round-trip time.
-    async fn probe(self: Rc<Self>, peer: u64, urls: Vec<String>) {
+    /// Probes a member for as long as it is a peer. Records the round-trip time, and compares the
+    /// clocks.
+    async fn probe(self: Rc<Self>, local: Rc<impl LocalMember>, peer: u64, urls: Vec<String>) {
+        let drift = ClockDriftLog::new(peer);
+
         for url in urls.iter().cycle() {
             time::sleep(PROBE_INTERVAL).await;
             let began = Instant::now();
-            if let Ok((200, _)) = self.get(url, "/raft/probing").await {
+            if let Ok((200, body)) = self.get(url, "/raft/probing").await {
                 self.metrics.record_round_trip(peer, began.elapsed());
+                drift.observe(local.log(), &body, time::unix(), began.elapsed());
             }
         }
     }
@@ -604,7 +610,7 @@ pub fn server_version(body: &[u8]) -> Option<(u64, u64)> {
 }
 
 /// Formats an error followed by its causes.
-fn error_chain(error: &dyn std::error::Error) -> String {
+pub(crate) fn error_chain(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     let mut texts: Vec<String> = causes.map(ToString::to_string).collect();
     // Some errors repeat the text of their cause.

@@ -171,8 +171,8 @@ enum RepairError {
     )]
     NoSpace { needed: u64, free: u64 },
     #[error(
-        "{LOST}. There is no peer to repair from: stop the member, and recover what is readable \
-         (nornutl salvage) or restore a snapshot (nornutl snapshot restore)"
+        "{LOST}. There is no peer to repair from: stop the member, and pass its data directory and \
+         your backup to nornutl recover"
     )]
     NoPeer,
     #[error(

@@ -2,16 +2,16 @@
 //! a new cluster that must first look for the old one. See `docs/internals/membership.md`.
 
 use norn_advice::{
-    Activity, Directory, Lineage, Member, OVERRIDE_FLAG, Role, Source, advise, find_obstacle,
+    Activity, Lineage, Member, OVERRIDE_FLAG, Role, Source, Verdict, advise, decide,
 };
 use norn_node::{Inspection, LogOrigin};
 
 use crate::bootstrap::BootstrapError;
 use crate::bootstrap::auto::Applicant;
-use crate::bootstrap::auto::holding::{NewCluster, Verdict, survey_as_stopped};
-use crate::bootstrap::protocol::{self, Origin, Report};
+use crate::bootstrap::auto::holding::{NewCluster, survey_as_stopped};
+use crate::bootstrap::protocol::{self, Report};
 use crate::bootstrap::report;
-use crate::bootstrap::survey::{Survey, data_of, own_urls};
+use crate::bootstrap::survey::{data_of, own_urls};
 use crate::config::MemberConfig;
 use crate::connections::dialer::Dialer;
 use crate::log::Log;
@@ -46,10 +46,13 @@ impl Gate<'_> {
             && let Some(applicant) = self.applicant
         {
             let own = self.report(lineage, Activity::Removed);
-            match applicant.stay_idle(self.dialer, &own, &[]).await {}
+            match applicant.stay_idle(self.dialer, &own, lineage).await {}
         }
 
         let is_restored = self.inspection.log_origin() == Some(LogOrigin::Restore);
+
+        // A forced member leaves the leader that has contradicted it.
+        lineage.has_diverged &= !self.config.force_new_cluster;
 
         // The operator overrides the check, and any stop that an earlier start has recorded.
         if self.config.skips_cluster_check() {
@@ -60,6 +63,7 @@ impl Gate<'_> {
                 lineage.rejected = Some(successor.cluster);
             }
             lineage.is_expired = false;
+            lineage.has_diverged = false;
 
             return Ok(self.open_new_cluster(lineage, is_restored).await);
         }
@@ -69,8 +73,6 @@ impl Gate<'_> {
         // An ordinary restart only has to rule out that the directory is a copy of a running
         // member's.
         if !is_restored && !self.config.force_new_cluster {
-            lineage.is_contested = false;
-
             if let Some(applicant) = self.applicant {
                 let own = self.report(lineage, Activity::Running);
                 applicant.wait_while_duplicate(self.dialer, &own).await;
@@ -80,25 +82,16 @@ impl Gate<'_> {
 
         // A restore or `--force-new-cluster` starts a new cluster, which must not run beside the
         // old one.
-        if let Some(applicant) = self.applicant {
-            let new = self.new_cluster(lineage);
-
-            match applicant.check_new_cluster(self.dialer, &new).await {
-                Verdict::Passed => {}
-                Verdict::PassedUnsure => lineage.is_contested = true,
-                Verdict::Contested => {
-                    lineage.is_contested = true;
-                    return Ok(Admission::StartOver);
-                }
-                Verdict::Expired if new.without_force.is_some() => {
-                    lineage.has_used_force = true;
-                    return Ok(Admission::StartOver);
-                }
-                Verdict::Expired => {
-                    lineage.is_expired = true;
-                    return Ok(Admission::StartOver);
-                }
+        if let Some(applicant) = self.applicant
+            && !applicant.check_new_cluster(self.dialer, &self.new_cluster(lineage)).await
+        {
+            // A member whose flag has expired still has its old data, and runs on with that.
+            if self.config.force_new_cluster {
+                lineage.has_used_force = true;
+            } else {
+                lineage.is_expired = true;
             }
+            return Ok(Admission::StartOver);
         }
 
         Ok(self.open_new_cluster(lineage, is_restored).await)
@@ -106,15 +99,15 @@ impl Gate<'_> {
 
     /// Admits a new cluster, and records in `lineage` which cluster it replaces.
     async fn open_new_cluster(&self, lineage: &mut Lineage, is_restored: bool) -> Admission {
-        self.record_force(lineage);
-
-        if is_restored
+        let is_successor = is_restored
+            && !lineage.is_rehearsal
             && !lineage.is_contested
-            && self.has_outlived_source(lineage).await
-            && let Some(source) = &mut lineage.source
-        {
+            && self.has_outlived_source(lineage).await;
+
+        if is_successor && let Some(source) = &mut lineage.source {
             source.supersede_at(&own_urls(self.config));
         }
+        self.record_force(lineage);
 
         Admission::Open
     }
@@ -126,18 +119,19 @@ impl Gate<'_> {
 
     /// Keeps a member from serving if it has stopped for good at an earlier start.
     async fn stop_if_recorded(&self, lineage: &Lineage) -> Result<(), BootstrapError> {
-        let (activity, elsewhere) = match &lineage.successor {
-            Some(successor) => (Activity::Superseded, &successor.peer_urls[..]),
-            None if lineage.is_expired => (Activity::Expired, &[][..]),
+        let activity = match &lineage.successor {
+            Some(_) => Activity::Superseded,
+            None if lineage.has_diverged => Activity::Superseded,
+            None if lineage.is_expired => Activity::Expired,
             None => return Ok(()),
         };
         let own = self.report(lineage, activity);
 
         if let Some(applicant) = self.applicant {
-            match applicant.stay_idle(self.dialer, &own, elsewhere).await {}
+            match applicant.stay_idle(self.dialer, &own, lineage).await {}
         }
 
-        let situation = survey_as_stopped(self.config, self.dialer, &own, elsewhere).await;
+        let situation = survey_as_stopped(self.config, self.dialer, &own, lineage).await;
         Err(BootstrapError::Stopped(Box::new(advise(&situation))))
     }
 
@@ -145,7 +139,7 @@ impl Gate<'_> {
     fn new_cluster(&self, lineage: &Lineage) -> NewCluster {
         if !self.config.force_new_cluster {
             let report = self.report(lineage, Activity::Unchecked);
-            return NewCluster { report, without_force: None, is_contested: lineage.is_contested };
+            return NewCluster { report, without_force: None };
         }
 
         // The member reports the cluster as it will be after it is forced: with itself as the only
@@ -159,7 +153,7 @@ impl Gate<'_> {
         }
 
         let without_force = Some(self.report(lineage, Activity::Running));
-        NewCluster { report, without_force, is_contested: lineage.is_contested }
+        NewCluster { report, without_force }
     }
 
     /// Records the cluster that `--force-new-cluster` is about to leave.
@@ -184,34 +178,32 @@ impl Gate<'_> {
         source.revision = own.revision;
         source.members = own.members;
         source.initial_state = own.initial_state;
+        // The forced cluster stays the successor of whatever it had replaced.
+        source.is_superseded = lineage.source.as_ref().is_some_and(|earlier| earlier.is_superseded);
         source.set_earlier(lineage.source.take());
         lineage.source = Some(source);
     }
 
     /// Whether this restored member replaces a cluster from which its data descends. It must have
-    /// the peer URL of one of that cluster's members, and no peer may be an obstacle, for example
-    /// by still serving or by having newer data. Unreachable peers do not count.
+    /// the peer URL of one of that cluster's members, and pass the check of a new cluster.
     async fn has_outlived_source(&self, lineage: &Lineage) -> bool {
-        let Some(source @ Source { cluster: Some(cluster), .. }) = &lineage.source else {
-            return false;
-        };
-        if !source.ancestors().any(|ancestor| ancestor.had_member_at(&own_urls(self.config))) {
+        let urls = own_urls(self.config);
+        if !lineage.source.as_ref().is_some_and(|source| source.is_replaced_at(&urls)) {
             return false;
         }
 
-        // With `auto` and `join`, the check of the new cluster has just queried those members and
-        // found no obstacle, so they are not queried again.
+        // With `auto` and `join`, the member has just passed that check.
         if self.applicant.is_some() && !self.config.skips_cluster_check() {
             return true;
         }
 
-        let mut survey = Survey::of_list(self.config, self.dialer);
-        survey.origin = Some(Origin::of_cluster(*cluster));
-        survey.add_replaced_members(source);
+        // Members that are restored together do not respond before they have got past this point,
+        // so they must not wait for each other. They serve only if most of them were restored.
+        let new = self.new_cluster(lineage);
+        let own = data_of(&new.report).expect("the directory has data");
+        let mut survey = new.survey(self.config, self.dialer);
+        survey.skip_members(&own.members);
 
-        let own =
-            data_of(&self.report(lineage, Activity::Unchecked)).expect("the directory has data");
-        let situation = survey.run(Directory::Data(own)).await;
-        find_obstacle(&situation).is_none()
+        decide(&new.situation(&mut survey).await) == Verdict::Serve
     }
 }

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+use aws_lc_rs::constant_time;
 use futures_util::future::join_all;
 use norn_node::{AuthCall, Error, Method, Node};
 use norn_proto::etcdserverpb as pb;
@@ -67,6 +68,33 @@ enum Malformed {
     LongLine(usize),
     #[error("it has more than {FILE_BYTES_MAX} bytes")]
     LongFile,
+}
+
+/// Why a password is not accepted as the one that root is to get.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RootPasswordError {
+    #[error("pass --user root, with the password in the member's --{FLAG}")]
+    Wrong,
+    #[error("the member's --{FLAG} is not a readable file with one line; correct it")]
+    Unreadable,
+}
+
+/// Checks a password against the file, if the member has one. The error reveals nothing about it.
+pub(super) fn check_root_password(
+    config: &MemberConfig,
+    given: &str,
+) -> Result<(), RootPasswordError> {
+    let Some(path) = config.root_password_file() else { return Ok(()) };
+
+    // A pipe can be read only once, and the password is needed after the bootstrap.
+    if !path.is_file() {
+        return Err(RootPasswordError::Unreadable);
+    }
+    let text = read_text(path).map_err(|_| RootPasswordError::Unreadable)?;
+    let password = parse_password(&text).map_err(|_| RootPasswordError::Unreadable)?;
+
+    let compared = constant_time::verify_slices_are_equal(password.as_bytes(), given.as_bytes());
+    compared.map_err(|_| RootPasswordError::Wrong)
 }
 
 /// Whether authentication is to be enabled, and is not enabled yet.

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use norn_advice::DIVERGED;
 use norn_node::NodeInput;
 use norn_storage::DiskError;
 
@@ -131,7 +132,12 @@ fn record_failure(core: &Core, exit: &RunOutcome) -> Result<(), Box<dyn std::err
     let is_suspect = false;
     core.write_restart_markers(is_suspect)?;
 
-    if is_superseded(core) {
+    // After a restart, a snapshot from the leader could replace the entries that it contradicts.
+    let has_diverged =
+        matches!(&*core.phase().borrow(), Phase::Failed(reason) if reason.contains(DIVERGED));
+    core.history.lineage.borrow_mut().has_diverged = has_diverged;
+
+    if is_superseded(core) || has_diverged {
         let record = core.history.lineage.borrow();
         core.with_closed_disk(|disk| lineage::write(disk, &record))?;
     } else if matches!(exit, RunOutcome::StartOver) {

@@ -234,6 +234,10 @@ impl Opening<'_> {
         let applicant = self.applicant.as_deref();
         let is_initialized = inspection.ids().is_some();
 
+        if let Some(applicant) = applicant {
+            applicant.has_data.set(is_initialized);
+        }
+
         if is_initialized {
             let is_removed = self.is_removed;
             let gate = Gate { config, log, dialer, applicant, inspection, is_removed };
@@ -348,6 +352,12 @@ impl Opening<'_> {
         let initial_state = lineage.initial_state.or_else(|| initial_state::find(node));
         lineage.initial_state = initial_state.filter(|state| *state != initial_state::EMPTY);
         lineage.has_used_force |= node.config().force_new_cluster && self.applicant.is_some();
+
+        // `nornutl recover` prints the steps for the member's mode. The ID usually shows it.
+        let is_automatic = self.applicant.is_some();
+        if lineage.is_automatic.unwrap_or(is_generated_member_id(node.id())) != is_automatic {
+            lineage.is_automatic = Some(is_automatic);
+        }
 
         if *lineage != before {
             lineage::write_if_space(disk, lineage, self.log)?;

@@ -10,9 +10,10 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use norn_trust::Verification;
 
+use super::init::InitService;
 use crate::bootstrap::auto::Applicant;
+use crate::config::MemberConfig;
 use crate::connections::reply::{Body, JSON, PLAIN, page};
 use crate::connections::tls::{self, Acceptor, MaybeTlsStream};
 use crate::connections::traffic::ListenerKind;
@@ -23,7 +24,7 @@ use crate::platform::open_files::FdBudget;
 use crate::platform::runtime::net::Stream;
 use crate::platform::runtime::time;
 use crate::telemetry::metrics;
-use crate::telemetry::wait_status::ADVICE_PATH;
+use crate::telemetry::wait_status::{ADVICE_PATH, INIT_PATH};
 
 /// Time for a handshake, a request and its response.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,7 +33,7 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) async fn serve<'a>(
     listeners: impl Iterator<Item = &'a ListenerContext>,
     client_tls: &tls::Options,
-    verification: Verification,
+    config: &MemberConfig,
     applicant: Option<&Applicant>,
     log: &Log,
 ) -> Infallible {
@@ -42,8 +43,11 @@ pub(super) async fn serve<'a>(
     // Further connections wait in the backlog.
     let connections_max = FdBudget::current().clients.div_ceil(listeners.len().max(1));
     // This acceptor does not offer HTTP/2, which probes would prefer.
+    let verification = config.cert_verification();
     let for_probes =
         Acceptor::with_verification(client_tls, ListenerKind::HttpOnly, verification).ok();
+
+    let init = &InitService::new(config, applicant);
 
     let serve_listener = async |context: &ListenerContext| {
         let acceptor = match (&context.tls, context.serves) {
@@ -55,7 +59,7 @@ pub(super) async fn serve<'a>(
                 time::sleep(ACCEPT_RETRY).await;
                 return;
             };
-            let served = serve_connection(stream, context, acceptor, applicant, log);
+            let served = serve_connection(stream, context, acceptor, applicant, init, log);
             let _ = time::timeout(CONNECTION_TIMEOUT, served).await;
         };
 
@@ -66,12 +70,14 @@ pub(super) async fn serve<'a>(
     future::pending().await
 }
 
-/// Serves one HTTP/1.1 request: a peer's query, or a status page. `None` if the connection fails.
+/// Serves one HTTP/1.1 request: a peer's query, `nornctl init`, or a status page.
+/// `None` if the connection fails.
 async fn serve_connection(
     stream: Stream,
     context: &ListenerContext,
     acceptor: Option<&Acceptor>,
     applicant: &Applicant,
+    init: &InitService<'_>,
     log: &Log,
 ) -> Option<()> {
     let _ = stream.set_nodelay(true);
@@ -90,8 +96,12 @@ async fn serve_connection(
     };
 
     let service = service_fn(|request: Request<Incoming>| async move {
+        let is_init = request.uri().path() == INIT_PATH;
+
         Ok::<_, Infallible>(match context.serves {
             ListenerKind::Peers => applicant.respond(request, is_trusted).await,
+            // A metrics port is often open to hosts that must not be clients.
+            serves if is_init && serves != ListenerKind::Metrics => init.respond(request).await,
             _ => status_page(request.uri().path(), applicant),
         })
     });

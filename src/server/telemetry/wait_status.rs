@@ -11,10 +11,12 @@ use norn_advice::{Advice, Remedy};
 use crate::formats::prometheus::MetricsPage;
 use crate::log::Log;
 use crate::log::throttle::LogThrottle;
-use crate::platform::runtime::time::Instant;
+use crate::platform::runtime::time::{self, Instant};
 
 /// The path at which the current [`Advice`] is served as JSON, or `null` if all is well.
 pub(crate) const ADVICE_PATH: &str = "/norn/advice";
+/// The path at which `nornctl init` permits a waiting member to bootstrap a cluster.
+pub(crate) const INIT_PATH: &str = "/norn/init";
 
 /// Every start passes through a few short waits. One is logged when it has lasted longer than an
 /// election, or when they have taken long together.
@@ -30,6 +32,8 @@ pub(crate) struct WaitStatus {
     finding: RefCell<Option<Advice>>,
     /// Whether `--initial-root-password-file` has yet to take effect.
     pub(crate) awaits_authentication: Cell<bool>,
+    /// The number of entries in `--initial-cluster` that the cluster has never had as members.
+    pub(crate) missing_members: Cell<usize>,
     started: Instant,
     /// When the reason last changed in more than its details.
     changed: Cell<Instant>,
@@ -47,6 +51,7 @@ impl WaitStatus {
             reason: RefCell::new(None),
             finding: RefCell::new(None),
             awaits_authentication: Cell::new(false),
+            missing_members: Cell::new(0),
             started,
             changed: Cell::new(started),
             throttle: LogThrottle::default(),
@@ -104,6 +109,11 @@ impl WaitStatus {
         self.finding.replace(finding);
     }
 
+    /// What the member waits for, without the remedy.
+    pub(crate) fn reason(&self) -> String {
+        self.reason.borrow().as_ref().map(|advice| advice.finding.clone()).unwrap_or_default()
+    }
+
     /// The body of [`ADVICE_PATH`].
     pub(crate) fn advice_json(&self) -> String {
         let advice = self.reason.borrow().clone().or_else(|| self.finding.borrow().clone());
@@ -134,5 +144,11 @@ impl WaitStatus {
 
         let help = "Other clusters that this member has just dialled, or been dialled by.";
         page.gauge("norn_other_clusters", help, other_clusters as f64);
+
+        let help = "Entries of --initial-cluster that the cluster has never had as members.";
+        page.gauge("norn_listed_members_missing", help, self.missing_members.get() as f64);
+
+        let help = "The Unix time by this member's clock.";
+        page.gauge("norn_time_seconds", help, time::unix().as_secs_f64());
     }
 }

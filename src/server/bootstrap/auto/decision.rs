@@ -11,7 +11,10 @@ pub(super) struct EmptyMember<'a> {
     pub(super) name: &'a str,
     pub(super) id: u64,
     pub(super) list: &'a MemberList,
+    /// Whether it has the state `auto`.
     pub(super) may_bootstrap: bool,
+    /// Whether `nornctl init` has just asked it for a bootstrap.
+    pub(super) is_init_requested: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -187,7 +190,10 @@ fn decide_without_cluster(
     round: &Round,
     confirming: Option<&[Member]>,
 ) -> Decision {
-    if !own.may_bootstrap {
+    // The operator may ask any member for a bootstrap.
+    let is_requested =
+        own.is_init_requested || round.values().flatten().any(Report::is_init_requested);
+    if !own.may_bootstrap && !is_requested {
         return Decision::Blocked;
     }
 
@@ -197,11 +203,17 @@ fn decide_without_cluster(
         return Decision::Blocked;
     }
 
-    let same_flags = Directory::Empty { list: own.list.clone(), may_bootstrap: true };
+    let agrees = |report: &Report| match &report.directory {
+        Directory::Empty { list, may_bootstrap } => {
+            list == own.list && (*may_bootstrap || is_requested)
+        }
+        Directory::Initialized(_) => false,
+    };
+
     let mut members = Vec::new();
     for (name, peer_urls) in own.list {
         let id = match round.get(name) {
-            Some(Ok(report)) if report.directory == same_flags => report.id,
+            Some(Ok(report)) if agrees(report) => report.id,
             None if name == own.name => own.id,
             _ => return Decision::Wait(Wait::OtherFlags(name.clone())),
         };

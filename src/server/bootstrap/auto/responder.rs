@@ -37,21 +37,35 @@ pub(crate) async fn serve(
     request: Request<Incoming>,
 ) -> Response<Body> {
     let mut response = match request.uri().path() {
-        QUERY_PATH => protocol::respond(respond_to_query(core, config, request).await),
+        QUERY_PATH => {
+            let query = protocol::read(request).await;
+            protocol::respond(query.and_then(|query| respond_to_query(core, config, &query)))
+        }
         _ => protocol::respond(admit(core, config, request).await),
     };
     response.headers_mut().insert(CLUSTER_ID, hex_header(core.transport.cluster_id()));
     response
 }
 
-/// Returns this member's report. A sender from another cluster is recorded as an encounter, even if
-/// its query is then refused.
-async fn respond_to_query(
+/// Responds to the query of a peer whose certificate is not valid for its address, as `error` says.
+/// Only a member of a cluster that this one has replaced gets a report, from which it learns that.
+pub(crate) async fn serve_misplaced_peer(
     core: &Core,
     config: &MemberConfig,
     request: Request<Incoming>,
-) -> Result<Report, Refusal> {
-    let query: Query = protocol::read(request).await?;
+    error: &str,
+) -> Response<Body> {
+    let report = protocol::read(request).await.ok().and_then(|query: Query| {
+        let report = respond_to_query(core, config, &query).ok()?;
+        query.is_from_source_of(&report).then_some(report)
+    });
+
+    protocol::respond(report.ok_or_else(|| Refusal::Certificate(error.to_owned())))
+}
+
+/// Returns this member's report. A sender from another cluster is recorded as an encounter, even if
+/// its query is then refused.
+fn respond_to_query(core: &Core, config: &MemberConfig, query: &Query) -> Result<Report, Refusal> {
     let own = report::of_running(core, config, query.sender.id);
 
     if let Some(Origin { cluster, url: Some(url), is_foreign }) = &query.origin

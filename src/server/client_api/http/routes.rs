@@ -18,7 +18,7 @@ use crate::config::MemberConfig;
 use crate::connections::reply::{Body, JSON, PLAIN, page};
 use crate::connections::tls::TlsPeerIdentity;
 use crate::event_loop::Core;
-use crate::telemetry::wait_status::ADVICE_PATH;
+use crate::telemetry::wait_status::{ADVICE_PATH, INIT_PATH};
 
 /// Serves a client's HTTP request: a gateway call, a debug page, or health, version and metrics.
 pub async fn serve_request<B>(
@@ -129,6 +129,7 @@ pub async fn serve_status_endpoints<B>(core: &Rc<Core>, request: &Request<B>) ->
         "/version" => page(200, JSON, version(core)),
         "/health" => health(core, &query).await,
         ADVICE_PATH => page(200, JSON, core.status.advice_json()),
+        INIT_PATH => page(409, PLAIN, "it serves clients\n"),
         "/metrics" => {
             let text = crate::telemetry::metrics::render(&**core);
             page(200, "text/plain; version=0.0.4; charset=utf-8; escaping=underscores", text)

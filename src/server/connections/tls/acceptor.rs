@@ -20,7 +20,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsStream};
 use super::allowed_names::PeerCertPolicy;
 use super::error::SetupError;
 use super::loader::FileLoader;
-use super::{CertNames, MaybeTlsStream, Options, TlsPeerIdentity, member_address};
+use super::{CertNames, MaybeTlsStream, Options, TlsPeerIdentity, cluster_claim, member_address};
 use crate::connections::traffic::ListenerKind;
 use crate::log::throttle::LogThrottle;
 use crate::log::{Level, Log, Value};
@@ -66,8 +66,23 @@ struct FileContents {
     client_auth: Option<(Arc<TrustStore>, Arc<PeerCertPolicy>)>,
 }
 
+/// What is left of a connection that was not accepted.
+pub(crate) struct Rejection {
+    /// The cluster that the other side has claimed to belong to.
+    pub(crate) cluster: Option<u64>,
+    pub(crate) misplaced: Option<MisplacedPeer>,
+}
+
+/// A peer with a trusted certificate that is not valid for the address from which it connects.
+pub(crate) struct MisplacedPeer {
+    pub(crate) stream: MaybeTlsStream,
+    pub(crate) error: String,
+}
+
 /// A failed handshake, for the log.
 struct HandshakeFailure {
+    /// The cluster that the other side has claimed to belong to.
+    cluster: Option<u64>,
     server_name: String,
     names: Option<CertNames>,
     error: String,
@@ -87,6 +102,7 @@ enum Cause {
 impl HandshakeFailure {
     fn new(server_name: &str, error: impl Display) -> HandshakeFailure {
         HandshakeFailure {
+            cluster: None,
             server_name: server_name.to_owned(),
             names: None,
             error: error.to_string(),
@@ -180,8 +196,18 @@ impl Acceptor {
         stream: Stream,
         log: &Log,
     ) -> Option<(MaybeTlsStream, TlsPeerIdentity)> {
+        self.try_accept(stream, log).await.ok()
+    }
+
+    /// Like [`accept`](Self::accept), for a caller that learns from a rejection.
+    pub(crate) async fn try_accept(
+        &self,
+        stream: Stream,
+        log: &Log,
+    ) -> Result<(MaybeTlsStream, TlsPeerIdentity), Box<Rejection>> {
         let address = stream.remote_address();
         let own_address = stream.local_address();
+        let mut misplaced = None;
 
         let result = time::timeout(HANDSHAKE_TIMEOUT, async {
             let handshake = Arc::clone(&self.handshakes).handshake(stream);
@@ -198,12 +224,11 @@ impl Acceptor {
                 && let Some(address) = address
                 && let Err(error) = member_address::check(&names, address.ip()).await
             {
-                return Err(HandshakeFailure {
-                    server_name,
-                    names: Some(names),
-                    error: error.to_string(),
-                    cause: Cause::Other,
-                });
+                let failure = HandshakeFailure::new(&server_name, error);
+                let stream = MaybeTlsStream::tls(stream);
+                misplaced = Some(MisplacedPeer { stream, error: failure.error.clone() });
+
+                return Err(HandshakeFailure { names: Some(names), ..failure });
             }
 
             let common_name = names.common_name.filter(|name| !name.is_empty()).map(Arc::from);
@@ -213,12 +238,12 @@ impl Acceptor {
         let result = result.await;
         self.log_reload_errors(log);
         let rejected = match result {
-            Ok(Ok(accepted)) => return Some(accepted),
+            Ok(Ok(accepted)) => return Ok(accepted),
             Ok(Err(rejected)) => rejected,
             Err(_) => HandshakeFailure::new("", "i/o timeout"),
         };
         self.log_failure(&rejected, address, own_address, log);
-        None
+        Err(Box::new(Rejection { cluster: rejected.cluster, misplaced }))
     }
 
     /// Logs the files that were invalid at the last handshake.
@@ -252,6 +277,8 @@ impl Acceptor {
         let dns_names = names.map(|names| names.dns_names.as_slice()).unwrap_or_default();
         let reason = self.rejection_hint(rejected.cause, own_address);
 
+        let cluster = rejected.cluster.map(|cluster| format!("{cluster:x}"));
+
         let mut fields = vec![
             ("remote-addr", Value::Text(&from)),
             ("server-name", Value::Text(&rejected.server_name)),
@@ -261,6 +288,9 @@ impl Acceptor {
         ];
         if let Some(reason) = &reason {
             fields.push(("reason", reason.into()));
+        }
+        if let Some(cluster) = &cluster {
+            fields.push(("remote-peer-cluster-id", cluster.into()));
         }
         if suppressed > 0 {
             fields.push(("repeated", i64::try_from(suppressed).unwrap_or(i64::MAX).into()));
@@ -322,6 +352,7 @@ impl HandshakeConfig {
         let hello = hello
             .map_err(|error| HandshakeFailure::from_io("", &error, &CertVerifier::default()))?;
         let name = hello.client_hello().server_name().unwrap_or_default().to_owned();
+        let cluster = hello.client_hello().alpn().and_then(cluster_claim::find);
 
         let config = Arc::clone(&self);
         let files = match &self.loader {
@@ -340,7 +371,9 @@ impl HandshakeConfig {
         match hello.into_stream(config.into()).await {
             Ok(stream) => Ok((stream.into(), name)),
             Err(error) => {
-                Err(HandshakeFailure::from_io(&name, &error, &verifier.unwrap_or_default()))
+                let failure =
+                    HandshakeFailure::from_io(&name, &error, &verifier.unwrap_or_default());
+                Err(HandshakeFailure { cluster, ..failure })
             }
         }
     }

@@ -11,6 +11,7 @@ use rustls::sign::SingleCertAndKey;
 use tokio_rustls::TlsConnector;
 
 use super::allowed_names::PeerCertPolicy;
+use super::cluster_claim;
 use super::error::SetupError;
 use super::loader::FileLoader;
 use super::{MaybeTlsStream, Options};
@@ -21,6 +22,8 @@ pub struct PeerTlsConnector {
     files: Arc<Files>,
     loader: FileLoader<FileContents>,
     verification: Verification,
+    /// The cluster that handshakes name, once it is known.
+    cluster: Arc<OnceLock<u64>>,
 }
 
 /// What one handshake needs from files.
@@ -88,11 +91,17 @@ impl PeerTlsConnector {
             files: Arc::new(files),
             loader: FileLoader::new(initial),
             verification: Verification::Compatible,
+            cluster: Arc::default(),
         })
     }
 
     pub(crate) fn with_verification(self, verification: Verification) -> PeerTlsConnector {
         PeerTlsConnector { verification, ..self }
+    }
+
+    /// Names this cluster in all later handshakes.
+    pub(crate) fn announce_cluster(&self, cluster: u64) {
+        self.cluster.get_or_init(|| cluster);
     }
 
     /// Runs the handshake with the member at `host`.
@@ -135,6 +144,8 @@ impl PeerTlsConnector {
         };
         if options.speaks_http2 {
             config.alpn_protocols = vec![b"h2".to_vec()];
+        } else if let Some(cluster) = self.cluster.get() {
+            config.alpn_protocols = cluster_claim::protocols(*cluster);
         }
         config.resumption = Resumption::disabled();
         Ok(config)

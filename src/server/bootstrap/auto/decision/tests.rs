@@ -1,7 +1,7 @@
 //! A member's decisions, as tables. The list is `a`, `b` and `c`, with the IDs 1, 2 and 3.
 
 use super::*;
-use crate::bootstrap::protocol::PeerError;
+use crate::bootstrap::protocol::{Details, PeerError};
 
 fn member(name: &str, id: u64) -> Member {
     let peer_urls = vec![format!("http://{name}:2380")];
@@ -48,7 +48,8 @@ fn round(own: &str, responses: [Response; 2]) -> Round {
 
 fn decide_as(name: &str, responses: [Response; 2], confirming: Option<[u64; 3]>) -> Decision {
     let id = members([1, 2, 3]).iter().find(|member| member.name == name).unwrap().id;
-    let own = EmptyMember { name, id, list: &list(), may_bootstrap: true };
+    let own =
+        EmptyMember { name, id, list: &list(), may_bootstrap: true, is_init_requested: false };
     decide(&own, &round(name, responses), confirming.map(members).as_deref())
 }
 
@@ -76,10 +77,33 @@ fn bootstrap_needs_two_equal_rounds_of_all_members() {
 }
 
 #[test]
-fn join_mode_never_bootstraps() {
-    let own = EmptyMember { name: "a", id: 1, list: &list(), may_bootstrap: false };
-    let decision = decide(&own, &round("a", [empty(2), empty(3)]), Some(&members([1, 2, 3])));
-    assert_eq!(decision, Decision::Blocked);
+fn join_mode_bootstraps_only_on_request_and_only_if_all_are_empty() {
+    let waiting = |id, is_init_requested| {
+        let directory = Directory::Empty { list: list(), may_bootstrap: false };
+        Ok(Report {
+            id,
+            directory,
+            details: Some(Details { is_init_requested, ..Details::default() }),
+        })
+    };
+    let all = members([1, 2, 3]);
+
+    for (is_init_requested, third, expected) in [
+        (false, waiting(3, false), Decision::Blocked),
+        (true, waiting(3, false), Decision::Bootstrap(all.clone())),
+        (false, waiting(3, true), Decision::Bootstrap(all.clone())),
+        (true, silent(), Decision::Blocked),
+        (true, initialized(6, cluster([4, 5, 6], 0)), Decision::Blocked),
+    ] {
+        let own = EmptyMember {
+            name: "a",
+            id: 1,
+            list: &list(),
+            may_bootstrap: false,
+            is_init_requested,
+        };
+        assert_eq!(decide(&own, &round("a", [waiting(2, false), third]), Some(&all)), expected);
+    }
 }
 
 #[test]
