@@ -234,7 +234,7 @@ impl Catalog {
     }
 
     /// The timelines that no other one has replaced. A stray object is not a timeline.
-    pub(crate) fn current_timelines(&self) -> Vec<u32> {
+    pub fn current_timelines(&self) -> Vec<u32> {
         let entries = self.timelines.keys().flat_map(|number| self.predecessors(*number));
         let replaced: BTreeSet<u32> = entries.map(|entry| entry.timeline).collect();
         let is_real = |timeline: &Timeline| {

@@ -95,6 +95,11 @@ impl History {
         self.timeline
     }
 
+    /// The highest revision on any timeline of the backup.
+    pub fn highest_revision(&self) -> i64 {
+        self.highest_revision
+    }
+
     /// The ID of the cluster that was backed up.
     pub fn cluster_id(&self) -> u64 {
         self.cluster_id

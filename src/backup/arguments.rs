@@ -80,6 +80,15 @@ impl Arguments {
         CommandError::new(exit::BAD_ARGS, format!("--{flag} {value}: {problem}"))
     }
 
+    /// Whether `--write-out` asks for JSON.
+    pub(crate) fn is_json(&self) -> CommandResult<bool> {
+        match self.line.text("write-out") {
+            "simple" => Ok(false),
+            "json" => Ok(true),
+            _ => Err(self.invalid("write-out", "expected simple or json")),
+        }
+    }
+
     pub(crate) fn duration(&self, flag: &str) -> CommandResult<Duration> {
         times::parse_duration(self.line.text(flag)).map_err(|problem| self.invalid(flag, problem))
     }

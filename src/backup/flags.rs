@@ -29,6 +29,7 @@ const fn utility(name: &'static str, usage: &'static str, about: &'static str) -
 const KEY_FILE: Flag =
     flag("encryption-key-file", Text, "", "file with the backup's key: `openssl rand -hex 32`");
 const TIMELINE: Flag = flag("timeline", Int, "0", "timeline, if the backup has several");
+const WRITE_OUT: Flag = with_short('w', flag("write-out", Text, "simple", "simple or json"));
 const POINT: &str = "revision, `latest`, RFC 3339, local `2026-12-25 14:05`, or `10m ago`";
 
 const PREFIX: Flag =
@@ -63,10 +64,10 @@ static COMMANDS: &[CommandSpec] = &[
             KEY_FILE,
             TIMELINE,
             flag("max-age", Text, "3m", "age at which the backup counts as stalled"),
-            with_short('w', flag("write-out", Text, "simple", "simple or json")),
+            WRITE_OUT,
         ],
     ),
-    command("list", "Shows the restorable ranges", &[KEY_FILE]),
+    command("list", "Shows the restorable ranges", &[KEY_FILE, WRITE_OUT]),
     command(
         "restore",
         "Builds the snapshot of a time or revision, without a cluster",
@@ -76,6 +77,7 @@ static COMMANDS: &[CommandSpec] = &[
             flag("to", Text, "", POINT),
             with_short('o', flag("output", Text, "", "snapshot file to create")),
             flag("compact-revision", Int, "0", "compact here, instead of where the cluster did"),
+            WRITE_OUT,
         ],
     ),
     command("verify", "Checks every checksum and every recorded HashKV", &[KEY_FILE]),

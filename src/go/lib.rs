@@ -26,7 +26,7 @@ pub use numbers::{
 pub use quoting::{json_string, quote, quote_byte, unquote};
 pub use signals::{Handled, exit_on_signals_as_init, ignore_unused_signals, signal_name};
 pub use sizes::format_size;
-pub use timestamps::timestamp;
+pub use timestamps::{parse_timestamp, timestamp};
 
 #[doc(hidden)]
 pub use compat::*;

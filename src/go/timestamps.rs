@@ -1,4 +1,4 @@
-//! Timestamps of log lines.
+//! Timestamps as Go writes them.
 
 use std::time::Duration;
 
@@ -29,9 +29,60 @@ pub fn timestamp(since_epoch: Duration) -> String {
     )
 }
 
+/// Parses a time in Go's JSON, which is RFC 3339, into the time since the Unix epoch. `None` if the
+/// text is malformed, or the time is earlier.
+pub fn parse_timestamp(text: &str) -> Option<Duration> {
+    let field = |start: usize, len: usize| text.get(start..start + len)?.parse::<u16>().ok();
+    let [year, month, day, hour, minute, second] =
+        [(0, 4), (5, 2), (8, 2), (11, 2), (14, 2), (17, 2)]
+            .map(|(start, len)| field(start, len).map(i64::from));
+
+    let rest = text.get(19..)?;
+    let (fraction, zone) = rest.split_at(rest.find(['Z', '+', '-'])?);
+    let fraction = Duration::try_from_secs_f64(format!("0{fraction}").parse().ok()?).ok()?;
+
+    let seconds =
+        days_since_epoch(year?, month?, day?) * 86_400 + hour? * 3600 + minute? * 60 + second?
+            - zone_offset(zone)?;
+    Duration::from_secs(u64::try_from(seconds).ok()?).checked_add(fraction)
+}
+
+/// The seconds by which a zone such as `Z` or `+05:30` is ahead of UTC.
+fn zone_offset(zone: &str) -> Option<i64> {
+    if zone == "Z" {
+        return Some(0);
+    }
+
+    let (hours, minutes) = zone.get(1..)?.split_once(':')?;
+    let minutes =
+        i64::from(hours.parse::<u8>().ok()?) * 60 + i64::from(minutes.parse::<u8>().ok()?);
+    Some(if zone.starts_with('-') { -minutes * 60 } else { minutes * 60 })
+}
+
+/// The inverse of the calendar in [`timestamp`].
+fn days_since_epoch(year: i64, month: i64, day: i64) -> i64 {
+    let year = year - i64::from(month <= 2);
+    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
+
+    365 * year + year / 4 - year / 100 + year / 400 + day_of_year - 719_468
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn parses_what_it_formats_and_other_zones() {
+        for seconds in [0, 951_827_696, 1_795_250_729, 4_107_542_400] {
+            let time = Duration::new(seconds, 250_000_000);
+            assert_eq!(parse_timestamp(&timestamp(time)), Some(time));
+        }
+
+        assert_eq!(parse_timestamp("1970-01-01T00:00:00-05:30"), Some(Duration::from_secs(19_800)));
+        for malformed in ["", "1970-01-01T00:00:00", "1970-01-01T00:00:00+01:00", "1970-01-01Té"] {
+            assert_eq!(parse_timestamp(malformed), None, "{malformed}");
+        }
+    }
 
     #[test]
     fn formats_rfc3339_with_microseconds() {

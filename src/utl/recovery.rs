@@ -1,11 +1,25 @@
-//! `recover`: creates a new cluster after quorum is permanently lost, from the surviving data that
-//! loses the fewest writes.
+//! `recover`: makes a new cluster from the copy of the data that loses the fewest writes.
+//!
+//! ```text
+//!   arguments ──> input ──> selection ──> plan ──> next_steps
+//!                   │           │
+//!        location, backup    history
+//! ```
 
+mod arguments;
+mod backup;
 mod candidate;
 mod command;
 mod error;
+mod history;
+mod identity;
 mod input;
+mod location;
+mod next_steps;
+mod plan;
 mod replacement;
+mod report;
+mod selection;
 
 pub use candidate::{Candidate, DataLoss, choose};
 pub use command::run;

@@ -1,15 +1,39 @@
 //! `list`: the restorable ranges, without reading the whole backup.
 
-use norn_archive::Catalog;
+use norn_archive::{Catalog, RestorableRange};
 use norn_command::exit::{self, CommandResult};
+use serde_json::{Value, json};
 
 use super::print;
 use crate::arguments::{Arguments, failure};
 use crate::store::Access;
 
 pub(crate) async fn run(args: &Arguments) -> CommandResult {
+    let is_json = args.is_json()?;
     let (archive, _) = args.archive(Access::Read)?;
     let catalog = Catalog::load(&archive).await.map_err(failure)?;
-    print!("{}{}", print::findings(&catalog), print::ranges(&catalog));
+
+    if is_json {
+        eprint!("{}", print::findings(&catalog));
+        println!("{}", to_json(&catalog));
+    } else {
+        print!("{}{}", print::findings(&catalog), print::ranges(&catalog));
+    }
     if catalog.ranges().is_empty() { exit::failed("") } else { Ok(()) }
+}
+
+/// The end of each timeline, oldest first.
+fn to_json(catalog: &Catalog) -> Value {
+    let current = catalog.current_timelines();
+    let describe = |range: &RestorableRange| {
+        json!({
+            "timeline": range.timeline,
+            "revision": range.last.revision,
+            "is_current": current.contains(&range.timeline),
+        })
+    };
+
+    let ranges = catalog.ranges();
+    let timelines = ranges.chunk_by(|one, next| one.timeline == next.timeline);
+    timelines.filter_map(<[_]>::last).map(describe).collect()
 }

@@ -110,12 +110,3 @@ pub(crate) fn counts(differences: &[Difference]) -> String {
     let changed = differences.len() - created - deleted;
     format!("{created} created, {changed} changed, {deleted} deleted")
 }
-
-/// Quotes a word of a command that the user will paste into a shell.
-pub(crate) fn shell_word(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-:+=@".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
-}

@@ -3,12 +3,15 @@
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
+use std::time::Duration;
 
-use norn_archive::History;
+use norn_advice::{first_revision, shell_word};
+use norn_archive::{History, RestoreSummary, Target};
 use norn_command::exit::CommandResult;
 use norn_command::temporary::{self, Temporary};
 use norn_files::entries;
 use norn_go as go;
+use serde_json::json;
 
 use super::print;
 use crate::arguments::{Arguments, failure};
@@ -21,6 +24,7 @@ const PARTIAL: &str = "nornbackup.part";
 
 pub(crate) async fn run(args: &Arguments) -> CommandResult {
     let selection = args.selection("to")?;
+    let is_json = args.is_json()?;
     let compact_revision = args.positive("compact-revision")?;
 
     let name = args.required("output")?;
@@ -53,36 +57,71 @@ pub(crate) async fn run(args: &Arguments) -> CommandResult {
     entries::sync_dir(dir).map_err(invalid)?;
     host.end_progress();
 
-    println!("Restored {}", print::chosen(&history, selection.target));
+    if is_json {
+        print_json(&history, selection.target, &summary);
+    } else {
+        print_text(&history, selection.target, &summary, name);
+    }
+    Ok(())
+}
+
+fn print_text(history: &History, target: Target, summary: &RestoreSummary, file: &str) {
+    let file = shell_word(file);
     let compaction = match summary.compacted {
         0 => "not compacted".to_owned(),
         revision => format!("compacted at revision {revision}"),
     };
-    let name = print::shell_word(name);
-    println!("Wrote {name}: {}, {compaction}", go::format_size(summary.bytes));
+
+    println!("Restored {}", print::chosen(history, target));
+    println!("Wrote {file}: {}, {compaction}", go::format_size(summary.bytes));
+    for note in describe_state(summary) {
+        println!("{note}");
+    }
+
+    let now = host::now().0;
+    let first = first_revision(Duration::from_millis(now), history.highest_revision());
     println!(
+        "Next, on one host:\n  nornutl recover {file} --data-dir DATA_DIR\n\
+         In etcd's procedure, each member runs this instead, with its --name, --initial-cluster and \
+         --initial-advertise-peer-urls:\n  \
+         nornutl snapshot restore {file} --data-dir restored.etcd \
+         --initial-cluster-token restore-{now} --bump-revision {} --mark-compacted",
+        first.revision - history.point().revision,
+    );
+}
+
+/// Prints what `nornutl recover` needs to know.
+fn print_json(history: &History, target: Target, summary: &RestoreSummary) {
+    let mut notes = vec![format!("The backup has {}", print::chosen(history, target))];
+    notes.extend(describe_state(summary));
+
+    let output = json!({
+        "timeline": history.timeline(),
+        "cluster_id": history.cluster_id(),
+        "revision": history.point().revision,
+        "time": history.point().time.to_string(),
+        "highest_revision": history.highest_revision(),
+        "notes": notes,
+    });
+    println!("{output}");
+}
+
+/// The parts of a snapshot that are not exactly as they were at its revision.
+fn describe_state(summary: &RestoreSummary) -> Vec<String> {
+    let mut notes = vec![format!(
         "Users, roles and leases without keys are those of {}: authentication is {}. Repeat any \
          later change to them.",
         summary.snapshot,
         if summary.is_auth_enabled { "on" } else { "off" },
-    );
+    )];
+
     if summary.dropped_alarms > 0 {
-        println!("Alarms that were raised then, and are left out: {}", summary.dropped_alarms);
+        let count = summary.dropped_alarms;
+        notes.push(format!("Alarms that were raised then, and are left out: {count}"));
     }
     if summary.unknown_ttls > 0 {
-        println!(
-            "Leases that got a short TTL, because theirs is unknown: {}",
-            summary.unknown_ttls
-        );
+        let count = summary.unknown_ttls;
+        notes.push(format!("Leases that got a short TTL, because theirs is unknown: {count}"));
     }
-
-    println!(
-        "Next, for each member, with its --name, --initial-cluster and \
-         --initial-advertise-peer-urls (with the state auto or join, for one member alone):\n  \
-         nornutl snapshot restore {name} --data-dir restored.etcd \
-         --initial-cluster-token restore-{} --bump-revision {} --mark-compacted",
-        host::now().0,
-        summary.revision_bump,
-    );
-    Ok(())
+    notes
 }

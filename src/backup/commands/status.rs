@@ -9,11 +9,7 @@ use crate::arguments::Arguments;
 use crate::store::Access;
 
 pub(crate) async fn run(args: &Arguments) -> CommandResult {
-    let is_json = match args.line.text("write-out") {
-        "simple" => false,
-        "json" => true,
-        _ => return Err(args.invalid("write-out", "expected simple or json")),
-    };
+    let is_json = args.is_json()?;
     let timeline = args.positive("timeline")?;
     let max_age = args.duration("max-age")?;
 

@@ -84,10 +84,20 @@ pub static COMMANDS: &[CommandSpec] = &[
     command("options", "", "Shows the global options", &[]),
     command(
         "recover",
-        "<data directory or snapshot>...",
-        "Creates a new cluster from the most up-to-date data after quorum is lost",
+        "<data directory, snapshot or continuous backup>...",
+        "Creates a new cluster from the copy of the data that loses the fewest writes",
         &[
             flag("yes", Bool, "false", "skip the confirmation prompt"),
+            flag("use", Text, "", "the copy to recover from (default: the recommended one)"),
+            flag("to", Text, "", "go back to this time or revision of the continuous backup"),
+            flag("timeline", Int, "0", "timeline of the continuous backup, if it has several"),
+            flag("encryption-key-file", Text, "", "file with the key of the continuous backup"),
+            flag(
+                "rehearsal",
+                Bool,
+                "false",
+                "create a separate cluster on other ports, which never stops the real one",
+            ),
             flag(
                 "data-dir",
                 Text,
@@ -103,6 +113,12 @@ pub static COMMANDS: &[CommandSpec] = &[
                 "peer URLs of the new member (default: the old member's)",
             ),
             flag(
+                "initial-cluster",
+                Text,
+                "",
+                "all members, if each is recovered from the same copy (default: only this one)",
+            ),
+            flag(
                 "initial-cluster-token",
                 Text,
                 "",
@@ -112,7 +128,7 @@ pub static COMMANDS: &[CommandSpec] = &[
                 "bump-revision",
                 Int,
                 "-1",
-                "amount to add to the revision (-1 adds a billion if writes may be lost, and nothing otherwise)",
+                "amount to add to the revision (-1 raises it above every earlier one, by the clock)",
             ),
         ],
     ),

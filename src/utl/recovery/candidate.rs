@@ -139,7 +139,7 @@ pub enum DataLoss {
     SinceSnapshot,
 }
 
-pub(super) fn check_same_cluster(all: &[Candidate]) -> Result<(), RecoveryError> {
+fn check_same_cluster(all: &[Candidate]) -> Result<(), RecoveryError> {
     let clusters: BTreeSet<u64> =
         all.iter().filter_map(|candidate| Some(candidate.member?.cluster_id)).collect();
     if clusters.len() > 1 {
@@ -150,7 +150,8 @@ pub(super) fn check_same_cluster(all: &[Candidate]) -> Result<(), RecoveryError>
     Ok(())
 }
 
-/// Chooses the candidate that loses the fewest writes, and returns what may be lost.
+/// Chooses the candidate with the most recent log, and returns what may be lost. The command
+/// compares the copies' writes instead, which also orders them across a restore or a rollback.
 ///
 /// # Errors
 /// There are no candidates, they are from different clusters, or their order is not certain.
@@ -173,6 +174,11 @@ pub fn choose(all: &[Candidate]) -> Result<(&Candidate, DataLoss), RecoveryError
         return Ok((best, DataLoss::SinceSnapshot));
     }
 
+    Ok((best, loss_without_others(best, &all.iter().collect::<Vec<_>>())))
+}
+
+/// What the members without a directory in `all` may have acknowledged beyond `best`.
+pub(super) fn loss_without_others(best: &Candidate, all: &[&Candidate]) -> DataLoss {
     let left: BTreeSet<u64> =
         all.iter().filter_map(|candidate| Some(candidate.member?.id)).collect();
     let voters: Vec<&Member> = best.members.iter().filter(|member| !member.is_learner).collect();
@@ -182,12 +188,8 @@ pub fn choose(all: &[Candidate]) -> Result<(&Candidate, DataLoss), RecoveryError
         .map(|voter| best.member_name(voter.id))
         .collect();
     gone.sort();
-    let loss = if gone.len() < quorum(voters.len()) {
-        DataLoss::Nothing
-    } else {
-        DataLoss::Possible(gone)
-    };
-    Ok((best, loss))
+
+    if gone.len() < quorum(voters.len()) { DataLoss::Nothing } else { DataLoss::Possible(gone) }
 }
 
 #[cfg(test)]

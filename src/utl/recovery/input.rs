@@ -1,21 +1,29 @@
-//! The inputs of `recover`: snapshots, intact data directories, and damaged ones, which are
-//! salvaged.
+//! The inputs of `recover`: snapshots, continuous backups, intact data directories, and damaged
+//! ones, which are salvaged.
 
-use std::path::Path;
-use std::time::Duration;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
+use norn_advice::{Lineage, Position, Source, shell_word};
 use norn_node::Member;
 
-use super::candidate::{self, Candidate, DataLoss};
+use super::backup::{Restored, Timeline};
+use super::candidate::Candidate;
 use super::error::RecoveryError;
-use crate::data_dir::offline_member::EntryScope;
-use crate::data_dir::placeholder;
-use crate::data_dir::source::SourceDatabase;
+use super::history::History;
+use super::location::{Location, ReadableDir};
+use super::selection::Contents;
+use crate::bbolt::Database;
+use crate::data_dir::offline_member::{EntryScope, OfflineMember};
+use crate::data_dir::source::{self, SourceDatabase};
 use crate::layered_disk::DataDirPaths;
 use crate::layered_disk::lock::DirectoryLock;
 use crate::salvage::{AuthLossPolicy, SalvageError, SalvagedData};
 
-/// Why an input is not usable, or none can be chosen.
+/// The term of the entries that a restore writes. Every leader has a higher one.
+const INITIAL_TERM: u64 = 1;
+
+/// Why an input is not usable.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum InputError {
     #[error(transparent)]
@@ -24,53 +32,175 @@ pub(super) enum InputError {
     Salvage(#[from] SalvageError),
 }
 
+/// One copy of the data.
 pub(super) struct RecoveryInput {
+    /// Its path is the one that the operator knows.
     pub(super) candidate: Candidate,
+    pub(super) contents: Contents,
+    /// What a member's directory records about its cluster.
+    pub(super) lineage: Lineage,
+    /// When it was last written to, as a Unix time.
+    pub(super) modified: Option<Duration>,
+    pub(super) kind: InputKind,
+}
+
+pub(super) enum InputKind {
+    Snapshot(SourceDatabase),
+    Backup(Restored, SourceDatabase),
+    Directory(Box<MemberDirectory>),
+}
+
+pub(super) struct MemberDirectory {
+    pub(super) location: Location,
     /// Set if the directory is damaged.
-    pub(super) salvaged: Option<SalvagedData>,
+    salvaged: Option<SalvagedData>,
+    /// The exported data, unless it was dropped to save space.
+    exported: Option<SourceDatabase>,
     /// Keeps a server from starting on the directory while the operator decides.
-    _lock: Option<DirectoryLock>,
+    _lock: DirectoryLock,
+    dir: ReadableDir,
 }
 
 impl RecoveryInput {
-    pub(super) fn open(path: &Path, timeout: Duration) -> Result<RecoveryInput, InputError> {
-        let path = &placeholder::resolve(path).map_err(RecoveryError::Member)?;
-        if !path.is_dir() {
-            return Ok(RecoveryInput {
-                candidate: Candidate::from_snapshot(path)?,
-                salvaged: None,
-                _lock: None,
-            });
+    pub(super) fn from_snapshot(path: &Path, timeout: Duration) -> Result<Self, RecoveryError> {
+        let candidate = Candidate::from_snapshot(path)?;
+        let database = SourceDatabase::from_path(path, EntryScope::All, timeout)?;
+        let modified = path.metadata().and_then(|metadata| metadata.modified()).ok();
+
+        Ok(RecoveryInput {
+            contents: Contents::new(candidate.source(), read_history(&database, false)?),
+            candidate,
+            lineage: Lineage::default(),
+            modified: modified.and_then(unix_time),
+            kind: InputKind::Snapshot(database),
+        })
+    }
+
+    pub(super) fn from_backup(
+        target: &str,
+        restored: Restored,
+        database: SourceDatabase,
+    ) -> Result<Self, RecoveryError> {
+        let candidate = Candidate::from_snapshot(&database.path)?;
+
+        let mut source = candidate.source();
+        source.cluster = Some(restored.cluster_id);
+
+        Ok(RecoveryInput {
+            contents: Contents::new(source, read_history(&database, false)?),
+            candidate: Candidate { path: PathBuf::from(target), ..candidate },
+            lineage: Lineage::default(),
+            modified: norn_go::parse_timestamp(&restored.time),
+            kind: InputKind::Backup(restored, database),
+        })
+    }
+
+    pub(super) fn from_directory(
+        location: Location,
+        timeout: Duration,
+    ) -> Result<Self, InputError> {
+        let dir = location.to_data_dir().map_err(RecoveryError::File)?;
+        let paths = DataDirPaths::new(&dir.path);
+        let lock = DirectoryLock::for_tool(&paths, timeout).map_err(RecoveryError::Lock)?;
+
+        let (candidate, database, salvaged) = match read_intact(&paths) {
+            Ok((candidate, database)) => (candidate, database, None),
+            Err(reason) => {
+                let (candidate, database, salvaged) = salvage(&paths, reason)?;
+                (candidate, database, Some(salvaged))
+            }
+        };
+
+        let has_gaps = salvaged.as_ref().is_some_and(|salvaged| salvaged.report.has_gaps);
+        let mut contents = Contents::new(candidate.source(), read_history(&database, has_gaps)?);
+        let lineage = candidate.lineage().unwrap_or_default();
+        contents.has_diverged = lineage.has_diverged;
+        contents.has_gaps = has_gaps;
+        contents.is_damaged = salvaged.is_some();
+        if salvaged.is_none() {
+            contents.committed_revision = committed_revision(&paths)?;
         }
 
-        let lock = DirectoryLock::for_tool(&DataDirPaths::new(path), timeout)
-            .map_err(RecoveryError::Lock)?;
-        match Candidate::from_locked_dir(path) {
-            Ok(candidate) => Ok(RecoveryInput { candidate, salvaged: None, _lock: Some(lock) }),
-            Err(reason) => RecoveryInput::salvage(path, reason, Some(lock)),
+        Ok(RecoveryInput {
+            contents,
+            lineage,
+            candidate: Candidate { path: location.path().to_owned(), ..candidate },
+            modified: location.modified().and_then(unix_time),
+            kind: InputKind::Directory(Box::new(MemberDirectory {
+                location,
+                salvaged,
+                exported: Some(database),
+                _lock: lock,
+                dir,
+            })),
+        })
+    }
+
+    /// Adds a note on what a backup has beyond the point that was restored.
+    pub(super) fn note_later_revisions(&mut self, timelines: &[Timeline]) {
+        let InputKind::Backup(restored, _) = &mut self.kind else { return };
+
+        for Timeline { number, revision, .. } in timelines {
+            let later = revision - self.candidate.revision;
+
+            if *number != restored.timeline {
+                let note =
+                    format!("Timeline {number} ends at revision {revision}, and was not read.");
+                restored.notes.push(note);
+            } else if later > 0 {
+                restored
+                    .notes
+                    .push(format!("GIVEN UP: the {later} later revisions of the backup."));
+            }
         }
     }
 
-    /// `reason` is why the directory cannot be read as a member.
-    fn salvage(
-        path: &Path,
-        reason: RecoveryError,
-        lock: Option<DirectoryLock>,
-    ) -> Result<RecoveryInput, InputError> {
-        let salvaged = match SalvagedData::read(&DataDirPaths::new(path), AuthLossPolicy::Refuse) {
-            Err(SalvageError::NothingReadable { .. }) => return Err(reason.into()),
-            other => other?,
+    /// Frees the space of a directory's export, which can be repeated.
+    pub(super) fn drop_export(&mut self) {
+        if let InputKind::Directory(directory) = &mut self.kind {
+            directory.exported = None;
+        }
+    }
+
+    /// Returns the path of a database with all the data.
+    pub(super) fn export(&mut self) -> Result<PathBuf, InputError> {
+        let directory = match &mut self.kind {
+            InputKind::Snapshot(file) | InputKind::Backup(_, file) => return Ok(file.path.clone()),
+            InputKind::Directory(directory) => directory,
         };
 
-        let source = salvaged.to_source()?;
-        let candidate = Candidate::from_snapshot(&source.path)?;
-        let candidate = Candidate { path: path.to_owned(), member: salvaged.identity, ..candidate };
-        Ok(RecoveryInput { candidate, salvaged: Some(salvaged), _lock: lock })
+        let database = match (directory.exported.take(), &directory.salvaged) {
+            (Some(database), _) => database,
+            (None, Some(salvaged)) => salvaged.to_source()?,
+            (None, None) => read_intact(&DataDirPaths::new(&directory.dir.path))?.1,
+        };
+        Ok(directory.exported.insert(database).path.clone())
+    }
+
+    pub(super) fn location(&self) -> Option<&Location> {
+        match &self.kind {
+            InputKind::Directory(directory) => Some(&directory.location),
+            _ => None,
+        }
+    }
+
+    pub(super) fn salvaged(&self) -> Option<&SalvagedData> {
+        match &self.kind {
+            InputKind::Directory(directory) => directory.salvaged.as_ref(),
+            _ => None,
+        }
+    }
+
+    pub(super) fn backup(&self) -> Option<&Restored> {
+        match &self.kind {
+            InputKind::Backup(restored, _) => Some(restored),
+            _ => None,
+        }
     }
 
     /// The member whose directory this is.
     pub(super) fn own_member(&self) -> Option<&Member> {
-        match &self.salvaged {
+        match self.salvaged() {
             Some(salvaged) => salvaged.own_member(),
             None => {
                 let own = self.candidate.member?;
@@ -81,98 +211,103 @@ impl RecoveryInput {
 
     /// Whether this is a directory whose WAL is lost, or elsewhere.
     pub(super) fn lacks_wal(&self) -> bool {
-        self.salvaged.is_some() && self.candidate.member.is_none()
+        self.salvaged().is_some() && self.candidate.member.is_none()
+    }
+
+    /// How messages name it.
+    pub(super) fn label(&self) -> String {
+        let path = self.candidate.path.display();
+
+        match self.backup() {
+            Some(backup) => format!("timeline {} of {path}", backup.timeline),
+            None => path.to_string(),
+        }
+    }
+
+    /// The flag with which the operator chooses it.
+    pub(super) fn selecting_flags(&self) -> String {
+        let path = shell_word(&self.candidate.path.to_string_lossy());
+
+        match self.backup() {
+            Some(backup) => format!("--use {path} --timeline {}", backup.timeline),
+            None => format!("--use {path}"),
+        }
     }
 
     /// Whose data this is, for the table.
     pub(super) fn owner(&self) -> String {
-        match (&self.salvaged, self.own_member()) {
+        if let Some(backup) = self.backup() {
+            return format!("a backup, timeline {}", backup.timeline);
+        }
+
+        match (self.salvaged(), self.own_member()) {
             (None, _) => self.candidate.owner(),
             (Some(_), Some(own)) => format!("{} (damaged)", own.name),
             (Some(_), None) => "a damaged member".to_owned(),
         }
     }
 
-    /// Whether this input is damaged and the intact `other` is preferable: it is at least as new,
-    /// or it is a member's directory and this one has gaps.
-    fn is_superseded_by(&self, other: &RecoveryInput) -> bool {
-        let (Some(salvaged), None) = (&self.salvaged, &other.salvaged) else { return false };
-        let own = &self.candidate;
-        let other = &other.candidate;
-        (other.term, other.index) >= (own.term, own.index)
-            || (salvaged.report.has_gaps && other.member.is_some())
+    /// The copy from which this one was recovered, if its member has never served. It then holds
+    /// nothing else, and a repeated recovery takes its place instead of descending from it.
+    pub(super) fn unserved_source(&self) -> Option<&Source> {
+        let own = &self.contents.source;
+        let has_served = own.position.is_none_or(|Position { term, .. }| term > INITIAL_TERM);
+
+        own.earlier.as_deref().filter(|_| !has_served)
+    }
+
+    /// The highest revision that this copy knows any cluster of its lineage to have used.
+    pub(super) fn highest_revision(&self) -> i64 {
+        let epoch = self.lineage.source.as_ref().and_then(|source| source.epoch);
+        let successor = self.lineage.successor.as_ref().map(|successor| successor.revision);
+        let backup = self.backup().map(|backup| backup.highest_revision);
+
+        [epoch, successor, backup].into_iter().flatten().fold(self.candidate.revision, i64::max)
     }
 }
 
-/// Chooses the input that loses the fewest writes and reads all its data. Returns its index, what
-/// may be lost, and the database.
-pub(super) fn choose(
-    inputs: &mut Vec<RecoveryInput>,
-    timeout: Duration,
-) -> Result<(usize, DataLoss, SourceDatabase), InputError> {
-    // Each round salvages or drops one input, and a salvaged one ends the loop if it is chosen.
-    loop {
-        let (best, loss) = rank(inputs)?;
-        let path = inputs[best].candidate.path.clone();
-        let source = match &inputs[best].salvaged {
-            Some(salvaged) => salvaged.to_source()?,
-            None if !path.is_dir() => SourceDatabase::from_path(&path, EntryScope::All, timeout)
-                .map_err(RecoveryError::Member)?,
-            None => {
-                match SourceDatabase::from_locked_dir(&DataDirPaths::new(&path), EntryScope::All) {
-                    Ok(source) => source,
-                    // Opening a member does not read every value, so damage may show only now.
-                    Err(reason) => {
-                        match RecoveryInput::salvage(
-                            &path,
-                            reason.into(),
-                            inputs.remove(best)._lock,
-                        ) {
-                            Ok(input) => inputs.insert(best, input),
-                            Err(reason) => println!("not usable: {reason}"),
-                        }
-                        continue;
-                    }
-                }
-            }
-        };
-        return Ok((best, loss, source));
-    }
+/// Reads all the data of a member. Opening it does not read every value, so damage may show only in
+/// the export.
+fn read_intact(paths: &DataDirPaths) -> Result<(Candidate, SourceDatabase), RecoveryError> {
+    let candidate = Candidate::from_locked_dir(&paths.data_dir)?;
+    let database = SourceDatabase::from_locked_dir(paths, EntryScope::All)?;
+
+    Ok((candidate, database))
 }
 
-fn rank(inputs: &[RecoveryInput]) -> Result<(usize, DataLoss), RecoveryError> {
-    let candidates_of = |is_chosen: &dyn Fn(&RecoveryInput) -> bool| -> Vec<Candidate> {
-        inputs
-            .iter()
-            .filter(|input| is_chosen(input))
-            .map(|input| input.candidate.clone())
-            .collect()
+/// `reason` is why the directory cannot be read as a member.
+fn salvage(
+    paths: &DataDirPaths,
+    reason: RecoveryError,
+) -> Result<(Candidate, SourceDatabase, SalvagedData), InputError> {
+    let salvaged = match SalvagedData::read(paths, AuthLossPolicy::Refuse) {
+        Err(SalvageError::NothingReadable { .. }) => return Err(reason.into()),
+        other => other?,
     };
-    // Damaged directories are checked too, although their revision may be too low to be compared.
-    candidate::check_same_cluster(&candidates_of(&|_| true))?;
 
-    let eligible =
-        candidates_of(&|input| !inputs.iter().any(|other| input.is_superseded_by(other)));
-    let (best, loss) = candidate::choose(&eligible)?;
-    let at = inputs
-        .iter()
-        .position(|input| input.candidate.path == best.path)
-        .expect("one of the inputs");
+    let database = salvaged.to_source()?;
+    let candidate = Candidate::from_snapshot(&database.path)?;
+    let candidate =
+        Candidate { path: paths.data_dir.clone(), member: salvaged.identity, ..candidate };
 
-    // Intact members that overlap every quorum have all that their cluster has committed.
-    let members =
-        candidates_of(&|input| input.salvaged.is_none() && input.candidate.member.is_some());
-    if let (None, Ok((member, DataLoss::Nothing))) = (best.member, candidate::choose(&members)) {
-        return Err(RecoveryError::NotComparable {
-            paths: [best, member].map(|candidate| candidate.path.clone()),
-        });
-    }
+    Ok((candidate, database, salvaged))
+}
 
-    // A damaged directory may have lost acknowledged entries, so it never proves that none is lost.
-    let loss = match &inputs[at].salvaged {
-        None => candidate::choose(&candidates_of(&|input| input.salvaged.is_none()))?.1,
-        Some(_) if loss == DataLoss::Nothing => DataLoss::SinceSnapshot,
-        Some(_) => loss,
-    };
-    Ok((at, loss))
+/// The revision after the entries that a member knows to be committed.
+fn committed_revision(paths: &DataDirPaths) -> Result<i64, RecoveryError> {
+    let scratch = source::temporary_dir()?;
+    let member = OfflineMember::read_only(paths.clone(), EntryScope::Committed, scratch.path())?;
+
+    Ok(member.node().store().current())
+}
+
+fn read_history(file: &SourceDatabase, has_gaps: bool) -> Result<History, RecoveryError> {
+    let database = Database::from_file(&file.path)?;
+
+    History::read(&database, has_gaps)
+        .map_err(|source| RecoveryError::UnreadableSnapshot { path: file.path.clone(), source })
+}
+
+fn unix_time(time: SystemTime) -> Option<Duration> {
+    time.duration_since(SystemTime::UNIX_EPOCH).ok()
 }

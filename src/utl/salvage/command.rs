@@ -3,6 +3,7 @@
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
+use norn_advice::shell_word;
 use norn_command::exit::CommandResult;
 use norn_command::flags::CommandLine;
 use norn_files::entries;
@@ -15,7 +16,6 @@ use crate::data_dir::placeholder;
 use crate::files::replace;
 use crate::layered_disk::DataDirPaths;
 use crate::layered_disk::lock::DirectoryLock;
-use crate::snapshot::restore::BUMP_AFTER_LOSS;
 
 pub(crate) fn run(line: &CommandLine) -> CommandResult {
     let data_dir = placeholder::resolve(one_argument(line, "salvage")?).map_err(command_error)?;
@@ -36,27 +36,18 @@ pub(crate) fn run(line: &CommandLine) -> CommandResult {
     bbolt::append_checksum(temporary.path()).map_err(command_error)?;
     replace::rename_no_replace(temporary.path(), output).map_err(command_error)?;
 
-    let bump = if salvaged.report.may_have_lost_writes() {
-        format!(" \\\n    --bump-revision {BUMP_AFTER_LOSS} --mark-compacted")
-    } else {
-        String::new()
-    };
-    let (name, urls) = match salvaged.own_member() {
-        Some(own) if !own.name.is_empty() => (own.name.as_str(), own.peer_urls.clone()),
-        _ => ("default", vec!["http://localhost:2380".to_owned()]),
-    };
-    let cluster: Vec<String> = urls.iter().map(|url| format!("{name}={url}")).collect();
+    let mut command =
+        format!("nornutl recover {} --data-dir NEW-DIR", shell_word(&output.to_string_lossy()));
+    if let Some(own) = salvaged.own_member().filter(|own| !own.name.is_empty()) {
+        command += &format!(" --name {}", shell_word(&own.name));
+    }
+
     let text = format!(
-        "{}\nThe snapshot is {output}. You may not need it. {}\n\
-         To start a new cluster from the snapshot, stop all old members, and run:\n\n  \
-         nornutl snapshot restore {output} --data-dir NEW-DIR --name {name} \\\n    \
-         --initial-cluster {} --initial-advertise-peer-urls {} \\\n    \
-         --initial-cluster-token NEW-TOKEN{bump}\n",
+        "{}\nThe snapshot is {}. You may not need it. {}\n\
+         To start a new cluster from the snapshot, stop all old members, and run:\n\n  {command}\n",
         salvaged.report,
+        output.display(),
         norn_advice::Remedy::Replace.summary(),
-        cluster.join(","),
-        urls.join(","),
-        output = output.display(),
     );
     std::io::stdout().write_all(text.as_bytes()).map_err(command_error)
 }

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::TryFromIntError;
 use std::ops::ControlFlow;
 use std::path::Path;
+use std::time::SystemTime;
 
-use norn_advice::{Lineage, Source};
+use norn_advice::{Lineage, Source, first_revision};
 use norn_mvcc::Revision;
 use norn_node::{Member, Members};
 use norn_storage::bbolt::BoltError;
@@ -16,9 +17,8 @@ use crate::layered_disk::DataDirPaths;
 use crate::log;
 use crate::snapshot::restored_id;
 
-/// The revision bump when writes may be lost. It exceeds what a cluster writes before the loss is
-/// noticed, so clients that remember a lost revision resynchronize instead of confusing it with a
-/// new one of the same number.
+/// A revision bump that exceeds what a cluster writes before a loss is noticed. It is safe for one
+/// restore only. [`first_revision`] is safe for any sequence of them.
 pub const BUMP_AFTER_LOSS: u64 = 1_000_000_000;
 
 /// The highest revision that a new cluster may start with. Members accept revisions up to twice
@@ -73,6 +73,11 @@ impl RestoreOptions<'_> {
         source.members = from.members()?.iter().map(Member::describe).collect();
         source.revision = last_revision(from)?;
 
+        let first = source.revision.saturating_add_unsigned(self.bump_revision);
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        source.first_revision = Some(first);
+        source.epoch = Some(first_revision(now, source.revision).revision);
+
         self.restore_copy(from, source, to)
     }
 
@@ -85,6 +90,23 @@ impl RestoreOptions<'_> {
         &self,
         from: &Database,
         source: Source,
+        to: &DataDirPaths,
+    ) -> Result<RestoredMember, RestoreError> {
+        let mut lineage = Lineage::default();
+        lineage.source = Some(source);
+
+        self.restore_with(from, lineage, to)
+    }
+
+    /// Like [`RestoreOptions::restore_copy`], with the whole record of the new cluster. Its cluster
+    /// ID is filled in.
+    ///
+    /// # Errors
+    /// As for [`RestoreOptions::restore`].
+    pub fn restore_with(
+        &self,
+        from: &Database,
+        mut lineage: Lineage,
         to: &DataDirPaths,
     ) -> Result<RestoredMember, RestoreError> {
         let member = |(name, urls): (&String, &Vec<String>)| {
@@ -120,8 +142,7 @@ impl RestoreOptions<'_> {
         }
         edits.insert("meta", meta);
 
-        let mut lineage = Lineage::new(initial_log.cluster_id);
-        lineage.source = Some(source);
+        lineage.cluster = initial_log.cluster_id;
         bootstrap::write_member_with(to, &initial_log, from, edits, Some(&lineage))?;
 
         Ok(RestoredMember { id: initial_log.id, cluster_id: initial_log.cluster_id, members })

@@ -58,15 +58,17 @@ fn someone_deleted_everything_at_14_05() {
     }
     assert_eq!(page.sh("nornctl get --prefix / --print-value-only"), "blue\nada\n");
 
-    let output = page.run("nornbackup restore");
+    let output = page.sh("nornbackup restore backup --to '2026-12-25 14:05' --output restore.db");
     assert!(output.starts_with("Restored revision 4 of timeline 1, the state at "), "{output}");
     page.sh(&output.lines().last().unwrap().replace("restored.etcd", "printed.etcd"));
     let nornd = "nornd --name n1 --data-dir restored --listen-peer-urls http://n1:2380 \
                  --listen-client-urls http://127.0.0.1:16379 \
                  --advertise-client-urls http://127.0.0.1:16379";
-    let start = page.take("nornutl snapshot restore");
-    let start = start.replace("https:", "http:").replace("systemctl start nornd", nornd);
-    let _restored = page.spawn(&start).ready();
+    let recover = page::block("operating/lost-quorum.md", "nornutl recover /backup/norn --to");
+    let plan = page.sh(&format!("echo yes | {}", recover.trim()));
+    assert!(plan.contains("GIVEN UP: the 3 later revisions"), "{plan}");
+
+    let _restored = page.spawn(nornd).ready();
     let get = format!("ETCDCTL_ENDPOINTS={restored} nornctl get --prefix / --print-value-only");
     assert_eq!(page.sh(&get), "blue\nada\ndone\n");
 
@@ -75,10 +77,13 @@ fn someone_deleted_everything_at_14_05() {
     let follower = page.spawn(&follow);
     assert!(follower.wait_for("saved a snapshot").contains("beginning a new one"));
     page.sh("nornctl put /app/config green");
-    wait_saved(&page, "nornbackup list backup", 1_000_000_006);
-    let diff = page.sh(
-        "nornbackup verify backup >&2 && nornbackup diff backup --timeline 2 --from 1000000005",
-    );
+
+    let first = plan.split_once(", to ").and_then(|(_, rest)| rest.split(',').next());
+    let first: i64 = first.expect("the first revision").parse().expect("a number");
+    wait_saved(&page, "nornbackup list backup", first + 1);
+
+    let diff = format!("nornbackup diff backup --timeline 2 --from {first}");
+    let diff = page.sh(&format!("nornbackup verify backup >&2 && {diff}"));
     assert_eq!(diff, "~ \"/app/config\"\n");
 }
 

@@ -1,0 +1,153 @@
+//! Finds and reads the copies: those that the arguments name, and earlier ones beside them.
+
+use std::path::Path;
+
+use norn_command::exit::{CommandResult, bad_args};
+use norn_command::flags::CommandLine;
+
+use super::backup::{self, Timeline};
+use super::error::RecoveryError;
+use super::input::{InputError, RecoveryInput};
+use super::location::{self, Location};
+use super::plan::Copies;
+use crate::cli::arguments::{command_error, lock_timeout};
+use crate::data_dir::placeholder;
+
+/// Maximum number of earlier directories that are compared without being named. Each takes as long
+/// as an export, and the oldest hardly matter.
+const EARLIER_DIRECTORIES_MAX: usize = 3;
+/// The same for the timelines of a backup that a later one has replaced. Each is a whole download.
+const EARLIER_TIMELINES_MAX: usize = 1;
+
+/// The copies behind the arguments.
+#[derive(Default)]
+pub(super) struct Arguments {
+    /// Those that may be chosen.
+    pub(super) named: Vec<RecoveryInput>,
+    /// Those that are only compared.
+    pub(super) found: Vec<RecoveryInput>,
+    /// The arguments that cannot be read.
+    pub(super) unusable: Vec<String>,
+}
+
+impl Arguments {
+    /// Reads the copies, and reports those that are not usable.
+    pub(super) fn open(line: &CommandLine) -> CommandResult<Arguments> {
+        let has_backup = line.args.iter().any(|argument| backup::is_backup(argument));
+        let needs_backup = |flag: &&str| line.is_set(flag) && !has_backup;
+        if let Some(flag) = ["to", "timeline"].into_iter().find(needs_backup) {
+            return bad_args(format!("--{flag} needs a continuous backup among the arguments"));
+        }
+
+        let mut arguments = Arguments::default();
+        for argument in &line.args {
+            if backup::is_backup(argument) {
+                arguments.open_backup(line, argument)?;
+            } else if let Err(reason) = arguments.open_path(line, Path::new(argument)) {
+                println!("not usable: {reason}");
+                arguments.unusable.push(argument.clone());
+            }
+        }
+        Ok(arguments)
+    }
+
+    /// Each timeline of a backup is a copy, unless the flags select one point.
+    fn open_backup(&mut self, line: &CommandLine, target: &str) -> CommandResult {
+        let timelines = backup::list(target, line).map_err(command_error)?;
+        let open = |timeline: Option<i64>| {
+            let (restored, file) =
+                backup::restore(target, timeline, line).map_err(command_error)?;
+            RecoveryInput::from_backup(target, restored, file).map_err(command_error)
+        };
+
+        if line.is_set("to") || line.is_set("timeline") {
+            let mut input = open(line.is_set("timeline").then(|| line.int("timeline")))?;
+            input.note_later_revisions(&timelines);
+            self.named.push(input);
+            return Ok(());
+        }
+
+        let (current, earlier): (Vec<Timeline>, _) =
+            timelines.into_iter().partition(|timeline| timeline.is_current);
+        if current.is_empty() {
+            // This fails, and says what can be restored.
+            self.named.push(open(None)?);
+        }
+        for timeline in current {
+            self.named.push(open(Some(timeline.number.into()))?);
+        }
+
+        for (age, Timeline { number, revision, .. }) in earlier.into_iter().rev().enumerate() {
+            let input = (age < EARLIER_TIMELINES_MAX).then(|| open(Some(number.into())));
+            match input {
+                Some(Ok(input)) => self.found.push(input),
+                _ => println!(
+                    "not compared: timeline {number} of {target}, which ends at revision \
+                     {revision}. To read it, pass --timeline {number}"
+                ),
+            }
+        }
+        Ok(())
+    }
+
+    fn open_path(&mut self, line: &CommandLine, path: &Path) -> Result<(), InputError> {
+        let path = placeholder::resolve(path).map_err(RecoveryError::Member)?;
+        if !path.is_dir() {
+            self.named.push(RecoveryInput::from_snapshot(&path, lock_timeout(line))?);
+            return Ok(());
+        }
+
+        // A directory that a remedy has emptied stands for what was moved aside.
+        let own = Location::of(&path);
+        let earlier = if own.has_data() { Vec::new() } else { location::find_earlier(&path) };
+        let locations = if earlier.is_empty() { vec![own] } else { earlier };
+
+        for location in locations {
+            let mut open = self.named.iter().filter_map(RecoveryInput::location);
+            if open.any(|open| open.is_same_as(&location)) {
+                continue;
+            }
+
+            // Only the last export is kept, so that many directories need no more space than one.
+            self.named.iter_mut().for_each(RecoveryInput::drop_export);
+            self.named.push(RecoveryInput::from_directory(location, lock_timeout(line))?);
+        }
+        Ok(())
+    }
+}
+
+/// Reads the member that the new one replaces, and those that were moved aside in its directory or
+/// in a named one. They are never chosen, but the operator learns what they hold.
+pub(super) fn open_earlier(line: &CommandLine, data_dir: &Path, copies: &mut Copies) {
+    let mut earlier = location::find_earlier(data_dir);
+    for named in copies.all().filter_map(RecoveryInput::location) {
+        earlier.extend(location::find_earlier(named.data_dir()));
+    }
+
+    let replaced = Some(Location::DataDir(data_dir.to_owned())).filter(Location::has_data);
+    let mut seen: Vec<Location> =
+        copies.all().filter_map(RecoveryInput::location).cloned().collect();
+
+    for location in replaced.into_iter().chain(earlier) {
+        if seen.iter().any(|other| other.is_same_as(&location)) {
+            continue;
+        }
+        seen.push(location.clone());
+
+        // The replaced member comes first, and may be one more.
+        let path = location.path().display().to_string();
+        let compared = copies.found.iter().filter_map(RecoveryInput::location).count();
+        if compared > EARLIER_DIRECTORIES_MAX {
+            println!("not compared: {path} is older. To compare it, add it to the arguments");
+            continue;
+        }
+
+        match RecoveryInput::from_directory(location, lock_timeout(line)) {
+            Ok(mut input) => {
+                input.drop_export();
+                copies.found.push(input);
+            }
+            Err(reason) => println!("not compared: {path}: {reason}"),
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! The writes that a copy holds, in a form that can be compared with those of another.
+
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use norn_mvcc::{KeyValue, Revision};
+use norn_storage::bbolt::BoltError;
+
+use crate::bbolt::Database;
+
+/// The number of last writes whose keys are kept, as examples of what another copy lacks.
+const LAST_KEYS_MAX: usize = 5;
+
+/// A hash that stands for a key, so that the keys need not be kept in memory.
+type KeyHash = u64;
+
+/// One change of one key.
+#[derive(Clone, Copy, Debug)]
+struct Record {
+    revision: Revision,
+    key: KeyHash,
+    /// A checksum of the key and its value.
+    checksum: u32,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct History {
+    /// In the order of their revisions.
+    records: Vec<Record>,
+    /// Records up to this revision may have been removed by a compaction.
+    compacted: i64,
+    revision: i64,
+    /// The revisions at which the current keys were created. A compaction leaves this trace of a
+    /// record.
+    created: HashMap<KeyHash, i64>,
+    /// The last records, with their keys.
+    last_keys: VecDeque<(Record, Bytes)>,
+}
+
+/// What two histories say about each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Overlap {
+    /// The revision up to which both reach, and do not contradict each other.
+    pub(super) compatible_until: i64,
+    /// The last of those revisions of which both have a record.
+    pub(super) last_shared: Option<i64>,
+}
+
+impl History {
+    /// Reads the history of a database. With `has_gaps`, a missing record proves nothing.
+    pub(super) fn read(database: &Database, has_gaps: bool) -> Result<History, BoltError> {
+        // An empty store is at revision 1.
+        let mut history = History { revision: 1, ..History::default() };
+
+        database.scan_revisions(0, &mut |revision, is_tombstone, value| {
+            let record = KeyValue::decode(value).unwrap_or_default();
+            let created = (!is_tombstone).then_some(record.create_revision);
+
+            history.push(revision, &record.key, created, crc32c::crc32c(value));
+            ControlFlow::Continue(())
+        })?;
+
+        history.compacted = if has_gaps { history.revision } else { database.compacted()? };
+        Ok(history)
+    }
+
+    /// `created` is the revision at which the key was created, or `None` if this deletes it.
+    fn push(&mut self, revision: Revision, key: &[u8], created: Option<i64>, checksum: u32) {
+        self.revision = revision.main;
+
+        // A record without a key only raises the revision.
+        if key.is_empty() {
+            return;
+        }
+
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(key);
+        let record = Record { revision, key: hash, checksum };
+        self.records.push(record);
+
+        match created {
+            Some(created) => self.created.insert(hash, created),
+            None => self.created.remove(&hash),
+        };
+
+        if self.last_keys.len() == LAST_KEYS_MAX {
+            self.last_keys.pop_front();
+        }
+        // The key is copied, because it would keep a whole page in memory.
+        self.last_keys.push_back((record, Bytes::copy_from_slice(key)));
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
+    pub(super) fn compacted(&self) -> i64 {
+        self.compacted
+    }
+
+    pub(super) fn overlap(&self, other: &History) -> Overlap {
+        let contradictions = [self.first_missing_in(other), other.first_missing_in(self)];
+        let before_contradictions = contradictions.into_iter().flatten().map(|first| first - 1);
+        let compatible_until =
+            before_contradictions.fold(self.revision.min(other.revision), i64::min);
+
+        let is_shared = |record: &&Record| {
+            record.revision.main <= compatible_until && other.find(record.revision).is_some()
+        };
+        let last_shared = self.records.iter().rfind(is_shared).map(|record| record.revision.main);
+
+        Overlap { compatible_until, last_shared }
+    }
+
+    /// The first revision of a record that `other` has in another form, or should have and lacks.
+    fn first_missing_in(&self, other: &History) -> Option<i64> {
+        let is_missing = |record: &&Record| match other.find(record.revision) {
+            Some(theirs) => theirs.checksum != record.checksum,
+            None => record.revision.main > other.compacted,
+        };
+
+        let first_record = self.records.iter().find(is_missing).map(|record| record.revision.main);
+
+        let is_not_created = |(key, created): &(&KeyHash, &i64)| {
+            **created > other.compacted && !other.at(**created).any(|theirs| theirs.key == **key)
+        };
+        let creations = self.created.iter().filter(is_not_created).map(|(_, created)| *created);
+
+        creations.chain(first_record).min()
+    }
+
+    /// The records of one revision.
+    fn at(&self, revision: i64) -> impl Iterator<Item = &Record> {
+        let first = self.records.partition_point(|record| record.revision.main < revision);
+        self.records[first..].iter().take_while(move |record| record.revision.main == revision)
+    }
+
+    fn has(&self, record: &Record) -> bool {
+        self.find(record.revision).is_some_and(|own| own.checksum == record.checksum)
+    }
+
+    fn find(&self, revision: Revision) -> Option<&Record> {
+        let at = self.records.binary_search_by_key(&revision, |record| record.revision).ok()?;
+        Some(&self.records[at])
+    }
+
+    /// The records of each revision in `after + 1..=until` that still has some.
+    fn revisions(&self, after: i64, until: i64) -> impl Iterator<Item = &[Record]> {
+        let all = self.records.chunk_by(|one, next| one.revision.main == next.revision.main);
+        all.filter(move |records| (after + 1..=until).contains(&records[0].revision.main))
+    }
+
+    pub(super) fn count_revisions(&self, after: i64, until: i64) -> i64 {
+        self.revisions(after, until).map(|_| 1).sum()
+    }
+
+    /// The number of those revisions that `other` has too.
+    pub(super) fn count_shared_revisions(&self, other: &History, after: i64, until: i64) -> i64 {
+        let is_shared = |records: &&[Record]| records.iter().all(|record| other.has(record));
+        self.revisions(after, until).filter(is_shared).map(|_| 1).sum()
+    }
+
+    /// The number of current keys of which `other` has no trace, not even their deletion.
+    pub(super) fn count_unexplained_keys(&self, other: &History) -> usize {
+        let known: HashSet<KeyHash> = other.records.iter().map(|record| record.key).collect();
+        self.created.keys().filter(|key| !known.contains(key)).count()
+    }
+
+    /// Some keys that were written after a revision, and that `other` lacks in this form.
+    pub(super) fn keys_missing_in(&self, other: &History, after: i64) -> BTreeSet<Bytes> {
+        let is_missing = |record: &Record| record.revision.main > after && !other.has(record);
+
+        let missing = self.last_keys.iter().filter(|(record, _)| is_missing(record));
+        missing.map(|(_, key)| key.clone()).collect()
+    }
+}
+
+#[cfg(test)]
+impl History {
+    /// A history with a record for each pair of a revision and a checksum.
+    pub(super) fn of(records: &[(i64, u32)], compacted: i64) -> History {
+        let mut history = History { revision: 1, compacted, ..History::default() };
+        for (revision, checksum) in records {
+            history.push(Revision::new(*revision, 0), b"key", Some(1), *checksum);
+        }
+
+        history.revision = history.revision.max(compacted);
+        history
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Puts of keys, each with its revision and the revision at which the key was created.
+    fn history(puts: &[(i64, &str, i64)], compacted: i64) -> History {
+        let mut history = History { compacted, ..History::default() };
+        for (revision, key, created) in puts {
+            history.push(Revision::new(*revision, 0), key.as_bytes(), Some(*created), 0);
+        }
+        history
+    }
+
+    #[test]
+    fn creation_of_a_key_shows_a_conflict_that_is_compacted() {
+        let survivor = history(&[(2, "a", 2), (3, "late", 3), (4, "later", 4)], 0);
+        let rolled_back = history(&[(2, "a", 2), (9, "heartbeat", 3)], 9);
+        assert_eq!(survivor.overlap(&rolled_back).compatible_until, 2);
+
+        // Without such a key, the same could be the result of deletes.
+        let cleaned = history(&[(2, "a", 2), (9, "heartbeat", 7)], 9);
+        assert_eq!(survivor.overlap(&cleaned).compatible_until, 4);
+        assert_eq!(survivor.count_unexplained_keys(&cleaned), 2);
+    }
+}

@@ -1,0 +1,115 @@
+//! The steps after a recovery, for the mode of the recovered member.
+
+use norn_advice::{AUTOMATIC_REJOIN, Role, shell_word};
+use norn_node::Member;
+
+use super::plan::RecoveryPlan;
+
+/// `old_members` are those of the cluster that was recovered.
+pub(super) fn describe(plan: &RecoveryPlan, old_members: &[Member]) -> String {
+    let identity = &plan.identity;
+
+    let mut directories = format!("--data-dir={}", plan.target.data_dir.display());
+    if let Some(wal_dir) = &plan.target.wal_dir {
+        directories += &format!(" --wal-dir={}", wal_dir.display());
+    }
+    let start = format!("Start {} with {directories}.\n", identity.name);
+
+    if plan.is_rehearsal {
+        return start_rehearsal(plan);
+    }
+    if identity.cluster.len() > 1 {
+        return format!(
+            "Run this command for each other member, with the same copy, its own --name, and these \
+             flags. Then start all of them.\n\n  --initial-cluster-token {} --bump-revision {}\n",
+            shell_word(&plan.token),
+            plan.revisions.bump
+        );
+    }
+
+    let mut others: Vec<&Member> =
+        old_members.iter().filter(|member| !identity.replaces(member)).collect();
+    others.sort_by(|a, b| a.name.cmp(&b.name));
+
+    match identity.is_automatic {
+        _ if others.is_empty() => start,
+        true => start + &rejoin_automatically(&others),
+        false => start + &add_by_hand(plan, &others),
+    }
+}
+
+fn start_rehearsal(plan: &RecoveryPlan) -> String {
+    let identity = &plan.identity;
+    let list = initial_cluster_entries(&identity.name, &identity.urls).join(",");
+
+    let mut directories =
+        format!("--data-dir {}", shell_word(&plan.target.data_dir.to_string_lossy()));
+    if let Some(wal_dir) = &plan.target.wal_dir {
+        directories += &format!(" --wal-dir {}", shell_word(&wal_dir.to_string_lossy()));
+    }
+
+    format!(
+        "Start it with:\n\n  nornd --name {} {directories} --initial-cluster-state join \\\n    \
+         --initial-cluster {} --listen-client-urls http://127.0.0.1:12379\n",
+        shell_word(&identity.name),
+        shell_word(&list)
+    )
+}
+
+const MOVE_ASIDE: &str = "Then start the other members. If one still has its old data directory, \
+     stop it and move that aside first, and keep it until you have checked the data.";
+
+fn rejoin_automatically(others: &[&Member]) -> String {
+    let mut text = format!("{MOVE_ASIDE}\n{AUTOMATIC_REJOIN}\n");
+
+    for standby in others.iter().filter(|member| member.describe().role == Role::Standby) {
+        text += &format!(
+            "Before you start the standby, add it again, or it becomes a voter:\n\n  {}\n",
+            member_add(standby)
+        );
+    }
+    text
+}
+
+fn add_by_hand(plan: &RecoveryPlan, others: &[&Member]) -> String {
+    let mut text = format!(
+        "{MOVE_ASIDE}\nAdd them one after the other, and start each with these flags before you add \
+         the next:\n"
+    );
+
+    let mut cluster = initial_cluster_entries(&plan.identity.name, &plan.identity.urls);
+    for member in others {
+        let name = name_of(member);
+        cluster.extend(initial_cluster_entries(&name, &member.peer_urls));
+
+        text += &format!(
+            "\n  {}\n  nornd --name={} --initial-advertise-peer-urls={} \
+             --initial-cluster-state=existing \\\n    --initial-cluster={} ...\n",
+            member_add(member),
+            shell_word(&name),
+            shell_word(&member.peer_urls.join(",")),
+            shell_word(&cluster.join(","))
+        );
+    }
+    text
+}
+
+fn member_add(member: &Member) -> String {
+    let learner = if member.describe().role == Role::Standby { " --learner" } else { "" };
+
+    format!(
+        "nornctl member add {}{learner} --peer-urls={}",
+        shell_word(&name_of(member)),
+        shell_word(&member.peer_urls.join(","))
+    )
+}
+
+/// A member that has never run has not published its name.
+fn name_of(member: &Member) -> String {
+    if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() }
+}
+
+/// The entries of a member for `--initial-cluster`.
+fn initial_cluster_entries(name: &str, urls: &[String]) -> Vec<String> {
+    urls.iter().map(|url| format!("{name}={url}")).collect()
+}

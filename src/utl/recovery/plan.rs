@@ -1,0 +1,244 @@
+//! What a recovery will write, and where.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use norn_advice::{Lineage, Source, first_revision};
+use norn_command::exit::{CommandResult, bad_args};
+use norn_command::flags::CommandLine;
+use norn_command::temporary::{self, Temporary};
+
+use super::error::RecoveryError;
+use super::identity::Identity;
+use super::input::RecoveryInput;
+use super::location::{Location, is_same_file};
+use super::replacement::replace_member;
+use crate::bbolt::Database;
+use crate::cli::arguments::{command_error, lock_timeout};
+use crate::data_dir::bootstrap::{self, BootstrapError};
+use crate::files::ownership::{self, Owner};
+use crate::files::{FileError, replace};
+use crate::layered_disk::DataDirPaths;
+use crate::layered_disk::lock::DirectoryLock;
+use crate::snapshot::restore::{RestoreOptions, last_revision};
+
+/// The copies that a recovery has read.
+pub(super) struct Copies {
+    pub(super) chosen: RecoveryInput,
+    /// The other ones among the arguments.
+    pub(super) named: Vec<RecoveryInput>,
+    /// Those that were found in the data directories or beside them, and earlier timelines.
+    pub(super) found: Vec<RecoveryInput>,
+    /// The arguments that cannot be read.
+    pub(super) unusable: Vec<String>,
+}
+
+impl Copies {
+    pub(super) fn others(&self) -> impl Iterator<Item = &RecoveryInput> {
+        self.named.iter().chain(&self.found)
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &RecoveryInput> {
+        [&self.chosen].into_iter().chain(self.others())
+    }
+
+    /// The member that a server would start on in this directory.
+    pub(super) fn in_data_dir(&self, data_dir: &Path) -> Option<&RecoveryInput> {
+        let wanted = Location::DataDir(data_dir.to_owned());
+        self.all().find(|input| input.location().is_some_and(|own| own.is_same_as(&wanted)))
+    }
+
+    /// That member, or else one that was moved aside in the directory.
+    fn last_in_data_dir(&self, data_dir: &Path) -> Option<&RecoveryInput> {
+        let is_inside = |input: &&RecoveryInput| {
+            input.location().is_some_and(|own| is_same_file(own.data_dir(), data_dir))
+        };
+
+        self.in_data_dir(data_dir).or_else(|| self.all().find(is_inside))
+    }
+}
+
+/// The recovery that the user has to confirm.
+pub(super) struct RecoveryPlan {
+    pub(super) identity: Identity,
+    pub(super) token: String,
+    pub(super) target: DataDirPaths,
+    /// Whether the data directory has a `member`, which is moved aside.
+    pub(super) replaces_member: bool,
+    pub(super) is_rehearsal: bool,
+    /// What the new cluster records about the chosen copy.
+    pub(super) source: Source,
+    pub(super) revisions: Revisions,
+    /// Keeps a server from starting in the data directory, unless an input does that.
+    _lock: Option<DirectoryLock>,
+}
+
+/// Where the revisions of the new cluster begin, and why.
+pub(super) struct Revisions {
+    /// The Unix time by this host's clock.
+    pub(super) now: Duration,
+    pub(super) highest_known: i64,
+    pub(super) first: i64,
+    pub(super) bump: u64,
+    /// Whether `--bump-revision` has overruled the clock.
+    pub(super) is_given: bool,
+}
+
+impl RecoveryPlan {
+    /// `database` has the data of the chosen copy.
+    pub(super) fn new(
+        line: &CommandLine,
+        copies: &Copies,
+        data_dir: PathBuf,
+        database: &Path,
+    ) -> CommandResult<RecoveryPlan> {
+        let wal_dir = Some(line.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from);
+        let target = DataDirPaths { data_dir, wal_dir };
+        let is_rehearsal = line.bool("rehearsal");
+
+        let replaced = copies.in_data_dir(&target.data_dir);
+        let lock = match replaced {
+            Some(_) => None,
+            None => Some(DirectoryLock::for_tool(&target, lock_timeout(line))),
+        };
+        let lock = lock.transpose().map_err(command_error)?;
+
+        let has_data = Location::DataDir(target.data_dir.clone()).has_data();
+        if is_rehearsal && has_data && !replaced.is_some_and(|input| input.lineage.is_rehearsal) {
+            return bad_args(
+                "--rehearsal needs a --data-dir of its own, and this one has a member",
+            );
+        }
+
+        let replaces_member = target.data_dir.join("member").exists();
+        if replaces_member {
+            check_replaceable(&target)?;
+        } else {
+            bootstrap::check_no_member(&target).map_err(command_error)?;
+        }
+
+        let local = copies.last_in_data_dir(&target.data_dir);
+        let identity = Identity::choose(line, &copies.chosen, local)?;
+        let revisions = Revisions::choose(line, copies, database)?;
+
+        let mut source = describe_source(copies);
+        source.first_revision = Some(revisions.first);
+        source.epoch = Some(first_revision(revisions.now, revisions.highest_known).revision);
+        source.is_recovery = !is_rehearsal;
+        source.is_superseded = false;
+
+        // A new token gives the cluster new IDs, so returning members of the old cluster are not
+        // mistaken for new ones.
+        let token = match line.text("initial-cluster-token") {
+            "" => format!("recovered-{}", revisions.now.as_micros()),
+            token => token.to_owned(),
+        };
+
+        Ok(RecoveryPlan {
+            identity,
+            token,
+            target,
+            replaces_member,
+            is_rehearsal,
+            source,
+            revisions,
+            _lock: lock,
+        })
+    }
+
+    /// Writes the new member. Returns where the old one was moved, if there was one.
+    pub(super) fn execute(&self, database: &Path) -> Result<Option<PathBuf>, RecoveryError> {
+        let database = Database::from_file(database)?;
+        let options = RestoreOptions {
+            name: &self.identity.name,
+            cluster: &self.identity.cluster,
+            token: &self.token,
+            bump_revision: self.revisions.bump,
+            mark_compacted: self.revisions.bump > 0,
+        };
+
+        let mut lineage = Lineage::default();
+        lineage.source = Some(self.source.clone());
+        lineage.is_automatic = Some(self.identity.is_automatic);
+        lineage.is_rehearsal = self.is_rehearsal;
+        // A server of Norn 0.4 knows only this reason not to supersede a cluster.
+        lineage.is_contested = self.is_rehearsal;
+
+        if !self.replaces_member {
+            options.restore_with(&database, lineage, &self.target)?;
+            ownership::log_ownership(&self.target);
+            return Ok(None);
+        }
+
+        let data_dir = &self.target.data_dir;
+        let building = Temporary::dir_beside(&data_dir.join("member"));
+        let building = building.map_err(FileError::at(data_dir))?;
+
+        let paths = DataDirPaths { data_dir: building.path().to_owned(), ..self.target.clone() };
+        options.restore_with(&database, lineage, &paths)?;
+        if let Some(owner) = Owner::for_files_at(&data_dir.join("member")) {
+            owner.chown_recursive(building.path())?;
+        }
+
+        let kept = temporary::uninterrupted(|| replace_member(data_dir, building.path()))?;
+        ownership::log_ownership(&self.target);
+        Ok(Some(kept))
+    }
+}
+
+impl Revisions {
+    fn choose(line: &CommandLine, copies: &Copies, database: &Path) -> CommandResult<Revisions> {
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let highest_known = copies.all().map(RecoveryInput::highest_revision).max().unwrap_or(1);
+
+        let database = Database::from_file(database).map_err(command_error)?;
+        let last = last_revision(&database).map_err(command_error)?;
+
+        let given = Some(line.int("bump-revision")).filter(|bump| *bump != -1);
+        let bump = given.unwrap_or_else(|| first_revision(now, highest_known).revision - last);
+        let first = last.saturating_add(bump);
+        let bump =
+            u64::try_from(bump).or_else(|_| bad_args("--bump-revision must not be below -1"))?;
+
+        Ok(Revisions { now, highest_known, first, bump, is_given: given.is_some() })
+    }
+}
+
+/// Checks that the member in a data directory can be exchanged for a new one.
+fn check_replaceable(target: &DataDirPaths) -> CommandResult {
+    let member = target.data_dir.join("member");
+
+    match &target.wal_dir {
+        Some(path) if path.exists() => {
+            return Err(command_error(BootstrapError::WalDirExists { path: path.clone() }));
+        }
+        None if member.join("wal").is_symlink() => {
+            return bad_args("the log is in a directory of its own: name a new --wal-dir");
+        }
+        _ => {}
+    }
+
+    replace::unused_backup_path(&member, "recovery").map_err(command_error)?;
+    Ok(())
+}
+
+/// Describes the chosen copy, and the past of its cluster.
+fn describe_source(copies: &Copies) -> Source {
+    let chosen = &copies.chosen;
+    if let Some(source) = chosen.unserved_source() {
+        return source.clone();
+    }
+
+    // A snapshot does not tell where its cluster comes from, but a member of that cluster does.
+    let mut source = chosen.contents.source.clone();
+    let is_member = |other: &&Source| {
+        other.member.is_some() && other.fork(&source).is_some_and(|fork| fork.is_same_cluster)
+    };
+
+    let member = copies.others().map(|other| &other.contents.source).find(is_member);
+    if let Some(member) = member.filter(|_| source.member.is_none()) {
+        source.cluster = member.cluster;
+        source.earlier.clone_from(&member.earlier);
+    }
+    source
+}

@@ -1,0 +1,329 @@
+//! What `recover` shows before it asks for confirmation: the copies, what each has that the chosen
+//! one lacks, and the plan.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use norn_advice::first_revision;
+use norn_command::table::render;
+use norn_go as go;
+
+use super::candidate::{self, Candidate, DataLoss};
+use super::input::RecoveryInput;
+use super::plan::{Copies, RecoveryPlan, Revisions};
+
+/// Clocks that are synchronized at all differ by less than this.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(60);
+/// If all copies seem older than this, the clock may be ahead. Most recoveries follow the loss
+/// within hours.
+const AGE_MAX: Duration = Duration::from_secs(7 * 86_400);
+
+/// Appends a line to a text.
+macro_rules! add_line {
+    ($text:expr, $($format:tt)*) => {
+        writeln!($text, $($format)*).expect("a string accepts any text")
+    };
+}
+
+/// Lists the copies that the arguments name.
+pub(super) fn table(inputs: &[RecoveryInput]) -> String {
+    let row = |input: &RecoveryInput| {
+        let candidate = &input.candidate;
+        let names: Vec<&str> = candidate.members.iter().map(|member| &*member.name).collect();
+
+        // A backup has only the entry of its last snapshot.
+        let of_log = |number: u64| input.backup().map_or(number.to_string(), |_| "-".to_owned());
+        vec![
+            candidate.path.display().to_string(),
+            input.owner(),
+            of_log(candidate.term),
+            of_log(candidate.index),
+            candidate.revision.to_string(),
+            names.join(" "),
+        ]
+    };
+    let rows: Vec<Vec<String>> = inputs.iter().map(row).collect();
+    let mut text =
+        render(&["SOURCE", "ORIGIN", "TERM", "LAST ENTRY", "REVISION", "MEMBERS"], &rows);
+
+    for location in
+        inputs.iter().filter(|input| input.lacks_wal()).filter_map(RecoveryInput::location)
+    {
+        add_line!(
+            text,
+            "Warning: {} has no WAL, so its last writes may be missing. If the member used \
+             --wal-dir, stop here, and link that directory: ln -sT WAL_DIR {}/wal",
+            location.path().display(),
+            location.member_dir().display()
+        );
+    }
+    text
+}
+
+pub(super) fn plan(plan: &RecoveryPlan, copies: &Copies) -> String {
+    let mut text = "\n".to_owned();
+    describe_choice(&mut text, copies);
+
+    for other in &copies.named {
+        compare(&mut text, &copies.chosen, other, &format!("pass {}", other.selecting_flags()));
+    }
+    for other in copies.found.iter().filter(|other| has_surplus(other, &copies.chosen)) {
+        let how_to_choose = match other.backup() {
+            Some(_) => format!("pass {}", other.selecting_flags()),
+            None => "add it to the arguments".to_owned(),
+        };
+        compare(&mut text, &copies.chosen, other, &how_to_choose);
+    }
+    for argument in &copies.unusable {
+        add_line!(text, "Warning: {argument} is not usable, and may hold later writes.");
+    }
+    if let Some(backup) = copies.chosen.backup() {
+        backup.notes.iter().for_each(|note| add_line!(text, "{note}"));
+    }
+
+    text.push('\n');
+    describe_new_cluster(&mut text, plan, copies);
+    text
+}
+
+fn has_surplus(other: &RecoveryInput, chosen: &RecoveryInput) -> bool {
+    other.contents.surplus_over(&chosen.contents).writes > 0
+}
+
+/// Names the chosen copy, and the writes that may exist although no copy has them.
+fn describe_choice(text: &mut String, copies: &Copies) {
+    let chosen = &copies.chosen;
+    let path = chosen.candidate.path.display();
+
+    let lacks_writes = copies.others().any(|other| has_surplus(other, chosen));
+    let mut verdict = match lacks_writes {
+        true => format!("{path} is used. "),
+        false => format!("{path} is the most recent copy. "),
+    };
+
+    let loss = unseen_loss(copies);
+    verdict += &match (chosen.salvaged(), &loss) {
+        (Some(salvaged), _) => format!("It is damaged, and is salvaged.\n{}", salvaged.report),
+        (None, DataLoss::Nothing) if lacks_writes => "It lacks writes of other copies.".to_owned(),
+        (None, DataLoss::Nothing) => {
+            "No acknowledged write is lost, if what is named here is as its member left it."
+                .to_owned()
+        }
+        (None, DataLoss::Possible(gone)) => format!(
+            "Writes may be lost: {} formed a quorum without these copies. Also pass their data \
+             directories, if they still exist.",
+            gone.join(" and ")
+        ),
+        (None, DataLoss::SinceSnapshot) => {
+            let revision = chosen.unserved_source().unwrap_or(&chosen.contents.source).revision;
+            format!("Everything after revision {revision} is lost.")
+        }
+    };
+    add_line!(text, "{}", verdict.trim_end());
+
+    if chosen.lineage.source.is_some() {
+        add_line!(
+            text,
+            "This cluster was itself restored or recovered. Copies from before that may hold writes \
+             that it never had."
+        );
+    }
+    if let Some(successor) = &chosen.lineage.successor {
+        add_line!(
+            text,
+            "Cluster {:x} has taken the place of this copy's. Its writes are given up, and its \
+             members will stop. To see those writes, add a copy of its data to the arguments.",
+            successor.cluster
+        );
+    }
+    if !copies.all().any(|input| input.backup().is_some()) {
+        add_line!(
+            text,
+            "No continuous backup was compared, and one may have later writes. If you have one, add \
+             its directory or s3:// URL to the arguments."
+        );
+    }
+}
+
+/// Whether the cluster of the chosen copy may have acknowledged writes that no copy has.
+fn unseen_loss(copies: &Copies) -> DataLoss {
+    let chosen = &copies.chosen;
+    let cluster_of = |input: &RecoveryInput| {
+        let is_intact = input.salvaged().is_none() && input.unserved_source().is_none();
+        input.candidate.member.filter(|_| is_intact).map(|own| own.cluster_id)
+    };
+    if cluster_of(chosen).is_none() {
+        return DataLoss::SinceSnapshot;
+    }
+
+    // A directory that was moved aside is not as its member left it, if that has run on.
+    let named = [chosen].into_iter().chain(&copies.named);
+    let members = named.filter(|input| cluster_of(input) == cluster_of(chosen));
+    let members: Vec<&Candidate> = members.map(|input| &input.candidate).collect();
+
+    candidate::loss_without_others(&chosen.candidate, &members)
+}
+
+/// Says what the chosen copy and another have that the other one lacks.
+fn compare(text: &mut String, chosen: &RecoveryInput, other: &RecoveryInput, how_to_choose: &str) {
+    let path = other.label();
+    let lacking = chosen.contents.surplus_over(&other.contents);
+    let surplus = other.contents.surplus_over(&chosen.contents);
+    let after = surplus.after;
+
+    if lacking.writes > 0 {
+        add_line!(text, "{path} lacks {} after revision {after}.", count(lacking.writes));
+    }
+
+    if surplus.writes > 0 {
+        let keys = other.contents.history.keys_missing_in(&chosen.contents.history, after);
+        let keys: Vec<String> = keys.iter().map(|key| go::quote(key)).collect();
+        let examples = if keys.is_empty() {
+            String::new()
+        } else {
+            format!(", such as to {}", keys.join(", "))
+        };
+
+        add_line!(
+            text,
+            "GIVEN UP: {} after revision {after} in {path}{examples}. To keep that copy instead, \
+             {how_to_choose}.",
+            count(surplus.writes)
+        );
+        if let Some(salvaged) = other.salvaged() {
+            add_line!(text, "{path} has later revisions, but is damaged.\n{}", salvaged.report);
+        }
+    } else if lacking.writes == 0 {
+        add_line!(text, "{path} has the same writes.");
+    }
+
+    let unexplained = other.contents.history.count_unexplained_keys(&chosen.contents.history);
+    if unexplained > 0 && surplus.writes == 0 {
+        add_line!(
+            text,
+            "Warning: a compaction hides whether keys of {path} were deleted later, or were lost in \
+             a rollback of the other members. Their number is {unexplained}."
+        );
+    }
+
+    if surplus.replaced > 0 {
+        add_line!(
+            text,
+            "{path} ends with {} that a later leader has replaced. No client has seen them, unless \
+             members were rolled back.",
+            count(surplus.replaced)
+        );
+    }
+}
+
+fn count(writes: i64) -> String {
+    if writes == 1 { "1 write".to_owned() } else { format!("{writes} writes") }
+}
+
+fn describe_new_cluster(text: &mut String, plan: &RecoveryPlan, copies: &Copies) {
+    let identity = &plan.identity;
+    let size = match identity.cluster.len() {
+        1 => "one member,".to_owned(),
+        members => format!("{members} members, of which this is"),
+    };
+    add_line!(
+        text,
+        "The new cluster has {size} {} ({}), and {} keys up to revision {}.",
+        identity.name,
+        identity.urls.join(","),
+        if copies.chosen.salvaged().is_some() { "the salvaged" } else { "all" },
+        plan.source.revision
+    );
+
+    let newest = copies.all().filter_map(|input| input.modified).max();
+    describe_revisions(text, &plan.revisions, newest);
+
+    let takes_a_url = identity.cluster.values().any(|urls| plan.source.is_replaced_at(urls));
+    if plan.is_rehearsal {
+        add_line!(text, "It is a rehearsal, and never stops another cluster.");
+    } else if takes_a_url {
+        add_line!(
+            text,
+            "Old members stop once they reach it. Fence those that cannot, and still run."
+        );
+    } else {
+        add_line!(
+            text,
+            "It has no peer URL of the old members, so they will NOT stop for it. Fence them."
+        );
+    }
+
+    let data_dir = plan.target.data_dir.display();
+    if plan.replaces_member {
+        add_line!(text, "It replaces the old one in {data_dir}, which is kept beside it.");
+    } else {
+        add_line!(text, "It is written into {data_dir}.");
+    }
+}
+
+/// `newest` is the Unix time at which a copy was last written to.
+fn describe_revisions(text: &mut String, revisions: &Revisions, newest: Option<Duration>) {
+    let Revisions { now, highest_known, first, bump, is_given } = *revisions;
+    let clock = go::timestamp(now);
+
+    if is_given {
+        add_line!(text, "Revisions go up by {bump}, as --bump-revision says.");
+        if first <= highest_known {
+            add_line!(text, "Warning: clients may see revisions from {first} on a second time.");
+        }
+        return;
+    }
+
+    add_line!(
+        text,
+        "Revisions go up by {bump}, to {first}, so that no client takes a new revision for a lost \
+         one. They follow this host's clock, which reads {clock}."
+    );
+
+    let doubt = match newest {
+        _ if first_revision(now, highest_known).is_clock_behind => format!(
+            "revision {highest_known} is ahead of this clock, so this clock or that of an earlier \
+             recovery is wrong"
+        ),
+        Some(newest) if newest > now + CLOCK_TOLERANCE => {
+            format!("a copy was written at {}, so this clock may be behind", go::timestamp(newest))
+        }
+        Some(newest) if newest + AGE_MAX < now => {
+            format!("no copy is newer than {}, so this clock may be ahead", go::timestamp(newest))
+        }
+        _ => return,
+    };
+    add_line!(
+        text,
+        "Warning: {doubt}. Correct a wrong clock first, or clients may see a revision twice after \
+         this recovery or a later one."
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Duration = Duration::from_secs(1_800_000_000);
+
+    fn warning(now: Duration, highest_known: i64, newest: Duration) -> String {
+        let first = first_revision(now, highest_known).revision;
+        let revisions = Revisions { now, highest_known, first, bump: 1, is_given: false };
+
+        let mut text = String::new();
+        describe_revisions(&mut text, &revisions, Some(newest));
+        text.split_once("Warning: ").map_or(String::new(), |(_, warning)| warning.to_owned())
+    }
+
+    #[test]
+    fn wrong_clock_is_reported() {
+        let hour = Duration::from_secs(3600);
+        let recovered_now = first_revision(NOW, 1).revision;
+
+        assert_eq!(warning(NOW + hour, recovered_now, NOW), "");
+        assert!(warning(NOW - hour, recovered_now, NOW - hour).contains("ahead of this clock"));
+        assert!(warning(Duration::ZERO, 84, Duration::ZERO).contains("ahead of this clock"));
+        assert!(warning(NOW - hour, 84, NOW).contains("may be behind"));
+        assert!(warning(NOW + 1000 * hour, 84, NOW).contains("may be ahead"));
+    }
+}
