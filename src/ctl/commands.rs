@@ -8,7 +8,9 @@ mod du;
 pub mod endpoint;
 mod endpoint_version;
 mod hierarchy;
+mod http_connection;
 mod import;
+mod init;
 pub mod kv;
 mod leader;
 pub mod lease;
@@ -66,6 +68,7 @@ pub async fn run(context: Context) -> CommandResult {
         ["alarm", "list"] => alarm::list(context).await,
         ["alarm", "disarm"] => alarm::disarm(context).await,
         ["defrag"] => maintenance::defrag(context).await,
+        ["init"] => init::init(context).await,
         ["scrub"] => scrub::scrub(context).await,
         ["diagnose"] => diagnose::diagnose(context).await,
         ["top"] => top::top(context).await,

@@ -388,6 +388,15 @@ pub static COMMANDS: &[CommandSpec] = &[
     top_level(
         CLUSTER,
         leaf_command(
+            "init",
+            "",
+            "Creates a new, empty cluster from members that wait with the state join",
+            &[],
+        ),
+    ),
+    top_level(
+        CLUSTER,
+        leaf_command(
             "scrub",
             "",
             "Verifies the files of the members at the given endpoints, and repairs them",

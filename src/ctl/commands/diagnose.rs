@@ -7,6 +7,7 @@ mod checks;
 mod collect;
 #[cfg(test)]
 mod fixtures;
+mod histories;
 mod html;
 mod http_probe;
 mod json;

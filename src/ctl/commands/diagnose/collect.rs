@@ -13,9 +13,9 @@ use norn_proto::etcdserverpb as pb;
 use norn_proto::nornpb::TopRequest;
 use prost::Message;
 
-use super::http_probe::Connection;
 use super::observed::{Cluster, Member, Observed, Prefixes, Sample, Unavailable};
-use super::prefixes;
+use super::{histories, http_probe, prefixes};
+use crate::commands::http_connection::Connection;
 use crate::commands::metrics::Metrics;
 use crate::connect::{CallFailure, Client, Config};
 
@@ -60,8 +60,10 @@ pub(super) async fn cluster(config: &Config) -> CommandResult<Cluster> {
     join_all(probes.iter_mut().map(Probe::measure_load)).await;
     join_all(probes.iter_mut().map(Probe::sample_again)).await;
 
+    mark_other_histories(&mut probes, &listing).await;
+
     let members = match_members(listed, probes.iter().map(|probe| probe.member.clone()).collect());
-    let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let time = unix_time();
     let mut cluster = Cluster { time, listing, members, prefixes: Ok(Prefixes::default()) };
 
     let client_of = |member: &Member| {
@@ -98,8 +100,14 @@ impl Probe {
             let (status, listing) = join(status(&client), call(&client, &list, &request)).await;
             (client, status, listing)
         };
-        let ((client, status, listing), metrics, (certificate_expiry, unready)) =
-            join3(grpc, metrics(&anonymous), readiness(config, endpoint)).await;
+        let timed_metrics = async { (unix_time(), metrics(&anonymous).await, unix_time()) };
+        let ((client, status, listing), (sent, metrics, received), (certificate_expiry, unready)) =
+            join3(grpc, timed_metrics, readiness(config, endpoint)).await;
+
+        // The member has read its clock at some time during the request.
+        let clock = metrics.as_ref().ok().and_then(|metrics| metrics.value("norn_time_seconds"));
+        let offset = |clock: f64| clock - clock.max(sent.as_secs_f64()).min(received.as_secs_f64());
+        member.clock_offset = clock.map(offset);
 
         member.first = Sample { status, metrics };
         member.certificate_expiry = certificate_expiry;
@@ -112,6 +120,32 @@ impl Probe {
             member.forget_http();
         }
         Ok(Probe { client, anonymous, listing, member, is_indirect })
+    }
+
+    /// Whether both endpoints have one cluster ID, and cannot have one history.
+    async fn contradicts(&self, other: &Probe) -> bool {
+        let (own, theirs) = (&self.member, &other.member);
+        if histories::are_strangers(&self.listing, &other.listing) {
+            return true;
+        }
+
+        // Two endpoints with one member ID must lead to one process.
+        let Some(revision) = histories::revision_of_same_member(own, theirs) else { return false };
+        if histories::has_gone_back(own, theirs) || histories::has_gone_back(theirs, own) {
+            return true;
+        }
+        if !own.second.size_in_use().is_ok_and(|size| size <= HASHED_BYTES_MAX) {
+            return false;
+        }
+
+        let request = pb::HashKvRequest { revision };
+        let hash = async |probe: &Probe| call(&probe.client, &method::HASH_KV, &request).await;
+        match join(hash(self), hash(other)).await {
+            (Ok(own), Ok(theirs)) => {
+                own.compact_revision == theirs.compact_revision && own.hash != theirs.hash
+            }
+            _ => false,
+        }
     }
 
     /// Takes the whole window, also if the member cannot measure.
@@ -165,6 +199,26 @@ impl Probe {
     }
 }
 
+fn unix_time() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+/// Marks the endpoints that have the ID of the cluster of `listing`, but are not part of it.
+async fn mark_other_histories(probes: &mut [Probe], listing: &Observed<pb::MemberListResponse>) {
+    // The endpoint that has sent the listing comes first, so it is never marked.
+    let mut order: Vec<usize> = (0..probes.len()).filter(|at| !probes[*at].is_indirect).collect();
+    order.sort_by_key(|at| probes[*at].listing != *listing);
+
+    for (position, at) in order.iter().enumerate() {
+        for earlier in &order[..position] {
+            let is_own = !probes[*earlier].member.has_other_history;
+            if is_own && probes[*at].contradicts(&probes[*earlier]).await {
+                probes[*at].member.has_other_history = true;
+            }
+        }
+    }
+}
+
 /// A gRPC proxy that advertises a URL lists the proxies in place of the members, without IDs.
 fn lists_proxies(listing: &pb::MemberListResponse) -> bool {
     listing.header.is_none_or(|header| header.cluster_id == 0)
@@ -179,6 +233,7 @@ impl Member {
         self.second.metrics = Err(reason.clone());
         self.unready = Err(reason);
         self.advice = None;
+        self.clock_offset = None;
     }
 
     fn is_at(&self, url: &str) -> bool {
@@ -242,7 +297,9 @@ async fn readiness(
 ) -> (Observed<Option<i64>>, Observed<Vec<String>>) {
     let open = async { Connection::open(config, endpoint).await.map_err(Unavailable::new) };
     match within(config, open).await {
-        Ok(open) => (Ok(open.certificate_expiry), within(config, open.failed_checks()).await),
+        Ok(open) => {
+            (Ok(open.certificate_expiry), within(config, http_probe::failed_checks(open)).await)
+        }
         Err(reason) => (Err(reason.clone()), Err(reason)),
     }
 }
@@ -262,6 +319,7 @@ fn match_members(listed: &[pb::Member], mut probed: Vec<Member>) -> Vec<Member> 
     let mut members = Vec::new();
     for entry in listed {
         let is_own = |member: &mut Member| match member.first.id().filter(|id| is_listed(*id)) {
+            _ if member.has_other_history => false,
             Some(id) => id == entry.id,
             None => entry.client_ur_ls.iter().any(|url| member.is_at(url)),
         };

@@ -56,6 +56,8 @@ pub(super) fn healthy() -> Cluster {
             certificate_expiry: Ok(Some(100 * NOW)),
             load: Ok(TopResponse { duration_us: 1_000_000, hosts, ..Default::default() }),
             hash: Ok(pb::HashKvResponse { hash: 7, ..Default::default() }),
+            clock_offset: Some(0.0),
+            has_other_history: false,
         }
     };
     let members: Vec<_> = (1..=3).map(member).collect();

@@ -51,6 +51,11 @@ pub(super) struct Member {
     pub certificate_expiry: Observed<Option<i64>>,
     pub load: Observed<TopResponse>,
     pub hash: Observed<pb::HashKvResponse>,
+    /// The seconds by which its clock is at least ahead of this machine's, or behind if negative.
+    /// `None`: it does not tell its time.
+    pub clock_offset: Option<f64>,
+    /// Whether it has this cluster's ID, but another history.
+    pub has_other_history: bool,
 }
 
 /// A status needs a login, which needs a quorum, and metrics may be on another port. So a figure
@@ -203,6 +208,8 @@ impl Member {
             certificate_expiry: Err(reason.clone()),
             load: Err(reason.clone()),
             hash: Err(reason.clone()),
+            clock_offset: None,
+            has_other_history: false,
         }
     }
 
@@ -273,7 +280,9 @@ impl Cluster {
             _ if member.endpoint.is_empty() => "it has never started",
             _ if member.waits_for().is_some() => "it waits to serve",
             _ if !member.responds() => "it does not respond",
-            _ if self.foreign_id(member).is_some() => "it belongs to another cluster",
+            _ if self.foreign_id(member).is_some() || member.has_other_history => {
+                "it belongs to another cluster"
+            }
             _ => return Ok(()),
         };
         Err(Unavailable::new(reason))

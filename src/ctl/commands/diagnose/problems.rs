@@ -37,9 +37,13 @@ problems! {
         "Read the member's log, and check its disk and its connection to the leader.";
     FOREIGN: "foreign-member", "operating/runbooks.md#two-clusters-have-met",
         "Correct --endpoints. If the server should be a member, stop it and save its data first.";
+    MISSING: "members-missing", "operating/runbooks.md#two-clusters-have-met",
+        "Start the other listed members on empty directories. If they run, pass their endpoints too.";
+    CLOCK: "clock-drift", "operating/runbooks.md#a-clock-is-wrong",
+        "Synchronize the host's clock.";
     DISCONNECTED: "peers-disconnected", "operating/runbooks.md#there-is-no-leader",
         "Check the peer URLs, firewalls and peer certificates between these members.";
-    NO_QUORUM: "no-quorum", "operating/lost-quorum.md#recover-from-a-lost-quorum",
+    NO_QUORUM: "no-quorum", "operating/lost-quorum.md#recover-a-cluster",
         Remedy::StartMembers.summary();
     NO_LEADER: "no-leader", "operating/runbooks.md#there-is-no-leader",
         Remedy::RepairConnections.summary();
@@ -74,7 +78,7 @@ problems! {
     TLS_FILE: "tls-file-unusable", "operating/runbooks.md#a-certificate-expires",
         "Repair the file before the member restarts. Its log has the error.";
     HASHES: "hashes-differ", "operating/runbooks.md#data-inconsistency",
-        "Without a majority that agrees, save a snapshot of each member, and compare their keys.";
+        Remedy::ChooseCluster.summary();
     HEAVY_CLIENT: "heavy-client", "operating/runbooks.md#find-a-heavy-client",
         "Confirm it with `nornctl top --cluster`, then stop or fix the client.";
     LARGE_PREFIX: "large-prefix", "operating/runbooks.md#find-what-fills-the-database",

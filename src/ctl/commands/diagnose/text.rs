@@ -1,19 +1,27 @@
 //! The report for a terminal.
 
-use super::report::{Finding, Report, Skip};
+use super::report::{Report, Skip};
 
 pub(super) fn render(report: &Report) -> String {
     let mut text = String::new();
-    // Findings on several members often share a remedy.
-    for group in
-        report.findings().chunk_by(|(_, a), (_, b)| a.problem == b.problem && a.remedy == b.remedy)
-    {
-        for (check, finding) in group {
+
+    // Findings often share a remedy, which is printed once.
+    let mut findings = report.findings();
+    while let Some(&(_, first)) = findings.first() {
+        let mut runbooks = Vec::new();
+
+        for (check, finding) in findings.extract_if(.., |(_, other)| other.remedy == first.remedy) {
             let severity = finding.severity.name().to_ascii_uppercase();
             text += &format!("{severity} {check}: {}\n", finding.summary);
+
+            if !runbooks.contains(&finding.problem.runbook) {
+                runbooks.push(finding.problem.runbook);
+            }
         }
-        let Finding { problem, remedy, .. } = group[0].1;
-        text += &format!("  Remedy:  {remedy}\n  Runbook: {}\n\n", problem.runbook);
+
+        text += &format!("  Remedy:  {}\n", first.remedy);
+        text.extend(runbooks.iter().map(|runbook| format!("  Runbook: {runbook}\n")));
+        text.push('\n');
     }
 
     // A member that is down is skipped by most checks.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use norn_advice::Remedy;
+use norn_advice::{Advice, Remedy};
 use norn_go::format_duration;
 
 use super::{each_member, labels};
@@ -49,10 +49,15 @@ pub(super) fn leader(cluster: &Cluster, out: &mut Outcome) {
     };
 
     // A member reaches its peers, and sees their logs, also where this command does not.
-    match (found, leaderless.iter().find_map(|member| member.instruction())) {
+    // It may be wrong about a lost quorum, if it is the one that is cut off.
+    let is_lost =
+        |advice: &Advice| matches!(advice.remedy, Remedy::Recover | Remedy::FindDirectory);
+    let mut advice = leaderless.iter().filter_map(|member| member.instruction());
+    let advice = advice.find(|advice| with_leader.is_empty() || !is_lost(advice));
+
+    match (found, advice) {
         (Some((problem, summary)), Some(advice)) => {
-            let is_lost = matches!(advice.remedy, Remedy::Recover | Remedy::FindDirectory);
-            let problem = if is_lost { &problems::NO_QUORUM } else { problem };
+            let problem = if is_lost(advice) { &problems::NO_QUORUM } else { problem };
             let summary = format!("{summary}: {}", advice.finding);
             out.advise(Critical, problem, &summary, &advice.instruction);
         }
@@ -150,7 +155,11 @@ fn remedy_for_groups<'a>(
     }
 
     let differing = labels(others.into_iter().flatten().copied());
-    format!("A majority agrees, and differs from {differing}. {}", Remedy::Replace.summary())
+    format!(
+        "A majority agrees, and differs from {differing}. If its disks were rolled back, see \"A \
+         majority was rolled back\" in the runbooks. Otherwise move the files of {differing} aside, \
+         and replace it."
+    )
 }
 
 fn compare_hashes(cluster: &Cluster, out: &mut Outcome) {

@@ -1,35 +1,61 @@
 //! Whether the members run, reach each other, and run the same build.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use norn_advice::Remedy;
+use norn_go::format_duration;
 
 use super::{each_member, labels};
 use crate::commands::diagnose::observed::{Cluster, Member, Observed};
-use crate::commands::diagnose::problems;
+use crate::commands::diagnose::problems::{self, Problem};
 use crate::commands::diagnose::report::Outcome;
 use crate::commands::diagnose::report::Severity::{Critical, Warning};
 
+/// A larger difference between two clocks is reported. etcd logs the same.
+const CLOCK_DRIFT_SECONDS_MAX: f64 = 1.0;
+
+/// A problem that several members may have in common. It is reported once.
+struct SharedFinding<'a> {
+    problem: &'static Problem,
+    /// What the members do, for one of them and for several.
+    verbs: [&'static str; 2],
+    detail: String,
+    remedy: &'a str,
+}
+
 pub(super) fn members(cluster: &Cluster, out: &mut Outcome) {
+    let mut shared: Vec<(SharedFinding, Vec<&Member>)> = Vec::new();
+    let mut others = Vec::new();
+
     for member in &cluster.members {
-        let name = member.label();
-        if let Some(advice) = member.instruction().filter(|_| has_met_other_cluster(member)) {
-            let summary = format!("{name} reports: {}", advice.finding);
-            out.advise(Critical, &problems::TWO_CLUSTERS, &summary, &advice.instruction);
-        } else if member.endpoint.is_empty() {
+        let Some(finding) = shared_finding(cluster, member) else {
+            others.push(member);
+            continue;
+        };
+
+        // Each member describes a situation from its own side, so only the remedies are compared.
+        let is_same = |known: &SharedFinding| {
+            let is_advised = member.instruction().is_some();
+            (known.problem, known.remedy) == (finding.problem, finding.remedy)
+                && (is_advised || known.detail == finding.detail)
+        };
+        match shared.iter_mut().find(|(known, _)| is_same(known)) {
+            Some((_, members)) => members.push(member),
+            None => shared.push((finding, vec![member])),
+        }
+    }
+
+    for (SharedFinding { problem, verbs, detail, remedy }, members) in shared {
+        let verb = verbs[usize::from(members.len() > 1)];
+        out.advise(Critical, problem, &format!("{} {verb} {detail}", labels(members)), remedy);
+    }
+
+    for member in others {
+        if member.endpoint.is_empty() {
             unstarted(cluster, member, out);
-        } else if let Some(reason) = member.waits_for() {
-            let (reason, remedy) = match member.instruction() {
-                Some(advice) => (advice.finding.as_str(), advice.instruction.as_str()),
-                None => (reason, problems::WAITING.remedy),
-            };
-            let summary = format!("{name} serves no clients: {reason}");
-            out.advise(Critical, &problems::WAITING, &summary, remedy);
         } else if !member.responds() {
             unresponsive(cluster, member, out);
-        } else if let Some((id, own)) = cluster.foreign_id(member).zip(cluster.id()) {
-            let summary = format!("{} belongs to cluster {id:x}, not {own:x}", member.endpoint);
-            out.find(Critical, &problems::FOREIGN, summary);
         } else {
             for result in [connections(cluster, member, out), readiness(member, out)] {
                 if let Err(reason) = result {
@@ -37,6 +63,77 @@ pub(super) fn members(cluster: &Cluster, out: &mut Outcome) {
                 }
             }
         }
+    }
+
+    missing_members(cluster, out);
+    clocks(cluster, out);
+}
+
+fn shared_finding<'a>(cluster: &Cluster, member: &'a Member) -> Option<SharedFinding<'a>> {
+    let advice = member.instruction();
+    let finding = |problem: &'static Problem, verbs, detail| {
+        let remedy = advice.map_or(problem.remedy, |advice| advice.instruction.as_str());
+        Some(SharedFinding { problem, verbs, detail, remedy })
+    };
+
+    if let Some(advice) = advice.filter(|_| has_met_other_cluster(member)) {
+        return finding(&problems::TWO_CLUSTERS, ["reports:", "report:"], advice.finding.clone());
+    }
+    if let Some(reason) = member.waits_for() {
+        let reason = advice.map_or(reason, |advice| &advice.finding);
+        return finding(&problems::WAITING, ["serves", "serve"], format!("no clients: {reason}"));
+    }
+
+    let own = cluster.id()?;
+    let (problem, verbs, detail) = match cluster.foreign_id(member) {
+        Some(id) => {
+            let detail = format!("to cluster {id:x}, not {own:x}");
+            (&problems::FOREIGN, ["belongs", "belong"], detail)
+        }
+        None if member.has_other_history => {
+            let detail = format!("the ID of cluster {own:x}, but another history");
+            (&problems::TWO_CLUSTERS, ["has", "have"], detail)
+        }
+        None => return None,
+    };
+    Some(SharedFinding { problem, verbs, detail, remedy: problem.remedy })
+}
+
+/// Finds members that were restored or recovered alone. The others may serve as further clusters.
+fn missing_members(cluster: &Cluster, out: &mut Outcome) {
+    let lacks_members = |member: &&Member| {
+        member.second.metric("norn_listed_members_missing").is_ok_and(|count| count > 0.0)
+    };
+    let members: Vec<&Member> = cluster.serving().filter(lacks_members).collect();
+
+    if !members.is_empty() {
+        let summary = format!(
+            "the --initial-cluster of {} names members that this cluster has never had",
+            labels(members)
+        );
+        out.find(Warning, &problems::MISSING, summary);
+    }
+}
+
+/// Finds the members whose clocks differ from most others'. This machine's clock only breaks a tie.
+fn clocks(cluster: &Cluster, out: &mut Outcome) {
+    let offsets =
+        || cluster.members.iter().filter_map(|member| Some((member, member.clock_offset?)));
+    let agree = |one: f64, other: f64| (one - other).abs() <= CLOCK_DRIFT_SECONDS_MAX;
+
+    let support = |offset: f64| offsets().filter(|(_, other)| agree(offset, *other)).count();
+    let rank = |offset: &f64| (support(*offset), agree(*offset, 0.0));
+    let Some(common) = offsets().map(|(_, offset)| offset).max_by_key(rank) else { return };
+
+    for (member, offset) in offsets().filter(|(_, offset)| !agree(*offset, common)) {
+        let drift = Duration::from_secs((offset - common).abs().round() as u64);
+        let direction = if offset > common { "ahead of" } else { "behind" };
+        let summary = format!(
+            "the clock of {} is {} {direction} the others'",
+            member.label(),
+            format_duration(drift)
+        );
+        out.find(Warning, &problems::CLOCK, summary);
     }
 }
 

@@ -76,13 +76,36 @@ const CASES: &[(Change, &[&str])] = &[
             status(c).leader = 0;
             c.members[1].advice = advice("recover");
         },
-        &["critical no-quorum no leader is known to n2: what n2 knows"],
+        &["critical no-leader no leader is known to n2"],
     ),
+    (
+        |c| {
+            c.members.iter_mut().for_each(|m| m.second.status.as_mut().unwrap().leader = 0);
+            c.members[1].advice = advice("recover");
+        },
+        &["critical no-quorum no leader is known to n1, n2, n3: what n2 knows"],
+    ),
+    (
+        |c| c.members.iter_mut().for_each(|member| member.advice = advice("choose-cluster")),
+        &["critical two-clusters n1, n2, n3 report: what n2 knows"],
+    ),
+    (
+        |c| c.members[1].has_other_history = true,
+        &["critical two-clusters n2 has the ID of cluster c, but another history"],
+    ),
+    (
+        |c| metrics(c, "norn_listed_members_missing 2"),
+        &["warning members-missing the --initial-cluster of n2 names"],
+    ),
+    (
+        |c| c.members[1].clock_offset = Some(-90.0),
+        &["warning clock-drift the clock of n2 is 1m30s behind the others'"],
+    ),
+    (|c| c.members.iter_mut().for_each(|member| member.clock_offset = Some(90.0)), &[]),
     (
         lose_two_volumes,
         &[
-            "critical member-waiting n1 serves no clients: no leader at n2",
-            "critical member-waiting n3",
+            "critical member-waiting n1, n3 serve no clients: no leader at n2",
             "critical no-quorum there is no leader: a quorum is 2 of 3 voters, and 1 can vote",
         ],
     ),
@@ -92,7 +115,7 @@ const CASES: &[(Change, &[&str])] = &[
             c.members[1].first.status.as_mut().unwrap().header.as_mut().unwrap().cluster_id = 0xd;
             c.members[1].hash.as_mut().unwrap().hash = 8;
         },
-        &["critical foreign-member http://n2:1 belongs to cluster d, not c"],
+        &["critical foreign-member n2 belongs to cluster d, not c"],
     ),
     (
         |c| metrics(c, "etcd_network_active_peers{Remote=\"3\"} 0"),
