@@ -137,6 +137,7 @@ async fn write_keys(tenant: usize, mut rng: Rng) {
                 deployment.acknowledged.borrow_mut().push(Write {
                     cluster,
                     key: put.key,
+                    revision: header.revision,
                     index_max,
                 });
             }

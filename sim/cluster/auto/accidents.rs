@@ -1,11 +1,12 @@
 //! The accidents of an operator, in a healthy cluster that takes writes: late and returning
-//! volumes, copied directories, mistakes in the list, and needless recoveries.
+//! volumes, copied directories, mistakes in the list, needless recoveries and rollbacks.
 //!
 //! Each accident states what the members must do by themselves. Afterwards the operator does
 //! whatever they advise, until there is one cluster with every write that some disk has held.
 
 mod copies;
 mod follower;
+mod histories;
 mod lists;
 mod recoveries;
 mod site;
@@ -28,8 +29,11 @@ enum Accident {
     LateVolumes,
     ReturningVolumes,
     LostMajority,
+    DivergedSurvivors,
+    RolledBackMajority,
     OlderSurvivorRecovered,
     TwoRecoveries,
+    OlderBackupAfterNewer,
     NeedlessRecovery,
     NeedlessForce,
     ForgottenForce,
@@ -41,17 +45,21 @@ enum Accident {
     RestoreOnOneMember,
 }
 
-const ACCIDENTS: [Accident; 15] = {
+const ACCIDENTS: [Accident; 19] = {
     use Accident::*;
     [
         LateVolumes,
         ReturningVolumes,
         LostMajority,
+        DivergedSurvivors,
+        RolledBackMajority,
         OlderSurvivorRecovered,
         TwoRecoveries,
+        OlderBackupAfterNewer,
         NeedlessRecovery,
         NeedlessForce,
         ForgottenForce,
+        Failover,
         Failover,
         Rehearsal,
         Rehearsal,
@@ -86,6 +94,9 @@ async fn cause(accident: Accident, site: &mut Site) -> CheckResult {
         Accident::LateVolumes => volumes::mount_late(site).await,
         Accident::ReturningVolumes => volumes::hide_successors(site).await,
         Accident::LostMajority => volumes::lose_majority(site).await,
+        Accident::DivergedSurvivors => histories::keep_diverged_survivors(site).await,
+        Accident::RolledBackMajority => histories::roll_back_majority(site).await,
+        Accident::OlderBackupAfterNewer => histories::restore_older_backup(site).await,
         Accident::OlderSurvivorRecovered => recoveries::recover_older_survivor(site).await,
         Accident::TwoRecoveries => recoveries::recover_twice(site).await,
         Accident::NeedlessRecovery => recoveries::recover_beside_quorum(site).await,

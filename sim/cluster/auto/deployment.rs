@@ -69,6 +69,7 @@ pub(super) struct Volume {
 pub(super) struct Write {
     pub(super) cluster: u64,
     pub(super) key: Bytes,
+    pub(super) revision: i64,
     /// Its entry is not later than this one.
     pub(super) index_max: u64,
 }
@@ -191,6 +192,11 @@ impl Deployment {
         });
         DEPLOYMENT.set(Some(Rc::clone(&deployment)));
         deployment
+    }
+
+    /// Whether the members soon drop their log entries, and send snapshots instead.
+    pub(super) fn has_short_logs(&self) -> bool {
+        self.flags.iter().any(|flag| flag.starts_with("--snapshot-count"))
     }
 
     pub(super) fn note(&self, host: Host, step: impl std::fmt::Display) {

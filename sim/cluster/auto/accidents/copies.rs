@@ -32,7 +32,7 @@ enum Place {
 }
 
 /// A copy of a member's disk, as a snapshot of its volume would have it.
-fn copy_of(host: Host) -> MemDisk {
+pub(super) fn copy_of(host: Host) -> MemDisk {
     world::disk_of(host).snapshot_image()
 }
 
@@ -64,7 +64,12 @@ pub(super) async fn rehearse(site: &mut Site) -> CheckResult {
 
     let place =
         *site.rng.pick(&[Elsewhere, ElsewhereWithList, AtMemberUrl, AtMemberUrlBehindFirewall]);
-    let tool = *site.rng.pick(&[Tool::Recover, Tool::Recover, Tool::Restore]);
+
+    // Only its declaration tells a rehearsal at a member's URL from a failover.
+    let tool = match place {
+        AtMemberUrlBehindFirewall => Tool::Rehearse,
+        _ => *site.rng.pick(&[Tool::Rehearse, Tool::Recover, Tool::Restore]),
+    };
     let hosts = site.shuffled_hosts();
     let production = site.serving_cluster(hosts[1]).expect("the cluster serves");
     site.deployment.note(hosts[0], format!("{place:?} {tool:?}"));

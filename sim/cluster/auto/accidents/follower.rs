@@ -10,6 +10,7 @@ use norn_advice::{Advice, Remedy};
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 use norn_server::platform::runtime::simulated::{self as world, Host};
+use norn_storage::MemDisk;
 
 use super::site::{REACTION_TIME, Site};
 use super::tools::{self, Tool};
@@ -22,12 +23,14 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// Advice is renewed by a survey, which may wait for a machine that is off. The operator reads it
 /// again after this long, before doing anything.
 const READING_TIME: Duration = Duration::from_secs(4);
-/// The recovery of a large store takes longer than a waiting member remembers a silent peer.
+/// The time for which the recovery of a large store takes a survivor down.
 const RECOVERY_TIME: Duration = Duration::from_secs(15);
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);
 
 const ADVICE_HELPS: &str = "Following the advice leads to one cluster of all listed members.";
 const ADVICE_IS_SAFE: &str = "Following the advice loses no write that some disk has held.";
+const REVISIONS_RISE: &str =
+    "A client never sees a revision in two clusters, and never waits for one that will not come.";
 const SPLIT_IS_REPORTED: &str =
     "Two clusters that have reached each other do not both serve, unless both report it.";
 
@@ -87,7 +90,7 @@ async fn follow(site: &mut Site, adviser: Host, advice: &Advice) -> CheckResult 
             site.start(host);
         }
         Remedy::Replace => replace(site, host),
-        Remedy::Recover => recover(site, host, advice).await?,
+        Remedy::Recover => recover(site, host).await?,
         // The choice is the operator's. This one gives up a member that has stopped.
         Remedy::ChooseCluster => {
             if site.serving_cluster(adviser).is_none() {
@@ -101,24 +104,12 @@ async fn follow(site: &mut Site, adviser: Host, advice: &Advice) -> CheckResult 
 }
 
 /// Recovers a survivor. That takes time, in which it does not respond.
-async fn recover(site: &mut Site, survivor: Host, advice: &Advice) -> CheckResult {
-    let after_first_stop =
-        advice.instruction.split_once("first stop ").map_or("", |(_, rest)| rest);
-    let names = after_first_stop.split(", or").next().unwrap_or_default();
-
-    let mut waiting = site.hosts();
-    waiting.retain(|host| names.contains(&site.deployment.pod(*host).entry.name));
-    waiting.iter().for_each(|host| site.stop(*host));
-
+async fn recover(site: &mut Site, survivor: Host) -> CheckResult {
     site.stop(survivor);
     sleep(RECOVERY_TIME).await;
     recover_in_place(site, survivor, Tool::Recover)?;
     site.start(survivor);
 
-    for host in waiting {
-        site.wait_for(survivor).await?;
-        site.start(host);
-    }
     Ok(())
 }
 
@@ -135,11 +126,15 @@ fn replace(site: &mut Site, host: Host) {
 
 /// Makes the data of a stopped member a cluster of its own.
 pub(super) fn recover_in_place(site: &mut Site, host: Host, tool: Tool) -> CheckResult {
+    recover_from(site, host, &world::disk_of(host), tool)
+}
+
+/// Makes a stopped member a cluster of its own, with the data on `copy`.
+pub(super) fn recover_from(site: &mut Site, host: Host, copy: &MemDisk, tool: Tool) -> CheckResult {
     let entry = site.deployment.pod(host).entry;
     let token = format!("recovered-{}", site.rng.next());
 
-    let old = world::disk_of(host);
-    let disk = tools::new_cluster(tool, &old, &entry.name, std::slice::from_ref(&entry), &token)?;
+    let disk = tools::new_cluster(tool, copy, &entry.name, std::slice::from_ref(&entry), &token)?;
     site.exchange_disk(host, site.new_volume(disk));
 
     Ok(())
@@ -148,6 +143,7 @@ pub(super) fn recover_in_place(site: &mut Site, host: Host, tool: Tool) -> Check
 /// Checks that every member has every acknowledged write whose loss is not excused.
 pub(super) async fn check_writes(site: &mut Site) -> CheckResult {
     site.hidden.clear();
+    record_revisions(site)?;
     let deployment = &site.deployment;
 
     let excused_after = deployment.excused_after.take();
@@ -171,9 +167,40 @@ pub(super) async fn check_writes(site: &mut Site) -> CheckResult {
             }
         };
 
+        // A forced cluster keeps its ID and its revisions, as in etcd.
+        let header = response.header.expect("a response has a header");
+        let mut later = site.revisions.range(header.revision + 1..);
+        if let Some(seen) = later.find(|(_, cluster)| **cluster != header.cluster_id) {
+            return Err(Failure::new(REVISIONS_RISE, format!("{header:?} is below {seen:?}")));
+        }
+
         let keys: BTreeSet<&Bytes> = response.kvs.iter().map(|pair| &pair.key).collect();
         if let Some(lost) = acknowledged.iter().find(|write| !keys.contains(&write.key)) {
             return Err(Failure::new(ADVICE_IS_SAFE, format!("@{host} lacks {lost:x?}")));
+        }
+    }
+
+    Ok(())
+}
+
+/// Checks that no two clusters have acknowledged the same revision.
+fn record_revisions(site: &mut Site) -> CheckResult {
+    let deployment = Rc::clone(&site.deployment);
+
+    for write in deployment.acknowledged.borrow().iter() {
+        // Rehearsals have no clients, and a member that bootstraps alone is no procedure.
+        let is_exempt = deployment.rehearsals.borrow().contains(&write.cluster)
+            || deployment.excused_after.borrow().get(&write.cluster) == Some(&0);
+        if is_exempt {
+            continue;
+        }
+
+        let first = *site.revisions.entry(write.revision).or_insert(write.cluster);
+        if first != write.cluster {
+            return Err(Failure::new(
+                REVISIONS_RISE,
+                format!("{write:x?} repeats one of {first:x}"),
+            ));
         }
     }
 

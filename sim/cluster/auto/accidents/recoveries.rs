@@ -10,23 +10,17 @@ use super::site::Site;
 use super::tools::Tool;
 use crate::event_log::history::CheckResult;
 
-/// A member that waits runs no Raft, so these flags only shorten the time until it gives up.
-const SHORT_TIMEOUTS: [&str; 2] = ["--heartbeat-interval=2", "--election-timeout=10"];
-/// With them, a restore expires within this time.
-const EXPIRY_TIME: Duration = Duration::from_secs(9);
-
-/// The time after which a needless `--force-new-cluster` is ignored.
-const FORCE_EXPIRY_TIME: Duration = Duration::from_secs(30);
+/// An outage that outlasts every timeout of a member.
+const LONG_OUTAGE: Duration = Duration::from_secs(15);
 
 const FORCE: &str = "--force-new-cluster";
 
 const CHECKS_FIRST: &str = "No new cluster serves beside a listed leader or newer data.";
 const ONE_RECOVERY: &str = "Of two members that are recovered at once, one serves.";
-const EXPIRES: &str = "A request to recover expires once its reason is gone.";
-const STOPS_NOBODY: &str = "A recovery that has met its source with a leader does not stop it.";
+const EXPIRES: &str = "A request for a new cluster that has failed its check never takes effect.";
 const STOPS: &str = "The members of a superseded cluster stop serving, for good.";
 
-fn any_tool(site: &mut Site) -> Tool {
+pub(super) fn any_tool(site: &mut Site) -> Tool {
     *site.rng.pick(&[Tool::Recover, Tool::Restore])
 }
 
@@ -45,52 +39,29 @@ pub(super) async fn recover_beside_quorum(site: &mut Site) -> CheckResult {
     let hosts = site.shuffled_hosts();
     let host = hosts[0];
     let others = &hosts[1..];
-    let is_forgotten = site.rng.chance_permille(500);
 
     site.stop(host);
     let tool = any_tool(site);
     recover_in_place(site, host, tool)?;
-    set_flags(site, host, if is_forgotten { &SHORT_TIMEOUTS } else { &[] });
 
     site.start(host);
     site.observe(CHECKS_FIRST, "the member waits", || site.status(host).is_none()).await?;
 
-    // A short outage does not let it through. After a long one it serves, and stops nobody.
-    if !is_forgotten && site.rng.chance_permille(600) {
+    if site.rng.chance_permille(500) {
         site.isolate(&[host]);
-        site.observe(CHECKS_FIRST, "it still waits", || site.status(host).is_none()).await?;
-
-        if site.rng.chance_permille(500) {
-            return serve_beside_quorum(site, host, others).await;
-        }
+        sleep(LONG_OUTAGE).await;
+        site.observe(EXPIRES, "it still waits", || site.status(host).is_none()).await?;
         site.heal();
     }
 
     // Much later, it happens to be the first to start after a power failure.
-    if is_forgotten {
-        sleep(EXPIRY_TIME).await;
+    if site.rng.chance_permille(500) {
         hosts.iter().for_each(|host| site.stop(*host));
 
         site.start(host);
         site.observe(EXPIRES, "the member waits", || site.status(host).is_none()).await?;
         others.iter().for_each(|host| site.start(*host));
     }
-    Ok(())
-}
-
-/// A member that has seen the others serve is cut off from them, until it serves too.
-async fn serve_beside_quorum(site: &Site, host: Host, others: &[Host]) -> CheckResult {
-    site.wait_for(host).await?;
-    let needless = site.serving_cluster(host).expect("it serves");
-    site.deployment.excused_after.borrow_mut().insert(needless, 0);
-
-    site.heal();
-    let is_running = |host: &Host| !site.deployment.pod(*host).is_superseded;
-    site.observe(STOPS_NOBODY, "the others keep running", || others.iter().all(is_running)).await?;
-
-    site.stop(host);
-    site.empty_disk(host);
-    site.start(host);
     Ok(())
 }
 
@@ -101,19 +72,7 @@ pub(super) async fn force_beside_quorum(site: &mut Site) -> CheckResult {
     site.stop(host);
     set_flags(site, host, &[FORCE]);
     site.start(host);
-    site.observe(CHECKS_FIRST, "the member waits", || site.status(host).is_none()).await?;
 
-    // The operator removes the flag, or the member comes to ignore it.
-    if site.rng.chance_permille(700) {
-        site.stop(host);
-        set_flags(site, host, &[]);
-        site.start(host);
-    }
-
-    let began = world::now();
-    while site.status(host).is_none() && world::now() - began < FORCE_EXPIRY_TIME {
-        sleep(Duration::from_secs(1)).await;
-    }
     site.expect(EXPIRES, "the member ignores the flag", || site.status(host).is_some()).await?;
     site.observe(EXPIRES, "the member keeps its peers", || !is_alone(site, host)).await?;
 
@@ -222,7 +181,8 @@ pub(super) async fn fail_over(site: &mut Site) -> CheckResult {
         false => old.iter().for_each(|host| site.switch_off(*host)),
     }
 
-    recover_in_place(site, host, Tool::Recover)?;
+    let tool = any_tool(site);
+    recover_in_place(site, host, tool)?;
     site.start(host);
     site.wait_for(host).await?;
     site.pause().await;
@@ -245,5 +205,32 @@ pub(super) async fn fail_over(site: &mut Site) -> CheckResult {
         site.observe(STOPS, "the old members stay idle", || !old.iter().any(serves)).await?;
         site.start(host);
     }
+
+    if site.rng.chance_permille(400) {
+        keep_old_side(site, host, old).await?;
+    }
+    Ok(())
+}
+
+/// The operator gives up the successor on `host`, by recovering one of the members that it has
+/// stopped. The successor then returns.
+async fn keep_old_side(site: &mut Site, host: Host, old: &[Host]) -> CheckResult {
+    site.give_up_writes_of(host).await?;
+    site.hosts().into_iter().for_each(|host| site.stop(host));
+
+    let committed =
+        |host: &&Host| site.deployment.volume(&site.deployment.pod(**host)).committed_index;
+    let kept = *old.iter().max_by_key(committed).expect("there are old members");
+    site.keep_only_writes_on(&[kept]);
+
+    recover_in_place(site, kept, Tool::Recover)?;
+    site.start(kept);
+    site.wait_for(kept).await?;
+
+    site.start(host);
+    site.expect(STOPS, "the earlier recovery stops", || site.deployment.pod(host).is_superseded)
+        .await?;
+
+    old.iter().for_each(|host| site.start(*host));
     Ok(())
 }

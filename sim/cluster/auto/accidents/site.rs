@@ -33,12 +33,16 @@ pub(super) struct Site {
     pub(super) rng: Rng,
     /// The directories that mounts hide, by machine.
     pub(super) hidden: BTreeMap<Host, Unmounted>,
+    /// The cluster that has acknowledged each revision.
+    pub(super) revisions: BTreeMap<i64, u64>,
 }
 
 impl Site {
-    /// Starts three or five members. Most sites then switch to `join`, as the manual says.
+    /// Starts three or five members. Most sites then have `join`, as in production.
     pub(super) async fn install(deployment: &Rc<Deployment>, rng: Rng) -> Result<Site, Failure> {
-        let mut site = Site { deployment: Rc::clone(deployment), rng, hidden: BTreeMap::new() };
+        let deployment = Rc::clone(deployment);
+        let mut site =
+            Site { deployment, rng, hidden: BTreeMap::new(), revisions: BTreeMap::new() };
 
         let size = *site.rng.pick(&[3, 3, 3, 5]);
         let list = (0..size).map(|number| entry(&format!("n{number}"), number)).collect();
@@ -46,8 +50,8 @@ impl Site {
         site.wait_for_all().await?;
 
         if site.rng.chance_permille(600) {
-            deployment.tenants.borrow_mut()[0].spec.state = "join";
-            for pod in deployment.pods.borrow_mut().iter_mut() {
+            site.deployment.tenants.borrow_mut()[0].spec.state = "join";
+            for pod in site.deployment.pods.borrow_mut().iter_mut() {
                 pod.spec.state = "join";
             }
         }
@@ -144,6 +148,16 @@ impl Site {
         let cluster = volumes[0].identity.expect("a survivor has run").0;
         let held = volumes.iter().map(|volume| volume.committed_index).max().unwrap_or(0);
         self.deployment.excused_after.borrow_mut().insert(cluster, held);
+    }
+
+    /// Excuses the loss of all writes of the recovered cluster that this machine is in.
+    pub(super) async fn give_up_writes_of(&self, host: Host) -> CheckResult {
+        self.wait_for(host).await?;
+        let cluster = self.serving_cluster(host).expect("it serves");
+
+        // Its first entry adds its first member, and is no write.
+        self.deployment.excused_after.borrow_mut().insert(cluster, 1);
+        Ok(())
     }
 
     /// Waits until a condition holds.

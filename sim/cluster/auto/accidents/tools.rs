@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use madsim::time::timeout;
-use norn_advice::Advice;
+use norn_advice::{Advice, Lineage, Source, first_revision};
 use norn_server::platform::runtime::net::{Stream, address};
-use norn_server::platform::runtime::simulated::Host;
+use norn_server::platform::runtime::simulated::{self as world, Host};
 use norn_storage::MemDisk;
 use norn_utl::bbolt::Database;
 use norn_utl::data_dir::offline_member::EntryScope;
@@ -22,12 +22,16 @@ use crate::cluster::channel::CLIENT_PORT;
 use crate::event_log::history::Failure;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// The Unix time at which a run begins, by the clock of the tools: 2027-01-01.
+const START_OF_RUN: Duration = Duration::from_secs(1_798_761_600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tool {
     /// `nornutl recover` on the directory.
     Recover,
-    /// `nornutl snapshot restore` on a snapshot of it.
+    /// The same, with `--rehearsal`.
+    Rehearse,
+    /// `nornutl snapshot restore` on a snapshot of it, with the flags that `nornbackup` prints.
     Restore,
 }
 
@@ -51,24 +55,26 @@ pub(super) fn new_cluster(
         let exported = SourceDatabase::from_path(&old, EntryScope::All, Duration::ZERO)?;
         let database = Database::from_file(&exported.path)?;
 
+        let mut source = Candidate::from_path(&old, Duration::ZERO)?.source();
+        if tool == Tool::Restore {
+            source = as_in_snapshot(source);
+        }
+
+        let first = first_revision(START_OF_RUN + world::now(), source.revision).revision;
+        let bump_revision = u64::try_from(first - source.revision)?;
+        source.first_revision = Some(first);
+        source.epoch = Some(first);
+        source.is_recovery = tool == Tool::Recover;
+
+        let mut lineage = Lineage::default();
+        lineage.source = Some(source);
+        lineage.is_rehearsal = tool == Tool::Rehearse;
+
         let urls = members.iter().map(|entry| (entry.name.clone(), vec![entry.url()]));
         let cluster: BTreeMap<String, Vec<String>> = urls.collect();
-        let options = RestoreOptions {
-            name,
-            cluster: &cluster,
-            token,
-            bump_revision: 0,
-            mark_compacted: false,
-        };
-
-        let paths = DataDirPaths::new(&new);
-        match tool {
-            Tool::Restore => options.restore(&database, &paths)?,
-            Tool::Recover => {
-                let source = Candidate::from_path(&old, Duration::ZERO)?.source();
-                options.restore_copy(&database, source, &paths)?
-            }
-        };
+        let options =
+            RestoreOptions { name, cluster: &cluster, token, bump_revision, mark_compacted: true };
+        options.restore_with(&database, lineage, &DataDirPaths::new(&new))?;
 
         let mut disk = MemDisk::new();
         copy_to_disk(&new, "", &mut disk)?;
@@ -77,6 +83,14 @@ pub(super) fn new_cluster(
 
     convert()
         .map_err(|error| Failure::new("A member's directory can be recovered.", error.to_string()))
+}
+
+/// The part of a directory's description that a snapshot has too.
+fn as_in_snapshot(directory: Source) -> Source {
+    let mut source = Source::default();
+    source.members = directory.members;
+    source.revision = directory.revision;
+    source
 }
 
 /// The advice of the process on a machine. `None`: all is well, or it does not respond.
