@@ -15,8 +15,6 @@ use crate::{Report, wait_for};
 
 /// The examples in the page.
 const TIME: &str = "2026-12-25 14:05";
-const PRINTED_FLAGS: &str =
-    "--initial-cluster-token restore-1798203900000 --bump-revision 1000000042 --mark-compacted";
 const STATUS: &str = "nornbackup status $BACKUP --encryption-key-file $KEY -w json";
 const SHOP: &str = "/api/v1/namespaces/shop";
 const WEB: &str = "/apis/apps/v1/namespaces/shop/deployments/web";
@@ -77,8 +75,7 @@ impl Operator {
             for n in 1..=COUNT {
                 let local = (block.replace("/etc/kubernetes/", &format!("cp{n}/")))
                     .replace("/var/lib/etcd", &cluster.store.data_dir(n).display().to_string())
-                    .replace("--name cp1", &format!("--name cp{n}"))
-                    .replace("urls https://10.0.0.1", &format!("urls https://10.0.0.{n}"));
+                    .replace("--name cp1", &format!("--name cp{n}"));
                 self.page.sh(&local);
             }
             let dir = self.page.dir();
@@ -195,11 +192,15 @@ async fn restore_cluster(
     operator.wait_saved(cluster).await?;
 
     let build = operator.page.take("nornbackup restore").replace(TIME, &time);
-    let printed = operator.try_run(&build)?;
-    let flags = &printed[printed.find("--initial-cluster-token").ok_or(printed.clone())?..];
+    operator.try_run(&build)?;
     operator.move_manifests(cluster);
-    let replace = operator.page.take("mv /var/lib/etcd").replace(PRINTED_FLAGS, flags);
-    operator.on_every_node(cluster, &replace);
+
+    // Each run prints the flags for the next.
+    let recover = operator.page.take("nornutl recover");
+    let recover =
+        format!("echo yes | {} $(tail -n 1 printed) > output; mv output printed", recover.trim());
+    operator.try_run("touch printed")?;
+    operator.on_every_node(cluster, &recover);
     operator.move_manifests(cluster);
     let check = operator.page.take("nornctl endpoint health");
     wait_for("the apiserver", SETTLE_TIMEOUT, async || {

@@ -2,9 +2,11 @@
 //! members and the manual tell an operator to do.
 
 mod host;
+mod init;
 mod lost_quorum;
 mod operator;
 mod poll;
+mod recoveries;
 mod remedies;
 mod replacements;
 mod runbooks;

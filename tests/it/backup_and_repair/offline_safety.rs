@@ -270,8 +270,7 @@ async fn recover_does_not_silently_prefer_a_snapshot_from_before_a_restore() {
     let recover = |dir: &Path| {
         nornutl(&["recover", path_str(dir), path_str(&later), "--data-dir", path_str(&new)])
     };
-    // The only member cannot lack what its cluster has committed.
-    assert!(recover(&old).stderr.contains("cannot tell whether"));
+    assert!(recover(&old).stdout.contains("old lacks 20 writes after revision 4."));
 
     server.wipe();
     let url = server.peer_port.url();
@@ -283,7 +282,11 @@ async fn recover_does_not_silently_prefer_a_snapshot_from_before_a_restore() {
     server.wait_ready();
     fill(&server.client(), 1).await;
     server.terminate();
-    assert!(recover(&dir).stderr.contains("cannot tell whether"));
+    assert!(recover(&dir).stdout.contains("GIVEN UP: 1 write after revision 4 in"));
+
+    let unattended = nornutl(&["recover", path_str(&dir), path_str(&later), "--yes"]);
+    assert!(!unattended.status.success() && unattended.stderr.contains("--use"), "{unattended:?}");
+
     fs::remove_dir_all(dir.join("member/wal")).unwrap();
     assert!(recover(&dir).stdout.contains("has later revisions, but is damaged"));
 }
@@ -457,11 +460,8 @@ async fn a_member_from_before_a_restore_is_refused() {
     assert_ne!(client.status().await.unwrap().header.unwrap().cluster_id, before.cluster_id);
 
     let server = &mut cluster.servers[2];
-    server.setup.flags.push("--serve-without-leader".to_owned());
     server.launch();
     assert!(server.wait_log("request cluster ID mismatch").contains("old data directory"));
-    server.wait_ready();
-    let old =
-        norn_tests::Client::with_timeout(&server.client_url(), std::time::Duration::from_secs(1));
-    assert!(old.range(get("k000")).await.is_err(), "the old member serves a linearizable read");
+    server.wait_log("another cluster has taken the place of this member's");
+    assert!(!server.wait_exit(std::time::Duration::from_secs(30)).success());
 }

@@ -37,10 +37,11 @@ const UNDETECTABLE: [&str; 8] = [
 ];
 
 /// A refusal must contain one of these.
-const REMEDIES: [&str; 7] = [
+const REMEDIES: [&str; 8] = [
     "Correct or drop the flag",
     "nornctl member replace",
-    "nornutl snapshot restore",
+    "nornutl recover",
+    "for the next step",
     "Check --data-dir",
     "Check that the disk is mounted",
     "Start this member with its own directory",

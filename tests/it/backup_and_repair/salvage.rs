@@ -124,7 +124,7 @@ async fn salvage_with_damaged_wal_keeps_all_stored_data() {
     let (output, file) = salvage(&server, &[]);
     let report = output.ok();
     assert!(report.contains(".wal, at byte ") && report.contains("No loss was found."), "{report}");
-    assert!(report.contains(&format!("nornutl snapshot restore {}", file.display())), "{report}");
+    assert!(report.contains(&format!("nornutl recover {}", file.display())), "{report}");
     assert_eq!(snapshot_keys(&file).len(), 30);
     if let Some(etcdutl) = etcdutl() {
         let mut restore = Command::new(etcdutl);
@@ -170,7 +170,7 @@ async fn recover_says_how_to_include_a_separate_wal() {
     let dir = server.data_dir();
     let new = server.dir().join("new");
     let recover = || nornutl(&["recover", path_str(&dir), "--data-dir", path_str(&new)]).stdout;
-    assert!(recover().contains(&format!("ln -s WAL_DIR {}/member/wal", dir.display())));
+    assert!(recover().contains(&format!("ln -sT WAL_DIR {}/member/wal", dir.display())));
     std::os::unix::fs::symlink(server.dir().join("wal"), dir.join("member/wal")).unwrap();
     let printed = recover();
     assert!(printed.contains("No acknowledged write is lost") && !printed.contains("ln -s"));

@@ -84,7 +84,6 @@ fn url_flags(scheme: &str, n: usize) -> String {
 }
 
 /// Starts the host `nN` as its unit would, with its own certificates, data directory and ports.
-/// The result is ready once all three hosts have started.
 fn start_host(page: &Page, n: usize, config: &str) -> Terminal {
     let config = (config.replace("/etc/norn/tls", &format!("tls/n{n}")))
         .replace("/var/lib/norn/data", &format!("data{n}"))
@@ -105,11 +104,9 @@ fn connect(page: &mut Page) {
     let probe = page.take("curl").replace("127.0.0.1:2381", "n1:2381");
     assert_output(PRODUCTION, "curl", &page.sh(&probe));
 
-    let first_write = page.take("export ETCDCTL_ENDPOINTS");
+    let first_write = page.take("nornctl endpoint health");
     assert_wording(PRODUCTION, &first_write, &page.sh(&format!("exec 2>&1\n{first_write}")));
     assert!(fails(page, "ETCDCTL_USER= nornctl get greeting"));
-
-    run_and_compare(page, PRODUCTION, "sed -i");
 }
 
 fn back_up(page: &mut Page) {
@@ -164,7 +161,9 @@ fn production_and_security() {
     let config = std::fs::read_to_string(page.dir().join("etc/nornd.yml")).expect("the copy");
     assert_eq!(page::blocks(&page::read(PRODUCTION), "yaml")[0], config);
     page.run("systemctl enable");
-    let hosts = [1, 2, 3].map(|n| start_host(&page, n, &config)).map(Terminal::ready);
+    let hosts = [1, 2, 3].map(|n| start_host(&page, n, &config));
+    run_and_compare(&mut page, PRODUCTION, "export ETCDCTL_ENDPOINTS");
+    let hosts = hosts.map(Terminal::ready);
 
     connect(&mut page);
     back_up(&mut page);
@@ -355,9 +354,9 @@ fn kubernetes(installed: &str) {
     // .ci/control-plane runs kube-apiserver with these flags, on three members.
     assert!(page.take("kube-apiserver").contains("--etcd-servers="));
 
-    let restore = page::block("operating/kubernetes-recovery.md", "mv /var/lib/etcd")
-        .replace("/var/tmp/restored.db", "backup.db")
-        .replace("1000000042", "1000000000");
+    let restore = page::block("operating/kubernetes-recovery.md", "nornutl recover")
+        .replace("/var/tmp/restored.db", "backup.db");
+    let mut printed_flags = String::new();
     // The certificates are valid for 127.0.0.1, so the three members can share them.
     let members = [1, 2, 3].map(|n| {
         let on_node = |text: &str| {
@@ -369,11 +368,17 @@ fn kubernetes(installed: &str) {
             let text = text.replace("urls=https://10.0.0.1", &format!("urls=https://10.0.0.{n}"));
             text.replace("urls https://10.0.0.1", &format!("urls https://10.0.0.{n}"))
         };
-        page.sh(&format!("mkdir -p cp{n}-data/member\n{}", on_node(&restore)));
+        let recover = on_node(restore.trim());
+        let output =
+            page.sh(&format!("mkdir -p cp{n}-data/member\necho yes | {recover} {printed_flags}"));
+        printed_flags = output.lines().last().expect("the flags").to_owned();
+
         page.spawn(&on_node(&norn).replace("http://127.0.0.1:2381", ""))
     });
     let _members = members.map(Terminal::ready);
-    assert!(page.sh(&format!("{ctl} get /registry/k -w json")).contains("\"revision\":1000000002"));
+    let bump: i64 = printed_flags.rsplit(' ').next().unwrap().parse().expect("the bump");
+    let response = page.sh(&format!("{ctl} get /registry/k -w json"));
+    assert!(response.contains(&format!("\"revision\":{}", bump + 2)), "{response}");
     page.finish();
 }
 

@@ -16,6 +16,10 @@ const PRODUCTION: &str = include_str!("../../../deploy/systemd/nornd.yml");
 
 pub(crate) struct Host {
     pub server: Server,
+    /// The CA whose client certificates the member requires, and accepts as logins.
+    pub client_ca: Option<String>,
+    /// Further lines under `peer-transport-security`.
+    pub peer_tls: String,
     metrics_port: Port,
     /// The network in front of the peer port, if it has a delay.
     relay: Option<Relay>,
@@ -36,7 +40,15 @@ impl Host {
 
         let metrics_port = Port::reserve().unwrap();
         let settings = BTreeMap::new();
-        let mut host = Host { server, metrics_port, relay, etc: etc.to_owned(), settings };
+        let mut host = Host {
+            server,
+            client_ca: None,
+            peer_tls: String::new(),
+            metrics_port,
+            relay,
+            etc: etc.to_owned(),
+            settings,
+        };
 
         host.set("name", name);
         host.set("data-dir", host.data_dir().display());
@@ -137,6 +149,15 @@ impl Host {
         let mut config = kept.join("\n").replace("peer-ca.pem", "peer-ca.crt");
         config = config.replace("/etc/norn/tls", "/etc/norn");
         config = config.replace("/etc/norn", self.etc.to_str().unwrap());
+
+        let section = "peer-transport-security:\n";
+        config = config.replace(section, &format!("{section}{}", self.peer_tls));
+        if let Some(ca) = &self.client_ca {
+            let section = "client-transport-security:\n";
+            let mutual_tls =
+                format!("{section}  trusted-ca-file: {ca}\n  client-cert-auth: true\n");
+            config = config.replace(section, &mutual_tls);
+        }
         for (key, value) in &self.settings {
             config += &format!("\n{key}: {value}");
         }

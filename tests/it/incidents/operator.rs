@@ -25,7 +25,7 @@ pub(crate) fn replace(site: &mut Site, host: usize, text: &str) {
     site.hosts[host].stop();
     site.shell.sh(commands[0]);
 
-    let Some(replace) = commands.get(1) else {
+    let Some(replace) = commands.get(1).filter(|command| command.starts_with("nornctl")) else {
         let start = from(steps, "Then start it").split(". ").next().unwrap();
         site.hosts[host].set_flags(start);
         return site.hosts[host].start();
@@ -51,7 +51,8 @@ pub(crate) fn recover(site: &mut Site, host: usize, text: &str) -> String {
     let steps = from(text, &format!("stop {}, run `", site.hosts[host].name()));
 
     site.hosts[host].stop();
-    let output = site.shell.sh(&format!("{{ {}; }} <<< yes", commands(steps)[0]));
+    let command = commands(steps)[0].replace("BACKUP", "backup.db");
+    let output = site.shell.sh(&format!("{{ {command}; }} <<< yes"));
 
     let start = from(steps, ", and start it").split(". ").next().unwrap();
     site.hosts[host].set_flags(start);
@@ -62,7 +63,8 @@ pub(crate) fn recover(site: &mut Site, host: usize, text: &str) -> String {
 
 /// Starts the other members on empty directories, as `nornutl recover` has printed.
 pub(crate) fn rejoin(site: &mut Site, recovered: usize, output: &str) {
-    assert!(output.contains(AUTOMATIC_REJOIN), "{output}");
+    assert_eq!(output.contains(AUTOMATIC_REJOIN), site.mode != Mode::New, "{output}");
+    assert_eq!(output.contains("member add"), site.mode == Mode::New, "{output}");
     site.point_clients_at([recovered]);
 
     if site.mode != Mode::New {
@@ -74,17 +76,14 @@ pub(crate) fn rejoin(site: &mut Site, recovered: usize, output: &str) {
     add_by_hand(site, output);
 }
 
-/// Runs each `member add` that `nornutl recover` has printed, and starts that member. With `auto`
-/// and `join`, the configuration stays as it is.
-pub(crate) fn add_by_hand(site: &mut Site, output: &str) {
+/// Runs each `member add` that `nornutl recover` has printed, and starts that member.
+fn add_by_hand(site: &mut Site, output: &str) {
     for step in output.split("\n\n").filter(|step| step.contains("nornctl member add")) {
         let (add, flags) = step.trim().split_once('\n').unwrap();
         let host = site.index_of(add.split(' ').nth(3).unwrap());
 
         site.run_until_accepted(add);
-        if site.mode == Mode::New {
-            site.hosts[host].set_flags(flags);
-        }
+        site.hosts[host].set_flags(flags);
         site.hosts[host].start();
     }
 }

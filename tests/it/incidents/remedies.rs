@@ -3,8 +3,9 @@
 use std::fs;
 
 use norn_advice::Remedy;
+use norn_tests::page;
 
-use super::operator::{self, commands, from};
+use super::operator::{self, commands};
 use super::site::{Mode, Site};
 use crate::support::disk_faults::{hang_disk, has_strace};
 
@@ -24,7 +25,7 @@ macro_rules! remedies {
 // With `new`, no member waits, so the remedies for waiting members do not occur. With `auto`, empty
 // members bootstrap instead of asking for a restore.
 remedies! {
-    Wait: needless_force in auto, join;
+    Wait: name_in_use in auto, join;
     StartMembers: two_members_down in auto, join, new;
     RepairConnections: hung_disks in auto, join, new;
     CorrectFlags: wrong_token in auto, join;
@@ -52,18 +53,20 @@ fn run(mode: &str, scenario: fn(&mut Site)) {
     site.assert_whole();
 }
 
-fn needless_force(site: &mut Site) {
+/// An empty member has a typo in its own URL.
+fn name_in_use(site: &mut Site) {
+    let list = site.list(0..3);
     let host = &mut site.hosts[2];
-    host.stop();
+    let typo = list.replace(&host.peer_url(), &host.peer_url().replace("127.0.0.1", "localhost"));
 
-    // The flag expires after 30 election timeouts.
-    host.set("heartbeat-interval", 20);
-    host.set("election-timeout", 150);
-    host.set("force-new-cluster", true);
+    host.unmount("lost");
+    host.set("initial-cluster", typo);
     host.launch();
+    host.wait_for_advice_with(Remedy::Wait, "has this member's name");
 
-    host.wait_for_advice_with(Remedy::Wait, "would start a second cluster");
-    host.server.wait_log("ignoring --force-new-cluster");
+    host.stop();
+    host.set("initial-cluster", list);
+    host.start();
 }
 
 pub(crate) fn two_members_down(site: &mut Site) {
@@ -157,19 +160,22 @@ fn lost_majority(site: &mut Site) {
     });
 
     // With `new`, two empty members would bootstrap. The survivor cannot know that they are empty.
-    let advice = if site.mode == Mode::New {
-        site.hosts[2].wait_for_advice_with(Remedy::StartMembers, "Only if their data is lost")
-    } else {
-        site.hosts[0].launch();
-        site.hosts[1].launch();
-        site.hosts[0].wait_for_advice_with(Remedy::Recover, "nornutl recover on n3")
-    };
+    if site.mode == Mode::New {
+        site.hosts[2].wait_for_advice(Remedy::StartMembers);
+        site.wait_for_diagnosis(2, "Start n1 and n2");
+
+        let output = site.recover(2, "/var/lib/norn/data");
+        site.hosts[2].start();
+        return operator::rejoin(site, 2, &output);
+    }
+
+    site.hosts[0].launch();
+    site.hosts[1].launch();
+    let advice = site.hosts[0].wait_for_advice_with(Remedy::Recover, "nornutl recover on n3");
 
     // One endpoint is enough for `diagnose`, although it cannot log in.
-    if site.mode != Mode::New {
-        let diagnosis = site.wait_for_diagnosis(2, "n1 is empty; n2 is empty");
-        assert!(diagnosis.contains(commands(&advice.instruction)[0]), "{diagnosis}");
-    }
+    let diagnosis = site.wait_for_diagnosis(2, "n1 is empty; n2 is empty");
+    assert!(diagnosis.contains(commands(&advice.instruction)[0]), "{diagnosis}");
 
     let output = operator::recover(site, 2, &advice.instruction);
     operator::rejoin(site, 2, &output);
@@ -204,26 +210,20 @@ fn only_damaged_copy(site: &mut Site) {
         }
     }
 
-    let error = site.hosts[0].start_until_refused_with("Keep this directory");
-    assert!(!error.contains("mv -T"), "{error}");
-    let report = site.shell.sh(commands(from(&error, "save what is readable"))[0]);
+    // With `new`, the lost members stay down, so the advice never gets beyond starting them.
+    let output = if site.mode == Mode::New {
+        let error = site.hosts[0].start_until_refused_with("Keep this directory. Start n2 and n3");
+        assert!(!error.contains("mv -T"), "{error}");
 
-    let new_dir = site.hosts[0].server.dir().join("salvaged");
-    let restore = from(&report, "nornutl snapshot restore");
-    site.shell.sh(&restore.replace("NEW-DIR", new_dir.to_str().unwrap()));
-    site.hosts[0].set("data-dir", new_dir.display());
-    site.hosts[0].start();
+        let output = site.recover(0, "/var/lib/norn/data --data-dir /var/lib/norn/data");
+        site.hosts[0].start();
+        output
+    } else {
+        let error = site.hosts[0].start_until_refused_with("recover what is readable");
+        operator::recover(site, 0, &error)
+    };
 
-    if site.mode == Mode::New {
-        site.point_clients_at([0]);
-
-        for host in 1..3 {
-            let name = site.hosts[host].name();
-            let url = site.hosts[host].peer_url();
-            let add = format!("nornctl member replace {name} --peer-urls={url}");
-            operator::run_member_replace(site, host, &add);
-        }
-    }
+    operator::rejoin(site, 0, &output);
 }
 
 /// A snapshot is restored on one host, and serves beside the cluster.
@@ -239,7 +239,20 @@ pub(crate) fn second_cluster(site: &mut Site) {
         site.wait_for_diagnosis(host, "runbooks.md#two-clusters-have-met");
     }
 
-    let advice = site.hosts[2].wait_for_advice_with(Remedy::ChooseCluster, "To give this side up");
+    site.hosts[2].wait_for_advice_with(Remedy::ChooseCluster, "Stop the members of both sides");
     site.hosts[2].unset("skip-cluster-check");
-    operator::replace(site, 2, &advice.instruction);
+    site.run_at(2, "nornctl put only/there value").ok();
+
+    site.survive_on(0, |site| site.hosts.iter_mut().for_each(|host| host.stop()));
+    site.hosts[1].unmount("same-side");
+    let other_side = site.hosts[2].unmount("other-side");
+
+    let command =
+        page::block("operating/lost-quorum.md", "nornutl recover /var/lib/norn/data other");
+    let arguments = command.replace("nornutl recover ", "");
+    let output = site.recover(0, &arguments.replace("other-side", other_side.to_str().unwrap()));
+    assert!(output.contains("GIVEN UP: 1 write") && output.contains("only/there"), "{output}");
+
+    site.hosts[0].start();
+    operator::rejoin(site, 0, &output);
 }

@@ -3,7 +3,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt as _;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use norn_advice::Remedy;
 use norn_tests::page;
@@ -39,6 +39,9 @@ const STEPS: &[(&str, Step)] = &[
     ("Check for corruption", file_is_corrupt),
     ("Data inconsistency", hashes_are_compared),
     ("Two clusters have met", two_clusters_meet),
+    ("A majority was rolled back", majority_is_rolled_back),
+    ("A clock is wrong", clocks_are_compared),
+    ("The root password is lost", root_password_is_reset),
     ("A certificate expires", certificate_is_rotated),
     ("The backup is unhealthy", backup_stops),
     ("Find who deleted a key", key_is_deleted),
@@ -338,10 +341,87 @@ fn hashes_are_compared(site: &mut Site, runbook: &Runbook) {
 }
 
 fn two_clusters_meet(site: &mut Site, runbook: &Runbook) {
-    runbook.command("/norn/advice");
+    runbook.command("curl 127.0.0.1:2381/norn/advice");
     remedies::second_cluster(site);
 
     site.point_clients_at(0..3);
+}
+
+fn majority_is_rolled_back(site: &mut Site, runbook: &Runbook) {
+    let stop_all = |site: &mut Site| site.hosts.iter_mut().for_each(|host| host.stop());
+
+    stop_all(site);
+    let snapshots = [0, 1].map(|host| {
+        let dir = site.hosts[host].data_dir();
+        site.shell.sh(&format!("cp -a {0} {0}.snapshot", dir.display()));
+        dir.with_extension("snapshot")
+    });
+    site.start_hosts(0..3);
+
+    site.survive_on(2, |site| site.kill_hosts(0..3));
+    for (host, snapshot) in site.hosts.iter().zip(&snapshots) {
+        host.mount(snapshot);
+    }
+    site.start_hosts([0, 1]);
+    site.shell.sh(&format!("export ETCDCTL_ENDPOINTS={}", site.hosts[0].client_url()));
+
+    // They must lead in a term that the third member has not seen.
+    for _ in 0..3 {
+        let leader = site.leader();
+        site.hosts[leader].stop();
+        site.hosts[leader].start();
+    }
+    site.run_until_accepted("nornctl put after/rollback value");
+
+    site.hosts[2].launch();
+    let error = site.hosts[2].wait_for_fatal_error();
+    assert!(
+        error.contains(runbook.command("committed entries")) && !error.contains("mv -T"),
+        "{error}"
+    );
+
+    stop_all(site);
+    let other_side = site.hosts[0].unmount("rolled-back");
+    site.hosts[1].unmount("rolled-back");
+
+    let arguments = format!("/var/lib/norn/data {} --use /var/lib/norn/data", other_side.display());
+    let output = site.recover(2, &arguments);
+    assert!(output.contains("GIVEN UP") && output.contains("after/rollback"), "{output}");
+
+    site.hosts[2].start();
+    operator::rejoin(site, 2, &output);
+    site.point_clients_at(0..3);
+}
+
+/// The hosts of a test share one clock, so this checks only that it is read and compared.
+fn clocks_are_compared(site: &mut Site, runbook: &Runbook) {
+    let now = || SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs_f64();
+    let (before, clock, after) = (now(), site.hosts[0].metric("norn_time_seconds").unwrap(), now());
+    assert!((before..=after).contains(&clock), "{clock}");
+
+    let report = site.run(&format!("{} -w json", runbook.command("nornctl diagnose"))).stdout;
+    assert!(
+        report.contains("findings") && !report.contains(runbook.command("clock-drift")),
+        "{report}"
+    );
+}
+
+fn root_password_is_reset(site: &mut Site, runbook: &Runbook) {
+    site.shell.sh("echo forgotten | nornctl user passwd root --interactive=false");
+    assert!(!site.run("nornctl user list").status.success());
+    site.ca.issue("root");
+
+    site.hosts[0].stop();
+    site.hosts[0].client_ca = Some(site.ca.file.clone());
+    site.hosts[0].start();
+
+    let reset = runbook.block().replace("https://n1:2379", &site.hosts[0].client_url());
+    site.shell.sh(&format!("{{ {reset}}} <<< $(cat root-password)"));
+
+    site.hosts[0].stop();
+    site.hosts[0].client_ca = None;
+    site.hosts[0].start();
+    site.run_until_accepted(runbook.command("nornctl user list"));
 }
 
 fn certificate_is_rotated(site: &mut Site, runbook: &Runbook) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use norn_client::{Options, Tls};
 use norn_tests::authority::TestCa;
 use norn_tests::command::{Output, nornbackup_path, run};
-use norn_tests::page::Page;
+use norn_tests::page::{Page, Terminal};
 
 use super::host::Host;
 use super::poll::{TIMEOUT, until, within};
@@ -30,6 +30,7 @@ pub(crate) struct Site {
     pub hosts: Vec<Host>,
     /// The CA of the client ports.
     pub ca: TestCa,
+    pub peer_ca: TestCa,
     /// Its directory also stands for `/etc/norn`.
     pub shell: Page,
     /// The one-way delay between the hosts.
@@ -51,12 +52,13 @@ impl Site {
 
         let ca = TestCa::new(shell.dir(), "ca");
         ca.issue("server");
-        TestCa::new(shell.dir(), "peer-ca").issue("peer");
+        let peer_ca = TestCa::new(shell.dir(), "peer-ca");
+        peer_ca.issue("peer");
         fs::write(shell.dir().join("root-password"), PASSWORD).unwrap();
         shell.sh(&format!("export ETCDCTL_CACERT={} ETCDCTL_USER=root:{PASSWORD}", ca.file));
 
         let mut site =
-            Site { mode, writer: Writer::default(), hosts: Vec::new(), ca, shell, delay };
+            Site { mode, writer: Writer::default(), hosts: Vec::new(), ca, peer_ca, shell, delay };
         for number in 1..=count {
             site.add_host(&format!("n{number}"));
         }
@@ -68,9 +70,13 @@ impl Site {
     /// Creates a host that has no list yet, and returns its index.
     pub(crate) fn add_host(&mut self, name: &str) -> usize {
         let mut host = Host::new(name, self.shell.dir(), self.delay);
-        if self.mode == Mode::New {
-            host.set("initial-cluster-state", "new");
-            host.set_urls();
+        match self.mode {
+            Mode::Join => {}
+            Mode::Auto => host.set("initial-cluster-state", "auto"),
+            Mode::New => {
+                host.set("initial-cluster-state", "new");
+                host.set_urls();
+            }
         }
 
         self.hosts.push(host);
@@ -79,11 +85,12 @@ impl Site {
 
     /// Starts all hosts for the first time, and the writer.
     pub(crate) fn bootstrap(&mut self) {
-        self.start_hosts(self.all());
-
-        // As the manual says, the state changes in the files, and applies at the next start.
+        self.hosts.iter_mut().for_each(Host::launch);
         if self.mode == Mode::Join {
-            self.set_all("initial-cluster-state", "join");
+            self.run_at(0, "nornctl init").ok();
+        }
+        for host in &mut self.hosts {
+            host.server.wait_ready();
         }
 
         self.point_clients_at(self.all());
@@ -167,6 +174,43 @@ impl Site {
     pub(crate) fn leader(&self) -> usize {
         let leads = |host: &Host| host.metric("etcd_server_is_leader") == Some(1.0);
         until("a leader", || self.hosts.iter().position(leads))
+    }
+
+    /// Starts a continuous backup of the shell's endpoints, and waits until it is healthy.
+    pub(crate) fn back_up(&self, target: &str) -> Terminal {
+        let follower = self.shell.spawn(&format!("exec nornbackup follow {target}"));
+        let status = self.run_until_accepted(&format!("nornbackup status {target}"));
+        assert!(status.starts_with("Healthy"), "{status}");
+
+        follower
+    }
+
+    /// The revision in a linearizable read at this host.
+    pub(crate) fn revision_at(&self, host: usize) -> i64 {
+        let url = self.hosts[host].client_url();
+        let get = format!("ETCDCTL_ENDPOINTS={url} nornctl get any-key -w json");
+
+        let response: serde_json::Value =
+            serde_json::from_str(&self.run_until_accepted(&get)).unwrap();
+        response["header"]["revision"].as_i64().unwrap()
+    }
+
+    /// Runs `nornutl recover` for a host with these arguments, and confirms its prompt.
+    #[track_caller]
+    pub(crate) fn recover(&mut self, host: usize, arguments: &str) -> String {
+        self.hosts[host].stop();
+
+        let data_dir = self.hosts[host].data_dir().display().to_string();
+        let arguments = arguments.trim().replace("/var/lib/norn/data", &data_dir);
+        self.shell.sh(&format!("echo yes | nornutl recover {arguments}"))
+    }
+
+    /// Makes these hosts join with empty directories.
+    pub(crate) fn rejoin(&mut self, hosts: impl IntoIterator<Item = usize> + Clone) {
+        for host in hosts.clone() {
+            self.hosts[host].unmount("data.old");
+        }
+        self.start_hosts(hosts);
     }
 
     /// The numbers of the writer's keys, in a linearizable read at this host.

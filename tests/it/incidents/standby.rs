@@ -13,6 +13,8 @@ const PAGE: &str = "operating/standby.md";
 /// Half of the round-trip time between two continents.
 const DELAY: Duration = Duration::from_millis(40);
 
+const FAIL_OVER: &str = "systemctl stop nornd\nnornutl recover /var/lib/norn/data\n";
+
 const MAIN: std::ops::Range<usize> = 0..3;
 const STANDBY: usize = 3;
 
@@ -103,7 +105,7 @@ fn standby_takes_over_and_gives_back() {
     site.writer.stop();
     site.writer.ledger().acknowledged = held;
 
-    run_with_restart(&mut site, STANDBY, "systemctl stop nornd\nnornutl recover");
+    run_with_restart(&mut site, STANDBY, FAIL_OVER);
     site.assert_cluster_of(STANDBY..STANDBY + 1);
     assert!(revision(&site, STANDBY) > 1_000_000_000);
 
@@ -131,28 +133,25 @@ fn standby_takes_over_and_gives_back() {
     site.assert_cluster_of(MAIN);
 }
 
-/// Starts a continuous backup of the shell's endpoints, and waits until it is healthy.
-fn back_up(site: &Site, target: &str) -> Terminal {
-    let follower = site.shell.spawn(&format!("exec nornbackup follow {target}"));
-    let status = site.run_until_accepted(&format!("nornbackup status {target}"));
-    assert!(status.starts_with("Healthy"), "{status}");
-
-    follower
-}
-
-/// Turns a copy of the first host's old directory into a cluster, and returns the keys and values
-/// that were written after `revision`.
-fn read_old_directory(site: &mut Site, revision: u64) -> String {
+/// Runs a block that makes a rehearsal in `dir`, on free ports, and starts that.
+fn rehearse(site: &mut Site, block: &str, dir: &str) -> Terminal {
     site.shell.replace_address("127.0.0.1:12380");
     site.shell.replace_address("127.0.0.1:12379");
 
-    let copy = localize(site, 0, &page::block(PAGE, "cp -a")).replace("2027-01-01-140500", "*");
-    site.shell.sh(&format!("{{ {copy}}} <<< yes"));
+    let with_url = "--rehearsal --initial-advertise-peer-urls http://127.0.0.1:12380";
+    let steps = block.replace("--rehearsal", with_url).replace("systemctl", "true");
+    site.shell.sh(&format!("{{ {steps}}} <<< yes"));
 
-    let rehearsal =
-        page::block("operating/backup.md", "nornutl snapshot restore backup.db --name rehearsal");
-    let start = &rehearsal[rehearsal.find("nornd ").unwrap()..];
-    let _member = site.shell.spawn(start).ready();
+    let start = page::block("operating/backup.md", "nornd --name rehearsal");
+    site.shell.spawn(&start.replace("-dir rehearsal", &format!("-dir {dir}"))).ready()
+}
+
+/// Turns the first host's old directory into a cluster, and returns the keys and values that were
+/// written after `revision`.
+fn read_old_directory(site: &mut Site, revision: u64) -> String {
+    let recover = page::block(PAGE, "nornutl recover /var/lib/norn/data.old");
+    let recover = localize(site, 0, &recover).replace("2027-01-01-140500", "*");
+    let _member = rehearse(site, &recover, "rehearsal");
 
     let get = page::block(PAGE, "ETCDCTL_ENDPOINTS=http://127.0.0.1:12379");
     site.shell.sh(&get.replace("1235", &(revision + 1).to_string()))
@@ -167,7 +166,7 @@ fn writes_that_a_failover_loses_can_be_found() {
     let mut site = Site::start(Mode::Join);
     site.add_host("s1");
     set_up(&mut site);
-    let old_backup = back_up(&site, "main-backup");
+    let old_backup = site.back_up("main-backup");
 
     // The standby receives everything up to this revision, and nothing after it.
     site.writer.stop();
@@ -187,7 +186,7 @@ fn writes_that_a_failover_loses_can_be_found() {
     site.kill_hosts(MAIN);
     drop(old_backup);
 
-    let table = run_without_systemd(&mut site, STANDBY, "systemctl stop nornd\nnornutl recover");
+    let table = run_without_systemd(&mut site, STANDBY, FAIL_OVER);
     assert!(table.split_whitespace().any(|word| word == held.to_string()), "{table}");
     site.hosts[STANDBY].server.launch();
     site.hosts[STANDBY].server.wait_ready();
@@ -198,7 +197,7 @@ fn writes_that_a_failover_loses_can_be_found() {
         .replace("/etc/norn/root-password", "root-password");
     let health = site.shell.sh(&format!("exec 2>&1\n{}", localize(&site, STANDBY, &connect)));
     assert!(health.contains("is healthy"), "{health}");
-    let _new_backup = back_up(&site, "standby-backup");
+    let _new_backup = site.back_up("standby-backup");
 
     let changes = site.shell.sh(&diff);
     assert!(changes.ends_with("- \"deleted\"\n+ \"lost\"\n"), "{changes}");
@@ -209,7 +208,87 @@ fn writes_that_a_failover_loses_can_be_found() {
 }
 
 #[test]
-fn standby_waits_while_it_reaches_the_main_site() {
+fn drill_disturbs_nothing() {
+    let mut site = Site::start(Mode::Join);
+    site.add_host("s1");
+    set_up(&mut site);
+    site.hosts[STANDBY].stop();
+
+    let drill =
+        localize(&site, STANDBY, &page::block(PAGE, "systemctl stop nornd\nnornutl recover"));
+    let dir = site.hosts[STANDBY].server.dir().join("drill");
+    let _drill = rehearse(&mut site, &drill, dir.to_str().unwrap());
+    site.shell.sh("ETCDCTL_CACERT= ETCDCTL_ENDPOINTS=http://127.0.0.1:12379 nornctl put drill 1");
+
+    site.hosts[STANDBY].start();
+    site.hosts[STANDBY].wait_for_metric("etcd_server_is_learner", 1.0);
+    site.assert_cluster_of(MAIN);
+    for host in &site.hosts {
+        assert_eq!(host.metric("norn_other_clusters"), Some(0.0));
+    }
+}
+
+/// The standby has failed over while the main site was cut off, but intact.
+#[test]
+fn main_site_is_kept_after_a_needless_failover() {
+    let mut site = Site::start(Mode::Join);
+    site.add_host("s1");
+    set_up(&mut site);
+    site.hosts[STANDBY].stop();
+
+    site.survive_on(0, |site| site.kill_hosts(MAIN));
+    site.recover(STANDBY, "/var/lib/norn/data");
+    site.hosts[STANDBY].start();
+    site.run_at(STANDBY, "nornctl put only/there value").ok();
+    let seen = site.revision_at(STANDBY);
+
+    site.hosts[0].launch();
+    site.hosts[0].server.wait_log("has taken the place");
+    site.hosts[STANDBY].stop();
+
+    let other_side = site.hosts[STANDBY].data_dir();
+    let arguments = format!("/var/lib/norn/data {} --use /var/lib/norn/data", other_side.display());
+    let output = site.recover(0, &arguments);
+    assert!(output.contains("GIVEN UP: 1 write") && output.contains("only/there"), "{output}");
+
+    site.hosts[0].start();
+    site.rejoin(1..3);
+    site.assert_cluster_of(MAIN);
+    assert!(site.revision_at(0) > seen);
+
+    // The side that was given up stops in its turn.
+    site.hosts[STANDBY].launch();
+    site.hosts[STANDBY].server.wait_log("has taken the place");
+    site.assert_cluster_of(MAIN);
+}
+
+/// The snapshot is older than the standby, so it does not name it.
+#[test]
+fn empty_main_site_is_not_restored_beside_the_standby() {
+    let mut site = Site::start(Mode::Join);
+    site.run_at(0, "nornctl snapshot save backup.db").ok();
+    site.add_host("s1");
+    set_up(&mut site);
+
+    site.writer.stop();
+    MAIN.for_each(|host| _ = site.hosts[host].unmount("lost"));
+    site.recover(STANDBY, "/var/lib/norn/data");
+    site.hosts[STANDBY].start();
+
+    site.hosts[MAIN].iter_mut().for_each(|host| host.launch());
+    let url = site.hosts[STANDBY].peer_url();
+    for host in &site.hosts[MAIN] {
+        host.wait_for_advice_with(Remedy::CorrectFlags, &format!("add {url} to --initial-cluster"));
+    }
+
+    site.recover(0, "backup.db --data-dir /var/lib/norn/data --name n1");
+    site.hosts[0].launch();
+    site.hosts[0].wait_for_advice_with(Remedy::Replace, "has given up its recovery");
+    site.run_at(STANDBY, "nornctl put k v").ok();
+}
+
+#[test]
+fn standby_gives_up_while_it_reaches_the_main_site() {
     let mut site = Site::start(Mode::Join);
     site.add_host("s1");
     set_up(&mut site);
@@ -217,7 +296,6 @@ fn standby_waits_while_it_reaches_the_main_site() {
     let host = &mut site.hosts[STANDBY];
     host.stop();
     site.shell.sh(&format!("nornutl recover --yes {}", host.data_dir().display()));
-    host.set("initial-cluster-state", "join");
     host.launch();
 
     host.wait_for_advice_with(Remedy::Replace, "would start a second cluster");

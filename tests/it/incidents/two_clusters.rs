@@ -22,7 +22,7 @@ pub(crate) fn restore_alone(site: &mut Site, host: usize) {
     restore(site, host, &site.list([host]), "restore-1");
 }
 
-fn restore(site: &mut Site, host: usize, list: &str, token: &str) {
+pub(crate) fn restore(site: &mut Site, host: usize, list: &str, token: &str) {
     let host = &site.hosts[host];
 
     site.shell.sh(&format!(
@@ -82,24 +82,28 @@ fn one_name_for_three_entries_starts_no_cluster() {
 }
 
 #[test]
-fn restored_member_waits_beside_its_cluster_and_then_expires() {
+fn needless_force_is_ignored() {
+    let mut site = Site::start(Mode::Join);
+    site.hosts[2].stop();
+    site.hosts[2].set("force-new-cluster", true);
+    site.hosts[2].start();
+
+    site.hosts[2].server.wait_log("ignoring --force-new-cluster");
+    site.assert_whole();
+}
+
+#[test]
+fn restored_member_gives_up_beside_its_cluster() {
     let mut site = Site::start(Mode::Join);
     restore_alone(&mut site, 2);
 
-    // The restore expires after 600 election timeouts.
-    let host = &mut site.hosts[2];
-    host.set("heartbeat-interval", 1);
-    host.set("election-timeout", 5);
-    host.launch();
-    host.wait_for_advice_with(Remedy::Replace, SECOND_CLUSTER);
-    host.wait_for_advice_with(Remedy::Replace, "has expired");
-    host.unset("heartbeat-interval");
-    host.unset("election-timeout");
+    site.hosts[2].launch();
+    site.hosts[2].wait_for_advice_with(Remedy::Replace, SECOND_CLUSTER);
 
     // Nor does it serve if it is the first to start after a power failure.
     site.kill_hosts(0..3);
     site.hosts[2].launch();
-    site.hosts[2].wait_for_advice_with(Remedy::StartMembers, "has expired");
+    site.hosts[2].wait_for_advice_with(Remedy::StartMembers, SECOND_CLUSTER);
 
     site.start_hosts([0, 1]);
     let advice = site.hosts[2].wait_for_advice(Remedy::Replace);
@@ -108,7 +112,7 @@ fn restored_member_waits_beside_its_cluster_and_then_expires() {
 }
 
 #[test]
-fn older_survivor_waits_and_names_the_newer() {
+fn older_survivor_gives_up_and_names_the_newer() {
     let mut site = Site::start(Mode::Join);
     site.hosts[0].stop();
     site.survive_on(1, |site| _ = site.hosts[2].unmount("lost"));
@@ -118,14 +122,11 @@ fn older_survivor_waits_and_names_the_newer() {
     site.hosts[1].wait_for_advice(Remedy::StartMembers);
     site.hosts[0].launch();
 
-    let advice = site.hosts[0].wait_for_advice_with(Remedy::Recover, "n2 may have newer data");
+    let advice = site.hosts[0].wait_for_advice_with(Remedy::Recover, SECOND_CLUSTER);
     assert_eq!(advice.member, "n2");
 
-    from(&advice.instruction, "first stop n1,");
-    site.hosts[0].stop();
+    // The older one keeps running, and does not start its cluster while the newer one is down.
     operator::recover(&mut site, 1, &advice.instruction);
-    from(&advice.instruction, "Once n2 serves, start n1 again");
-    site.hosts[0].launch();
 
     let advice = site.hosts[0].wait_for_advice(Remedy::Replace);
     operator::replace(&mut site, 0, &advice.instruction);
@@ -203,8 +204,13 @@ fn rehearsal_beside_production_needs_no_override_and_disturbs_nothing() {
 
     site.shell.replace_address("127.0.0.1:12380");
     let address = site.shell.replace_address("127.0.0.1:12379");
-    let steps = page::block("operating/backup.md", "nornutl snapshot restore backup.db --name reh");
-    let _rehearsal = site.shell.spawn(&steps).ready();
+    let recover = page::block("operating/backup.md", "nornutl recover backup.db --rehearsal");
+    let url = "--initial-advertise-peer-urls http://127.0.0.1:12380";
+    let output = site.shell.sh(&format!("echo yes | {} {url}", recover.trim()));
+
+    let start = page::block("operating/backup.md", "nornd --name rehearsal");
+    assert!(output.contains(start.lines().next().unwrap()), "{output}");
+    let _rehearsal = site.shell.spawn(&start).ready();
 
     let put =
         format!("ETCDCTL_CACERT= ETCDCTL_ENDPOINTS=http://{address} nornctl put load/0 other");
@@ -303,11 +309,11 @@ fn two_forced_clusters_with_one_id_both_report_it() {
     site.start_hosts([0, 1]);
 
     for host in &site.hosts[..2] {
-        host.wait_for_advice_with(Remedy::ChooseCluster, "Each side may have writes");
+        host.wait_for_advice_with(Remedy::ChooseCluster, "Stop the members of both sides");
     }
 }
 
-/// The `member add` that `recover` prints used to end the quorum of a cluster with `join`.
+/// The `member add` of etcd's procedure used to end the quorum of a cluster with `join`.
 #[test]
 fn members_that_were_added_by_hand_start_with_join() {
     let mut site = Site::start(Mode::Join);
@@ -316,11 +322,15 @@ fn members_that_were_added_by_hand_start_with_join() {
         site.hosts[2].unmount("lost");
     });
 
-    let output = recover_in_place(&mut site, 0);
+    recover_in_place(&mut site, 0);
     site.hosts[0].start();
     site.point_clients_at([0]);
 
-    operator::add_by_hand(&mut site, &output);
+    for host in 1..3 {
+        let (name, url) = (site.hosts[host].name(), site.hosts[host].peer_url());
+        site.run_until_accepted(&format!("nornctl member add {name} --peer-urls={url}"));
+        site.hosts[host].start();
+    }
     site.assert_whole();
 }
 

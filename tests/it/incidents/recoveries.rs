@@ -1,0 +1,278 @@
+//! Sequences of recoveries, and the old members that return afterwards.
+
+use std::fs;
+use std::time::Duration;
+
+use norn_advice::Remedy;
+use norn_tests::authority::TestCa;
+use norn_tests::port::Port;
+
+use super::operator::{self, commands};
+use super::poll::until;
+use super::site::{Mode, Site};
+use super::two_clusters::restore;
+
+/// Starts a cluster of one member, and stops its writer.
+fn single_member() -> Site {
+    let mut site = Site::prepare(Mode::Join, 1, Duration::ZERO);
+    site.bootstrap();
+    site.writer.stop();
+    site
+}
+
+fn wait_until_superseded(site: &Site, host: usize) {
+    let has_stopped = |advice: &norn_advice::Advice| advice.finding.contains("has taken the place");
+    until("the old member to stop", || site.hosts[host].advice().filter(has_stopped));
+}
+
+/// The second recovery knows nothing of the first, and has the older snapshot.
+#[test]
+fn second_recovery_repeats_no_revision() {
+    let mut site = single_member();
+    site.shell.sh("nornctl put k monday && nornctl snapshot save monday.db");
+    site.shell.sh("nornctl put k tuesday && nornctl snapshot save tuesday.db");
+
+    let mut seen = site.revision_at(0);
+    for day in ["tuesday", "monday"] {
+        fs::remove_dir_all(site.hosts[0].unmount("lost")).unwrap();
+        site.recover(0, &format!("{day}.db --data-dir /var/lib/norn/data --name n1"));
+        site.hosts[0].start();
+        assert!(site.revision_at(0) > seen);
+
+        let watch = site.run(&format!("nornctl watch k --rev {}", seen + 1));
+        assert!(watch.stderr.contains("has been compacted"), "{watch:#?}");
+
+        assert_eq!(site.shell.sh("nornctl get k --print-value-only").trim(), day);
+        site.shell.sh("nornctl put k later && nornctl put k last");
+        seen = site.revision_at(0);
+    }
+}
+
+#[test]
+fn repeated_command_gives_up_no_write_by_itself() {
+    let mut site = single_member();
+    site.shell.sh("nornctl snapshot save backup.db && nornctl put later value");
+    site.hosts[0].stop();
+
+    let data_dir = site.hosts[0].data_dir().display().to_string();
+    let recover = format!("nornutl recover backup.db --data-dir {data_dir} --yes");
+    let refused = site.run(&recover);
+    assert!(!refused.status.success() && refused.stdout.contains("\"later\""), "{refused:#?}");
+
+    // Until the result has served, it has nothing to lose.
+    site.shell.sh(&format!("{recover} --use backup.db"));
+    let repeated = site.shell.sh(&recover);
+    assert!(repeated.contains("member.before-recovery-1, such as to"), "{repeated}");
+
+    // The directory that was moved aside brings the write back.
+    site.recover(0, "/var/lib/norn/data /var/lib/norn/data/member.before-recovery-1");
+    site.hosts[0].start();
+    assert_eq!(site.shell.sh("nornctl get later --print-value-only"), "value\n");
+}
+
+#[test]
+fn backup_that_cannot_be_read_is_not_passed_over() {
+    let mut site = single_member();
+    site.shell.sh("printf '%064d' 7 > key");
+    site.shell
+        .spawn("exec nornbackup follow backup --encryption-key-file key")
+        .wait_for("saved a snapshot");
+    site.hosts[0].stop();
+
+    let data_dir = site.hosts[0].data_dir().display().to_string();
+    let refused = site.run(&format!("nornutl recover {data_dir} backup --yes"));
+    assert!(refused.stderr.contains("nothing was changed"), "{refused:#?}");
+
+    let mistyped = site.run(&format!("nornutl recover {data_dir} bakcup --yes"));
+    assert!(mistyped.stderr.contains("bakcup is not usable"), "{mistyped:#?}");
+
+    let without = site.run(&format!("nornutl recover {data_dir}")).stdout;
+    assert!(without.contains("No continuous backup was compared"), "{without}");
+
+    let with_key = site.recover(0, "/var/lib/norn/data backup --encryption-key-file key");
+    assert!(with_key.contains("a backup, timeline 1"), "{with_key}");
+}
+
+/// The first recovery has passed over the backup, which then went on in a second timeline.
+#[test]
+fn earlier_timeline_of_a_backup_is_compared() {
+    let mut site = single_member();
+    let _backup = site.back_up("backup");
+    site.shell.sh("nornctl snapshot save old.db && nornctl put late value");
+    site.run_until_accepted(&format!("nornbackup diff backup --from {}", site.revision_at(0)));
+
+    fs::remove_dir_all(site.hosts[0].unmount("lost")).unwrap();
+    site.recover(0, "old.db --data-dir /var/lib/norn/data --name n1");
+    site.hosts[0].start();
+    site.run_until_accepted("nornbackup status backup --timeline 2");
+
+    let output = site.recover(0, "/var/lib/norn/data backup");
+    assert!(output.contains("in timeline 1 of backup, such as to \"late\""), "{output}");
+    assert!(output.contains("pass --use backup --timeline 1"), "{output}");
+}
+
+#[test]
+fn old_majority_stops_for_a_restored_snapshot() {
+    let mut site = Site::start(Mode::Join);
+    site.survive_on(0, |site| {
+        site.run_at(0, "nornctl snapshot save backup.db").ok();
+        site.kill_hosts(0..3);
+    });
+
+    site.hosts[0].unmount("lost");
+    let alone = site.list([0]);
+    restore(&mut site, 0, &alone, "restore-1");
+    site.hosts[0].start();
+
+    for host in 1..3 {
+        site.hosts[host].launch();
+    }
+    for host in 1..3 {
+        wait_until_superseded(&site, host);
+    }
+
+    site.rejoin(1..3);
+    site.assert_whole();
+}
+
+/// Loses the hosts `n1` and `n2` for a while, and recovers `n3`. The closure runs before that
+/// starts.
+fn recover_without_the_majority(site: &mut Site, arguments: &str, change: impl FnOnce(&mut Site)) {
+    site.survive_on(2, |site| site.kill_hosts(0..3));
+    site.recover(2, &format!("/var/lib/norn/data {arguments}"));
+
+    change(site);
+    site.hosts[2].start();
+    site.hosts[0].launch();
+    site.hosts[1].launch();
+}
+
+/// The certificates of the old machines name an address that they no longer have.
+#[test]
+fn old_members_stop_although_their_addresses_are_refused() {
+    let mut site = Site::start(Mode::Join);
+
+    recover_without_the_majority(&mut site, "", |site| {
+        let moved = site.peer_ca.issue_for("moved", 7, &["192.0.2.1"]);
+        for host in &mut site.hosts[..2] {
+            host.peer_tls =
+                format!("  client-cert-file: {}\n  client-key-file: {}\n", moved.cert, moved.key);
+        }
+    });
+
+    wait_until_superseded(&site, 0);
+    wait_until_superseded(&site, 1);
+    site.hosts[2].server.wait_log("rejected connection on peer endpoint");
+}
+
+#[test]
+fn old_members_whose_certificates_are_refused_are_reported() {
+    let mut site = Site::start(Mode::Join);
+
+    recover_without_the_majority(&mut site, "", |site| {
+        let untrusted = TestCa::new(site.shell.dir(), "old-ca").issue("untrusted");
+        for host in &mut site.hosts[..2] {
+            host.peer_tls = format!(
+                "  client-cert-file: {}\n  client-key-file: {}\n",
+                untrusted.cert, untrusted.key
+            );
+        }
+    });
+
+    // Their claim is not authenticated, so it stops nobody.
+    site.hosts[2].wait_for_advice_with(Remedy::ChooseCluster, "has dialled this member");
+    site.assert_cluster_of(2..3);
+
+    let advice = site.hosts[0].wait_for_advice_with(Remedy::CorrectFlags, "TLS fails");
+    assert!(
+        advice.finding.contains("alert") && !advice.instruction.contains("recover"),
+        "{advice}"
+    );
+}
+
+#[test]
+fn recovery_at_another_url_reports_the_old_cluster() {
+    let mut site = Site::start(Mode::Join);
+    let port = Port::reserve().unwrap();
+    let url = format!("https://{}", port.address());
+
+    recover_without_the_majority(
+        &mut site,
+        &format!("--initial-advertise-peer-urls {url}"),
+        |site| {
+            site.hosts[2].set("initial-cluster", format!("n3={url}"));
+        },
+    );
+
+    site.hosts[2].wait_for_advice_with(Remedy::ChooseCluster, "has met another cluster");
+    site.run_until_accepted(&format!(
+        "ETCDCTL_ENDPOINTS={} nornctl put k v",
+        site.hosts[0].client_url()
+    ));
+}
+
+#[test]
+fn renamed_hosts_follow_the_printed_command() {
+    let mut site = Site::start(Mode::Join);
+    site.survive_on(0, |site| site.kill_hosts(0..3));
+
+    let ports = [0, 1, 2].map(|_| Port::reserve().unwrap());
+    let entry = |host: usize| format!("m{host}=https://{}", ports[host].address());
+    site.set_all("initial-cluster", [0, 1, 2].map(entry).join(","));
+    for (number, host) in site.hosts.iter_mut().enumerate() {
+        host.set("name", format!("m{number}"));
+    }
+
+    let error = site.hosts[0].start_until_refused_with("If all hosts were renamed");
+    site.shell.sh(&format!("echo yes | {}", commands(&error)[0]));
+
+    site.hosts[0].start();
+    site.rejoin(1..3);
+    site.assert_whole();
+}
+
+/// With `new`, each has the ID of its predecessor, and learns from the survivor that it has lost
+/// its data.
+#[test]
+fn two_wiped_members_claim_no_quorum() {
+    let mut site = Site::start(Mode::New);
+    site.survive_on(2, |site| {
+        site.hosts[0].unmount("lost");
+        site.hosts[1].unmount("lost");
+    });
+
+    site.hosts[1].launch();
+    let error = site.hosts[0].start_until_refused_with("has already been bootstrapped");
+    assert!(!error.contains("have a quorum") && !error.contains("member replace"), "{error}");
+
+    for host in &mut site.hosts[..2] {
+        host.unmount("bootstrapped");
+    }
+    let output = site.recover(2, "/var/lib/norn/data");
+    site.hosts[2].start();
+    operator::rejoin(&mut site, 2, &output);
+    site.assert_whole();
+}
+
+/// Each host restores the snapshot with the default name and URL, so all get the same IDs.
+#[test]
+fn diagnose_finds_members_that_were_restored_alone() {
+    let mut site = Site::start(Mode::New);
+    site.run_at(0, "nornctl snapshot save backup.db").ok();
+    site.writer.stop();
+
+    for host in 0..3 {
+        site.hosts[host].unmount("lost");
+        let data_dir = site.hosts[host].data_dir();
+        site.shell
+            .sh(&format!("nornutl snapshot restore backup.db --data-dir {}", data_dir.display()));
+    }
+    site.start_hosts(0..3);
+    for host in 0..3 {
+        site.run_at(host, &format!("nornctl put only/{host} value")).ok();
+    }
+
+    site.wait_for_diagnosis(0, "names members that this cluster has never had");
+    let report = site.run("nornctl diagnose").stdout;
+    assert_eq!(report.matches("but another history").count(), 1, "{report}");
+}
