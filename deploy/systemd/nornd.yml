@@ -1,7 +1,7 @@
 # /etc/norn/nornd.yml for the hosts n1, n2 and n3. It is the same on all of them.
 data-dir: /var/lib/norn/data
-# Change this to `join` once the cluster is running.
-initial-cluster-state: auto
+# Empty members never start a cluster by themselves. `nornctl init` creates it, once.
+initial-cluster-state: join
 initial-cluster: n1=https://n1:2380,n2=https://n2:2380,n3=https://n3:2380
 initial-cluster-token: norn-1
 listen-client-urls: https://0.0.0.0:2379

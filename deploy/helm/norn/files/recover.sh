@@ -1,7 +1,7 @@
 # Carries out a request that an operator has left on the volume, once, before the member starts. A value in the chart could be forgotten, and
 # would then start a second cluster when this member next loses its volume.
 #
-#   recover      makes this member's data a new cluster
+#   recover      makes this member's data a new cluster, or restore.db if that is newer
 #   restore.db   makes this snapshot a new cluster, if this member has no data
 #
 # A request that fails or has expired is renamed, and the member starts as it was: the operator needs a running container to try again.
@@ -20,6 +20,12 @@ has_had_leader_since() {
 if [ -e recover ] && has_had_leader_since recover; then
   echo "The request to recover has expired, because the member has had a leader or was restarted since. If the quorum is lost now, make the request again." >&2
   mv recover recover.expired
+  [ ! -e restore.db ] || mv restore.db restore.db.expired
+elif [ -e recover ] && [ -e restore.db ]; then
+  nornutl recover --yes data restore.db
+  status=$?
+  finish recover $status
+  finish restore.db $status
 elif [ -e recover ]; then
   nornutl recover --yes data
   finish recover $?
