@@ -58,7 +58,10 @@ mod linux {
 
 #[cfg(any(not(target_os = "linux"), test))]
 mod macos {
-    use std::net::{Ipv4Addr, TcpListener, TcpStream};
+    use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+
+    use rustix::io::{FdFlags, fcntl_setfd};
+    use rustix::net::{AddressFamily, SocketType, bind, connect, socket};
 
     use super::Port;
 
@@ -66,7 +69,14 @@ mod macos {
     /// instead of refusing them. One end of a connection does neither.
     pub(super) fn occupy() -> std::io::Result<Port> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        let socket = TcpStream::connect(listener.local_addr()?)?;
+
+        // A port that `connect` chooses may be shared with connections to other addresses.
+        let socket = socket(AddressFamily::INET, SocketType::STREAM, None)?;
+        fcntl_setfd(&socket, FdFlags::CLOEXEC)?;
+        bind(&socket, &SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
+
+        connect(&socket, &listener.local_addr()?)?;
+        let socket = TcpStream::from(socket);
         let (other_end, _) = listener.accept()?;
 
         // Linux, which tests this too, demands the option of both sockets that share a port.
