@@ -109,6 +109,10 @@ pub trait Cluster {
     fn hash_kv(&self, revision: i64) -> ClusterFuture<'_, pb::HashKvResponse>;
     /// `Auth.AuthStatus`.
     fn auth_status(&self) -> ClusterFuture<'_, pb::AuthStatusResponse>;
+    /// `Cluster.MemberList`. Without it, a change of the members causes no snapshot.
+    fn member_list(&self) -> ClusterFuture<'_, pb::MemberListResponse> {
+        Box::pin(async { Ok(pb::MemberListResponse::default()) })
+    }
     /// `Maintenance.Snapshot`.
     fn snapshot(&self) -> ClusterFuture<'_, Box<dyn SnapshotStream>>;
     /// Watches all keys from `start_revision` on, through one member that has a leader.

@@ -67,6 +67,16 @@ impl Source<'_> {
         Ok(self.read_at(0).await?.revision.saturating_sub_unsigned(raft_index))
     }
 
+    /// The peer URLs of all members, sorted.
+    pub(crate) async fn peer_urls(&self) -> Result<Vec<String>, ClusterError> {
+        let members = self.cluster.member_list().await?.members;
+        let mut urls: Vec<String> =
+            members.into_iter().flat_map(|member| member.peer_ur_ls).collect();
+
+        urls.sort();
+        Ok(urls)
+    }
+
     pub(crate) fn watch(&self, start_revision: i64) -> RevisionReader {
         RevisionReader::new(self.cluster.watch(start_revision), self.stall_timeout.clone())
     }

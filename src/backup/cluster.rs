@@ -102,6 +102,10 @@ impl Cluster for RealCluster {
         call(self.client.clone(), method::AUTH_STATUS, pb::AuthStatusRequest {})
     }
 
+    fn member_list(&self) -> ClusterFuture<'_, pb::MemberListResponse> {
+        call(self.client.clone(), method::MEMBER_LIST, pb::MemberListRequest { linearizable: true })
+    }
+
     fn snapshot(&self) -> ClusterFuture<'_, Box<dyn SnapshotStream>> {
         Box::pin(async {
             let snapshot = self.client.snapshot().await.map_err(convert)?;

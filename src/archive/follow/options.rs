@@ -16,7 +16,7 @@ pub struct FollowOptions {
     pub snapshot_interval: Duration,
     /// The time between two recorded hashes. Each makes a member read all its data.
     pub hash_interval: Duration,
-    /// The time between two checks for changed users and roles. Each writes a Raft entry.
+    /// The time between two checks for changed users, roles and members. Each writes a Raft entry.
     pub auth_interval: Duration,
     /// How far back a restore must be possible.
     pub retention: Duration,

@@ -114,8 +114,23 @@ async fn reason_for_snapshot(cx: &Context, head: &Head) -> Option<&'static str> 
         Ok(_) => {}
         Err(error) => cx.report("cannot check for changed users and roles", &error.into()),
     }
+
+    // A recovery takes the place of the old cluster only at a peer URL that its copy knows.
+    let peer_urls = read_peer_urls(cx).await;
+    if !last.peer_urls.is_empty() && !peer_urls.is_empty() && peer_urls != last.peer_urls {
+        return Some("the members have changed");
+    }
+
     cx.schedule.borrow_mut().auth_due = host.monotonic().saturating_add(options.auth_interval);
     None
+}
+
+/// The members' peer URLs. They are empty after an error, which must not prevent a snapshot.
+async fn read_peer_urls(cx: &Context) -> Vec<String> {
+    cx.source().peer_urls().await.unwrap_or_else(|error| {
+        cx.report("cannot list the members", &error.into());
+        Vec::new()
+    })
 }
 
 /// Takes a snapshot, and deletes those that have not grown meanwhile. They may only be slow, so
@@ -161,6 +176,8 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
     let requested_ms = host.now().0.max(previous.map_or(0, |id| id.requested_ms.saturating_add(1)));
     let id = SnapshotId { anchor: anchor.sequence, requested_ms };
 
+    let peer_urls = read_peer_urls(cx).await;
+
     // A linearizable read makes the member catch up with the anchor.
     cx.position().await?;
     let (spool, times) = download(cx, session).await?;
@@ -192,6 +209,7 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
         chunk_digests: chunk_digests.concat().into(),
         auth_enabled,
         auth_revision,
+        peer_urls,
     };
 
     wait_for_log(session, deliveries, revision).await;

@@ -47,6 +47,10 @@ pub struct Manifest {
     /// The cluster's HashKV at `revision`, unless it could not be read.
     #[prost(message, optional, tag = "13")]
     pub(crate) hash: Option<RecordedHash>,
+    /// The members' peer URLs just before the snapshot, sorted. Empty: they could not be read, or
+    /// it was written by release 0.4.0 or earlier.
+    #[prost(string, repeated, tag = "14")]
+    pub(crate) peer_urls: Vec<String>,
 }
 
 impl Manifest {

@@ -221,6 +221,18 @@ impl Cluster for SimCluster {
         })
     }
 
+    fn member_list(&self) -> ClusterFuture<'_, pb::MemberListResponse> {
+        let member = |number| pb::Member {
+            peer_ur_ls: vec![format!("http://n{number}:2380")],
+            ..Default::default()
+        };
+
+        self.call(move |database| {
+            let members = (0..=database.added_members).map(member).collect();
+            Ok(pb::MemberListResponse { members, ..Default::default() })
+        })
+    }
+
     fn snapshot(&self) -> ClusterFuture<'_, Box<dyn SnapshotStream>> {
         self.call(|database| {
             if self.refuses_snapshots.get() {

@@ -85,6 +85,7 @@ pub(crate) struct Database {
     /// The TTLs of the live leases.
     pub leases: BTreeMap<i64, i64>,
     pub auth_revision: u64,
+    pub added_members: u64,
     pub has_alarm: bool,
 }
 

@@ -307,6 +307,18 @@ fn users_are_not_taken_from_a_snapshot_after_the_time() {
 }
 
 #[test]
+fn change_of_the_members_causes_one_snapshot() {
+    let (world, process) = followed(|world| world.options.auth_interval = Duration::from_secs(5));
+    world.sim.run(2000);
+    let snapshots = process.follower.status().snapshots;
+
+    world.cluster.database.borrow_mut().added_members += 1;
+    world.sim.run(20_000);
+
+    assert_eq!(process.follower.status().snapshots, snapshots + 1);
+}
+
+#[test]
 fn lost_end_of_the_log_is_saved_again_although_the_cluster_is_idle() {
     let (world, _) = followed(|_| {});
     world.sim.run(2000);
