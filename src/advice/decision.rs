@@ -336,12 +336,15 @@ fn for_running_member(situation: &Situation, own: &Data) -> Advice {
 
     if own.has_leader {
         let finding = format!("cluster {:x} has met another cluster ({states})", own.cluster);
-        if !find_other_clusters(situation).is_empty() {
+
+        // If TLS fails, the other side knows no more than this one.
+        let has_tls_error = situation.peers.iter().any(|peer| peer.failure == QueryFailure::Tls);
+        if has_tls_error || !find_other_clusters(situation).is_empty() {
             return choose_cluster(situation, finding);
         }
 
-        let instruction = "This cluster keeps serving. Read the advice of the other server, which \
-                           may have writes that this cluster lacks";
+        let instruction = "This cluster keeps serving. Follow the advice of the other server, which \
+                           says whether it has writes that this cluster lacks";
         return advice(Remedy::ChooseCluster, &situation.own, finding, instruction.to_owned());
     }
 
@@ -463,6 +466,16 @@ fn for_expired_cluster(situation: &Situation, own: &Data) -> Advice {
          repeated ({})",
         situation.describe_peers()
     );
+
+    // Joining the old cluster, or starting more of it, would undo what the operator has asked for.
+    if own.source.as_ref().is_some_and(|source| source.is_earlier_on_purpose) {
+        let instruction = format!(
+            "To go back in time, stop all members, repeat `nornutl recover` with its --to, and start \
+             {} before the others",
+            situation.own.name
+        );
+        return advice(Remedy::Recover, &situation.own, finding, instruction);
+    }
 
     beside_available_cluster(situation, own, &finding)
         .unwrap_or_else(|| without_leader(situation, finding))

@@ -121,6 +121,10 @@ pub struct Source {
     /// may be a clone, and a rehearsal is one.
     #[serde(default)]
     pub is_recovery: bool,
+    /// Whether the operator has chosen an earlier time, and so has given up the source's later
+    /// writes.
+    #[serde(default)]
+    pub is_earlier_on_purpose: bool,
     /// Whether the new cluster has taken over a peer URL of the source, and has found that the
     /// source could not go on. Only then do the members of the source stop for it.
     pub is_superseded: bool,

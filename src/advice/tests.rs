@@ -382,6 +382,25 @@ fn recovery_that_has_given_up_is_repeated_only_if_nothing_newer_is_left() {
 }
 
 #[test]
+fn return_to_an_earlier_time_is_repeated_instead_of_undone() {
+    let mut expired = recovered("a", &old(1, 3), Activity::Expired);
+    expired.source.as_mut().unwrap().is_earlier_on_purpose = true;
+
+    for running in [has(old(2, 7)), led(old(2, 7))] {
+        let text = assert_advice([has(expired.clone()), running, silent()], Remedy::Recover, "a");
+        assert!(text.contains("stop all members, repeat"), "{text}");
+    }
+}
+
+#[test]
+fn clusters_that_reject_each_others_certificates_get_a_step() {
+    let mut situation = situation(Mode::Join, [led(old(1, 7)), has(old(2, 7)), silent()]);
+    situation.peers[1].failure = QueryFailure::Tls;
+
+    assert!(advise(&situation).instruction.contains("nornutl recover"));
+}
+
+#[test]
 fn wiped_members_under_their_old_ids_are_no_quorum() {
     let wiped =
         |id| has(Data { is_used: false, position: Some(Position::new(1, 3)), ..old(id, 1) });
