@@ -10,6 +10,7 @@ mod arguments;
 mod backup;
 mod candidate;
 mod command;
+mod copies;
 mod error;
 mod history;
 mod identity;

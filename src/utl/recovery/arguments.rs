@@ -6,10 +6,10 @@ use norn_command::exit::{CommandResult, bad_args};
 use norn_command::flags::CommandLine;
 
 use super::backup::{self, Timeline};
+use super::copies::Copies;
 use super::error::RecoveryError;
 use super::input::{InputError, RecoveryInput};
 use super::location::{self, Location};
-use super::plan::Copies;
 use crate::cli::arguments::{command_error, lock_timeout};
 use crate::data_dir::placeholder;
 

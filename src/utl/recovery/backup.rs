@@ -25,7 +25,8 @@ pub(super) enum BackupError {
     Run { target: String, source: io::Error },
     #[error(
         "{PROGRAM} cannot read {target} ({status}), and nothing was changed. Correct the error \
-         above, or pass the backup's --{KEY_FLAG}"
+         above. An encrypted backup needs --{KEY_FLAG}. To give the backup up, remove it from the \
+         arguments"
     )]
     Failed { target: String, status: ExitStatus },
     #[error("the output of {PROGRAM} is malformed ({0}). Install the same version as nornutl's")]

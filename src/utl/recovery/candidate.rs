@@ -117,7 +117,8 @@ impl Candidate {
         let json = std::fs::read(self.path.join("member").join(LINEAGE_FILE)).ok()?;
         let lineage = Lineage::from_json(&json).ok()?;
 
-        self.member.is_some_and(|own| own.cluster_id == lineage.cluster).then_some(lineage)
+        // A directory without its WAL has no cluster ID to compare.
+        self.member.is_none_or(|own| own.cluster_id == lineage.cluster).then_some(lineage)
     }
 
     /// The member's display name, or "a snapshot".

@@ -8,10 +8,11 @@ use norn_command::flags::CommandLine;
 use norn_command::prompt::confirm;
 
 use super::arguments::{Arguments, open_earlier};
+use super::copies::Copies;
 use super::error::RecoveryError;
 use super::input::RecoveryInput;
 use super::location::is_same_file;
-use super::plan::{Copies, RecoveryPlan};
+use super::plan::RecoveryPlan;
 use super::selection::{self, Contents};
 use super::{next_steps, report};
 use crate::cli::arguments::command_error;
@@ -46,7 +47,7 @@ pub fn run(line: &CommandLine) -> CommandResult {
     if let Some(kept) = plan.execute(&database).map_err(command_error)? {
         println!("The old state is in {}.", kept.display());
     }
-    print!("{}", next_steps::describe(&plan, &copies.chosen.candidate.members));
+    print!("{}", next_steps::describe(&plan, copies.members()));
     Ok(())
 }
 

@@ -182,7 +182,7 @@ impl History {
     pub(super) fn of(records: &[(i64, u32)], compacted: i64) -> History {
         let mut history = History { revision: 1, compacted, ..History::default() };
         for (revision, checksum) in records {
-            history.push(Revision::new(*revision, 0), b"key", Some(1), *checksum);
+            history.push(Revision::new(*revision, 0), b"key", None, *checksum);
         }
 
         history.revision = history.revision.max(compacted);

@@ -8,6 +8,7 @@ use norn_command::flags::CommandLine;
 use norn_go::urls;
 use norn_node::{Member, is_generated_member_id};
 
+use super::copies::Copies;
 use super::input::RecoveryInput;
 use crate::cli::arguments::command_error;
 
@@ -31,7 +32,7 @@ impl Identity {
     /// `local` is the last member that has run in the data directory of the new one.
     pub(super) fn choose(
         line: &CommandLine,
-        chosen: &RecoveryInput,
+        copies: &Copies,
         local: Option<&RecoveryInput>,
     ) -> CommandResult<Identity> {
         let given = |flag: &str| Some(line.text(flag)).filter(|text| !text.is_empty());
@@ -39,7 +40,8 @@ impl Identity {
         let (default_name, default_url) = if is_rehearsal { REHEARSAL } else { DEFAULT };
 
         let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let members = &chosen.candidate.members;
+        let chosen = &copies.chosen;
+        let members = copies.members();
         let predecessor = members
             .iter()
             .find(|member| Some(member.name.as_str()) == given("name"))
@@ -73,7 +75,8 @@ impl Identity {
 
         // Only a member with `auto` or `join` generates an ID.
         let is_automatic = local.and_then(recorded_mode).or_else(|| recorded_mode(chosen));
-        let has_generated_ids = members.iter().any(|member| is_generated_member_id(member.id));
+        let mut all_members = copies.all().flat_map(|copy| &copy.candidate.members);
+        let has_generated_ids = all_members.any(|member| is_generated_member_id(member.id));
 
         Ok(Identity {
             cluster: listed.unwrap_or_else(|| BTreeMap::from([(name.clone(), urls.clone())])),

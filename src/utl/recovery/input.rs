@@ -150,7 +150,7 @@ impl RecoveryInput {
             } else if later > 0 {
                 restored
                     .notes
-                    .push(format!("GIVEN UP: the {later} later revisions of the backup."));
+                    .push(format!("GIVEN UP: the later revisions of the backup, {later} in all."));
             }
         }
     }

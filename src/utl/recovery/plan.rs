@@ -7,11 +7,13 @@ use norn_advice::{Lineage, Source, first_revision};
 use norn_command::exit::{CommandResult, bad_args};
 use norn_command::flags::CommandLine;
 use norn_command::temporary::{self, Temporary};
+use norn_node::Member;
 
+use super::copies::Copies;
 use super::error::RecoveryError;
 use super::identity::Identity;
 use super::input::RecoveryInput;
-use super::location::{Location, is_same_file};
+use super::location::Location;
 use super::replacement::replace_member;
 use crate::bbolt::Database;
 use crate::cli::arguments::{command_error, lock_timeout};
@@ -21,42 +23,6 @@ use crate::files::{FileError, replace};
 use crate::layered_disk::DataDirPaths;
 use crate::layered_disk::lock::DirectoryLock;
 use crate::snapshot::restore::{RestoreOptions, last_revision};
-
-/// The copies that a recovery has read.
-pub(super) struct Copies {
-    pub(super) chosen: RecoveryInput,
-    /// The other ones among the arguments.
-    pub(super) named: Vec<RecoveryInput>,
-    /// Those that were found in the data directories or beside them, and earlier timelines.
-    pub(super) found: Vec<RecoveryInput>,
-    /// The arguments that cannot be read.
-    pub(super) unusable: Vec<String>,
-}
-
-impl Copies {
-    pub(super) fn others(&self) -> impl Iterator<Item = &RecoveryInput> {
-        self.named.iter().chain(&self.found)
-    }
-
-    pub(super) fn all(&self) -> impl Iterator<Item = &RecoveryInput> {
-        [&self.chosen].into_iter().chain(self.others())
-    }
-
-    /// The member that a server would start on in this directory.
-    pub(super) fn in_data_dir(&self, data_dir: &Path) -> Option<&RecoveryInput> {
-        let wanted = Location::DataDir(data_dir.to_owned());
-        self.all().find(|input| input.location().is_some_and(|own| own.is_same_as(&wanted)))
-    }
-
-    /// That member, or else one that was moved aside in the directory.
-    fn last_in_data_dir(&self, data_dir: &Path) -> Option<&RecoveryInput> {
-        let is_inside = |input: &&RecoveryInput| {
-            input.location().is_some_and(|own| is_same_file(own.data_dir(), data_dir))
-        };
-
-        self.in_data_dir(data_dir).or_else(|| self.all().find(is_inside))
-    }
-}
 
 /// The recovery that the user has to confirm.
 pub(super) struct RecoveryPlan {
@@ -118,7 +84,7 @@ impl RecoveryPlan {
         }
 
         let local = copies.last_in_data_dir(&target.data_dir);
-        let identity = Identity::choose(line, &copies.chosen, local)?;
+        let identity = Identity::choose(line, copies, local)?;
         let revisions = Revisions::choose(line, copies, database)?;
 
         let mut source = describe_source(copies);
@@ -126,6 +92,7 @@ impl RecoveryPlan {
         source.epoch = Some(first_revision(revisions.now, revisions.highest_known).revision);
         source.is_recovery = !is_rehearsal;
         source.is_superseded = false;
+        source.is_earlier_on_purpose |= line.is_set("to");
 
         // A new token gives the cluster new IDs, so returning members of the old cluster are not
         // mistaken for new ones.
@@ -229,8 +196,10 @@ fn describe_source(copies: &Copies) -> Source {
         return source.clone();
     }
 
-    // A snapshot does not tell where its cluster comes from, but a member of that cluster does.
     let mut source = chosen.contents.source.clone();
+    source.members = copies.members().iter().map(Member::describe).collect();
+
+    // A snapshot does not tell where its cluster comes from, but a member of that cluster does.
     let is_member = |other: &&Source| {
         other.member.is_some() && other.fork(&source).is_some_and(|fork| fork.is_same_cluster)
     };

@@ -9,8 +9,9 @@ use norn_command::table::render;
 use norn_go as go;
 
 use super::candidate::{self, Candidate, DataLoss};
+use super::copies::Copies;
 use super::input::RecoveryInput;
-use super::plan::{Copies, RecoveryPlan, Revisions};
+use super::plan::{RecoveryPlan, Revisions};
 
 /// Clocks that are synchronized at all differ by less than this.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(60);
@@ -90,6 +91,16 @@ fn has_surplus(other: &RecoveryInput, chosen: &RecoveryInput) -> bool {
     other.contents.surplus_over(&chosen.contents).writes > 0
 }
 
+/// Whether the cluster of `other` was made from that of `chosen`, and has taken writes.
+fn has_replaced(other: &RecoveryInput, chosen: &RecoveryInput) -> bool {
+    let own = &other.contents.source;
+    let cluster = chosen.contents.source.cluster.filter(|cluster| Some(*cluster) != own.cluster);
+    let is_descendant =
+        cluster.is_some() && own.ancestors().any(|source| source.cluster == cluster);
+
+    is_descendant && has_surplus(other, chosen)
+}
+
 /// Names the chosen copy, and the writes that may exist although no copy has them.
 fn describe_choice(text: &mut String, copies: &Copies) {
     let chosen = &copies.chosen;
@@ -97,7 +108,7 @@ fn describe_choice(text: &mut String, copies: &Copies) {
 
     let lacks_writes = copies.others().any(|other| has_surplus(other, chosen));
     let mut verdict = match lacks_writes {
-        true => format!("{path} is used. "),
+        true => format!("The copy that is used is {}. ", chosen.label()),
         false => format!("{path} is the most recent copy. "),
     };
 
@@ -126,6 +137,15 @@ fn describe_choice(text: &mut String, copies: &Copies) {
             text,
             "This cluster was itself restored or recovered. Copies from before that may hold writes \
              that it never had."
+        );
+    }
+    if let Some(later) = copies.others().find(|other| has_replaced(other, chosen)) {
+        add_line!(
+            text,
+            "Warning: an earlier recovery has replaced this copy's cluster with that of {}, which has \
+             served since. Unless that recovery was a mistake, pass {}.",
+            later.label(),
+            later.selecting_flags()
         );
     }
     if let Some(successor) = &chosen.lineage.successor {
@@ -249,7 +269,8 @@ fn describe_new_cluster(text: &mut String, plan: &RecoveryPlan, copies: &Copies)
     } else {
         add_line!(
             text,
-            "It has no peer URL of the old members, so they will NOT stop for it. Fence them."
+            "It has no peer URL of the old members that its copy knows, so they will NOT stop for it. \
+             Fence them."
         );
     }
 

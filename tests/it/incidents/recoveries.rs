@@ -111,6 +111,21 @@ fn earlier_timeline_of_a_backup_is_compared() {
     assert!(output.contains("pass --use backup --timeline 1"), "{output}");
 }
 
+/// The writes that a recovery has given up outnumber those since.
+#[test]
+fn copy_that_a_recovery_has_replaced_is_not_chosen_without_a_warning() {
+    let mut site = single_member();
+    site.shell.sh("nornctl put k good && nornctl snapshot save good.db");
+    site.shell.sh("nornctl put k bad && nornctl put k worse");
+
+    site.recover(0, "good.db --data-dir /var/lib/norn/data");
+    site.hosts[0].start();
+    site.shell.sh("nornctl put k current");
+
+    let output = site.recover(0, "/var/lib/norn/data /var/lib/norn/data/member.before-recovery-1");
+    assert!(output.contains("Unless that recovery was a mistake, pass --use"), "{output}");
+}
+
 #[test]
 fn old_majority_stops_for_a_restored_snapshot() {
     let mut site = Site::start(Mode::Join);
@@ -240,6 +255,9 @@ fn two_wiped_members_claim_no_quorum() {
         site.hosts[0].unmount("lost");
         site.hosts[1].unmount("lost");
     });
+
+    // A leader takes an election timeout to notice that it is alone.
+    site.hosts[2].wait_for_metric("etcd_server_has_leader", 0.0);
 
     site.hosts[1].launch();
     let error = site.hosts[0].start_until_refused_with("has already been bootstrapped");

@@ -207,6 +207,30 @@ fn writes_that_a_failover_loses_can_be_found() {
     assert_eq!(read_old_directory(&mut site, held), "lost\nvalue\n");
 }
 
+/// The backup has the latest writes, but its snapshot is older than the standby.
+#[test]
+fn main_site_stops_for_a_failover_from_the_backup() {
+    let mut site = Site::start(Mode::Join);
+    let backup = site.back_up("backup");
+    site.add_host("s1");
+    set_up(&mut site);
+
+    site.writer.stop();
+    site.hosts[STANDBY].stop();
+    site.shell.sh("nornctl put late value");
+    site.run_until_accepted(&format!("nornbackup diff backup --from {}", site.revision_at(0)));
+    site.kill_hosts(MAIN);
+    drop(backup);
+
+    let output = site.recover(STANDBY, "/var/lib/norn/data backup");
+    assert!(output.contains("backup is the most recent copy"), "{output}");
+    assert!(output.contains("Old members stop"), "{output}");
+    site.hosts[STANDBY].start();
+
+    site.hosts[0].launch();
+    site.hosts[0].server.wait_log("has taken the place");
+}
+
 #[test]
 fn drill_disturbs_nothing() {
     let mut site = Site::start(Mode::Join);

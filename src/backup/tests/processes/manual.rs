@@ -58,6 +58,10 @@ fn someone_deleted_everything_at_14_05() {
     }
     assert_eq!(page.sh("nornctl get --prefix / --print-value-only"), "blue\nada\n");
 
+    let fields = page.sh("nornctl get /app/config -w fields | sed -n 's/^\"Revision\" : //p'");
+    let latest: i64 = fields.trim().parse().expect("a revision");
+    wait_saved(&page, "nornbackup list backup", latest);
+
     let output = page.sh("nornbackup restore backup --to '2026-12-25 14:05' --output restore.db");
     assert!(output.starts_with("Restored revision 4 of timeline 1, the state at "), "{output}");
     page.sh(&output.lines().last().unwrap().replace("restored.etcd", "printed.etcd"));
@@ -66,7 +70,10 @@ fn someone_deleted_everything_at_14_05() {
                  --advertise-client-urls http://127.0.0.1:16379";
     let recover = page::block("operating/lost-quorum.md", "nornutl recover /backup/norn --to");
     let plan = page.sh(&format!("echo yes | {}", recover.trim()));
-    assert!(plan.contains("GIVEN UP: the 3 later revisions"), "{plan}");
+    assert!(
+        plan.contains(&format!("later revisions of the backup, {} in all", latest - 4)),
+        "{plan}"
+    );
 
     let _restored = page.spawn(nornd).ready();
     let get = format!("ETCDCTL_ENDPOINTS={restored} nornctl get --prefix / --print-value-only");

@@ -1,0 +1,61 @@
+//! The copies that a recovery has read, once one of them is chosen.
+
+use std::path::Path;
+
+use norn_node::Member;
+
+use super::input::RecoveryInput;
+use super::location::{Location, is_same_file};
+
+pub(super) struct Copies {
+    pub(super) chosen: RecoveryInput,
+    /// The other ones among the arguments.
+    pub(super) named: Vec<RecoveryInput>,
+    /// Those that were found in the data directories or beside them, and earlier timelines.
+    pub(super) found: Vec<RecoveryInput>,
+    /// The arguments that cannot be read.
+    pub(super) unusable: Vec<String>,
+}
+
+impl Copies {
+    pub(super) fn others(&self) -> impl Iterator<Item = &RecoveryInput> {
+        self.named.iter().chain(&self.found)
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &RecoveryInput> {
+        [&self.chosen].into_iter().chain(self.others())
+    }
+
+    /// The members of the chosen copy's cluster, as its latest copy knows them. A backup may have
+    /// the latest writes, but only the members of its last snapshot.
+    pub(super) fn members(&self) -> &[Member] {
+        let chosen = &self.chosen;
+        if chosen.contents.source.member.is_some() {
+            return &chosen.candidate.members;
+        }
+
+        let is_same_cluster = |other: &&RecoveryInput| {
+            let fork = other.contents.source.fork(&chosen.contents.source);
+            fork.is_some_and(|fork| fork.is_same_cluster)
+        };
+        let is_later = |other: &&RecoveryInput| other.candidate.index > chosen.candidate.index;
+
+        let later = self.others().filter(is_same_cluster).filter(is_later);
+        &later.max_by_key(|other| other.candidate.index).unwrap_or(chosen).candidate.members
+    }
+
+    /// The member that a server would start on in this directory.
+    pub(super) fn in_data_dir(&self, data_dir: &Path) -> Option<&RecoveryInput> {
+        let wanted = Location::DataDir(data_dir.to_owned());
+        self.all().find(|input| input.location().is_some_and(|own| own.is_same_as(&wanted)))
+    }
+
+    /// That member, or else one that was moved aside in the directory.
+    pub(super) fn last_in_data_dir(&self, data_dir: &Path) -> Option<&RecoveryInput> {
+        let is_inside = |input: &&RecoveryInput| {
+            input.location().is_some_and(|own| is_same_file(own.data_dir(), data_dir))
+        };
+
+        self.in_data_dir(data_dir).or_else(|| self.all().find(is_inside))
+    }
+}
