@@ -245,7 +245,7 @@ async fn lost_keys_and_revisions_are_listed() {
         r#""a" has the older value of revision 2"#,
         r#""b\n\x1b" is missing"#,
         "whether there were writes after",
-        "--bump-revision",
+        "nornutl recover",
     ] {
         assert!(report.contains(line), "{line} is not in: {report}");
     }

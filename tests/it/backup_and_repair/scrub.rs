@@ -108,7 +108,7 @@ async fn snapshot_of_damaged_store_fails_and_starts_scrub() {
     put_and_damage(&server).await;
     let status = server.client().snapshot().await.unwrap_err();
     assert!(status.message().contains("corrupt at byte"), "{status}");
-    assert!(server.wait_log("file is not repaired").contains("nornutl salvage"));
+    assert!(server.wait_log("file is not repaired").contains("nornutl recover"));
     assert_eq!(server.client().range(get("i")).await.unwrap().count, 1);
 }
 

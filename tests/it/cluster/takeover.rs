@@ -50,7 +50,7 @@ async fn a_member_without_its_disk_is_refused_when_it_joins() {
     norn_tests::server::wait_listening(&cluster.servers[1].peer_address());
     cluster.servers[2].setup.existing = true;
     let why = startup_error(&mut cluster.servers[2]);
-    assert!(why.contains("already been bootstrapped") && why.contains("member remove"), "{why}");
+    assert!(why.contains("already been bootstrapped") && why.contains("Start n1"), "{why}");
     cluster.servers[0].launch();
     cluster.servers[0].wait_ready();
     assert_write_survived(&cluster.servers[0]).await;

@@ -41,6 +41,7 @@ const SHORT: &[(&str, &str)] = &[
     ("nornctl endpoint status --cluster", "true"),
     ("nornctl endpoint hashkv --cluster", "https://"),
     ("nornctl endpoint version --cluster", "https://"),
+    ("nornctl init 2>&1 || true", "already belongs to a cluster"),
     ("nornctl member list", "n3"),
     ("nornctl downgrade validate 3.6", "success"),
     ("nornctl downgrade cancel", "success"),

@@ -125,10 +125,10 @@ fn waiting_members_tell_why() {
         }
     };
     lose_volumes(&mut cluster.servers[1..]);
-    let reason = "serves no clients: the cluster has no leader";
-    expect(&urls, CRITICAL, &[reason, reason, "no-quorum"]);
+    let reason = "n2, n3 serve no clients: the cluster has no leader";
+    expect(&urls, CRITICAL, &[reason, "no-quorum"]);
     lose_volumes(&mut cluster.servers[..]);
-    expect(&urls, CRITICAL, &["serves no clients: no listed member reports data"; 3]);
+    expect(&urls, CRITICAL, &["serve no clients: no listed member reports data"]);
 }
 
 #[tokio::test]
