@@ -15,6 +15,9 @@ pub(crate) async fn run(args: &Arguments) -> CommandResult {
 
     if is_json {
         eprint!("{}", print::findings(&catalog));
+        if catalog.ranges().is_empty() {
+            eprint!("{}", print::ranges(&catalog));
+        }
         println!("{}", to_json(&catalog));
     } else {
         print!("{}{}", print::findings(&catalog), print::ranges(&catalog));
