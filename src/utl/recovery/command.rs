@@ -11,7 +11,7 @@ use super::arguments::{Arguments, open_earlier};
 use super::copies::Copies;
 use super::error::RecoveryError;
 use super::input::RecoveryInput;
-use super::location::is_same_file;
+use super::location::{Location, is_same_file};
 use super::plan::RecoveryPlan;
 use super::selection::{self, Contents};
 use super::{next_steps, report};
@@ -44,10 +44,17 @@ pub fn run(line: &CommandLine) -> CommandResult {
     print!("{}", report::plan(&plan, &copies));
     confirm_plan(line, &plan, &copies)?;
 
-    if let Some(kept) = plan.execute(&database).map_err(command_error)? {
+    let is_in_place = copies.chosen.location().is_some_and(|location| {
+        location.is_same_as(&Location::DataDir(plan.target.data_dir.clone()))
+    });
+
+    let kept = plan.execute(&database).map_err(command_error)?;
+    if let Some(kept) = &kept {
         println!("The old state is in {}.", kept.display());
     }
-    print!("{}", next_steps::describe(&plan, copies.members()));
+
+    let copy = kept.as_ref().filter(|_| is_in_place).unwrap_or(&copies.chosen.candidate.path);
+    print!("{}", next_steps::describe(&plan, copies.members(), copy));
     Ok(())
 }
 

@@ -1,12 +1,15 @@
 //! The steps after a recovery, for the mode of the recovered member.
 
+use std::path::Path;
+
 use norn_advice::{AUTOMATIC_REJOIN, Role, shell_word};
 use norn_node::Member;
 
 use super::plan::RecoveryPlan;
 
-/// `old_members` are those of the cluster that was recovered.
-pub(super) fn describe(plan: &RecoveryPlan, old_members: &[Member]) -> String {
+/// `old_members` are those of the cluster that was recovered. `copy` is where the chosen copy is
+/// now.
+pub(super) fn describe(plan: &RecoveryPlan, old_members: &[Member], copy: &Path) -> String {
     let identity = &plan.identity;
 
     let mut directories = format!("--data-dir={}", plan.target.data_dir.display());
@@ -20,8 +23,10 @@ pub(super) fn describe(plan: &RecoveryPlan, old_members: &[Member]) -> String {
     }
     if identity.cluster.len() > 1 {
         return format!(
-            "Run this command for each other member, with the same copy, its own --name, and these \
-             flags. Then start all of them.\n\n  --initial-cluster-token {} --bump-revision {}\n",
+            "Run this command for each other member, with its own --name and --data-dir, with a \
+             copy of {} as the only argument, and with these flags. Then start all of them.\n\n  \
+             --initial-cluster-token {} --bump-revision {}\n",
+            copy.display(),
             shell_word(&plan.token),
             plan.revisions.bump
         );
@@ -74,7 +79,7 @@ fn rejoin_automatically(others: &[&Member]) -> String {
 fn add_by_hand(plan: &RecoveryPlan, others: &[&Member]) -> String {
     let mut text = format!(
         "{MOVE_ASIDE}\nAdd them one after the other, and start each with these flags before you add \
-         the next:\n"
+         the next. For five seconds after a start, `member add` may report an unhealthy cluster:\n"
     );
 
     let mut cluster = initial_cluster_entries(&plan.identity.name, &plan.identity.urls);

@@ -87,6 +87,17 @@ impl RecoveryPlan {
         let identity = Identity::choose(line, copies, local)?;
         let revisions = Revisions::choose(line, copies, database)?;
 
+        // The revisions of such a copy are raised already, so its member would differ from the
+        // first one.
+        let is_further_member = identity.cluster.len() > 1 && revisions.is_given;
+        if is_further_member && copies.chosen.unserved_source().is_some() {
+            return bad_args(format!(
+                "{} is the result of a recovery. Pass the copy that it was made from, which may now \
+                 be its member.before-recovery-N",
+                copies.chosen.label()
+            ));
+        }
+
         let mut source = describe_source(copies);
         source.first_revision = Some(revisions.first);
         source.epoch = Some(first_revision(revisions.now, revisions.highest_known).revision);

@@ -63,7 +63,7 @@ pub(super) fn table(inputs: &[RecoveryInput]) -> String {
 
 pub(super) fn plan(plan: &RecoveryPlan, copies: &Copies) -> String {
     let mut text = "\n".to_owned();
-    describe_choice(&mut text, copies);
+    describe_choice(&mut text, plan, copies);
 
     for other in &copies.named {
         compare(&mut text, &copies.chosen, other, &format!("pass {}", other.selecting_flags()));
@@ -102,7 +102,7 @@ fn has_replaced(other: &RecoveryInput, chosen: &RecoveryInput) -> bool {
 }
 
 /// Names the chosen copy, and the writes that may exist although no copy has them.
-fn describe_choice(text: &mut String, copies: &Copies) {
+fn describe_choice(text: &mut String, plan: &RecoveryPlan, copies: &Copies) {
     let chosen = &copies.chosen;
     let path = chosen.candidate.path.display();
 
@@ -139,7 +139,9 @@ fn describe_choice(text: &mut String, copies: &Copies) {
              that it never had."
         );
     }
-    if let Some(later) = copies.others().find(|other| has_replaced(other, chosen)) {
+
+    let later = copies.named.iter().find(|other| has_replaced(other, chosen));
+    if let Some(later) = later.filter(|_| !plan.source.is_earlier_on_purpose) {
         add_line!(
             text,
             "Warning: an earlier recovery has replaced this copy's cluster with that of {}, which has \
@@ -264,7 +266,7 @@ fn describe_new_cluster(text: &mut String, plan: &RecoveryPlan, copies: &Copies)
     } else if takes_a_url {
         add_line!(
             text,
-            "Old members stop once they reach it. Fence those that cannot, and still run."
+            "Old members stop once they reach it. Fence those that cannot, and those that run etcd."
         );
     } else {
         add_line!(
@@ -291,6 +293,8 @@ fn describe_revisions(text: &mut String, revisions: &Revisions, newest: Option<D
         add_line!(text, "Revisions go up by {bump}, as --bump-revision says.");
         if first <= highest_known {
             add_line!(text, "Warning: clients may see revisions from {first} on a second time.");
+        } else if first > first_revision(now + CLOCK_TOLERANCE, highest_known).revision {
+            add_line!(text, "Warning: a later recovery may begin below revision {first}.");
         }
         return;
     }

@@ -127,6 +127,32 @@ fn copy_that_a_recovery_has_replaced_is_not_chosen_without_a_warning() {
 }
 
 #[test]
+fn all_members_are_recovered_from_one_directory() {
+    let mut site = Site::start(Mode::Join);
+    site.survive_on(2, |site| site.kill_hosts(0..3));
+
+    let members = format!("--data-dir /var/lib/norn/data --initial-cluster {}", site.list(0..3));
+    let output = site.recover(2, &format!("/var/lib/norn/data {members}"));
+    let flags = output.lines().last().unwrap();
+
+    // The survivor's directory now holds the first member of the new cluster.
+    let result = site.hosts[2].data_dir();
+    let wrong = members.replace("/var/lib/norn/data", "wrong");
+    let refused = site.run(&format!("nornutl recover {} {wrong} --yes {flags}", result.display()));
+    assert!(refused.stderr.contains("is the result of a recovery"), "{refused:#?}");
+
+    let copy = result.join("member.before-recovery-1").display().to_string();
+    assert!(output.contains(&format!("a copy of {copy} as")), "{output}");
+    for host in 0..2 {
+        site.hosts[host].unmount("lost");
+        site.recover(host, &format!("{copy} {members} --name n{} {flags}", host + 1));
+    }
+
+    site.start_hosts(0..3);
+    site.assert_whole();
+}
+
+#[test]
 fn old_majority_stops_for_a_restored_snapshot() {
     let mut site = Site::start(Mode::Join);
     site.survive_on(0, |site| {
