@@ -2,7 +2,7 @@
 //!
 //! | function | question |
 //! |---|---|
-//! | [`decide`] | does a member serve, wait, give up a recovery, or stop for a successor? |
+//! | [`decide`] | does a member enter a cluster, serve, wait or stop? |
 //! | [`advise`] | what should the operator do next? |
 //!
 //! Both follow the same two rules. A server that does not respond proves nothing. Data is
@@ -11,7 +11,10 @@
 
 #![warn(missing_docs)]
 
-mod decision;
+mod advise;
+mod decide;
+mod entry;
+mod first_start;
 #[cfg(test)]
 mod generated_tests;
 mod instructions;
@@ -26,7 +29,9 @@ mod succession;
 mod tests;
 mod verdict;
 
-pub use decision::advise;
+pub use advise::advise;
+pub use decide::decide;
+pub use first_start::EMPTY_INITIAL_STATE;
 pub use instructions::{AUTOMATIC_REJOIN, DIVERGED, OVERRIDE_FLAG, shell_word};
 pub use kinship::{Fork, is_related};
 pub use lineage::{Lineage, Successor};
@@ -34,8 +39,8 @@ pub use new_cluster::{Obstacle, find_obstacle};
 pub use remedy::{Advice, Remedy};
 pub use revision::{FirstRevision, first_revision};
 pub use situation::{
-    Activity, Data, Directory, Member, Mode, Position, QueryFailure, Role, Server, Situation,
-    Source,
+    Activity, Data, Directory, FirstStart, Member, MemberList, Mode, Offer, Position, QueryFailure,
+    Role, Server, Situation, Source,
 };
 pub use succession::{find_other_clusters, find_successor};
-pub use verdict::{Verdict, decide};
+pub use verdict::{Conflict, Hindrance, Step, Verdict};

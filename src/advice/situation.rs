@@ -1,8 +1,12 @@
 //! What one member knows: its mode, its data directory, and what each peer has said.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+
+/// Peer URLs by name, as in `--initial-cluster`.
+pub type MemberList = BTreeMap<String, Vec<String>>;
 
 /// How a member with an empty data directory finds its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -290,6 +294,14 @@ pub struct Data {
     pub revision: i64,
     /// The membership, as this log has it.
     pub members: Vec<Member>,
+    /// Whether those are still the members that have bootstrapped the cluster.
+    pub has_initial_members: bool,
+    /// The IDs of the members that an operator has added, and that have never started.
+    pub awaited: Vec<u64>,
+    /// The server's current term. 0 if it has not named it.
+    pub term: u64,
+    /// Whether it has removed the member that asks.
+    pub has_removed_asker: bool,
     /// Whether it has ever removed a member.
     pub has_removed_members: bool,
     /// A hash of the restored state with which the log began. Only initial members know it.
@@ -377,6 +389,25 @@ pub enum QueryFailure {
     Tls,
 }
 
+/// The terms on which an empty server takes part in a bootstrap.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Offer {
+    /// Its `--initial-cluster`.
+    pub list: MemberList,
+    /// Whether it has the state `auto`.
+    pub may_bootstrap: bool,
+    /// Whether `nornctl init` has just asked it for a bootstrap.
+    pub is_init_requested: bool,
+}
+
+impl Offer {
+    /// The offer of a server that `nornctl init` has not asked.
+    pub fn new(list: MemberList, may_bootstrap: bool) -> Offer {
+        Offer { list, may_bootstrap, is_init_requested: false }
+    }
+}
+
 /// A server: the one that asks, or a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -397,6 +428,10 @@ pub struct Server {
     pub directory: Directory,
     /// Why that is unknown, if it is.
     pub failure: QueryFailure,
+    /// Its terms for a bootstrap, if it is empty.
+    pub offer: Option<Offer>,
+    /// Whether it is known to have another `--initial-cluster-token`.
+    pub has_other_token: bool,
 }
 
 impl Server {
@@ -411,6 +446,8 @@ impl Server {
             wal_dir: None,
             directory,
             failure: QueryFailure::Unreachable,
+            offer: None,
+            has_other_token: false,
         }
     }
 
@@ -418,6 +455,15 @@ impl Server {
     pub fn data(&self) -> Option<&Data> {
         match &self.directory {
             Directory::Data(data) => Some(data),
+            _ => None,
+        }
+    }
+
+    /// The ID that it has reported. `None` if it has sent no report.
+    pub(crate) fn member_id(&self) -> Option<u64> {
+        match &self.directory {
+            Directory::Empty { member } => Some(*member),
+            Directory::Data(data) => Some(data.member),
             _ => None,
         }
     }
@@ -483,6 +529,22 @@ impl fmt::Display for Server {
     }
 }
 
+/// A member to whose log no leader has written.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FirstStart {
+    /// The ID of the cluster that it is to be in.
+    pub cluster: u64,
+    /// Its member ID.
+    pub member: u64,
+    /// Whether it has initialized its data directory.
+    pub has_log: bool,
+    /// Whether a tool has restored that log from a snapshot.
+    pub is_restored: bool,
+    /// A hash of the state with which that log begins, if it is known.
+    pub initial_state: Option<u64>,
+}
+
 /// Everything that one member knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -493,6 +555,16 @@ pub struct Situation {
     pub own: Server,
     /// The servers that it has queried.
     pub peers: Vec<Server>,
+    /// Its `--initial-cluster`.
+    pub list: MemberList,
+    /// Whether `nornctl init` has just asked it for a bootstrap.
+    pub is_init_requested: bool,
+    /// The initial members of a bootstrap, if its previous round has found them all empty.
+    pub confirmed: Option<Vec<Member>>,
+    /// Whether it has `auto` or `join`, and has not heard from a leader since its start.
+    pub awaits_first_leader: bool,
+    /// Set while it asks a peer whether its ID has been used.
+    pub first_start: Option<FirstStart>,
     /// The ending of the names under which files are moved aside, such as a Unix time.
     pub suffix: u64,
     /// Whether the member has begun its cluster by itself, on an empty directory.
@@ -514,6 +586,11 @@ impl Situation {
             mode,
             own,
             peers,
+            list: MemberList::new(),
+            is_init_requested: false,
+            confirmed: None,
+            awaits_first_leader: false,
+            first_start: None,
             suffix: 0,
             has_bootstrapped_alone: false,
             has_met_other_log: false,

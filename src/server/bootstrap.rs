@@ -4,6 +4,7 @@
 pub(crate) mod auto;
 pub(crate) mod discovery;
 mod error;
+mod first_start;
 pub(crate) mod initial_state;
 pub(crate) mod lineage;
 pub(crate) mod monitor;
@@ -13,35 +14,25 @@ pub(crate) mod report;
 mod same_address;
 pub(crate) mod survey;
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use norn_advice::shell_word;
-use norn_node::{LogOrigin, Member, Members, Node, NodeInput, SERVER_VERSION, Start, cluster_id};
+use norn_node::{Member, Members, SERVER_VERSION, Start};
 
 use self::auto::{Applicant, Entry};
 pub(crate) use self::error::BootstrapError;
+pub(crate) use self::first_start::spawn_bootstrap_checks;
 use self::survey::{Membership, query_membership};
 use crate::config::MemberConfig;
 use crate::connections::dialer::{Dialer, RESPONSE_TIMEOUT};
-use crate::event_loop::Core;
 use crate::peers::transport::server_version;
-use crate::platform::runtime::{task, time};
+use crate::platform::runtime::time;
 
-/// Timeout for asking a peer whether it knows this member.
-const MEMBERS_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout for the same query before bootstrapping a new cluster. A running cluster responds faster
-/// than this, and the other initial members of a new cluster may not be up yet. Each initial member
-/// is queried again before the node accepts its messages.
-const PRECHECK_TIMEOUT: Duration = Duration::from_millis(100);
 /// Timeout for asking whether a downgrade is in progress. The leader must confirm with a quorum
 /// first. When the second member joins there is no quorum without it, so no response can arrive
 /// until it has started.
 const DOWNGRADE_QUERY_TIMEOUT: Duration = Duration::from_millis(300);
-/// Delay before querying an unresponsive member again. At most a tenth of an election timeout.
-const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Decides how the node starts. `applicant` exists only with `auto` and `join`, and
 /// `is_initialized` is true if the data directory has a WAL.
@@ -69,7 +60,7 @@ pub(crate) async fn choose_start(
     }
 
     check_initial_cluster(config).await?;
-    check_not_bootstrapped(config, dialer).await?;
+    first_start::check_before_bootstrap(config, dialer, own_urls(config)?).await?;
     Ok(new_cluster_start(config).into())
 }
 
@@ -128,58 +119,9 @@ pub(crate) fn other_urls(config: &MemberConfig) -> Vec<String> {
     urls
 }
 
-/// What a peer knows about this member.
-enum PeerKnowledge {
-    /// The peer is unreachable or has no member list yet.
-    Unavailable,
-    /// This member has never published its client URLs to the peer. Holds the peer's cluster ID and
-    /// members, and the [`initial_state`] of the peer's log if the peer has sent it.
-    NeverStarted { cluster: u64, members: Vec<Member>, initial_state: Option<u64> },
-    /// A member with this ID has run before, in the cluster `cluster`.
-    AlreadyStarted { cluster: u64 },
-    /// A running cluster has added a member with our URLs under a different ID. Holds that
-    /// cluster's members.
-    AddedToCluster(Vec<Member>),
-}
-
-/// Asks the member at `url` whether the member `id` has run before. `own` are the peer URLs of the
-/// member `id`.
-async fn query_peer(
-    dialer: &Dialer,
-    url: &str,
-    id: u64,
-    own: &[String],
-    timeout: Duration,
-) -> PeerKnowledge {
-    let Some(Membership { cluster, members, initial_state }) =
-        query_membership(dialer, url, timeout).await
-    else {
-        return PeerKnowledge::Unavailable;
-    };
-
-    let is_awaited = |member: &Member| !has_run(member) && sorted(&member.peer_urls) == sorted(own);
-    // The members of a cluster that has never run come only from flags, which may be wrong.
-    let was_added = members.iter().any(has_run) && members.iter().any(is_awaited);
-
-    match members.iter().find(|member| member.id == id) {
-        Some(member) if has_run(member) => PeerKnowledge::AlreadyStarted { cluster },
-        None if was_added => PeerKnowledge::AddedToCluster(members),
-        _ => PeerKnowledge::NeverStarted { cluster, members, initial_state },
-    }
-}
-
 /// Whether a member has run before. A member publishes its client URLs on its first start.
 fn has_run(member: &Member) -> bool {
     !member.client_urls.is_empty()
-}
-
-fn lost_data_error(id: u64, config: &MemberConfig) -> BootstrapError {
-    BootstrapError::LostData { id, data_dir: config.data_dir.clone() }
-}
-
-fn must_join_error(config: &MemberConfig, members: &[Member]) -> BootstrapError {
-    let flags = joining_flags(config, members);
-    BootstrapError::MustJoin { data_dir: config.data_dir.clone(), flags }
 }
 
 /// The flags with which this member joins a cluster of these members.
@@ -197,189 +139,6 @@ fn joining_flags(config: &MemberConfig, members: &[Member]) -> String {
         entries.extend(member.peer_urls.iter().map(|url| format!("{name}={url}")));
     }
     format!("--initial-cluster-state=existing --initial-cluster={}", entries.join(","))
-}
-
-/// Refuses to bootstrap beside the listed member at `url`, which belongs to another cluster with
-/// this ID and these members. The bootstrap is allowed if the tokens differ, because a new token
-/// shows that the operator means to replace that cluster.
-async fn check_other_cluster(
-    config: &MemberConfig,
-    dialer: &Dialer,
-    url: &String,
-    cluster: u64,
-    members: &[Member],
-) -> Result<(), BootstrapError> {
-    // The address may have passed to an unrelated server, even between the two requests.
-    let is_listed_there = |member: &Member| {
-        let listed = config.initial_cluster.get(&member.name).into_iter().flatten();
-        has_run(member) && listed.chain(&member.peer_urls).any(|other| other == url)
-    };
-
-    let is_conflict = members.iter().any(is_listed_there)
-        && protocol::cluster_with_same_token(dialer, config, url).await == Some(cluster);
-    if is_conflict {
-        return Err(BootstrapError::OtherCluster { url: url.clone() });
-    }
-    Ok(())
-}
-
-/// Queries the other initial members, and refuses to bootstrap if one of them reports that:
-///
-/// - this member has run before, and so has lost its data;
-/// - this member was added to a running cluster, and so must join it; or
-/// - the peer itself belongs to a different cluster with the same token.
-async fn check_not_bootstrapped(
-    config: &MemberConfig,
-    dialer: &Dialer,
-) -> Result<(), BootstrapError> {
-    let own = own_urls(config)?;
-    let id = Member::new(&config.name, own.clone(), &config.token, None).id;
-    let own_cluster = cluster_id(initial_members(config).iter().map(|member| member.id));
-
-    for url in other_urls(config) {
-        match query_peer(dialer, &url, id, own, PRECHECK_TIMEOUT).await {
-            PeerKnowledge::NeverStarted { cluster, members, .. } if cluster != own_cluster => {
-                check_other_cluster(config, dialer, &url, cluster, &members).await?;
-            }
-            PeerKnowledge::AlreadyStarted { .. } => {
-                return Err(lost_data_error(id, config));
-            }
-            PeerKnowledge::AddedToCluster(members) => {
-                return Err(must_join_error(config, &members));
-            }
-            _ => {}
-        }
-    }
-    Ok(())
-}
-
-/// Runs the bootstrap check: asks each peer, once it is reachable, whether this member has run
-/// before. This continues until a leader has written to the log. The node ignores messages from a
-/// peer until that peer has confirmed that this member is new, so a member that lost its disk
-/// cannot vote even if all members start at once.
-///
-/// The peers are the members of the node's cluster, including any that join meanwhile. The flags
-/// may list other servers.
-pub(crate) fn spawn_bootstrap_checks(core: &Rc<Core>, config: &Rc<MemberConfig>) {
-    let core = Rc::clone(core);
-    let config = Rc::clone(config);
-    task::spawn_local(async move {
-        let mut asked = BTreeSet::new();
-        let reported = ReportedUrls::default();
-        while core.with_node(|node| node.log_origin().is_some()) {
-            let is_needed = core.with_node(Node::needs_bootstrap_check);
-            for id in core.transport.peer_urls().into_keys() {
-                if is_needed && asked.insert(id) {
-                    let ask =
-                        ask_peer(Rc::clone(&core), Rc::clone(&config), id, Rc::clone(&reported));
-                    task::spawn_local(ask);
-                }
-            }
-            time::sleep(RETRY_DELAY).await;
-        }
-    });
-}
-
-/// The members' URLs according to the peers that have responded. The local log may be outdated.
-type ReportedUrls = Rc<RefCell<BTreeMap<u64, BTreeSet<String>>>>;
-
-/// Asks one peer whether this member has run before, until the peer's response settles the check or
-/// the check is no longer needed.
-async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64, reported: ReportedUrls) {
-    let own = core.transport.id();
-    let own_urls = &config.advertise_peer_urls;
-    let is_ours = |cluster| cluster == core.transport.cluster_id();
-
-    for attempt in 0_usize.. {
-        let Some(origin) = core.with_node(Node::log_origin) else { return };
-
-        // The attempts go through all URLs that are known for the peer.
-        let mut urls = core.transport.peer_urls().remove(&peer).unwrap_or_default();
-        urls.extend(reported.borrow().get(&peer).into_iter().flatten().cloned());
-        let Some(url) = urls.iter().nth(attempt % urls.len().max(1)) else { return };
-
-        let known = query_peer(&core.transport.dialer, url, own, own_urls, MEMBERS_TIMEOUT).await;
-        let input = match known {
-            PeerKnowledge::NeverStarted { cluster, members, initial_state: Some(theirs) }
-                if is_ours(cluster)
-                    && core.history.initial_state.get().is_some_and(|own| own != theirs) =>
-            {
-                match on_other_initial_state(&core, url, theirs, &members) {
-                    Some(error) => NodeInput::BootstrapRejected { reason: error.to_string() },
-                    None => {
-                        time::sleep(MEMBERS_TIMEOUT).await;
-                        continue;
-                    }
-                }
-            }
-            PeerKnowledge::NeverStarted { cluster, members, .. } if is_ours(cluster) => {
-                for member in members {
-                    reported.borrow_mut().entry(member.id).or_default().extend(member.peer_urls);
-                }
-                NodeInput::BootstrapConfirmed { peer }
-            }
-            PeerKnowledge::AlreadyStarted { cluster } if is_ours(cluster) => {
-                let error = match origin {
-                    LogOrigin::Restore => BootstrapError::Survivor { id: own, url: url.clone() },
-                    _ => lost_data_error(own, &config),
-                };
-                NodeInput::BootstrapRejected { reason: error.to_string() }
-            }
-            PeerKnowledge::AddedToCluster(members) if origin != LogOrigin::Restore => {
-                NodeInput::BootstrapRejected {
-                    reason: must_join_error(&config, &members).to_string(),
-                }
-            }
-            PeerKnowledge::NeverStarted { cluster, members, .. }
-                if origin != LogOrigin::Restore =>
-            {
-                let dialer = &core.transport.dialer;
-                match check_other_cluster(&config, dialer, url, cluster, &members).await {
-                    Err(error) => NodeInput::BootstrapRejected { reason: error.to_string() },
-                    Ok(()) => {
-                        time::sleep(RETRY_DELAY).await;
-                        continue;
-                    }
-                }
-            }
-            // The peer is unavailable, or belongs to another cluster and so knows nothing about
-            // this member's votes.
-            _ => {
-                time::sleep(RETRY_DELAY).await;
-                continue;
-            }
-        };
-
-        core.enqueue(input);
-        return;
-    }
-}
-
-/// Handles an initial member at `url` whose log begins with another state. Returns an error if this
-/// member must stop: this member has no data to lose, or the cluster has already chosen the other
-/// state. Otherwise this member only keeps ignoring that peer.
-fn on_other_initial_state(
-    core: &Core,
-    url: &str,
-    theirs: u64,
-    members: &[Member],
-) -> Option<BootstrapError> {
-    let is_empty = core.history.initial_state.get() == Some(initial_state::EMPTY);
-    let difference = match (is_empty, theirs) {
-        (true, _) => "was restored from a snapshot, and this member was not",
-        (false, initial_state::EMPTY) => "was not restored from a snapshot, and this member was",
-        (false, _) => "was restored from another snapshot, or with another --bump-revision",
-    };
-    let error = BootstrapError::OtherInitialState { url: url.to_owned(), difference };
-
-    if is_empty || members.iter().any(has_run) {
-        return Some(error);
-    }
-
-    core.transport.encounters.record(core.transport.cluster_id(), Some(url.to_owned()));
-    // The peer ID is 0, because only the peer's URL is known here.
-    core.transport.log_drop(&core.log, 0, &error.to_string());
-    None
 }
 
 /// Checks that a data directory belongs to this member.
@@ -453,7 +212,9 @@ fn check_not_cloned(
 /// Joins a cluster: asks the peers for its members, and finds this member among them. A peer that
 /// lags has an outdated list, so the first list that matches the flags counts.
 async fn join(config: &MemberConfig, dialer: &Dialer) -> Result<Start, BootstrapError> {
-    let own = own_urls(config)?;
+    // A name that is not listed is reported even if no peer responds.
+    own_urls(config)?;
+
     let mut mismatch = None;
     for url in other_urls(config) {
         let membership = query_membership(dialer, &url, RESPONSE_TIMEOUT).await;
@@ -466,14 +227,7 @@ async fn join(config: &MemberConfig, dialer: &Dialer) -> Result<Start, Bootstrap
             }
         };
 
-        // Any peer may know that this member has run before, even if the first peer does not.
-        for url in other_urls(config) {
-            let known = query_peer(dialer, &url, member_id, own, MEMBERS_TIMEOUT).await;
-            if let PeerKnowledge::AlreadyStarted { .. } = known {
-                return Err(lost_data_error(member_id, config));
-            }
-        }
-
+        first_start::check_before_join(config, dialer, cluster_id, member_id).await?;
         check_versions(&other_urls(config), dialer).await?;
         return Ok(Start::Join { cluster_id, member_id, members });
     }
@@ -514,7 +268,7 @@ async fn find_self(
     };
 
     if has_run(member) {
-        return Err(lost_data_error(member.id, config));
+        return Err(BootstrapError::LostData { id: member.id, data_dir: config.data_dir.clone() });
     }
     Ok(member.id)
 }

@@ -10,7 +10,6 @@
 //! belongs to at most one data directory, and a server never reports an empty directory under an ID
 //! that was initialized.
 
-mod decision;
 pub(crate) mod directory_watch;
 pub(crate) mod holding;
 mod own_urls;
@@ -22,16 +21,15 @@ use std::time::Duration;
 
 use http::{Request, Response};
 use hyper::body::Incoming;
-use norn_advice::{Advice, Lineage, Source, advise};
+use norn_advice::{Advice, Lineage, Source, Step, Verdict, advise, decide};
 use norn_node::{
     Member, NodeInput, SERVER_VERSION, Start, generate_member_id, is_generated_member_id,
 };
 
-use self::decision::{Decision, EmptyMember};
 use self::directory_watch::DirectoryWatch;
 use self::own_urls::OwnUrls;
 use super::protocol::{
-    self, Cluster, Details, Directory, JOIN_PATH, Join, Origin, QUERY_PATH, Query, Refusal, Report,
+    self, Details, Directory, JOIN_PATH, Join, Origin, QUERY_PATH, Query, Refusal, Report,
     SELF_PATH, Sender,
 };
 use super::report;
@@ -228,7 +226,7 @@ impl Applicant {
         self.status.set("querying the listed members");
 
         let survey = self.survey(dialer);
-        let mut confirming: Option<Vec<Member>> = None;
+        let mut confirming: Option<Vec<norn_advice::Member>> = None;
         let mut backoff = INITIAL_BACKOFF;
 
         loop {
@@ -236,16 +234,13 @@ impl Applicant {
             let sender = Sender { id, claims: confirming.is_some() };
             let round = survey.query(sender).await;
 
-            let own = EmptyMember {
-                name,
-                id,
-                list,
-                may_bootstrap: self.may_bootstrap(),
-                is_init_requested: self.is_init_requested(),
-            };
-            let confirmed = confirming.take();
-            let decision = decision::decide(&own, &round, confirmed.as_deref());
-            let is_allowed = self.may_act_on(&decision, dialer).await;
+            let mut situation =
+                survey.situation(norn_advice::Directory::Empty { member: id }, &round);
+            situation.is_init_requested = self.is_init_requested();
+            situation.confirmed = confirming.take();
+
+            let verdict = decide(&situation);
+            let is_allowed = self.may_act_on(&verdict, dialer).await;
 
             // A peer's claim may have changed the ID during the round, which voids the decision.
             if self.id.get() != Some(id) {
@@ -257,27 +252,29 @@ impl Applicant {
                 continue;
             }
 
-            match decision {
-                Decision::Bootstrap(members) => {
+            match verdict {
+                Verdict::Enter(Step::Bootstrap(members)) => {
                     self.id.set(None);
+
+                    let members = members.into_iter().map(initial_member).collect();
                     return Start::New { members, token: token.clone() }.into();
                 }
-                Decision::Join(cluster) => return self.join(id, cluster, &round),
-                Decision::Adopt(added, cluster) => return self.join(added, cluster, &round),
-                Decision::Confirm(members) => {
+                Verdict::Enter(Step::Join(peer)) => return self.join(id, &peer, &round),
+                Verdict::Enter(Step::Adopt(added, peer)) => return self.join(added, &peer, &round),
+                Verdict::Enter(Step::Confirm(members)) => {
                     confirming = Some(members);
                     backoff = INITIAL_BACKOFF;
                 }
-                Decision::Ask(leader) => {
+                Verdict::Enter(Step::Ask(leader)) => {
                     if self.ask(dialer, &leader, id, &list[name]).await {
                         backoff = INITIAL_BACKOFF;
                     }
                 }
-                Decision::GenerateId => {
+                Verdict::Enter(Step::GenerateId) => {
                     self.generate_id();
                 }
-                Decision::Wait(reason) => self.status.set(reason),
-                Decision::Blocked => self.explain_block(dialer, id, &round).await,
+                Verdict::Enter(Step::Postpone(hindrance)) => self.status.set(hindrance),
+                _ => self.explain_block(dialer, id, &round).await,
             }
 
             pause(&mut backoff).await;
@@ -315,14 +312,16 @@ impl Applicant {
         survey
     }
 
-    /// Whether the member may act on a decision: its directory must still be empty, and its URLs
+    /// Whether the member may act on a verdict: its directory must still be empty, and its URLs
     /// must lead to this process. A member that joins through the leader need not check its URLs,
     /// because the leader dials them before each step.
-    async fn may_act_on(&self, decision: &Decision, dialer: &Dialer) -> bool {
+    async fn may_act_on(&self, verdict: &Verdict, dialer: &Dialer) -> bool {
         let MemberConfig { name, initial_cluster: list, .. } = &*self.config;
 
-        let needs_proof =
-            matches!(decision, Decision::Confirm(_) | Decision::Bootstrap(_) | Decision::Adopt(..));
+        let needs_proof = matches!(
+            verdict,
+            Verdict::Enter(Step::Confirm(_) | Step::Bootstrap(_) | Step::Adopt(..))
+        );
         if needs_proof
             && !self.config.skips_cluster_check()
             && let Err(error) = self.own_urls.prove(dialer, &list[name]).await
@@ -334,9 +333,12 @@ impl Applicant {
         !self.has_directory_changed().await
     }
 
-    /// Stops reporting an empty directory, to start as the member `id` of a running cluster.
-    fn join(&self, id: u64, cluster: Cluster, round: &Round) -> Entry {
+    /// Stops reporting an empty directory, to start as the member `id` in the cluster of `peer`.
+    fn join(&self, id: u64, peer: &str, round: &Round) -> Entry {
         self.id.set(None);
+
+        let cluster = round[peer].as_ref().ok().and_then(Report::cluster);
+        let cluster = cluster.expect("the peer has reported the cluster to join").clone();
 
         let is_member = |report: &&Report| {
             report.is_running() && report.cluster().is_some_and(|other| other.id == cluster.id)
@@ -391,30 +393,28 @@ impl Applicant {
     /// Stops the node if a peer has removed this member, or if the member must start over.
     async fn wait_for_leader(&self, core: &Core) {
         let id = core.transport.id();
-        let round = self.survey(&core.transport.dialer).query(Sender { id, claims: false }).await;
+        let survey = self.survey(&core.transport.dialer);
+        let round = survey.query(Sender { id, claims: false }).await;
+
         let cluster = report::own_cluster(core, id);
+        let has_leader = cluster.leader != 0;
+        let own = Report { id, directory: Directory::Initialized(cluster), details: None };
+        let Some(own) = data_of(&own) else { return };
 
-        // A sole member has left the others. They have the same cluster ID but another history, so
-        // their removal of this member does not count.
-        let is_alone = matches!(&cluster.members[..], [only] if only.id == id);
+        let mut situation = survey.situation(norn_advice::Directory::Data(own), &round);
+        situation.awaits_first_leader = true;
 
-        // Look for this member's removal in the reports. Raft's peers would tell it too, but it
-        // knows no peers until it has received their entries.
-        let mut peers = round.values().flatten().filter_map(Report::cluster);
-        if !is_alone && peers.any(|peer| peer.id == cluster.id && peer.has_removed_sender) {
-            core.mark_removed();
-            return;
-        }
-
-        // Decide only once the committed entries are applied: until its first write is complete, an
-        // initial member knows no members.
+        // Until its first write is complete, an initial member knows no members.
         let has_applied = core.with_node(|node| node.applied() >= node.raft().committed().0);
-        if has_applied && decision::must_start_over(&cluster, &self.config.initial_cluster, &round)
-        {
-            core.repairs.starts_over.set(true);
-            core.enqueue(NodeInput::Fail { reason: "starting over".to_owned() });
-        } else if cluster.leader == 0 {
-            self.status.wait_for_leader();
+
+        match decide(&situation) {
+            Verdict::Leave => core.mark_removed(),
+            Verdict::StartOver if has_applied => {
+                core.repairs.starts_over.set(true);
+                core.enqueue(NodeInput::Fail { reason: "starting over".to_owned() });
+            }
+            _ if !has_leader => self.status.wait_for_leader(),
+            _ => {}
         }
     }
 
@@ -435,6 +435,10 @@ impl Applicant {
         }
         response.is_ok()
     }
+}
+
+fn initial_member(member: norn_advice::Member) -> Member {
+    Member { id: member.id, name: member.name, peer_urls: member.peer_urls, ..Member::default() }
 }
 
 /// Sleeps for `backoff`, and doubles it for the next time.

@@ -5,13 +5,11 @@
 //! state before they accept each other's messages. The hash is sent in a header of `/members`.
 
 use http::{HeaderMap, HeaderName};
+pub(crate) use norn_advice::EMPTY_INITIAL_STATE as EMPTY;
 use norn_node::{Node, Reader};
 use norn_raft::{Index, Term};
 
 pub(crate) const HEADER: HeaderName = HeaderName::from_static("x-norn-initial-state");
-
-/// The hash of a store without keys, users and roles.
-pub(crate) const EMPTY: u64 = 0;
 
 /// The term of the entries that a bootstrap or a restore writes.
 const INITIAL_TERM: Term = Term(1);

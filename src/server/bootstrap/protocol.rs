@@ -2,7 +2,6 @@
 //! A refusal has a text for the operator. Its status is 401 for another token, 421 for a connection
 //! that does not fit its certificate, and otherwise 409.
 
-use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
 
@@ -10,6 +9,7 @@ use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
+pub(crate) use norn_advice::MemberList;
 use norn_advice::{Activity, Position, Source};
 use norn_node::Member;
 use serde::de::DeserializeOwned;
@@ -28,9 +28,6 @@ pub(crate) const JOIN_PATH: &str = "/norn/join";
 pub(crate) const SELF_PATH: &str = "/norn/self";
 /// Maximum size of a request's body, which has only a token and a few URLs.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
-
-/// Peer URLs by name, as in `--initial-cluster`.
-pub(crate) type MemberList = BTreeMap<String, Vec<String>>;
 
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct Query {

@@ -8,9 +8,9 @@ use futures_util::StreamExt as _;
 use futures_util::future::{join, join_all};
 use futures_util::stream::FuturesUnordered;
 use norn_advice::{
-    self as advice, Activity, Data, Directory, Mode, QueryFailure, Server, Situation, Source,
+    self as advice, Activity, Data, Directory, Mode, Offer, QueryFailure, Server, Situation, Source,
 };
-use norn_node::Member;
+use norn_node::{Member, cluster_id, is_generated_member_id};
 
 use super::initial_state;
 use super::protocol::{self, Failure, MemberList, Origin, PeerError, Report, Sender};
@@ -169,8 +169,14 @@ impl<'a> Survey<'a> {
 
     /// The situation that the responses of a round show.
     pub(crate) fn situation(&self, own: Directory, round: &Round) -> Situation {
-        let config = self.config;
         let peers = round.iter().map(|(name, response)| self.peer(&own, name, response)).collect();
+
+        self.own_situation(own, peers)
+    }
+
+    /// The situation of this member among these peers.
+    pub(super) fn own_situation(&self, own: Directory, peers: Vec<Server>) -> Situation {
+        let config = self.config;
 
         let mut server = Server::new(&config.name, &own_urls(config), own);
         server.data_dir = Some(absolute(&config.data_dir));
@@ -183,6 +189,7 @@ impl<'a> Survey<'a> {
         };
 
         let mut situation = Situation::new(mode, server, peers);
+        situation.list.clone_from(&config.initial_cluster);
         situation.suffix = time::unix().as_secs() / SUFFIX_PERIOD_SECONDS * SUFFIX_PERIOD_SECONDS;
         situation
     }
@@ -211,6 +218,13 @@ impl<'a> Survey<'a> {
         if let Ok(Report { details: Some(details), .. }) = response {
             peer.data_dir = Some(details.data_dir.clone());
             peer.wal_dir.clone_from(&details.wal_dir);
+        }
+        if let Ok(report) = response
+            && let protocol::Directory::Empty { list, may_bootstrap } = &report.directory
+        {
+            let mut offer = Offer::new(list.clone(), *may_bootstrap);
+            offer.is_init_requested = report.is_init_requested();
+            peer.offer = Some(offer);
         }
         peer
     }
@@ -315,7 +329,16 @@ pub(crate) fn data_of(report: &Report) -> Option<Data> {
     data.has_leader = cluster.leader != 0;
     data.leader = cluster.leader;
     data.is_used = cluster.is_used;
+    data.term = cluster.term;
+    data.has_removed_asker = cluster.has_removed_sender;
     data.members = cluster.members.iter().map(Member::describe).collect();
+
+    // The cluster ID is a hash of the initial members' IDs.
+    let ids = cluster.members.iter().map(|member| member.id);
+    data.has_initial_members = cluster_id(ids) == cluster.id;
+
+    let is_awaited = |member: &&Member| !member.is_started() && !is_generated_member_id(member.id);
+    data.awaited = cluster.members.iter().filter(is_awaited).map(|member| member.id).collect();
 
     if let Some(details) = &report.details {
         data.activity = details.activity;

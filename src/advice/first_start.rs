@@ -1,0 +1,148 @@
+//! The first start of a member whose ID follows from its flags, as with etcd's states `new` and
+//! `existing`. After the loss of its disk it would have the same ID, but not the votes and
+//! acknowledgements that it has given. So it trusts a peer only once that peer has said that the ID
+//! is unused.
+
+use crate::situation::{Data, FirstStart, Member, Server, Situation};
+use crate::verdict::{Conflict, Verdict};
+
+/// The initial state of a store without keys, users and roles.
+pub const EMPTY_INITIAL_STATE: u64 = 0;
+
+/// Decides by the one peer in the situation. [`Verdict::Serve`] means that the member may accept
+/// that peer's messages.
+pub(crate) fn decide(situation: &Situation, own: &FirstStart) -> Verdict {
+    let Some((peer, data)) = situation.holders().next() else { return Verdict::Wait };
+    let is_same_cluster = data.cluster == own.cluster;
+
+    match data.member_with_id(own.member) {
+        // Once the member has a log, only its own cluster knows about its votes.
+        Some(member) if member.has_run && own.has_log && !is_same_cluster => return Verdict::Wait,
+        Some(member) if member.has_run => return Verdict::Refuse(Conflict::HasRun),
+        None if was_added(situation, data) && own.is_restored => return Verdict::Wait,
+        None if was_added(situation, data) => return Verdict::Refuse(Conflict::WasAdded),
+        _ => {}
+    }
+
+    if is_same_cluster {
+        return compare_initial_states(own, data);
+    }
+
+    // A new token shows that the operator means to replace the other cluster.
+    if !own.is_restored && !peer.has_other_token && is_listed_member(situation, peer, data) {
+        return Verdict::Refuse(Conflict::OtherCluster);
+    }
+    Verdict::Wait
+}
+
+/// Whether a cluster awaits a member at this member's URLs.
+fn was_added(situation: &Situation, data: &Data) -> bool {
+    let own_urls = &situation.own.peer_urls;
+    let is_awaited = |member: &Member| {
+        let has_all_urls = own_urls.iter().all(|url| member.peer_urls.contains(url));
+        !member.has_run && has_all_urls && member.peer_urls.len() == own_urls.len()
+    };
+
+    // The members of a cluster that has never run come only from flags, which may be wrong.
+    has_run(data) && data.members.iter().any(is_awaited)
+}
+
+fn has_run(data: &Data) -> bool {
+    data.members.iter().any(|member| member.has_run)
+}
+
+/// Whether the peer's cluster has a member that has run at the peer's URL. The address may have
+/// passed to an unrelated server.
+fn is_listed_member(situation: &Situation, peer: &Server, data: &Data) -> bool {
+    data.members.iter().filter(|member| member.has_run).any(|member| {
+        let listed = situation.list.get(&member.name).into_iter().flatten();
+        listed.chain(&member.peer_urls).any(|url| peer.peer_urls.contains(url))
+    })
+}
+
+/// Of two members with different initial states, one stops if it has no data to lose, or if the
+/// cluster has already chosen the other's state. Otherwise they keep ignoring each other.
+fn compare_initial_states(own: &FirstStart, data: &Data) -> Verdict {
+    match (own.initial_state, data.initial_state) {
+        (Some(ours), Some(theirs)) if ours != theirs => {
+            if ours == EMPTY_INITIAL_STATE || has_run(data) {
+                Verdict::Refuse(Conflict::OtherInitialState)
+            } else {
+                Verdict::Wait
+            }
+        }
+        _ => Verdict::Serve,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{member, urls};
+    use crate::{Directory, Mode};
+
+    const OURS: u64 = 0x100;
+    const OTHER: u64 = 0x200;
+
+    /// The member `a` with the ID 1, before it has a log.
+    const EMPTY: FirstStart = FirstStart {
+        cluster: OURS,
+        member: 1,
+        has_log: false,
+        is_restored: false,
+        initial_state: None,
+    };
+    const BOOTSTRAPPED: FirstStart =
+        FirstStart { has_log: true, initial_state: Some(EMPTY_INITIAL_STATE), ..EMPTY };
+    const RESTORED: FirstStart =
+        FirstStart { is_restored: true, initial_state: Some(7), ..BOOTSTRAPPED };
+
+    /// The peer `b`, which knows the members `a` and `b` by these IDs, and whether they have run.
+    fn peer(cluster: u64, members: [(u64, bool); 2], initial_state: Option<u64>) -> Server {
+        let named = ["a", "b"].into_iter().zip(members);
+        let members = named.map(|(name, (id, has_run))| Member { has_run, ..member(name, id) });
+        let data = Data { cluster, members: members.collect(), initial_state, ..Data::default() };
+
+        Server::new("b", &urls("b"), Directory::Data(data))
+    }
+
+    #[test]
+    fn peer_confirms_refuses_or_proves_nothing() {
+        use Conflict::{HasRun, OtherCluster, OtherInitialState, WasAdded};
+        use Verdict::{Refuse, Serve, Wait};
+
+        let unused = [(1, false), (2, false)];
+        let late = [(1, false), (2, true)];
+        let used = [(1, true), (2, true)];
+        let added = [(9, false), (2, true)];
+        let strangers = [(8, true), (9, true)];
+        let with_other_token = Server { has_other_token: true, ..peer(OTHER, strangers, None) };
+        let silent = Server::new("b", &urls("b"), Directory::Unknown { cause: String::new() });
+
+        for (own, peer, expected) in [
+            (EMPTY, silent, Wait),
+            (BOOTSTRAPPED, peer(OURS, unused, Some(EMPTY_INITIAL_STATE)), Serve),
+            (BOOTSTRAPPED, peer(OURS, late, None), Serve),
+            (BOOTSTRAPPED, peer(OURS, used, None), Refuse(HasRun)),
+            (RESTORED, peer(OURS, used, None), Refuse(HasRun)),
+            (EMPTY, peer(OTHER, used, None), Refuse(HasRun)),
+            (BOOTSTRAPPED, peer(OTHER, used, None), Wait),
+            (EMPTY, peer(OTHER, added, None), Refuse(WasAdded)),
+            (RESTORED, peer(OTHER, added, None), Wait),
+            (EMPTY, peer(OTHER, [(9, false), (2, false)], None), Wait),
+            (EMPTY, peer(OTHER, strangers, None), Refuse(OtherCluster)),
+            (EMPTY, with_other_token, Wait),
+            (RESTORED, peer(OTHER, strangers, None), Wait),
+            (BOOTSTRAPPED, peer(OURS, unused, Some(7)), Refuse(OtherInitialState)),
+            (RESTORED, peer(OURS, unused, Some(7)), Serve),
+            (RESTORED, peer(OURS, unused, Some(8)), Wait),
+            (RESTORED, peer(OURS, late, Some(8)), Refuse(OtherInitialState)),
+        ] {
+            let server = Server::new("a", &urls("a"), Directory::Empty { member: 1 });
+            let mut situation = Situation::new(Mode::Manual, server, vec![peer]);
+            situation.first_start = Some(own);
+
+            assert_eq!(crate::decide(&situation), expected, "{situation:?}");
+        }
+    }
+}
