@@ -233,7 +233,7 @@ impl Source {
             None => {
                 let is_current =
                     data.activity == Activity::Running || !self.has_member(data.member);
-                is_current && data.revision <= self.revision
+                is_current && data.revision.saturating_add(data.unapplied_writes) <= self.revision
             }
         }
     }
@@ -292,6 +292,9 @@ pub struct Data {
     pub position: Option<Position>,
     /// The revision of the store, if the position is known.
     pub revision: i64,
+    /// The entries in the log of a server without a leader that it has not applied, and that may
+    /// each add a revision. They may have been acknowledged: a crash can lose the commit index.
+    pub unapplied_writes: i64,
     /// The membership, as this log has it.
     pub members: Vec<Member>,
     /// Whether those are still the members that have bootstrapped the cluster.

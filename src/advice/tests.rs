@@ -457,6 +457,44 @@ fn other_history_under_the_same_ids_needs_a_choice() {
     assert_eq!(advise(&situation).remedy, Remedy::ChooseCluster);
 }
 
+/// `b` has restarted without a leader, so it cannot apply the end of its log.
+#[test]
+fn snapshot_does_not_serve_beside_unapplied_writes_that_it_lacks() {
+    let mut own = recovered("a", &old(1, 7), Activity::Unchecked);
+    own.source = own.source.map(|source| Source { position: None, member: None, ..source });
+
+    for (unapplied_writes, verdict) in [(2, Verdict::Serve), (3, Verdict::GiveUp)] {
+        let survivor = Data { unapplied_writes, ..old(2, 5) };
+        let situation = situation(Mode::Join, [has(own.clone()), has(survivor), empty()]);
+
+        assert_eq!(decide(&situation), verdict);
+    }
+}
+
+/// `a` was recovered. `b` and `c` were wiped, and have bootstrapped again under their old IDs.
+#[test]
+fn empty_cluster_with_the_ids_of_the_source_does_not_have_its_data() {
+    let mut own = recovered("a", &old(1, 7), Activity::Running);
+    own.members.extend([member("b", 12), member("c", 13)]);
+    own.has_leader = false;
+    own.position = Some(Position::new(1, 1));
+
+    for (revision, has_a_run, remedy) in [
+        (9, true, Remedy::Replace),
+        (4, true, Remedy::ChooseCluster),
+        (9, false, Remedy::ChooseCluster),
+    ] {
+        let peer = |id| {
+            let mut data = Data { leader: 2, ..old(id, revision) };
+            data.members[0].has_run = has_a_run;
+            led(data)
+        };
+
+        let situation = situation(Mode::Manual, [has(own.clone()), peer(2), peer(3)]);
+        assert_eq!(advise(&situation).remedy, remedy, "{revision} {has_a_run}");
+    }
+}
+
 #[test]
 fn side_with_higher_revisions_is_given_up_only_by_a_recovery() {
     let needless = recovered("a", &old(1, 7), Activity::Running);

@@ -82,6 +82,8 @@ pub(crate) struct Details {
     pub(crate) activity: Activity,
     pub(crate) position: Position,
     pub(crate) revision: i64,
+    /// See [`norn_advice::Data::unapplied_writes`].
+    pub(crate) unapplied_writes: i64,
     pub(crate) has_removed_members: bool,
     pub(crate) initial_state: Option<u64>,
     pub(crate) source: Option<Source>,

@@ -1,7 +1,8 @@
 //! What a member reports about itself, while it runs and before its node is open.
 
 use norn_advice::{Activity, Lineage, Position};
-use norn_node::{Inspection, LogOrigin, Reader};
+use norn_node::{Command, Inspection, LogOrigin, Node, Reader};
+use norn_raft::{Entry, EntryKind, Index};
 
 use super::protocol::{Cluster, Details, Directory, Report};
 use super::survey::absolute;
@@ -40,6 +41,7 @@ pub(crate) fn of_running(core: &Core, config: &MemberConfig, sender: u64) -> Rep
         Details {
             position: Position::new(term, last.0),
             revision: node.store().current(),
+            unapplied_writes: unapplied_writes(node),
             has_removed_members: node.members().removed().next().is_some(),
             initial_state: core.history.lineage.borrow().initial_state,
             source: core.history.lineage.borrow().source.clone(),
@@ -49,6 +51,29 @@ pub(crate) fn of_running(core: &Core, config: &MemberConfig, sender: u64) -> Rep
 
     let directory = Directory::Initialized(own_cluster(core, sender));
     Report { id: core.transport.id(), directory, details: Some(details) }
+}
+
+/// Counts the stored entries that are not applied, and may change keys. Under a leader they do not
+/// matter, because no new cluster serves beside one.
+fn unapplied_writes<R: Reader>(node: &Node<R>) -> i64 {
+    let log = node.raft().storage();
+    let first = Index(node.applied()).next().max(log.first_index());
+    if node.live_leader().is_some() || first > log.last_index() {
+        return 0;
+    }
+
+    let entries = log.entries(first, log.last_index().next(), u64::MAX).unwrap_or_default();
+    entries.into_iter().filter(may_change_keys).map(|_| 1).sum()
+}
+
+fn may_change_keys(entry: &Entry) -> bool {
+    use Command::{DeleteRange, LeaseRevoke, Put, Txn};
+
+    entry.kind == EntryKind::Normal
+        && matches!(
+            Command::decode(entry.data.clone()),
+            Ok((_, Put(_) | DeleteRange(_) | Txn(_) | LeaseRevoke(_)))
+        )
 }
 
 /// The report of a member whose node is not open, or `None` if its directory is empty.

@@ -344,6 +344,7 @@ pub(crate) fn data_of(report: &Report) -> Option<Data> {
         data.activity = details.activity;
         data.position = Some(details.position);
         data.revision = details.revision;
+        data.unapplied_writes = details.unapplied_writes;
         data.has_removed_members = details.has_removed_members;
         data.initial_state = details.initial_state;
         data.source.clone_from(&details.source);
