@@ -200,6 +200,3 @@ fn must_start_over(situation: &Situation, own: &Data) -> bool {
 
     !is_used && all_responded && voters - lost < quorum(voters)
 }
-
-#[cfg(test)]
-mod tests;

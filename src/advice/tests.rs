@@ -1,6 +1,9 @@
 //! The decisions, as tables. The members `a`, `b` and `c` have the IDs 1, 2 and 3 in the
 //! cluster [`OLD`], and `a` is the one that asks.
 
+mod entry;
+mod first_start;
+
 use crate::*;
 
 const OLD: u64 = 0x100;

@@ -23,7 +23,11 @@ struct CrateSource {
 const SOURCES: &[CrateSource] = &[
     CrateSource { root: "src/server", excluded: &[], state: "" },
     CrateSource { root: "src/node", excluded: &["tests"], state: "" },
-    CrateSource { root: "src/advice", excluded: &["tests.rs", "generated_tests.rs"], state: "" },
+    CrateSource {
+        root: "src/advice",
+        excluded: &["tests", "tests.rs", "generated_tests.rs"],
+        state: "",
+    },
     CrateSource { root: "src/command", excluded: &[], state: "" },
     CrateSource { root: "src/ctl", excluded: &["tests"], state: "" },
     CrateSource { root: "src/bench", excluded: &[], state: "" },
