@@ -43,10 +43,14 @@ fn for_empty_member(situation: &Situation) -> Advice {
     if let Some((host, data)) = situation.available_peers().find(|(_, data)| data.has_leader)
         && !has_listed_member(data.cluster)
     {
+        let name = data.member_with_id(data.member).map_or(&host.name, |member| &member.name);
+        let entries: Vec<String> =
+            host.peer_urls.iter().map(|url| format!("{name}={url}")).collect();
+
         let finding = format!("a cluster serves whose members are not listed ({states})");
         let instruction = format!(
             "To join it, add {} to --initial-cluster, and restart this member",
-            host.peer_urls.join(",")
+            entries.join(",")
         );
         return advice(Remedy::CorrectFlags, own, finding, instruction);
     }
@@ -245,7 +249,22 @@ fn was_dropped_by_force(other: &Data, own: &Data) -> bool {
     !has_joined_since && !is_member && force.member != Some(own.member) && !force.includes(own)
 }
 
+/// Whether `other` has the IDs of the source, but lacks a part of its past. With the state `new`,
+/// members that have lost their disks start an empty cluster under their old IDs.
+fn has_forgotten(other: &Data, source: &Source) -> bool {
+    let has_never_run = |id| other.member_with_id(id).is_some_and(|member| !member.has_run);
+    let has_forgotten_member =
+        source.members.iter().any(|member| member.has_run && has_never_run(member.id));
+    let lacks_revisions = other.position.is_some() && other.revision < source.revision;
+
+    source.describes(other) && (has_forgotten_member || lacks_revisions)
+}
+
 fn has_all_of_source(other: &Data, source: &Source) -> bool {
+    if has_forgotten(other, source) {
+        return false;
+    }
+
     if let Some(copy) = source.copy() {
         return has_all_of(other, &copy);
     }

@@ -446,7 +446,7 @@ fn empty_member_is_not_restored_beside_an_unlisted_cluster() {
     situation.peers[1].is_listed = false;
 
     let advice = advise(&situation);
-    assert!(advice.instruction.starts_with("To join it, add http://c:2380 "), "{advice}");
+    assert!(advice.instruction.starts_with("To join it, add c=http://c:2380 "), "{advice}");
 }
 
 #[test]

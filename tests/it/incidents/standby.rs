@@ -302,7 +302,7 @@ fn empty_main_site_is_not_restored_beside_the_standby() {
     site.hosts[MAIN].iter_mut().for_each(|host| host.launch());
     let url = site.hosts[STANDBY].peer_url();
     for host in &site.hosts[MAIN] {
-        host.wait_for_advice_with(Remedy::CorrectFlags, &format!("add {url} to --initial-cluster"));
+        host.wait_for_advice_with(Remedy::CorrectFlags, &format!("={url} to --initial-cluster"));
     }
 
     site.recover(0, "backup.db --data-dir /var/lib/norn/data --name n1");

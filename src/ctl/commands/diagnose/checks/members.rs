@@ -145,10 +145,14 @@ fn has_met_other_cluster(member: &Member) -> bool {
 fn unstarted(cluster: &Cluster, member: &Member, out: &mut Outcome) {
     let name = member.label();
 
-    if cluster.serving().any(|peer| peer.is_connected_to(member) == Ok(true)) {
-        out.find(Warning, &problems::JOINING, format!("{name} is connected, and is catching up"));
-    } else {
+    if !cluster.serving().any(|peer| peer.is_connected_to(member) == Ok(true)) {
         out.find(Warning, &problems::UNSTARTED, format!("{name} was added, but never started"));
+        return;
+    }
+
+    // If two clusters have met, the member may belong to the other one, and never catch up.
+    if !cluster.members.iter().any(has_met_other_cluster) {
+        out.find(Warning, &problems::JOINING, format!("{name} is connected, and is catching up"));
     }
 }
 
