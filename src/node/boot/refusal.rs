@@ -51,8 +51,8 @@ pub(super) fn explain(refusal: BootRefusal, config: &Config) -> BootError {
         ),
         BootRefusal::ForeignDatabase => format!(
             "{db} is the database of a cluster that does not have this member, or was written with another log than {wal}, or is older \
-             than that log's snapshot. After a restore, pass the --wal-dir that the restore has written; but if etcd has created this \
-             log since, start and stop etcd once. Otherwise move the file away, or restore it into an empty directory \
+             than that log's snapshot. After a recovery or a restore, pass the --wal-dir that it has written; but if etcd has created \
+             this log since, start and stop etcd once. Otherwise keep the file, and restore it into an empty directory \
              (nornutl recover)"
         ),
         BootRefusal::OnlyWal => format!(

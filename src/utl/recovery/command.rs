@@ -138,6 +138,17 @@ fn confirm_plan(line: &CommandLine, plan: &RecoveryPlan, copies: &Copies) -> Com
         ));
     }
 
+    // The WAL may be in a directory of its own, and has the member's last writes.
+    let mut inputs = [&copies.chosen].into_iter().chain(&copies.named);
+    if let Some(input) = inputs.find(|input| input.lacks_wal() && !plan.is_rehearsal) {
+        return failed(format!(
+            "{} has no WAL, which may hold later writes, so nothing was changed. Link it, or confirm \
+             with {}",
+            input.label(),
+            copies.chosen.selecting_flags()
+        ));
+    }
+
     let chosen = &copies.chosen;
     let loses_writes = |other: &&RecoveryInput| {
         !other.contents.has_gaps && other.contents.surplus_over(&chosen.contents).writes > 0

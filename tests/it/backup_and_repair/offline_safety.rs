@@ -94,7 +94,7 @@ async fn assert_restored_member_refuses_the_old_wal(program: Option<&Path>) {
         server.setup.flags.push(format!("--wal-dir={}", old.join("member/wal").display()));
         let before = read_tree(&old);
         server.launch();
-        server.wait_log("pass the --wal-dir that the restore has written");
+        server.wait_log("pass the --wal-dir that it has written");
         assert!(!server.wait_exit(TIMEOUT).success());
         assert!(before == read_tree(&old), "the old WAL has changed");
         *server.setup.flags.last_mut().unwrap() = "--force-new-cluster".to_owned();
@@ -162,7 +162,7 @@ async fn member_that_has_run_since_its_restore_refuses_the_old_wal() {
 
         server.setup.flags.push(format!("--wal-dir={}", old.join("member/wal").display()));
         server.launch();
-        server.wait_log("pass the --wal-dir that the restore has written");
+        server.wait_log("pass the --wal-dir that it has written");
         assert!(!server.wait_exit(TIMEOUT).success());
         server.setup.flags.pop();
         server.launch();

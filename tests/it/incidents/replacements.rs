@@ -73,6 +73,12 @@ fn survivor_with_a_separate_wal_directory_is_recovered() {
     site.hosts[0].launch();
     site.hosts[1].launch();
 
+    // Without its WAL, the directory lacks the member's last writes.
+    let copy = site.hosts[2].server.dir().join("copy").display().to_string();
+    site.shell.sh(&format!("cp -r '{}' '{copy}'", site.hosts[2].data_dir().display()));
+    let refused = site.run(&format!("nornutl recover '{copy}' --data-dir '{copy}.new' --yes"));
+    assert!(refused.stderr.contains("has no WAL, which may hold later writes"), "{refused:?}");
+
     let advice = site.hosts[0].wait_for_advice(Remedy::Recover);
     operator::recover(&mut site, 2, &advice.instruction);
     site.assert_whole();
