@@ -91,7 +91,7 @@ pub(super) async fn rehearse(site: &mut Site) -> CheckResult {
 
     let copied = copy_of(if place == AtMemberUrlBehindFirewall { hosts[1] } else { hosts[0] });
     let token = format!("rehearsal-{}", site.rng.next());
-    let disk = tools::new_cluster(tool, &copied, &own.name, &list[..1], &token)?;
+    let disk = tools::new_cluster(tool, &copied, &own.name, &list[..1], &token, site.read_clock())?;
     let host = create_pod(site, &own, list, disk);
 
     if matches!(place, ElsewhereWithList | AtMemberUrlBehindFirewall) {

@@ -134,7 +134,8 @@ pub(super) fn recover_from(site: &mut Site, host: Host, copy: &MemDisk, tool: To
     let entry = site.deployment.pod(host).entry;
     let token = format!("recovered-{}", site.rng.next());
 
-    let disk = tools::new_cluster(tool, copy, &entry.name, std::slice::from_ref(&entry), &token)?;
+    let members = std::slice::from_ref(&entry);
+    let disk = tools::new_cluster(tool, copy, &entry.name, members, &token, site.read_clock())?;
     site.exchange_disk(host, site.new_volume(disk));
 
     Ok(())

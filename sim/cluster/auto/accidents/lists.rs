@@ -69,9 +69,10 @@ pub(super) async fn restore_on_one_member(site: &mut Site) -> CheckResult {
     let mut hosts = site.add_tenant(Spec { list: list.clone(), state: "new" });
     let token = format!("t{}", site.deployment.pod(hosts[0]).tenant);
 
+    let now = site.read_clock();
     let restored = site.rng.between(1, 2) as usize;
     for (host, entry) in hosts.iter().zip(&list).take(restored) {
-        let disk = tools::new_cluster(Tool::Restore, &snapshot, &entry.name, &list, &token)?;
+        let disk = tools::new_cluster(Tool::Restore, &snapshot, &entry.name, &list, &token, now)?;
         site.exchange_disk(*host, site.new_volume(disk));
     }
 

@@ -20,6 +20,9 @@ const OBSERVATION_TIME: Duration = Duration::from_secs(4);
 /// Typical time between two steps of the operator, in microseconds.
 const PAUSE_US: u64 = 300_000;
 
+/// The Unix time at which a run begins: 2027-01-01.
+const START_OF_RUN: Duration = Duration::from_secs(1_798_761_600);
+
 const SERVES: &str = "A cluster that has all it needs serves without an operator.";
 
 /// A disk that no pod has mounted, with the index of its [`Volume`].
@@ -35,14 +38,21 @@ pub(super) struct Site {
     pub(super) hidden: BTreeMap<Host, Unmounted>,
     /// The cluster that has acknowledged each revision.
     pub(super) revisions: BTreeMap<i64, u64>,
+    /// Whether a tool has read the time.
+    has_read_clock: bool,
 }
 
 impl Site {
     /// Starts three or five members. Most sites then have `join`, as in production.
     pub(super) async fn install(deployment: &Rc<Deployment>, rng: Rng) -> Result<Site, Failure> {
         let deployment = Rc::clone(deployment);
-        let mut site =
-            Site { deployment, rng, hidden: BTreeMap::new(), revisions: BTreeMap::new() };
+        let mut site = Site {
+            deployment,
+            rng,
+            hidden: BTreeMap::new(),
+            revisions: BTreeMap::new(),
+            has_read_clock: false,
+        };
 
         let size = *site.rng.pick(&[3, 3, 3, 5]);
         let list = (0..size).map(|number| entry(&format!("n{number}"), number)).collect();
@@ -56,6 +66,15 @@ impl Site {
             }
         }
         Ok(site)
+    }
+
+    /// The Unix time by the clock of the host that runs a tool. The first such host may have booted
+    /// without a clock. A later recovery with a wrong clock could repeat revisions, as documented.
+    pub(super) fn read_clock(&mut self) -> Duration {
+        let is_first = !std::mem::replace(&mut self.has_read_clock, true);
+        let is_unset = is_first && self.rng.chance_permille(300);
+
+        if is_unset { world::now() } else { START_OF_RUN + world::now() }
     }
 
     /// Creates the pods of another cluster, without starting them.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use madsim::time::timeout;
 use norn_advice::{Advice, Lineage, Source, first_revision};
 use norn_server::platform::runtime::net::{Stream, address};
-use norn_server::platform::runtime::simulated::{self as world, Host};
+use norn_server::platform::runtime::simulated::Host;
 use norn_storage::MemDisk;
 use norn_utl::bbolt::Database;
 use norn_utl::data_dir::offline_member::EntryScope;
@@ -22,8 +22,6 @@ use crate::cluster::channel::CLIENT_PORT;
 use crate::event_log::history::Failure;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// The Unix time at which a run begins, by the clock of the tools: 2027-01-01.
-const START_OF_RUN: Duration = Duration::from_secs(1_798_761_600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tool {
@@ -35,13 +33,15 @@ pub(super) enum Tool {
     Restore,
 }
 
-/// Makes the disk of the member `name` of a new cluster, from the data on another disk.
+/// Makes the disk of the member `name` of a new cluster, from the data on another disk. `now` is
+/// the Unix time by the tool's clock.
 pub(super) fn new_cluster(
     tool: Tool,
     from: &MemDisk,
     name: &str,
     members: &[Entry],
     token: &str,
+    now: Duration,
 ) -> Result<MemDisk, Failure> {
     // The tool is another process. With tiny knobs, it would fill its WAL a few bytes at a time.
     let _production = norn_knobs::randomize(0, 0);
@@ -60,7 +60,7 @@ pub(super) fn new_cluster(
             source = as_in_snapshot(source);
         }
 
-        let first = first_revision(START_OF_RUN + world::now(), source.revision).revision;
+        let first = first_revision(now, source.revision).revision;
         let bump_revision = u64::try_from(first - source.revision)?;
         source.first_revision = Some(first);
         source.epoch = Some(first);
