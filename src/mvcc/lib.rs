@@ -71,6 +71,7 @@ mod merge;
 mod page_counts;
 mod range;
 mod range_scan;
+mod range_set;
 mod revision;
 mod store;
 mod txn;

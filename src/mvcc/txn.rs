@@ -10,6 +10,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use crate::history::KeyMeta;
+use crate::range_set::RangeSet;
 use crate::{
     Change, Error, KeyRange, KeyValue, RangeRequest, RangeResult, RangeScan, Store, Values,
     WriteTxn,
@@ -684,18 +685,7 @@ fn check_ops(txn: &TxnRequest, ops_max: usize) -> Result<(), CheckError> {
 #[derive(Default)]
 struct WriteSet {
     puts: BTreeSet<Bytes>,
-    deletes: Vec<KeyRange>,
-}
-
-impl WriteSet {
-    /// Whether one of the deletes covers `key`, as etcd's overlap check sees it.
-    fn deletes(&self, key: &[u8]) -> bool {
-        self.deletes.iter().any(|range| match range {
-            // etcd's interval for "this key and all after it" is inverted and intersects nothing.
-            KeyRange::From(_) => false,
-            range => range.contains(key),
-        })
-    }
+    deletes: RangeSet,
 }
 
 /// Checks that no key is put twice, or both put and deleted. Returns what the operations write.
@@ -705,8 +695,13 @@ impl WriteSet {
 fn check_overlap(ops: &[Op]) -> Result<WriteSet, CheckError> {
     let mut all = WriteSet::default();
     for op in ops {
-        if let Op::Delete(delete) = op {
-            all.deletes.push(delete.range.clone());
+        let Op::Delete(delete) = op else { continue };
+
+        match &delete.range {
+            KeyRange::Key(key) => all.deletes.insert_key(key),
+            KeyRange::Between(start, end) => all.deletes.insert(start.clone(), end.clone()),
+            // etcd's interval for "this key and all after it" is inverted and intersects nothing.
+            KeyRange::From(_) => {}
         }
     }
 
@@ -718,7 +713,7 @@ fn check_overlap(ops: &[Op]) -> Result<WriteSet, CheckError> {
         // Both branches may put the same key, because only one of them runs.
         let either: BTreeSet<Bytes> = success.puts.union(&failure.puts).cloned().collect();
         for key in either {
-            if all.deletes(&key) || !all.puts.insert(key) {
+            if all.deletes.contains(&key) || !all.puts.insert(key) {
                 return Err(CheckError::DuplicateKey);
             }
         }
@@ -728,7 +723,7 @@ fn check_overlap(ops: &[Op]) -> Result<WriteSet, CheckError> {
 
     for op in ops {
         let Op::Put(put) = op else { continue };
-        if all.deletes(&put.key) || !all.puts.insert(put.key.clone()) {
+        if all.deletes.contains(&put.key) || !all.puts.insert(put.key.clone()) {
             return Err(CheckError::DuplicateKey);
         }
     }
@@ -783,6 +778,20 @@ mod tests {
             let want = if is_valid { Ok(()) } else { Err(CheckError::DuplicateKey) };
             assert_eq!(check_txn(&request, 128), want, "{what}");
         }
+    }
+
+    /// Comparing each put with each delete would take ten billion steps here.
+    #[test]
+    fn large_transaction_is_checked_without_comparing_all_pairs() {
+        let key = |number: u32| Bytes::from(number.to_be_bytes().to_vec());
+        let pair = |number: u32| {
+            let range = KeyRange::Key(key(2 * number + 1));
+            let put = PutRequest { key: key(2 * number), ..PutRequest::default() };
+            [Op::Put(put), Op::Delete(DeleteRequest { range, prev_kv: false })]
+        };
+        let success = (0..100_000).flat_map(pair).collect();
+
+        assert_eq!(check_txn(&TxnRequest { success, ..TxnRequest::default() }, 200_000), Ok(()));
     }
 
     #[test]
