@@ -349,7 +349,11 @@ impl Lessor {
     pub fn time_left(&self, id: i64, now: Time) -> Option<LeaseTime> {
         let lease = self.leases.get(&id)?;
         let remaining = match lease.expires {
-            Some(expires) if expires >= now => (expires.since(now) / 1000).cast_signed(),
+            // The clock counts whole milliseconds, and part of the current one has passed. So a
+            // lease never has its full TTL left, as in etcd.
+            Some(expires) if expires >= now => {
+                (expires.since(now).saturating_sub(1) / 1000).cast_signed()
+            }
             Some(expires) => -((now.since(expires) / 1000).cast_signed()),
             None => lease.ttl,
         };
@@ -607,6 +611,8 @@ mod tests {
         lessor.promote(start, 0);
         lessor.grant(5, 10, start);
 
+        assert_eq!(lessor.time_left(5, start), Some(LeaseTime { remaining: 9, granted: 10 }));
+
         assert_eq!(lessor.renew(5, start + 9000), Ok((10, false)));
         let left = lessor.time_left(5, start + 9500).unwrap();
         assert_eq!(left, LeaseTime { remaining: 9, granted: 10 });
@@ -727,7 +733,7 @@ mod tests {
 
         lessor.demote();
         lessor.promote(later, 0);
-        assert_eq!(lessor.time_left(1, later).unwrap().remaining, 700);
+        assert_eq!(lessor.time_left(1, later).unwrap().remaining, 699);
         assert_eq!(lessor.renew(1, later), Ok((1000, true)));
     }
 }
