@@ -399,9 +399,12 @@ async fn promote(core: &Rc<Core>, id: &str, headers: &HeaderMap) -> Response<Bod
     match core.call_as(by, Method::MemberPromote, body).await {
         Ok(_) => page(200, JSON, members_json(core)),
         Err(error @ Error::MemberNotFound) => page(404, PLAIN, format!("{error}\n")),
-        Err(error @ (Error::MemberNotLearner | Error::LearnerNotReady)) => {
-            page(412, PLAIN, format!("{error}\n"))
+        // A follower searches the body for the text that its own leader would send. etcd's begins
+        // with the name of another package than that of Norn 0.4.
+        Err(error @ Error::MemberNotLearner) => {
+            page(412, PLAIN, format!("membership: can only promote a learner member\n{error}\n"))
         }
+        Err(error @ Error::LearnerNotReady) => page(412, PLAIN, format!("{error}\n")),
         Err(error) => page(500, PLAIN, format!("{error}\n")),
     }
 }

@@ -125,6 +125,11 @@ async fn rotate_leadership(cluster: &mut Cluster) {
         assert_eq!(cluster.leader().await, target);
         for (i, client) in cluster.clients().into_iter().enumerate() {
             client.put(put(&format!("round{target}"), &i.to_string())).await.unwrap();
+
+            // A follower passes on its leader's refusal, whichever program that runs.
+            let id = client.status().await.unwrap().header.unwrap().member_id;
+            let refusal = client.member_promote(id).await.unwrap_err();
+            assert_eq!(refusal.message(), "etcdserver: can only promote a learner member");
         }
         cluster.assert_same_hash().await;
     }

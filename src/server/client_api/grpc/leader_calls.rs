@@ -170,6 +170,17 @@ const PERMANENT_PROMOTION_ERRORS: [Error; 7] = [
     Error::AuthOldRevision,
 ];
 
+/// The error that a leader's response names, if a retry would not change it. Between its members,
+/// etcd prefixes a text with the package that it comes from, and not with `etcdserver`.
+fn permanent_error(response: &str) -> Option<Error> {
+    let is_named = |error: &Error| {
+        let text = error.to_string();
+        response.contains(text.trim_start_matches("etcdserver"))
+    };
+
+    PERMANENT_PROMOTION_ERRORS.into_iter().find(is_named)
+}
+
 /// Promotes a learner. The leader decides, because only it knows the learner's progress. It
 /// checks `token` itself.
 pub(crate) async fn promote(
@@ -202,10 +213,8 @@ pub(crate) async fn promote(
                     Ok((404, _)) => return Err(Error::MemberNotFound.into()),
                     // Other errors may be transient: that member may have lost leadership.
                     Ok((_, body)) => {
-                        let text = String::from_utf8_lossy(&body).into_owned();
-                        let is_mentioned = |error: &&Error| text.contains(&error.to_string());
-                        if let Some(error) = PERMANENT_PROMOTION_ERRORS.iter().find(is_mentioned) {
-                            return Err(error.clone().into());
+                        if let Some(error) = permanent_error(&String::from_utf8_lossy(&body)) {
+                            return Err(error.into());
                         }
                     }
                     Err(_) => {}
