@@ -140,6 +140,11 @@ impl Core {
             || self.with_node(|node| node.export_count()) > 0
     }
 
+    /// Whether a client waits for the removal of a member.
+    pub(crate) fn has_removal_in_flight(&self) -> bool {
+        self.event_loop.has_call_of(Method::MemberRemove)
+    }
+
     /// Fails all pending client calls with `Error::Stopped`.
     pub fn fail_pending_calls(&self) {
         for waiter in self.event_loop.take_all_calls().into_waiters() {

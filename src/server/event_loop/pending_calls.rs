@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_node::{CallId, Error, Time};
+use norn_node::{CallId, Error, Method, Time};
 
 use super::responder::UnaryResponder;
 use crate::admission::fair_queue::ClientCall;
@@ -115,6 +115,10 @@ impl PendingCalls {
 
     pub fn is_empty(&self) -> bool {
         self.free.len() == self.slots.len()
+    }
+
+    pub(super) fn has_call_of(&self, method: Method) -> bool {
+        self.slots.iter().flatten().any(|call| call.info.method() == method)
     }
 
     fn slot_index(call_id: CallId) -> usize {

@@ -23,6 +23,10 @@ const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// How long shutdown waits for calls in flight, in addition to two election timeouts. This is
 /// etcd's request timeout.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a removed member waits for the response to its removal, which needs one fsync.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(1);
+/// Interval at which shutdown checks for calls in flight.
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Time for connections to write their last responses.
 const LINGER: Duration = Duration::from_millis(200);
 
@@ -78,6 +82,10 @@ pub(super) async fn run_until_stopped(
     let signal = runtime::select! {
         signal = trigger.requested() => signal,
         () = ended => {
+            if core.is_removed() {
+                complete_own_removal(core).await;
+            }
+
             // Redirect clients to the other members. A request that a removed member forwarded to
             // the leader may have been applied, but this member will never find out.
             stop.send_replace(true);
@@ -109,6 +117,19 @@ pub(super) async fn run_until_stopped(
         _ => ProcessExit::Code(0),
     };
     Ok(RunOutcome::Exit(exit))
+}
+
+/// Lets a client that has asked this member to remove itself get its response. The member learns of
+/// its removal before that is durable, and may hear of it from a peer before it has applied it.
+async fn complete_own_removal(core: &Core) {
+    let completed = async {
+        while core.has_removal_in_flight() {
+            time::sleep(DRAIN_POLL_INTERVAL).await;
+        }
+    };
+
+    // After the timeout, the call fails like all others.
+    let _ = time::timeout(REMOVAL_TIMEOUT, completed).await;
 }
 
 /// Closes a server that has failed or was removed, and writes the markers for the next start.
@@ -221,7 +242,7 @@ async fn shut_down(core: &Rc<Core>, stop: &watch::Sender<bool>, config: &MemberC
 
     let drained = async {
         while core.has_calls_in_flight() {
-            time::sleep(Duration::from_millis(5)).await;
+            time::sleep(DRAIN_POLL_INTERVAL).await;
         }
     };
     let election_timeout = Duration::from_millis(config.tick_ms * u64::from(config.election_ticks));

@@ -177,6 +177,27 @@ async fn removed_member_exits_and_cluster_keeps_serving() {
     assert_eq!(client.member_list().await.unwrap().members.len(), 2);
 }
 
+/// `k0s etcd leave` sends the request to the member that it removes, and fails on any error.
+#[tokio::test]
+async fn member_that_removes_itself_responds() {
+    let setup = ServerSetup::default().flag("--strict-reconfig-check=false");
+    let mut cluster = Cluster::start_with(5, &setup);
+
+    for distance_from_leader in [1, 0, 1, 0] {
+        let index = (cluster.leader().await + distance_from_leader) % cluster.servers.len();
+        let mut server = cluster.servers.remove(index);
+        let client = server.client();
+        let id = client.status().await.unwrap().header.unwrap().member_id;
+
+        // A leader accepts a change only once it has applied an entry of its own term.
+        client.put(put("a", "1")).await.unwrap();
+        let response = client.member_remove(id).await.unwrap();
+
+        assert_eq!(response.members.len(), cluster.servers.len());
+        assert!(server.wait_exit(TIMEOUT).success());
+    }
+}
+
 /// A client writes one key after another. It learns the outcome of each write, and can retry those
 /// that the removed member did not start.
 #[tokio::test]

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use norn_node::{CallId, Time};
+use norn_node::{CallId, Method, Time};
 
 use super::EventLoop;
 use crate::admission::fair_queue::Client;
@@ -35,6 +35,10 @@ impl EventLoop {
 
     pub(in crate::event_loop) fn has_calls(&self) -> bool {
         !self.outputs.borrow().calls.is_empty()
+    }
+
+    pub(in crate::event_loop) fn has_call_of(&self, method: Method) -> bool {
+        self.outputs.borrow().calls.has_call_of(method)
     }
 
     pub(in crate::event_loop) fn take_all_calls(&self) -> PendingCalls {
