@@ -119,11 +119,13 @@ fn parse(file: &[u8]) -> Result<Vec<pb::PutRequest>, InputError> {
     let bytes = |value: &Value| {
         base64::prelude::BASE64_STANDARD.decode(value.as_str()?).ok().map(Bytes::from)
     };
+    // The JSON gateway writes a 64-bit number as a string.
+    let integer = |value: &Value| value.as_i64().or_else(|| value.as_str()?.parse().ok());
     let put = |(index, kv): (usize, &Value)| {
         let invalid = |field| InputError::Field { index, field };
         let key = bytes(&kv["key"]).filter(|key| !key.is_empty()).ok_or(invalid("key"))?;
         let value = kv.get("value").map_or(Some(Bytes::new()), bytes).ok_or(invalid("value"))?;
-        let lease = kv.get("lease").map_or(Some(0), Value::as_i64).ok_or(invalid("lease"))?;
+        let lease = kv.get("lease").map_or(Some(0), integer).ok_or(invalid("lease"))?;
         Ok(pb::PutRequest { key, value, lease, ..Default::default() })
     };
     kvs.iter().enumerate().map(put).collect()
@@ -168,6 +170,13 @@ mod tests {
         for file in [text.as_bytes(), &utf16] {
             assert_eq!(parse(file).unwrap()[0].key, "a");
         }
+    }
+
+    #[test]
+    fn response_of_the_gateway_is_accepted() {
+        let puts = parse(br#"{"kvs":[{"key":"YQ==","lease":"7587883611384958469"}]}"#).unwrap();
+
+        assert_eq!(puts[0].lease, 7_587_883_611_384_958_469);
     }
 
     #[test]
