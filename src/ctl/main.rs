@@ -63,7 +63,7 @@ fn run_command(program: &str, args: &[String]) -> CommandResult {
     if line.bool("debug") {
         for flag in grammar.globals {
             let name = flag.name.to_uppercase().replace('-', "_");
-            eprintln!("ETCDCTL_{name}={}", line.text(flag.name));
+            eprintln!("ETCDCTL_{name}={}", without_secret(flag.name, line.text(flag.name)));
         }
     }
 
@@ -76,4 +76,13 @@ fn run_command(program: &str, args: &[String]) -> CommandResult {
     // A read of stdin may still block in the background. It must not delay the exit.
     runtime.shutdown_background();
     result
+}
+
+/// The value of a global flag, as `--debug` may print it. Such output ends up in bug reports.
+fn without_secret(flag: &str, value: &str) -> String {
+    match (flag, value.split_once(':')) {
+        ("password" | "auth-jwt-token", _) if !value.is_empty() => "***".to_owned(),
+        ("user", Some((name, _))) => format!("{name}:***"),
+        _ => value.to_owned(),
+    }
 }

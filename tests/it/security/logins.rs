@@ -366,3 +366,14 @@ fn runbook_brings_back_deleted_keys_with_a_certificate() {
     assert_eq!(state("").lines().collect::<Vec<_>>(), expected);
     assert!(secured.sh("nornctl lease timetolive $(cat alive) --keys").contains("[/app/alive]"));
 }
+
+#[test]
+fn debug_output_has_no_secret() {
+    for login in ["--user=u:secret", "--user=u --password=secret", "--auth-jwt-token=secret"] {
+        let mut command = std::process::Command::new(norn_tests::command::nornctl_path());
+        command.args(login.split(' ')).args(["--debug", "version"]);
+
+        let output = run(&mut command, TIMEOUT);
+        assert!(output.stderr.contains("***") && !output.stderr.contains("secret"), "{output:?}");
+    }
+}
