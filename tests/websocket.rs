@@ -124,6 +124,11 @@ impl WebSocket {
         }
     }
 
+    /// The next frame, as a client sees it that takes each frame for a message.
+    pub fn receive_unfragmented(&mut self) -> ServerMessage {
+        self.receive_frame(&mut Vec::new()).expect("the message is one frame")
+    }
+
     /// `None` if the frame is a fragment of a text message, and not its last one.
     fn receive_frame(&mut self, fragments: &mut Vec<u8>) -> Option<ServerMessage> {
         let mut head = [0; 2];

@@ -66,6 +66,24 @@ fn watch_works_over_websocket() {
 }
 
 #[test]
+fn large_response_is_one_frame() {
+    let server = Server::start();
+    let mut socket = open(&server, WATCH);
+    socket.send_text(CREATE);
+    next_result(&mut socket);
+
+    for base64_len in [48 << 10, 1 << 20] {
+        let value = "A".repeat(base64_len);
+        let request = json!({ "key": "Zm9v", "value": value }).to_string();
+        assert_eq!(post(&server.client_address(), "/v3/kv/put", request.as_bytes()).status, 200);
+
+        let ServerMessage::Text(text) = socket.receive_unfragmented() else { panic!("no text") };
+        let line: Value = serde_json::from_str(&text).expect("a frame is JSON");
+        assert!(line["result"]["events"][0]["kv"]["value"] == value);
+    }
+}
+
+#[test]
 fn keepalive_works_and_closes_over_websocket() {
     let server = Server::start();
     let grant = br#"{"ID":"7","TTL":"600"}"#;

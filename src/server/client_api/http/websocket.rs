@@ -3,6 +3,7 @@
 //! and a token is passed as a subprotocol.
 
 mod admission;
+mod outbound;
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -22,11 +23,12 @@ use sha1::{Digest as _, Sha1};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::error::{CapacityError, ProtocolError};
 use tokio_tungstenite::tungstenite::protocol::frame::Frame;
-use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
+use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
 use self::admission::AdmittedStream;
+use self::outbound::OutboundMessage;
 use super::gateway::{self, JSON_SIZE_FACTOR};
 use super::json_requests::AdmittedByTransport;
 use crate::admission::budget::Use;
@@ -205,7 +207,8 @@ async fn relay_messages<S>(
     }
     request.extensions_mut().insert(AdmittedByTransport);
 
-    let mut responding = pin!(run_call(core, request, frames));
+    let message = OutboundMessage::new(&socket.get_ref().client.account);
+    let mut responding = pin!(run_call(core, request, message, frames));
     let mut is_done = false;
     // A message that waits for channel capacity.
     let mut received: Option<Bytes> = None;
@@ -251,17 +254,21 @@ fn with_newline(message: &[u8]) -> Bytes {
     [message, b"\n"].concat().into()
 }
 
-/// Runs the call and sends each line of its response as a message, without the line ending. A line
-/// that takes several parts of the body takes as many frames.
-async fn run_call(core: &Rc<Core>, request: Request<Body>, frames: mpsc::Sender<Frame>) {
+/// Runs the call and sends each line of its response as a message, without the line ending.
+async fn run_call(
+    core: &Rc<Core>,
+    request: Request<Body>,
+    mut message: OutboundMessage,
+    frames: mpsc::Sender<Frame>,
+) {
     let mut body = gateway::serve(core, request).await.into_body();
-    let mut is_continued = false;
+
     loop {
         let mut text = match poll_fn(|cx| body.poll_part(cx)).await {
             Some(BodyPart::Raw(text)) => text,
             // The response of a unary call has no line ending.
-            None if is_continued => Bytes::from_static(b"\n"),
-            // After a failure within a line, the message stays incomplete.
+            None if message.has_begun() => Bytes::from_static(b"\n"),
+            // After a failure within a line, the message is not completed.
             _ => return,
         };
 
@@ -271,9 +278,9 @@ async fn run_call(core: &Rc<Core>, request: Request<Body>, frames: mpsc::Sender<
             text = line_end.map_or_else(Bytes::new, |at| text.slice(at + 1..));
 
             let is_final = line_end.is_some() || body.is_end_stream();
-            let opcode = OpCode::Data(if is_continued { Data::Continue } else { Data::Text });
-            is_continued = !is_final;
-            if frames.send(Frame::message(payload, opcode, is_final)).await.is_err() {
+            if let Some(frame) = message.push(payload, is_final)
+                && frames.send(frame).await.is_err()
+            {
                 return;
             }
         }
