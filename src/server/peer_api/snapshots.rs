@@ -20,7 +20,7 @@ use super::{check_addresses, check_versions, empty_response, record_sender};
 use crate::connections::reply::{Body, PLAIN, page};
 use crate::event_loop::Core;
 use crate::peers::codec::{SnapshotHeaderDecoder, SnapshotHeaderError};
-use crate::peers::resumable::Position;
+use crate::peers::resumable::{Position, acknowledgement};
 use crate::peers::segment_directories::{TransferState, snapshot_file};
 use crate::peers::transport::snapshot_index;
 use crate::platform::runtime::disk::{SnapshotReceiver, close_replaced};
@@ -77,14 +77,19 @@ pub(super) async fn receive_database(
     receive(core, request, Content::Database).await
 }
 
-/// Tells the sender of a broken transfer whether it can send the rest.
+/// Tells the sender of a transfer how much has arrived, and whether it can resume the transfer.
 pub(super) fn serve_state(core: &Core, id: &str) -> Response<Body> {
+    let directories = &core.segment_directories;
+    let id = TransferId::parse(id);
+    let offset = id.and_then(|id| directories.offset(id));
+    let body = offset.map(acknowledgement).unwrap_or_default();
+
     // The member may have been restarted with flags under which it needs a database.
     let accepts_segments = core.transport.accepts_segments.get();
 
-    match TransferId::parse(id).and_then(|id| core.segment_directories.state(id)) {
-        Some(state) if state.is_resumable() && accepts_segments => empty_response(200),
-        Some(TransferState::Receiving) => page(503, PLAIN, "the transfer is still in progress\n"),
+    match id.and_then(|id| directories.state(id)) {
+        Some(state) if state.is_resumable() && accepts_segments => page(200, PLAIN, body),
+        Some(TransferState::Receiving) => page(503, PLAIN, body),
         _ => page(404, PLAIN, "there is no such transfer\n"),
     }
 }

@@ -16,6 +16,18 @@ impl Transport {
         self.send_request(url, dialer::request("GET", url, path), Bytes::new()).await
     }
 
+    /// Sends a GET that the caller retries on failure. The connection is pooled.
+    pub(super) async fn get_pooled(
+        &self,
+        url: &str,
+        path: &str,
+    ) -> Result<(u16, Bytes), DialError> {
+        let request = self.with_cluster_id(dialer::request("GET", url, path), Bytes::new())?;
+
+        let response = self.pool.exchange(&self.dialer, url, request).await?;
+        self.check_cluster_id(url, response)
+    }
+
     /// Sends a GET with a body.
     pub async fn get_with_body(
         &self,

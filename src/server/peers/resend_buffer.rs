@@ -1,4 +1,4 @@
-//! The last bytes of a transfer that were sent. An export cannot be read twice, so a
+//! The bytes of a transfer that its receiver may not have yet. An export cannot be read twice, so a
 //! [resumed](super::resumable) transfer begins with these bytes.
 
 use std::collections::VecDeque;
@@ -8,10 +8,12 @@ use norn_knobs::Knob;
 
 use super::resumable::Position;
 
-/// Bytes that are retained. That is twice what a receive buffer of 6 MiB, a send buffer of 4 MiB
-/// and the receiver's unsynced writes can lose. A transfer starts again if it has sent fewer, or if
-/// larger buffers have lost more.
-const RETAINED_BYTES: Knob<u64> = Knob::new(32 << 20, 500..=10_000);
+/// Bytes that may be unacknowledged before the sender waits. That allows 240 MB/s at a round-trip
+/// time of 100 ms.
+const WINDOW_BYTES: Knob<u64> = Knob::new(24 << 20, 400..=8_000);
+/// Acknowledged bytes that are retained, because a crash of the receiver may lose them. It holds up
+/// to 2 MiB in memory, and syncs every 4 MiB.
+const UNSYNCED_BYTES_MAX: Knob<u64> = Knob::new(8 << 20, 100..=2_000);
 
 #[derive(Default)]
 pub(super) struct ResendBuffer {
@@ -19,6 +21,8 @@ pub(super) struct ResendBuffer {
     start: Position,
     /// Each part, with the position after it.
     parts: VecDeque<(Bytes, Position)>,
+    /// The offset up to which the receiver has acknowledged the bytes.
+    acknowledged: u64,
 }
 
 impl ResendBuffer {
@@ -38,12 +42,58 @@ impl ResendBuffer {
         let mut end = self.end();
         end.advance(&part);
         self.parts.push_back((part, end));
+    }
+
+    /// Whether the sender must wait for an acknowledgement before it adds a part.
+    pub(super) fn is_full(&self) -> bool {
+        self.end().offset - self.acknowledged >= WINDOW_BYTES.get()
+    }
+
+    /// Records that the receiver has the bytes before `offset`.
+    pub(super) fn acknowledge(&mut self, offset: u64) {
+        self.acknowledged = self.acknowledged.max(offset.min(self.end().offset));
 
         while let Some(&(_, oldest_end)) = self.parts.front()
-            && end.offset - oldest_end.offset >= RETAINED_BYTES.get()
+            && oldest_end.offset + UNSYNCED_BYTES_MAX.get() <= self.acknowledged
         {
             self.start = oldest_end;
             self.parts.pop_front();
         }
+    }
+
+    /// Makes room without an acknowledgement, by assuming that at most half of the window is in
+    /// flight. If that is wrong, a broken transfer starts again.
+    pub(super) fn assume_received(&mut self) {
+        self.acknowledge(self.end().offset.saturating_sub(WINDOW_BYTES.get() / 2));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    fn fill(buffer: &mut ResendBuffer) {
+        while !buffer.is_full() {
+            buffer.push(vec![0; MIB as usize].into());
+        }
+    }
+
+    #[test]
+    fn only_an_acknowledgement_frees_bytes() {
+        let mut buffer = ResendBuffer::default();
+        let mut offsets_after = |acknowledged: u64| {
+            buffer.acknowledge(acknowledged * MIB);
+            fill(&mut buffer);
+            (buffer.start().offset / MIB, buffer.end().offset / MIB)
+        };
+
+        assert_eq!(offsets_after(0), (0, 24));
+        assert_eq!(offsets_after(20), (12, 44));
+        // A receiver that gets bytes again reports a lower offset.
+        assert_eq!(offsets_after(15), (12, 44));
+        // No receiver has more than was sent.
+        assert_eq!(offsets_after(999), (36, 68));
     }
 }

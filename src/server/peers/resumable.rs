@@ -6,12 +6,15 @@
 //!    segments, each after its length in 8 bytes. The segments follow, and then the CRC-32C of all
 //!    their bytes. The member keeps what it has received if the request breaks, also across a
 //!    restart.
-//! 3. After a failure, the leader polls that path. Status 200 means that the member has a part, 409
-//!    that it is starting, and 503 that it has not noticed the failure yet. Any other status ends
-//!    the transfer.
-//! 4. The leader posts again, and skips the segments' bytes up to a [`Position`] that is well
-//!    before the last byte that it has sent. The member first compares its part with the checksum
-//!    of that position.
+//! 3. While it posts, the leader gets that path whenever its window is full. The response
+//!    [acknowledges](acknowledgement) the bytes that have arrived. So the leader retains all that
+//!    the member lacks, however much the kernels and proxies between them buffer.
+//! 4. After a failure, the leader polls that path. Status 200 means that the member has a part, 409
+//!    that it is starting, and 503 that it has not noticed the failure yet. Any other server error
+//!    may be a proxy's. Any other status ends the transfer.
+//! 5. The leader posts again, and skips the segments' bytes up to a [`Position`] shortly before the
+//!    last acknowledged byte. The member first compares its part with the checksum of that
+//!    position.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -23,6 +26,7 @@ use norn_storage::revlog::TransferId;
 
 pub(crate) const PATH_PREFIX: &str = "/norn/segments/";
 pub(crate) const ACCEPTS_SEGMENTS: &str = "X-Norn-Accepts-Segments";
+const ACKNOWLEDGEMENT_PREFIX: &str = "bytes received: ";
 const OFFSET_HEADER: &str = "X-Norn-Offset";
 const CHECKSUM_HEADER: &str = "X-Norn-Checksum";
 
@@ -36,6 +40,15 @@ pub(crate) fn resume_timeout() -> Duration {
 
 pub(crate) fn path(id: TransferId) -> String {
     format!("{PATH_PREFIX}{id}")
+}
+
+/// The body of a response that acknowledges the bytes before `offset`. Norn 0.4 sends none.
+pub(crate) fn acknowledgement(offset: u64) -> String {
+    format!("{ACKNOWLEDGEMENT_PREFIX}{offset}\n")
+}
+
+pub(crate) fn parse_acknowledgement(body: &[u8]) -> Option<u64> {
+    str::from_utf8(body).ok()?.strip_prefix(ACKNOWLEDGEMENT_PREFIX)?.trim_end().parse().ok()
 }
 
 /// An offset in the segments of a transfer, with the CRC-32C of all bytes before it.

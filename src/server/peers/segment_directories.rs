@@ -55,11 +55,17 @@ impl TransferState {
 pub(crate) struct SegmentDirectories {
     data_dir: PathBuf,
     states: RefCell<BTreeMap<TransferId, TransferState>>,
+    /// The offset that each transfer has reached, if this process has received a part of it.
+    offsets: RefCell<BTreeMap<TransferId, u64>>,
 }
 
 impl SegmentDirectories {
     pub(crate) fn new(data_dir: &Path) -> Rc<SegmentDirectories> {
-        Rc::new(SegmentDirectories { data_dir: data_dir.to_owned(), states: RefCell::default() })
+        Rc::new(SegmentDirectories {
+            data_dir: data_dir.to_owned(),
+            states: RefCell::default(),
+            offsets: RefCell::default(),
+        })
     }
 
     /// Takes over the directories that an earlier process has left.
@@ -79,6 +85,14 @@ impl SegmentDirectories {
 
     pub(crate) fn state(&self, id: TransferId) -> Option<TransferState> {
         self.states.borrow().get(&id).copied()
+    }
+
+    pub(crate) fn offset(&self, id: TransferId) -> Option<u64> {
+        self.offsets.borrow().get(&id).copied()
+    }
+
+    pub(crate) fn record_offset(&self, id: TransferId, offset: u64) {
+        self.offsets.borrow_mut().insert(id, offset);
     }
 
     /// Marks a directory as being written. Follow it with `interrupt`, `deliver` or `remove`.
@@ -127,6 +141,7 @@ impl SegmentDirectories {
 
     pub(crate) async fn remove(&self, id: TransferId) {
         self.states.borrow_mut().insert(id, TransferState::Removing);
+        self.offsets.borrow_mut().remove(&id);
 
         // If this fails, the next start finds the directory.
         let _ = remove_segments(&self.data_dir, &id.dir(&store_dir())).await;

@@ -19,7 +19,7 @@ use crate::backup_and_repair::salvage::{salvage, snapshot_keys};
 const TIMEOUT: Duration = Duration::from_secs(60);
 const MEGABYTE: usize = 1 << 20;
 const STORE_MEGABYTES: usize = 56;
-/// The first request gets this far. That is more than its sender retains.
+/// The first request gets this far. Its sender has then had an acknowledgement.
 const DELIVERED_BYTES: usize = 44 * MEGABYTE;
 
 /// A learner behind a relay, whose first snapshot has stalled.
@@ -32,15 +32,20 @@ struct StalledTransfer {
 
 impl StalledTransfer {
     async fn start() -> StalledTransfer {
+        StalledTransfer::of(STORE_MEGABYTES).await
+    }
+
+    /// The relay buffers all that the leader sends beyond [`DELIVERED_BYTES`].
+    async fn of(megabytes: usize) -> StalledTransfer {
         let leader = Server::start_with(ServerSetup { name: "n1".into(), ..setup() });
         let voters = initial_cluster(std::slice::from_ref(&leader));
 
-        StalledTransfer::start_from(leader, &voters).await
+        StalledTransfer::start_from(leader, &voters, megabytes).await
     }
 
     /// `voters` lists the leader's cluster in the syntax of `--initial-cluster`.
-    async fn start_from(leader: Server, voters: &str) -> StalledTransfer {
-        for key in 0..STORE_MEGABYTES {
+    async fn start_from(leader: Server, voters: &str, megabytes: usize) -> StalledTransfer {
+        for key in 0..megabytes {
             let value = format!("{key:04}").repeat(MEGABYTE / 4);
             leader.client().put(put(&key.to_string(), &value)).await.unwrap();
         }
@@ -159,6 +164,15 @@ async fn after_a_broken_connection() {
 }
 
 #[tokio::test]
+async fn after_a_proxy_has_lost_its_large_buffer() {
+    let transfer = StalledTransfer::of(2 * STORE_MEGABYTES).await;
+
+    transfer.repair_link();
+
+    assert_eq!(transfer.finish().await, 1);
+}
+
+#[tokio::test]
 async fn after_the_receiver_was_killed() {
     let mut transfer = StalledTransfer::start().await;
 
@@ -175,7 +189,8 @@ async fn transfer_of_a_former_leader_ends_within_its_segment() {
     let mut cluster = Cluster::start_with(2, &setup().flag("--election-timeout=5000"));
     let voters = initial_cluster(&cluster.servers);
     let leader = cluster.leader().await;
-    let mut transfer = StalledTransfer::start_from(cluster.servers.remove(leader), &voters).await;
+    let leader = cluster.servers.remove(leader);
+    let mut transfer = StalledTransfer::start_from(leader, &voters, STORE_MEGABYTES).await;
 
     let successor = cluster.servers[0].client().status().await.unwrap().header.unwrap();
     transfer.leader.client().move_leader(successor.member_id).await.unwrap();

@@ -45,6 +45,8 @@ impl Reception {
         }
 
         directories.begin(id);
+        directories.record_offset(id, start.offset);
+
         let saved = self.store(&list, start).await;
         match saved {
             Ok(()) => directories.deliver(self.core.reader(), id),
@@ -86,7 +88,7 @@ impl Reception {
             // A segment that ends at `start` gets no more bytes. But it is synced, because an
             // earlier process may have been killed before it did that.
             if position.offset <= file_end {
-                self.store_segment(file, file_start..file_end, &mut position).await?;
+                self.store_segment(list.id(), file, file_start..file_end, &mut position).await?;
             }
             file_start = file_end;
         }
@@ -160,6 +162,7 @@ impl Reception {
     /// Writes and syncs the rest of a segment, which has this range of the transfer's bytes.
     async fn store_segment(
         &mut self,
+        id: TransferId,
         name: &FileName,
         range: Range<u64>,
         position: &mut Position,
@@ -174,6 +177,7 @@ impl Reception {
                 Ok(data) => {
                     file.write(&data).await?;
                     position.advance(&data);
+                    self.core.segment_directories.record_offset(id, position.offset);
                 }
                 Err(error) => {
                     result = Err(error);

@@ -40,6 +40,9 @@ const VERIFIED_BYTES_PER_SECOND_MIN: u64 = 20_000_000;
 const RENEWALS_WITHOUT_PROGRESS_MAX: u32 = 3;
 /// Interval at which a member is asked whether it can resume.
 const RESUME_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The pause between two queries for an acknowledgement doubles from the first value to the second.
+const INITIAL_ACKNOWLEDGEMENT_BACKOFF: Duration = Duration::from_millis(2);
+const ACKNOWLEDGEMENT_BACKOFF_MAX: Duration = Duration::from_millis(250);
 
 impl Transport {
     pub fn send_snapshot(
@@ -64,7 +67,8 @@ impl Transport {
             segments: export.segments(),
             buffer: RefCell::default(),
             export,
-            sent_parts: Cell::new(0),
+            progress: Cell::new(0),
+            reported_offset: Cell::new(None),
         };
         task::spawn_local(sender.run());
     }
@@ -80,8 +84,11 @@ struct SnapshotSender<L: LocalMember> {
     segments: Option<SegmentList>,
     /// The bytes to resend. It stays empty for a database, whose transfer is not resumable.
     buffer: RefCell<ResendBuffer>,
-    /// Number of parts that connections have accepted, including repeated ones.
-    sent_parts: Cell<u64>,
+    /// Counts the parts that connections have accepted, and the new offsets that the member has
+    /// reported.
+    progress: Cell<u64>,
+    /// The offset in the member's last acknowledgement. `None` until it has sent one.
+    reported_offset: Cell<Option<u64>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -207,13 +214,50 @@ impl<L: LocalMember> SnapshotSender<L> {
             }
 
             match self.transport.get(url, &resumable::path(id)).await {
-                Ok((200, _)) => return Some(url),
-                Ok((409 | 503, _)) | Err(_) => {}
+                Ok((200, body)) => {
+                    self.record_acknowledgement(&body);
+                    return Some(url);
+                }
+                Ok((409 | 500..=599, _)) | Err(_) => {}
                 Ok(_) => return None,
             }
         }
 
         None
+    }
+
+    /// Takes note of the offset in the body of a response, if it has one.
+    fn record_acknowledgement(&self, body: &[u8]) {
+        let Some(offset) = resumable::parse_acknowledgement(body) else { return };
+        self.buffer.borrow_mut().acknowledge(offset);
+
+        if self.reported_offset.replace(Some(offset)) != Some(offset) {
+            self.progress.update(|count| count + 1);
+        }
+    }
+
+    /// Waits until the member has acknowledged enough for another part, or the request has ended.
+    async fn wait_for_window(&self, url: &str, body: &mpsc::Sender<BodyPart>) {
+        let Some(list) = &self.segments else { return };
+        let is_blocked = || self.buffer.borrow().is_full() && !body.is_closed();
+        let mut backoff = INITIAL_ACKNOWLEDGEMENT_BACKOFF;
+
+        while is_blocked() {
+            let path = resumable::path(list.id());
+            if let Ok((_, response)) = self.transport.get_pooled(url, &path).await {
+                self.record_acknowledgement(&response);
+            }
+
+            // The member runs Norn 0.4, or a proxy passes on the request only once it is complete.
+            if self.reported_offset.get().is_none() {
+                self.buffer.borrow_mut().assume_received();
+            }
+
+            if is_blocked() {
+                time::sleep(backoff).await;
+                backoff = (backoff * 2).min(ACKNOWLEDGEMENT_BACKOFF_MAX);
+            }
+        }
     }
 
     /// The offset from which the next request sends the export.
@@ -253,7 +297,7 @@ impl<L: LocalMember> SnapshotSender<L> {
         let verification = Duration::from_secs(start.offset / VERIFIED_BYTES_PER_SECOND_MIN);
         let response = runtime::select! {
             response = connection.send_request(request) => response.map_err(DialError::from),
-            error = self.feed(head.into(), parts) => return Err(SendError::Export(error)),
+            error = self.feed(url, head.into(), parts) => return Err(SendError::Export(error)),
             () = self.wait_for_stall(verification) => Err("no progress".into()),
         };
 
@@ -268,7 +312,7 @@ impl<L: LocalMember> SnapshotSender<L> {
 
     /// Writes a request's body. Returns only if the export fails. If the connection closes instead,
     /// the response tells why.
-    async fn feed(&self, head: Bytes, body: mpsc::Sender<BodyPart>) -> ExportError {
+    async fn feed(&self, url: &str, head: Bytes, body: mpsc::Sender<BodyPart>) -> ExportError {
         let mut parts = vec![head];
         parts.extend(self.buffer.borrow().parts());
         let mut paused_at = self.export.offset();
@@ -277,7 +321,7 @@ impl<L: LocalMember> SnapshotSender<L> {
             // A send fails only if the body is closed, which ends this loop.
             for part in parts {
                 let _ = body.send(BodyPart::Raw(part)).await;
-                self.sent_parts.set(self.sent_parts.get() + 1);
+                self.progress.update(|count| count + 1);
             }
 
             let is_pause_due = self.segments.is_none()
@@ -287,7 +331,7 @@ impl<L: LocalMember> SnapshotSender<L> {
                 time::sleep(PAUSE).await;
             }
 
-            // A failed request must not move the position from which the next one starts.
+            self.wait_for_window(url, &body).await;
             if body.is_closed() {
                 break;
             }
@@ -312,19 +356,20 @@ impl<L: LocalMember> SnapshotSender<L> {
         std::future::pending().await
     }
 
-    /// Completes when no part has been sent for [`STALL_TIMEOUT`], after the grace period. That
-    /// period ends early once the member accepts new bytes, because it has verified its part then.
+    /// Completes when there has been no progress for [`STALL_TIMEOUT`], after the grace period.
+    /// That period ends early once the member accepts new bytes, because it has verified its part
+    /// then.
     async fn wait_for_stall(&self, grace_period: Duration) {
         let grace_end = Instant::now() + grace_period;
         let resumed_at = self.start_offset();
 
         loop {
-            let sent_before = self.sent_parts.get();
+            let progress_before = self.progress.get();
             time::sleep(STALL_TIMEOUT).await;
 
             let may_be_verifying =
                 self.start_offset() == resumed_at && Instant::now() < grace_end + STALL_TIMEOUT;
-            if self.sent_parts.get() == sent_before && !may_be_verifying {
+            if self.progress.get() == progress_before && !may_be_verifying {
                 return;
             }
         }
