@@ -26,8 +26,19 @@ pub enum ParseKeyLimitError {
 }
 
 impl KeyLimit {
-    pub(crate) fn keys_max(&self) -> u64 {
+    /// The text before the `=`.
+    pub fn pattern(&self) -> &str {
+        &self.pattern
+    }
+
+    /// The number of keys that each prefix may have.
+    pub fn keys_max(&self) -> u64 {
         self.keys_max
+    }
+
+    /// The beginning that all matching keys have in common.
+    pub(crate) fn literal_start(&self) -> &[u8] {
+        self.pattern.split('*').next().unwrap_or_default().as_bytes()
     }
 
     /// The prefix of `key` that matches the pattern, if there is one.

@@ -4,8 +4,10 @@
 //! depends on the limits, so members may have different ones. The price is that the requests in
 //! flight can exceed a limit.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use norn_knobs::Knob;
@@ -18,6 +20,9 @@ use crate::{Error, KeyLimit, Time};
 /// Maximum number of prefixes whose usage is reported. Each is a series of the metrics, and those
 /// closest to their limits are kept.
 const REPORTED_MAX: Knob<usize> = Knob::new(32, 1..=3);
+/// Lookups in the index with which the prefixes of one pattern are searched. They take about a
+/// millisecond, and a Kubernetes cluster has a few hundred resources.
+const LOOKUPS_MAX: usize = 512;
 /// Bytes of a prefix beyond which it is not reported. Kubernetes' are below 600.
 const REPORTED_PREFIX_BYTES_MAX: usize = 1 << 10;
 /// Interval between the warnings about rejected requests. A runaway client causes thousands.
@@ -26,8 +31,8 @@ const WARNING_INTERVAL_MS: u64 = 10_000;
 #[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct KeyLimits {
     limits: Vec<KeyLimit>,
-    /// The prefixes shown in the metrics, with their limits. A prefix is added when a request would
-    /// bring its key count to at least half of its limit.
+    /// The prefixes that a request would have brought to at least half of their limits, with those
+    /// limits. A search of the index may not get as far.
     reported: BTreeMap<Bytes, u64>,
     pub(crate) rejections: u64,
     next_warning_at: Time,
@@ -106,13 +111,44 @@ impl KeyLimits {
         self.reported.insert(usage.prefix.clone(), usage.keys_max);
 
         if self.reported.len() > REPORTED_MAX.get() {
-            let emptiest = self.usage(index).min_by_key(PrefixUsage::permille);
+            let emptiest = self.reported_usage(index).min_by_key(PrefixUsage::permille);
             self.reported.remove(&emptiest.expect("some are reported").prefix);
         }
     }
 
-    /// The present usage of the reported prefixes.
-    pub(crate) fn usage(&self, index: &KeyIndex) -> impl Iterator<Item = PrefixUsage> {
+    /// The usage of the fullest prefixes, in the order of their names.
+    pub(crate) fn usage(&self, index: &KeyIndex) -> Vec<PrefixUsage> {
+        // Of several limits for one prefix, the last one remains.
+        let mut found = BTreeMap::new();
+        for limit in &self.limits {
+            let prefixes = find_prefixes(index, limit).prefixes;
+            found.extend(prefixes.into_iter().map(|prefix| (prefix, limit.keys_max())));
+        }
+        found.retain(|prefix, _| {
+            prefix.len() <= REPORTED_PREFIX_BYTES_MAX && !self.reported.contains_key(prefix)
+        });
+
+        let found = found.into_iter().map(|(prefix, limit)| PrefixUsage::of(index, prefix, limit));
+        let half_full = found.filter(|usage| usage.keys > 0 && usage.keys >= usage.keys_max / 2);
+        let mut usage: Vec<PrefixUsage> = self.reported_usage(index).chain(half_full).collect();
+
+        usage.sort_by_key(|usage| Reverse(usage.permille()));
+        usage.truncate(REPORTED_MAX.get());
+        usage.sort_by(|left, right| left.prefix.cmp(&right.prefix));
+        usage
+    }
+
+    /// Each limit, and whether some key may match its pattern.
+    pub(crate) fn in_force(&self, index: &KeyIndex) -> Vec<(KeyLimit, bool)> {
+        let may_match = |limit| {
+            let search = find_prefixes(index, limit);
+            !search.prefixes.is_empty() || !search.is_complete
+        };
+
+        self.limits.iter().map(|limit| (limit.clone(), may_match(limit))).collect()
+    }
+
+    fn reported_usage(&self, index: &KeyIndex) -> impl Iterator<Item = PrefixUsage> {
         let reported = self.reported.iter();
 
         reported.map(|(prefix, keys_max)| PrefixUsage::of(index, prefix.clone(), *keys_max))
@@ -132,14 +168,60 @@ impl KeyLimits {
     }
 }
 
+/// The prefixes in the index that match a pattern.
+struct PrefixSearch {
+    prefixes: Vec<Bytes>,
+    /// False if the search has used up its lookups.
+    is_complete: bool,
+}
+
+/// Searches the index, skipping all keys of a prefix at once. Deleted keys count until they are
+/// compacted.
+fn find_prefixes(index: &KeyIndex, limit: &KeyLimit) -> PrefixSearch {
+    let mut prefixes = Vec::new();
+    let mut from = Bytes::copy_from_slice(limit.literal_start());
+
+    for _ in 0..LOOKUPS_MAX {
+        let key = first_key(index, from);
+        let Some(key) = key.filter(|key| key.starts_with(limit.literal_start())) else {
+            return PrefixSearch { prefixes, is_complete: true };
+        };
+
+        if let Some(prefix) = limit.prefix_of(&key) {
+            from = end_of(prefix);
+            prefixes.push(Bytes::copy_from_slice(prefix));
+        } else {
+            from = [&key[..], &[0]].concat().into();
+        }
+    }
+
+    PrefixSearch { prefixes, is_complete: false }
+}
+
+fn first_key(index: &KeyIndex, from: Bytes) -> Option<Vec<u8>> {
+    let mut first = None;
+
+    index.visit_histories(&KeyRange::From(from), |key, _| {
+        first = Some(key.to_vec());
+        ControlFlow::Break(())
+    });
+    first
+}
+
+/// The first key after all that have this prefix.
+fn end_of(prefix: &[u8]) -> Bytes {
+    // The increment cannot overflow: a prefix ends with UTF-8 text from its pattern, so its last
+    // byte is never 0xff.
+    let mut end = prefix.to_vec();
+    *end.last_mut().expect("a pattern is not empty") += 1;
+
+    end.into()
+}
+
 impl PrefixUsage {
     fn of(index: &KeyIndex, prefix: Bytes, keys_max: u64) -> PrefixUsage {
-        // Incrementing the last byte gives the end of the range. That cannot overflow: a prefix
-        // ends with UTF-8 text from its pattern, so its last byte is never 0xff.
-        let mut end = prefix.to_vec();
-        *end.last_mut().expect("a pattern is not empty") += 1;
+        let keys = index.count_live(&KeyRange::Between(prefix.clone(), end_of(&prefix))) as u64;
 
-        let keys = index.count_live(&KeyRange::Between(prefix.clone(), end.into())) as u64;
         PrefixUsage { prefix, keys, keys_max }
     }
 

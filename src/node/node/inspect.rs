@@ -298,10 +298,15 @@ impl<R: Reader> Node<R> {
     }
 
     /// The current key counts of the prefixes that have come near their key limit. A prefix is
-    /// listed once a request to this member would bring it to at least half of its limit. If there
+    /// listed once it has reached half of its limit, or a request would bring it there. If there
     /// are many such prefixes, only those closest to their limits are kept.
     pub fn prefix_usage(&self) -> Vec<crate::PrefixUsage> {
-        self.calls.key_limits.usage(self.state.store.index()).collect()
+        self.calls.key_limits.usage(self.state.store.index())
+    }
+
+    /// The limits in force, each with whether some key may match its pattern.
+    pub fn key_limits(&self) -> Vec<(crate::KeyLimit, bool)> {
+        self.calls.key_limits.in_force(self.state.store.index())
     }
 
     /// Number of requests that were rejected for a [`KeyLimit`](crate::KeyLimit).

@@ -282,6 +282,12 @@ fn set_flag(
             }
             return Ok(());
         }
+        (Value::Array(parts), _) if flag.name == "max-keys-per-prefix" => {
+            let Some(items) = parts.iter().map(Value::as_str).collect::<Option<Vec<_>>>() else {
+                return wrong(kind_of(value).to_owned());
+            };
+            items.join(",")
+        }
         (other, _) if LISTS.contains(&flag.name) => return wrong(kind_of(other).to_owned()),
         (Value::Bool(is_on), FlagKind::Bool) => is_on.to_string(),
         (Value::Number(number), FlagKind::Uint) if number.is_u64() => number.to_string(),
@@ -494,6 +500,13 @@ quota-backend-bytes: 0
         assert!(
             verify_error("warning-apply-duration: \"200\"\n").contains("of type time.Duration")
         );
+    }
+
+    #[test]
+    fn key_limits_may_be_a_list() {
+        let values = read("max-keys-per-prefix:\n  - /a/=1\n  - /b/*/=2\n").unwrap();
+
+        assert_eq!(values.text("max-keys-per-prefix"), "/a/=1,/b/*/=2");
     }
 
     #[test]

@@ -74,8 +74,11 @@ impl FlagValues {
 
     pub fn set(&mut self, flag: &'static Flag, mut value: String) {
         self.explicit.insert(flag.name);
-        // Several `--feature-gates` add up.
-        if flag.name == "feature-gates"
+
+        // These lists add up if their flag is repeated. Empty limits replace the earlier ones.
+        let is_cumulative = flag.name == "feature-gates"
+            || (flag.name == "max-keys-per-prefix" && !value.is_empty());
+        if is_cumulative
             && let Some(before) = self.set.get(flag.name).filter(|before| !before.is_empty())
         {
             value = format!("{before},{value}");

@@ -53,6 +53,20 @@ async fn runaway_client_fills_only_its_prefix_and_is_reported() {
     client.put(put("/registry/reports/5", "v")).await.unwrap();
 }
 
+#[tokio::test]
+async fn repeated_flags_add_up_and_a_restart_hides_no_full_prefix() {
+    let mut server = Server::start_with(limited("/a/=1").flag("--max-keys-per-prefix=b/=2"));
+    server.client().put(put("/a/1", "v")).await.unwrap();
+
+    server.terminate();
+    server.launch();
+    server.wait_ready();
+
+    let report = nornctl(&server, "diagnose").stdout;
+    assert!(report.contains(r#""/a/" has 1 keys, and may have 1"#), "{report}");
+    assert!(report.contains(r#"no key matches "b/""#), "{report}");
+}
+
 #[test]
 fn limit_tells_nothing_to_a_user_without_permission() {
     let server = Server::start_with(limited("/full/=0").flag("--bcrypt-cost=4"));

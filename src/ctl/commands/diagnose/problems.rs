@@ -85,6 +85,8 @@ problems! {
         "Measure it with `nornctl du`, then delete keys or raise --quota-backend-bytes.";
     KEY_LIMIT: "key-limit", "operating/runbooks.md#find-what-fills-the-database",
         "Find who creates the keys with `nornctl top --cluster`, then delete some or raise --max-keys-per-prefix.";
+    UNMATCHED_KEY_LIMIT: "key-limit-unmatched", "reference/configuration.md#limits-on-keys",
+        "Compare the pattern with `nornctl get --keys-only`: it begins like a key, and * is its only wildcard.";
 }
 
 #[cfg(test)]

@@ -113,3 +113,22 @@ fn fullest_prefixes_are_reported() {
     assert!(usage.iter().any(|usage| usage.prefix == "full/" && usage.keys == 4));
     assert!(usage.iter().all(|usage| usage.prefix != "low/"));
 }
+
+#[test]
+fn existing_keys_show_full_prefixes_and_patterns_without_a_match() {
+    let (mut world, id) = member(&[]);
+    for key in ["/r/health", "/r/nodes/1", "/r/pods/1", "/r/pods/2", "/r/pods/3", "/s/pods/1"] {
+        world.put(id, key, "v");
+    }
+
+    let limits = ["/r/*/=4", "r/*/=4", "/r/.*/=4"].map(|limit| limit.parse().unwrap());
+    world.input(id, NodeInput::SetKeyLimits(limits.to_vec()));
+
+    let usage = world.node(id).prefix_usage();
+    let usage: Vec<_> = usage.iter().map(|usage| (&usage.prefix[..], usage.keys)).collect();
+    assert_eq!(usage, [(&b"/r/pods/"[..], 3)]);
+
+    let in_force = world.node(id).key_limits();
+    let matches: Vec<bool> = in_force.iter().map(|(_, may_match)| *may_match).collect();
+    assert_eq!(matches, [true, false, false]);
+}

@@ -29,6 +29,28 @@ fn write_key_limits<R: Reader>(page: &mut MetricsPage, node: &Node<R>) {
         node.key_limit_rejections(),
     );
 
+    // The last limit of a pattern applies, and an earlier one would repeat its series.
+    let in_force = node.key_limits();
+    let limits: BTreeMap<&str, (u64, bool)> = (in_force.iter())
+        .map(|(limit, may_match)| (limit.pattern(), (limit.keys_max(), *may_match)))
+        .collect();
+    if limits.is_empty() {
+        return;
+    }
+
+    let mut family = page.gauges("norn_key_limit", "A limit of --max-keys-per-prefix.");
+    for (pattern, (keys_max, _)) in &limits {
+        family.sample(&[("pattern", pattern)], *keys_max as f64);
+    }
+    drop(family);
+
+    let help = "Whether no key matches the pattern of that limit.";
+    let mut family = page.gauges("norn_key_limit_unmatched", help);
+    for (pattern, (_, may_match)) in &limits {
+        family.sample(&[("pattern", pattern)], f64::from(!may_match));
+    }
+    drop(family);
+
     // Prefixes that differ only in bytes which are not UTF-8 would repeat a series.
     let usage: BTreeMap<String, PrefixUsage> = (node.prefix_usage().into_iter())
         .map(|usage| (String::from_utf8_lossy(&usage.prefix).into_owned(), usage))

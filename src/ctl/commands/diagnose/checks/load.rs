@@ -59,6 +59,7 @@ fn heaviest(load: &TopResponse) -> String {
 
 pub(super) fn prefixes(cluster: &Cluster, out: &mut Outcome) {
     key_limits(cluster, out);
+    unmatched_key_limits(cluster, out);
     large_prefixes(cluster, out);
 }
 
@@ -79,6 +80,31 @@ fn key_limits(cluster: &Cluster, out: &mut Outcome) {
                 let summary =
                     format!("{name} has {} keys, and may have {}", keys.value, limit.value);
                 out.find(Warning, &problems::KEY_LIMIT, summary);
+            }
+        }
+    }
+}
+
+/// Reports the patterns that limit none of the keys. In an empty store that says nothing, and a
+/// limit of 0 is meant to keep its prefix empty.
+fn unmatched_key_limits(cluster: &Cluster, out: &mut Outcome) {
+    let mut reported = BTreeSet::new();
+
+    for metrics in cluster.serving().filter_map(|member| member.second.metrics().ok()) {
+        let has_keys =
+            metrics.series("etcd_debugging_mvcc_keys_total").any(|keys| keys.value > 0.0);
+        // Both families list the same patterns in the same order.
+        let limits =
+            metrics.series("norn_key_limit").zip(metrics.series("norn_key_limit_unmatched"));
+
+        for (limit, unmatched) in limits {
+            let pattern = limit.label("pattern").unwrap_or_default();
+            let is_suspect = has_keys && limit.value > 0.0 && unmatched.value > 0.0;
+
+            if is_suspect && reported.insert(pattern) {
+                let pattern = quote(pattern.as_bytes());
+                let summary = format!("no key matches {pattern} in --max-keys-per-prefix");
+                out.find(Warning, &problems::UNMATCHED_KEY_LIMIT, summary);
             }
         }
     }

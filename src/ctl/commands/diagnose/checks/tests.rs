@@ -23,6 +23,12 @@ fn sizes(cluster: &mut Cluster, size: i64, in_use: i64) {
     metrics(cluster, "etcd_debugging_mvcc_keys_total 50");
 }
 
+fn unmatched_key_limit(cluster: &mut Cluster) {
+    let labels = r#"{pattern="a/"}"#;
+
+    metrics(cluster, &format!("norn_key_limit{labels} 5\nnorn_key_limit_unmatched{labels} 1"));
+}
+
 fn prefix_usage(cluster: &mut Cluster, keys: u32) {
     let labels = r#"{prefix="/a/"}"#;
     let lines = format!("norn_prefix_keys{labels} {keys}\nnorn_prefix_keys_max{labels} 100");
@@ -245,6 +251,10 @@ const CASES: &[(Change, &[&str])] = &[
     ),
     (|c| prefix_usage(c, 79), &[]),
     (|c| prefix_usage(c, 80), &["warning key-limit \"/a/\" has 80 keys, and may have 100"]),
+    (
+        unmatched_key_limit,
+        &["warning key-limit-unmatched no key matches \"a/\" in --max-keys-per-prefix"],
+    ),
 ];
 
 #[test]
