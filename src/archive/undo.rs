@@ -127,13 +127,17 @@ impl UndoPlan {
         host: &dyn Host,
     ) -> Result<UndoOutcome, Error> {
         let mut outcome = UndoOutcome::default();
-        let mut rest = &self.steps[..];
-        while !rest.is_empty() {
-            let (batch, later) = rest.split_at(batch_len(rest));
+        let mut written = 0;
 
+        // The deletes go first, in transactions of their own. The cluster may limit the keys under
+        // a prefix, and the result may fit only without the deleted ones.
+        let (deletes, puts): (Vec<_>, Vec<_>) =
+            self.steps.iter().partition(|step| step.after.is_none());
+
+        for batch in batches(&deletes).chain(batches(&puts)) {
             // One key can fail a whole transaction, so a rejected batch is split.
-            let mut batches = vec![batch];
-            while let Some(batch) = batches.pop() {
+            let mut pending = vec![batch];
+            while let Some(batch) = pending.pop() {
                 match (apply_batch(cluster, host, batch, &mut outcome).await, batch) {
                     (Err(ClusterError::LeaseNotFound), [step]) => {
                         outcome.expired.push(step.key.clone());
@@ -143,16 +147,18 @@ impl UndoPlan {
                     }
                     (Err(ClusterError::LeaseNotFound | ClusterError::TooLarge(_)), _) => {
                         let (first, second) = batch.split_at(batch.len() / 2);
-                        batches.extend([second, first]);
+                        pending.extend([second, first]);
                     }
                     (other, _) => other?,
                 }
             }
 
-            rest = later;
-            let total = self.steps.len();
-            host.progress("writing", (total - rest.len()) as u64, total as u64);
+            written += batch.len() as u64;
+            host.progress("writing", written, self.steps.len() as u64);
         }
+
+        // Only this list can have both deletes and puts.
+        outcome.changed.sort();
         Ok(outcome)
     }
 }
@@ -210,8 +216,13 @@ async fn read_keys(
     Ok((set, header))
 }
 
+/// Divides steps into transactions.
+fn batches<'a>(mut steps: &'a [&'a Difference]) -> impl Iterator<Item = &'a [&'a Difference]> {
+    std::iter::from_fn(move || steps.split_off(..batch_len(steps)))
+}
+
 /// The number of steps that fit into one transaction, and at least one.
-fn batch_len(steps: &[Difference]) -> usize {
+fn batch_len(steps: &[&Difference]) -> usize {
     let mut bytes = 0;
     let fitting = steps.iter().take(BATCH_KEYS_MAX).take_while(|step| {
         bytes += 3 * step.key.len() + step.after.as_ref().map_or(0, |kv| kv.value.len());
@@ -223,10 +234,10 @@ fn batch_len(steps: &[Difference]) -> usize {
 async fn apply_batch(
     cluster: &dyn Cluster,
     host: &dyn Host,
-    batch: &[Difference],
+    batch: &[&Difference],
     outcome: &mut UndoOutcome,
 ) -> Result<(), ClusterError> {
-    let success = batch.iter().map(conditional_write).collect();
+    let success = batch.iter().copied().map(conditional_write).collect();
     let request = pb::TxnRequest { success, ..Default::default() };
 
     let mut attempts = 1;

@@ -142,6 +142,23 @@ fn undo_needs_a_flag_for_another_cluster_and_adapts_to_its_limits() {
 }
 
 #[test]
+fn undo_fits_under_a_full_prefix_if_its_result_does() {
+    let setup = ServerSetup::with_binary(server_path()).flag("--max-keys-per-prefix=app/=1");
+    let server = Server::start_with(setup);
+    let kv = Kv::new(&server.client_address());
+    let backup = Backup::new(&server.client_address());
+
+    let point = kv.put("app/a", "old");
+    let follower = backup.follow("");
+    follower.wait_saved(point);
+    kv.delete_prefix("app/");
+    follower.wait_saved(kv.put("app/z", "new"));
+
+    backup.run(&format!("undo --prefix=app/ --to={point} --yes")).ok();
+    assert_eq!(kv.state().1, ["app/a=old@0"]);
+}
+
+#[test]
 fn undo_selects_several_prefixes_exact_keys_and_a_namespace() {
     let server = start(server_path());
     let kv = Kv::new(&server.client_address());
