@@ -23,6 +23,9 @@ use crate::{Error, Reader};
 
 /// Dead bytes that trigger a round without a Defragment call.
 const DEAD_BYTES_MIN: Knob<u64> = Knob::new(1 << 20, 100..=10_000);
+/// The size of the files, in percent of the quota, from which the collector is eager. Common alert
+/// rules for etcd fire at 80, and a round begins at 75.
+const EAGER_QUOTA_PERCENT: u64 = 50;
 /// A round runs before the next compaction if this fraction of the quota is dead. Otherwise a queue
 /// of compactions that is never empty would let the files grow without bound.
 const OVERDUE_QUOTA_DIVISOR: u64 = 4;
@@ -144,6 +147,11 @@ impl SpaceReclaimer {
         is_removing: bool,
         is_short: bool,
     ) -> bool {
+        let log = &mut state.backend.log;
+        let is_large = |quota: u64| log.size_on_disk() > quota / 100 * EAGER_QUOTA_PERCENT;
+        let is_eager = turn.config.quota().is_some_and(is_large);
+        log.set_eager_gc(is_eager);
+
         match self.stage {
             ReclaimStage::Idle
                 if !is_saving && !is_removing && self.should_reclaim(turn, state, is_short) =>

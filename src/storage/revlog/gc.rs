@@ -23,6 +23,9 @@ use super::{GcProgress, GcTicket, RevLogError, sealed};
 /// With [`RevisionLog::set_aggressive_gc`], a segment is rewritten if more than one byte in this
 /// many is dead.
 const AGGRESSIVE_DEAD_DIVISOR: u64 = 16;
+/// The same with [`RevisionLog::set_eager_gc`]. Under random rewriting, the files are then about a
+/// sixth larger than the live data, and three bytes are copied for each that is freed.
+const EAGER_DEAD_DIVISOR: u64 = 4;
 
 /// A garbage collection run in progress.
 #[derive(norn_words::Codec)]
@@ -224,7 +227,12 @@ impl<R: DiskRead> RevisionLog<R> {
 
     /// Whether a segment is worth rewriting by itself: it is damaged, or enough of it is dead.
     fn is_sparse(&self, segment: &Segment) -> bool {
-        let divisor = if self.is_gc_aggressive { AGGRESSIVE_DEAD_DIVISOR } else { 2 };
+        let divisor = match (self.is_gc_aggressive, self.is_gc_eager) {
+            (true, _) => AGGRESSIVE_DEAD_DIVISOR,
+            (false, true) => EAGER_DEAD_DIVISOR,
+            (false, false) => 2,
+        };
+
         segment.needs_rewrite || segment.dead_bytes() * divisor > segment.bytes
     }
 

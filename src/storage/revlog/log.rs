@@ -85,6 +85,7 @@ pub struct RevisionLog<R> {
     /// Whether the next batch begins a new segment.
     should_roll: bool,
     pub(super) is_gc_aggressive: bool,
+    pub(super) is_gc_eager: bool,
     /// Whether the collector has found nothing to do, and nothing has happened since that could
     /// give it work. This flag saves each call a pass over the segments.
     pub(super) is_gc_idle: bool,
@@ -202,6 +203,7 @@ impl<R: DiskRead> RevisionLog<R> {
             tickets: 0,
             should_roll: false,
             is_gc_aggressive: false,
+            is_gc_eager: false,
             is_gc_idle: false,
             gc_bytes_max: None,
             damage: OnceLock::new(),
@@ -356,6 +358,12 @@ impl<R: DiskRead> RevisionLog<R> {
     /// the active segment.
     pub fn roll_segment(&mut self) {
         self.should_roll = true;
+    }
+
+    /// Sets whether GC keeps the files closer to their live size, and copies more for that.
+    pub fn set_eager_gc(&mut self, is_eager: bool) {
+        self.is_gc_idle &= is_eager == self.is_gc_eager;
+        self.is_gc_eager = is_eager;
     }
 
     /// Sets whether GC reclaims all the space that it can, not only where copying is cheap.

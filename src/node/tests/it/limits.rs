@@ -368,6 +368,35 @@ fn constant_data_does_not_fill_a_small_disk() {
     }
 }
 
+/// The live data takes 56 % of the quota, and common alert rules fire at 80 %.
+#[test]
+fn constant_rewriting_keeps_the_files_well_below_the_quota() {
+    const KEYS: usize = 560;
+    const QUOTA_BYTES: u64 = 10_000_000;
+    let mut world = TestCluster::new(1, |config| {
+        config.quota_bytes = QUOTA_BYTES.cast_signed();
+        config.revlog_segment_bytes = 300_000;
+        config.snapshot_count = 20;
+    });
+    let id = world.run_until_serving();
+    let value = "v".repeat(10_000);
+
+    for write in 0..4 * KEYS {
+        // After the first pass, a multiplicative hash chooses the keys.
+        let key = if write < KEYS { write } else { (write.pow(2) * 2_654_435_761) >> 16 };
+        let revision = world.put(id, &format!("k{}", key % KEYS), &value);
+        world.run(50);
+
+        if write % 20 == 0 {
+            let compaction = pb::CompactionRequest { revision, physical: false };
+            let _: pb::CompactionResponse = world.call(id, Method::Compact, &compaction).unwrap();
+        }
+
+        let (on_disk, _) = world.node(id).db_bytes();
+        assert!(on_disk < QUOTA_BYTES / 4 * 3, "{on_disk} bytes after {write} writes");
+    }
+}
+
 /// The time between two compactions is shorter than a copy, which the second one would abort.
 #[test]
 fn frequent_compactions_do_not_starve_the_collector_on_a_small_disk() {

@@ -45,6 +45,7 @@ impl<R: DiskRead> RevisionLog<R> {
             tickets,
             should_roll,
             is_gc_aggressive,
+            is_gc_eager,
             is_gc_idle: _,
             gc_bytes_max,
             damage: _,
@@ -76,6 +77,7 @@ impl<R: DiskRead> RevisionLog<R> {
         image.push(gc_run);
         image.push(garbage);
         image.push(&(*tickets, *should_roll, *is_gc_aggressive));
+        image.push(is_gc_eager);
         image.push(gc_bytes_max);
     }
 
@@ -110,6 +112,7 @@ impl<R: DiskRead> RevisionLog<R> {
         log.gc_run = Codec::take(from)?;
         log.garbage = Codec::take(from)?;
         (log.tickets, log.should_roll, log.is_gc_aggressive) = Codec::take(from)?;
+        log.is_gc_eager = Codec::take(from)?;
         log.gc_bytes_max = Codec::take(from)?;
 
         log.on_segments_changed();
