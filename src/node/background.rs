@@ -108,8 +108,8 @@ impl BackgroundTasks {
         let is_short = disk.is_low_on_space(turn);
         // Old WAL segments are kept for lagging members only while two more segments fit on the
         // disk: the next one and its spare.
-        let has_space =
-            !is_short && self.reclaim.spare_bytes(turn, state) > 2 * turn.config.wal_segment_bytes;
+        let has_space = !is_short
+            && self.reclaim.spare_wal_bytes(turn, state) > 2 * turn.config.wal_segment_bytes;
         purge_wal(log, catch_up.segments_to_keep(turn, has_space));
 
         if !is_short {

@@ -145,6 +145,10 @@ pub enum NodeInput {
         peer: u64,
         accepts: bool,
     },
+    /// The free space on the WAL's file system, if that is not the store's.
+    FreeWalSpace {
+        bytes: u64,
+    },
 }
 
 /// A member's request to join. Before the host passes it to the node, it must have dialled the

@@ -174,6 +174,7 @@ impl<R: Reader> Node<R> {
                 self.tasks.reclaim.set_free_space(state, bytes);
                 self.health.space.on_free_space(turn, log, state, bytes);
             }
+            NodeInput::FreeWalSpace { bytes } => self.tasks.reclaim.set_free_wal_space(bytes),
             NodeInput::Join(request) => {
                 let leader = join::Leader::of(turn, &log.raft, state, liveness);
                 if let Ok(step) = leader.decide(&request) {

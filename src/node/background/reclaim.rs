@@ -44,6 +44,8 @@ pub(crate) struct SpaceReclaimer {
     dead_record_count: Option<u64>,
     /// The size in bytes at which the store fills its disk, if that is known.
     capacity: Option<u64>,
+    /// The free bytes on the WAL's disk, if it has one of its own.
+    free_wal_bytes: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
@@ -85,6 +87,15 @@ impl SpaceReclaimer {
     /// Derives the store's capacity from the `bytes` that are free on its disk now.
     pub(crate) fn set_free_space<R: Reader>(&mut self, state: &State<R>, bytes: u64) {
         self.capacity = Some(state.backend.log.size_on_disk().saturating_add(bytes));
+    }
+
+    pub(crate) fn set_free_wal_space(&mut self, bytes: u64) {
+        self.free_wal_bytes = Some(bytes);
+    }
+
+    /// The bytes by which the WAL can grow without taking space that the store needs.
+    pub(super) fn spare_wal_bytes<R: Reader>(&self, turn: &Turn, state: &State<R>) -> u64 {
+        self.free_wal_bytes.unwrap_or_else(|| self.spare_bytes(turn, state))
     }
 
     /// Whether the dead bytes exceed the disk space that would be free after copying one segment.

@@ -75,6 +75,7 @@ impl Input {
         Some(match input {
             NodeInput::DataLost { .. }
             | NodeInput::FreeSpace { .. }
+            | NodeInput::FreeWalSpace { .. }
             | NodeInput::Join(_)
             | NodeInput::StreamSnapshots
             | NodeInput::PeerAcceptsSegments { .. }

@@ -314,6 +314,12 @@ impl<R: Reader> Node<R> {
         self.calls.key_limits.rejections
     }
 
+    /// Number of times that the WAL could not be read for a member that lags. The node goes on, so
+    /// its host should [verify](Self::scrub_targets) the files.
+    pub fn wal_read_errors(&self) -> u64 {
+        self.catch_up.read_errors
+    }
+
     /// Number of entries that this member has read from its WAL for others.
     pub fn entries_sent_from_wal(&self) -> u64 {
         self.catch_up.entries_sent

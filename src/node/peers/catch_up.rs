@@ -51,6 +51,8 @@ pub(crate) struct WalCatchUp {
     is_blocked: bool,
     /// Entries that were read and sent since the start.
     pub(crate) entries_sent: u64,
+    /// Reads since the start that have failed for another reason than a purge.
+    pub(crate) read_errors: u64,
 }
 
 #[derive(Clone, Copy, Debug, norn_words::Codec)]
@@ -91,6 +93,7 @@ impl WalCatchUp {
             needed_segments: 0,
             is_blocked: false,
             entries_sent: 0,
+            read_errors: 0,
         }
     }
 
@@ -253,6 +256,7 @@ impl WalCatchUp {
                     "cannot read old entries from the write-ahead log; the member gets a snapshot",
                     fields,
                 );
+                self.read_errors += u64::from(!matches!(error, ReadError::Purged));
                 self.readers.remove(&member);
                 self.unreadable_up_to = self.unreadable_up_to.max(first);
             }

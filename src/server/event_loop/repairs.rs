@@ -48,11 +48,18 @@ impl Default for Repairs {
 }
 
 impl Core {
-    /// Handles a failed export. A storage error triggers a scrub.
     pub(crate) fn export_failed(&self, error: &Error) {
+        if matches!(error, Error::Storage(_)) {
+            self.scrub_after_failed_read();
+        }
+    }
+
+    /// Starts a scrub, which counts and repairs the damage that has failed a read. Every failed
+    /// read that does not stop the member leads here.
+    pub(crate) fn scrub_after_failed_read(&self) {
         // No extra scrub is needed if a file is known to be unrepaired: the member then already
         // scrubs at a short interval.
-        if matches!(error, Error::Storage(_)) && !self.disk_metrics.repair.has_unrepaired() {
+        if !self.disk_metrics.repair.has_unrepaired() {
             self.repairs.scrub_now.notify_one();
         }
     }

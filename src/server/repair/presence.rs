@@ -1,11 +1,11 @@
-//! Polls the data directory of a running member: whether its files were removed, and how much space
-//! is free.
+//! Polls the data directory of a running member: whether its files were removed or could not be
+//! read, and how much space is free.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use norn_files::lock::Presence;
-use norn_node::NodeInput;
+use norn_node::{Node, NodeInput};
 
 use super::scrub;
 use crate::event_loop::Core;
@@ -17,11 +17,21 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs the check for the lifetime of the server.
 pub(crate) async fn monitor(core: Rc<Core>) {
+    let mut wal_read_errors = 0;
+
     let reason = loop {
         if let Some(bytes) = disk::free_bytes(&core.reader()).await {
             core.enqueue(NodeInput::FreeSpace { bytes });
         }
+        if let Some(bytes) = disk::free_wal_bytes(&core.reader()).await {
+            core.enqueue(NodeInput::FreeWalSpace { bytes });
+        }
         time::sleep(CHECK_INTERVAL).await;
+
+        let errors = core.with_node(Node::wal_read_errors);
+        if std::mem::replace(&mut wal_read_errors, errors) < errors {
+            core.scrub_after_failed_read();
+        }
 
         match core.presence().await {
             Presence::Intact => {}

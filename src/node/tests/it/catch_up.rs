@@ -171,6 +171,22 @@ fn nearly_full_disk_costs_a_second_snapshot_instead_of_space() {
 }
 
 #[test]
+fn separate_wal_is_retained_by_the_space_of_its_own_disk() {
+    for (store_bytes, wal_bytes, is_retained) in
+        [(1 << 40, 2 * SEGMENT_BYTES, false), (4 * SEGMENT_BYTES, 1 << 40, true)]
+    {
+        let (mut world, leader, _) = cluster_in_transfer();
+        write(&mut world, leader, "new", 200);
+
+        world.input(leader, NodeInput::FreeWalSpace { bytes: wal_bytes });
+        world.input(leader, NodeInput::FreeSpace { bytes: store_bytes });
+        world.run(1_000);
+
+        assert_eq!(wal_segments(&world, leader).len() > 3, is_retained);
+    }
+}
+
+#[test]
 fn damaged_segment_costs_a_second_snapshot() {
     let (mut world, leader, follower) = cluster_in_transfer();
     write(&mut world, leader, "new", 200);
@@ -183,6 +199,7 @@ fn damaged_segment_costs_a_second_snapshot() {
     wait_until_equal(&mut world, leader, follower);
     assert_eq!(world.snapshot_count, 2);
     assert_eq!(world.logged(leader, "cannot read old entries").len(), 1);
+    assert_eq!(world.node(leader).wal_read_errors(), 1);
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -102,7 +103,26 @@ pub(crate) async fn preserve(
 /// Free space on the file system of the store. `None`: it is unknown.
 pub(crate) async fn free_bytes(reader: &FileReader) -> Option<u64> {
     let dir = reader.root.paths.data_dir.join("member");
-    let stat = tokio::task::spawn_blocking(move || rustix::fs::statvfs(dir)).await.ok()?.ok()?;
+
+    tokio::task::spawn_blocking(move || free_bytes_at(&dir)).await.ok()?
+}
+
+/// Free space on the file system of the WAL. `None`: it is the store's, or the space is unknown. A
+/// mount or a symbolic link can separate the two as well as `--wal-dir`.
+pub(crate) async fn free_wal_bytes(reader: &FileReader) -> Option<u64> {
+    let store = reader.root.paths.data_dir.join("member");
+    let wal = reader.root.paths.path(&FileName::new("member/wal"));
+
+    let measure = move || {
+        let device = |dir: &Path| rustix::fs::stat(dir).ok().map(|stat| stat.st_dev);
+        if device(&wal)? == device(&store)? { None } else { free_bytes_at(&wal) }
+    };
+    tokio::task::spawn_blocking(measure).await.ok()?
+}
+
+fn free_bytes_at(dir: &Path) -> Option<u64> {
+    let stat = rustix::fs::statvfs(dir).ok()?;
+
     // Some file systems report no size at all.
     (stat.f_blocks > 0).then(|| stat.f_bavail.saturating_mul(stat.f_frsize))
 }

@@ -218,6 +218,12 @@ pub(crate) async fn free_bytes(reader: &Reader) -> Option<u64> {
     reader.free_bytes()
 }
 
+/// A simulated host has one disk.
+#[allow(clippy::unused_async)]
+pub(crate) async fn free_wal_bytes(_: &Reader) -> Option<u64> {
+    None
+}
+
 /// A simulated disk caches no handles.
 pub(crate) fn close_replaced(_: &Reader, _: &FileName) {}
 
