@@ -715,7 +715,7 @@ impl<R: Reader> Node<R> {
         let State { store, backend, .. } = &*state;
         let mut stepped = Ok(false);
         if is_due {
-            watchers.caught_up_at = turn.now;
+            watchers.begin_catch_up(turn.now);
             stepped = watchers.catch_up(&header, store, backend);
         }
 

@@ -8,6 +8,7 @@ pub(crate) mod limits;
 pub(crate) mod part;
 mod replay;
 mod responses;
+mod rounds;
 mod split_events;
 mod stream;
 mod streamed;

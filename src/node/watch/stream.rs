@@ -14,6 +14,7 @@ use super::events::EventFilter;
 use super::limits::WatchLimits;
 use super::part::WatchOutput;
 use super::replay::{ReplayPacer, quantum_bytes};
+use super::rounds::Rounds;
 use crate::Time;
 use crate::auth::Credentials;
 use crate::ids::StreamId;
@@ -79,6 +80,7 @@ pub(super) struct WatchStream {
     /// Number of its watchers that are synced.
     pub(super) synced_count: usize,
     pub(super) replay: ReplayPacer,
+    pub(super) rounds: Rounds,
 }
 
 impl WatchStream {
@@ -87,7 +89,9 @@ impl WatchStream {
         // A streamed response is at least a quantum, so nothing may queue after it while the stream
         // has synced watchers.
         let is_streaming = self.synced_count > 0 && !self.responses.backlog.is_empty();
-        self.responses.has_capacity(outbox) && !self.replay.is_paused() && !is_streaming
+        let is_paused = self.replay.is_paused() || self.rounds.is_paused();
+
+        self.responses.has_capacity(outbox) && !is_paused && !is_streaming
     }
 
     pub(super) fn replay_quantum(&self, outbox: &Outbox) -> usize {

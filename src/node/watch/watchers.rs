@@ -30,6 +30,7 @@ use crate::watch::events::EventFilter;
 use crate::watch::limits::WatchLimits;
 use crate::watch::replay::{Grace, ReplayPacer};
 use crate::watch::responses::encode_response;
+use crate::watch::rounds::Rounds;
 use crate::watch::split_events::SplitEvents;
 use crate::watch::stream::{Outbox, StreamResponses, WatchStream, Watcher, WatcherId};
 use crate::{Error, Time};
@@ -59,6 +60,8 @@ pub struct Watchers {
     /// Streams that may have both lagging watchers and capacity. A full stream is listed again when
     /// its client consumes a response, so stalled streams cost no time.
     can_catch_up: BTreeSet<StreamId>,
+    /// The streams that pause between two [`Rounds`], by the end of that pause.
+    paused: BTreeSet<(Time, StreamId)>,
     /// The streams of `can_catch_up` that may still read compacted history. Compactions wait for
     /// them.
     graces: BTreeMap<StreamId, Grace>,
@@ -72,7 +75,7 @@ pub struct Watchers {
     /// Whether this turn has fed lagging watchers. A turn may produce several outputs.
     pub(crate) has_stepped: bool,
     /// When the last catch-up step ran.
-    pub(crate) caught_up_at: Time,
+    caught_up_at: Time,
     /// Encoded size at which a response is fragmented, if its watcher requested that.
     fragment_bytes: usize,
     progress_interval_ms: u64,
@@ -86,6 +89,7 @@ impl Watchers {
             synced: WatcherIndex::default(),
             catching_up: BTreeSet::new(),
             can_catch_up: BTreeSet::new(),
+            paused: BTreeSet::new(),
             graces: BTreeMap::new(),
             last_caught_up: StreamId(0),
             last_streamed: StreamId(0),
@@ -108,7 +112,25 @@ impl Watchers {
     /// When lagging watchers are to be fed next. `None` if none can be.
     pub(crate) fn catch_up_due(&self, now: Time, are_clients_active: bool) -> Option<Time> {
         let pause_ms = if are_clients_active { CATCH_UP_PAUSE_MS } else { 0 };
-        (!self.can_catch_up.is_empty()).then(|| now.max(self.caught_up_at + pause_ms))
+        let next_step = (!self.can_catch_up.is_empty()).then_some(now);
+        let next_round = self.paused.first().map(|(until, _)| now.max(*until));
+
+        next_step.or(next_round).map(|due| due.max(self.caught_up_at + pause_ms))
+    }
+
+    /// Begins a catch-up step: lists the streams whose pause between two rounds has ended.
+    pub(crate) fn begin_catch_up(&mut self, now: Time) {
+        self.caught_up_at = now;
+
+        while let Some(&(until, stream)) = self.paused.first()
+            && until <= now
+        {
+            self.paused.pop_first();
+            if let Some(state) = self.streams.get_mut(&stream) {
+                state.rounds.end_pause_if_due(now);
+                self.can_catch_up.insert(stream);
+            }
+        }
     }
 
     /// Whether a streamed response may be able to send a part.
@@ -136,6 +158,7 @@ impl Watchers {
                 && self.catching_up.range(overtaken).next().is_some()
             {
                 state.replay = ReplayPacer::default();
+                state.rounds = Rounds::default();
                 self.graces.entry(*stream).or_insert(Grace::new(before));
                 self.can_catch_up.insert(*stream);
             }
@@ -160,6 +183,7 @@ impl Watchers {
             has_previews: false,
             synced_count: 0,
             replay: ReplayPacer::default(),
+            rounds: Rounds::default(),
         };
 
         self.streams.insert(stream, fresh);
@@ -505,6 +529,7 @@ impl Watchers {
         image.push(&self.caught_up_at);
         image.push(&self.split);
         image.push(&self.graces);
+        image.push(&self.paused);
     }
 
     /// Restores the streams and watchers from an image, keeping the settings of `self`.
@@ -520,6 +545,7 @@ impl Watchers {
         watchers.caught_up_at = Codec::take(from)?;
         watchers.split = Codec::take(from)?;
         watchers.graces = Codec::take(from)?;
+        watchers.paused = Codec::take(from)?;
 
         // The outbox's byte count and the index of synced watchers follow from the streams.
         for (stream, state) in &watchers.streams {

@@ -505,3 +505,40 @@ fn previous_values_and_many_short_replays_are_paced_too() {
     assert!(sent_bytes(&world, id) < 4 << 20, "{} bytes", sent_bytes(&world, id));
     read_events(&mut world, id, 1, 200 + 30 * 10);
 }
+
+/// The connection takes every response at once, as it does while the client's window is open.
+#[test]
+fn events_of_many_lagging_watchers_share_responses() {
+    const WATCHERS: usize = 1_000;
+    const WRITES: usize = 50;
+    let (mut world, id) = filled(0, 0, |_| {});
+    let stream = StreamId(1);
+    let read_for_a_millisecond = |world: &mut TestCluster| {
+        world.now = world.now + 1;
+        for _ in 0..WATCHERS / 100 {
+            world.input(id, NodeInput::WatchDrained { stream, count: usize::MAX });
+        }
+    };
+
+    world.input(id, NodeInput::WatchOpen { stream, credentials: Credentials::None });
+    for _ in 0..WATCHERS {
+        world.input(id, NodeInput::WatchRequest { stream, body: watch_request("k", "l", 0) });
+    }
+    read_for_a_millisecond(&mut world);
+    world.take_watch_responses(id);
+
+    for _ in 0..WRITES {
+        world.put(id, "k", "v");
+        for _ in 0..10 {
+            read_for_a_millisecond(&mut world);
+        }
+    }
+    for _ in 0..120 {
+        read_for_a_millisecond(&mut world);
+    }
+
+    let responses = world.take_watch_responses(id);
+    let events: usize = responses.iter().map(|response| response.events.len()).sum();
+    assert_eq!(events, WATCHERS * WRITES);
+    assert!(responses.len() < events / 3, "{} responses", responses.len());
+}

@@ -248,8 +248,13 @@ impl Watchers {
                 if watcher.next <= upto {
                     let target = Target { id, watcher: &mut *watcher, responses, outbox };
                     let may_wait = true;
+                    let events_before = delivery.sent_events;
                     let unsent = delivery.send_matching(target, may_wait)?;
                     watcher.next = unsent.unwrap_or(upto + 1);
+
+                    if delivery.sent_events > events_before {
+                        state.rounds.record_response(self.caught_up_at, current);
+                    }
                 }
 
                 if watcher.next > current {
@@ -270,6 +275,8 @@ impl Watchers {
                 state.replay.record_step(delivery.sent_bytes - sent_before, in_flight, quantum);
             }
 
+            self.end_round_if_complete(stream);
+
             let is_spent =
                 visits >= CATCH_UP_WATCHERS.get() || delivery.sent_bytes >= CATCH_UP_BYTES.get();
             match next_stream(&self.can_catch_up, stream) {
@@ -281,6 +288,20 @@ impl Watchers {
         self.event_count += delivery.sent_events;
         self.unlist_if_idle(first);
         Ok(!self.can_catch_up.is_empty())
+    }
+
+    /// Pauses a stream after a round. A stream under a grace must not wait, and a host without
+    /// parts may not keep time.
+    fn end_round_if_complete(&mut self, stream: StreamId) {
+        if !self.may_stream || self.graces.contains_key(&stream) {
+            return;
+        }
+
+        let oldest = self.lagging(stream).next().map(|(next, _)| next);
+        let state = self.streams.get_mut(&stream).expect("a listed stream exists");
+        if let Some(until) = state.rounds.end_if_complete(self.caught_up_at, oldest) {
+            self.paused.insert((until, stream));
+        }
     }
 
     /// The limits of a step for this stream. Reading much more than it can take would be wasted.

@@ -1,0 +1,89 @@
+//! Batches the events of a stream whose watchers have fallen behind.
+//!
+//! A client pays for each response, however small, and its flow-control window may hide that it
+//! lags until it is seconds behind. So the lagging watchers of a stream are fed in rounds. In a
+//! round, each gets all its events up to the round's revision, usually in one response. The next
+//! round waits for a time that grows with the number of those responses, and the events of that
+//! time share one.
+//!
+//! A single revision is never delayed by its own fan-out, and a few lagging watchers cause no
+//! pause.
+
+use crate::Time;
+
+/// Responses per millisecond at which rounds follow each other. Python's gRPC client processes
+/// about twice as many.
+const RESPONSES_PER_MS: u64 = 10;
+/// The longest time from one round to the next. It is the period of etcd's loop for lagging
+/// watchers.
+const ROUND_MS_MAX: u64 = 100;
+
+#[derive(Debug, Default, norn_words::Codec)]
+pub(super) struct Rounds {
+    current: Option<Round>,
+    /// The end of the pause after the last round, until it has passed.
+    paused_until: Option<Time>,
+}
+
+#[derive(Debug, norn_words::Codec)]
+struct Round {
+    began: Time,
+    /// The revision up to which it feeds the watchers.
+    revision: i64,
+    responses: u64,
+}
+
+impl Rounds {
+    pub(super) fn is_paused(&self) -> bool {
+        self.paused_until.is_some()
+    }
+
+    /// Counts a response. The first one begins a round at the store's `revision`.
+    pub(super) fn record_response(&mut self, now: Time, revision: i64) {
+        let round = self.current.get_or_insert(Round { began: now, revision, responses: 0 });
+        round.responses += 1;
+    }
+
+    /// Ends the round if no watcher needs its revisions any more. `oldest` is the next revision of
+    /// the stream's oldest lagging watcher. Returns the end of the pause, if one begins.
+    pub(super) fn end_if_complete(&mut self, now: Time, oldest: Option<i64>) -> Option<Time> {
+        let round =
+            self.current.take_if(|round| oldest.is_none_or(|next| next > round.revision))?;
+        let next_round = round.began + (round.responses / RESPONSES_PER_MS).min(ROUND_MS_MAX);
+
+        self.paused_until = (next_round > now).then_some(next_round);
+        self.paused_until
+    }
+
+    pub(super) fn end_pause_if_due(&mut self, now: Time) {
+        self.paused_until.take_if(|until| *until <= now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pause_grows_with_the_responses_of_a_round_up_to_a_limit() {
+        let began = Time::from_ms(1_000);
+
+        for (responses, took_ms, pause_end_ms) in
+            [(9, 0, None), (500, 1, Some(50)), (500, 50, None), (20_000, 30, Some(100))]
+        {
+            let mut rounds = Rounds::default();
+            for _ in 0..responses {
+                rounds.record_response(began, 7);
+            }
+
+            assert_eq!(rounds.end_if_complete(began + took_ms, Some(7)), None);
+            let pause_end = rounds.end_if_complete(began + took_ms, Some(8));
+            assert_eq!(pause_end, pause_end_ms.map(|ms| began + ms));
+
+            rounds.end_pause_if_due(began + 49);
+            assert_eq!(rounds.is_paused(), pause_end.is_some());
+            rounds.end_pause_if_due(began + 100);
+            assert!(!rounds.is_paused());
+        }
+    }
+}
