@@ -76,7 +76,8 @@ pub struct Limits {
 pub enum StreamEvent {
     /// Data or the end of the request arrived after [`Connection::take`] had found none.
     Readable(u32),
-    /// The stream has send capacity again after [`Connection::has_send_capacity`] had found none.
+    /// The stream has send capacity again after [`Connection::has_send_capacity`] had found none,
+    /// or is [flushed](Connection::is_flushed).
     Writable(u32),
     /// The stream closed before the client had sent everything: the client cancelled it, or the
     /// server responded early.

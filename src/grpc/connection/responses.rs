@@ -8,6 +8,12 @@ use crate::hpack::Encoder;
 use crate::reason::{Http2Error, Reason};
 use crate::stream::ResponseEnd;
 
+/// Bytes that a round over all waiting streams should take. That is a sixth of a second at 1.5
+/// MB/s, and up to 16 streams still send full frames.
+const ROUND_BYTES: usize = 256 << 10;
+/// The smallest turn of a stream. The frame's header then takes less than 4 %.
+const TURN_BYTES_MIN: usize = 256;
+
 /// A response header field: lowercase name and value.
 pub type Field<'a> = (&'a [u8], &'a [u8]);
 
@@ -142,6 +148,18 @@ impl Connection {
         Some(is_free)
     }
 
+    /// Whether all data of this stream has been framed. If not, [`StreamEvent::Writable`] signals
+    /// when it has. `None` if the stream is closed.
+    ///
+    /// Producers that wait for this after each part share a saturated connection evenly, because
+    /// all of them have a part in its round-robin queue.
+    pub fn is_flushed(&mut self, id: u32) -> Option<bool> {
+        let stream = self.streams.get_mut(&id)?;
+        stream.wants_room |= !stream.outbound.is_empty();
+
+        Some(stream.outbound.is_empty())
+    }
+
     /// Whether the stream exists and is not closed.
     pub fn is_open(&self, id: u32) -> bool {
         self.streams.contains_key(&id)
@@ -173,6 +191,8 @@ impl Connection {
         {
             let Some(stream) = self.streams.get_mut(&id) else { continue };
             stream.is_queued = false;
+
+            let is_finished = stream.is_finished();
             let Some(data) = stream.outbound.front_mut() else {
                 match std::mem::take(&mut stream.ending) {
                     ResponseEnd::NotYet => continue,
@@ -196,7 +216,16 @@ impl Connection {
                 continue;
             };
 
-            let len = data.len().min(PAYLOAD_BYTES_MAX).min(stream.sending.available());
+            // The more streams wait, the shorter are the turns of those with small messages, such
+            // as watches. A large message or a complete response is of no use before its last byte.
+            let waiting = 1 + self.queue.len() + self.blocked.len();
+            let turn_bytes = if is_finished || data.len() > PAYLOAD_BYTES_MAX {
+                PAYLOAD_BYTES_MAX
+            } else {
+                (ROUND_BYTES / waiting).max(TURN_BYTES_MIN)
+            };
+
+            let len = data.len().min(turn_bytes).min(stream.sending.available());
             if len == 0 {
                 // The next WINDOW_UPDATE for this stream queues it again.
                 continue;
@@ -215,7 +244,7 @@ impl Connection {
             stream.sending.consume(len);
             self.send_window.consume(len);
             self.buffered_bytes -= len;
-            if stream.is_finished() {
+            if is_finished {
                 self.finished_bytes -= len;
             }
             self.data_bytes += len as u64;

@@ -423,7 +423,7 @@ impl ConnectionHandle {
     pub fn poll_capacity(&self, stream: u32, task: &Waker) -> Poll<Result<(), ()>> {
         let mut state = self.state.borrow_mut();
         let has_capacity = match &mut state.location {
-            Location::Local(connection) => connection.has_send_capacity(stream),
+            Location::Local(connection) => connection.is_flushed(stream),
             Location::Remote(remote) => {
                 let is_short = self
                     .account()

@@ -319,21 +319,29 @@ pub async fn send(respond: Responder, response: Response<Body>) {
             }
         };
 
-        // Taking a part tells the body that the previous part is consumed. So a stalled stream must
-        // not take another part, or it would hold more than its producer knows.
-        if poll_fn(|cx| respond.link.poll_capacity(respond.stream, cx.waker())).await.is_err() {
-            return;
-        }
-
         let (data, mut lookahead) = coalesce(&mut body, data).await;
         respond.link.send(respond.stream, data);
 
-        let more = poll_fn(|cx| match (respond.poll_closed(cx), std::mem::take(&mut lookahead)) {
-            (Poll::Ready(()), _) => Poll::Ready(Err(())),
-            (Poll::Pending, Lookahead::Next(next)) => Poll::Ready(Ok(next)),
-            // The body wakes this task when it has more.
-            (Poll::Pending, Lookahead::Pending) => Poll::Pending,
-            (Poll::Pending, Lookahead::Unknown) => body.as_mut().poll_frame(cx).map(Ok),
+        let more = poll_fn(|cx| {
+            // Taking a part tells the body that the previous part is consumed. So a stalled stream
+            // must not take another part, or it would hold more than its producer knows.
+            if !body.is_end_stream()
+                && respond.link.poll_capacity(respond.stream, cx.waker()).is_pending()
+            {
+                // This wait may use up the body's wakeup.
+                if matches!(lookahead, Lookahead::Pending) {
+                    lookahead = Lookahead::Unknown;
+                }
+                return Poll::Pending;
+            }
+
+            match (respond.poll_closed(cx), std::mem::take(&mut lookahead)) {
+                (Poll::Ready(()), _) => Poll::Ready(Err(())),
+                (Poll::Pending, Lookahead::Next(next)) => Poll::Ready(Ok(next)),
+                // The body wakes this task when it has more.
+                (Poll::Pending, Lookahead::Pending) => Poll::Pending,
+                (Poll::Pending, Lookahead::Unknown) => body.as_mut().poll_frame(cx).map(Ok),
+            }
         });
         next = match more.await {
             Err(()) => return,

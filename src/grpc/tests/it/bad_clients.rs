@@ -335,3 +335,34 @@ fn unsent_data_of_an_open_response_is_told_from_that_of_a_complete_one() {
     client.connection.reset(1, Reason::Cancel);
     assert_eq!(usage(&mut client), (3_000, 3_000));
 }
+
+/// The client's connection window of 64 KiB stands in for a slow link.
+#[test]
+fn many_streams_share_a_saturated_connection_evenly() {
+    const STREAMS: usize = 1_000;
+    let mut client = RawClient::new();
+    let ids = || (1..).step_by(2).take(STREAMS);
+
+    for id in ids() {
+        client.send(HEADERS, END_HEADERS, id, REQUEST);
+        client.connection.send_headers(id, 200, &[], false);
+        client.connection.send(id, vec![0; 16_000].into());
+        client.read();
+    }
+    client.received.clear();
+
+    for _ in 0..40 {
+        client.send(WINDOW_UPDATE, 0, 0, &(64_u32 << 10).to_be_bytes());
+        client.read();
+    }
+
+    // The first few streams had the connection to themselves.
+    let frames = client.frames();
+    for id in ids().skip(5) {
+        let own = frames.iter().filter(|(kind, _, stream, _)| *kind == DATA && *stream == id);
+        let bytes: usize = own.map(|(.., payload)| payload.len()).sum();
+
+        assert!((2_000..3_200).contains(&bytes), "stream {id} has got {bytes} bytes");
+        assert_eq!(client.connection.is_flushed(id), Some(false));
+    }
+}
