@@ -4,6 +4,9 @@
 //! While that thread is saturated, active connections migrate to I/O threads, a quarter at a time.
 //! Their requests come back in batches (see [`super::messages`]). When the load drops, the
 //! connections migrate back.
+//!
+//! Writes need a core for the disk's threads, and an I/O thread cannot serve them. So by default
+//! one core stays free of I/O threads while writes outnumber reads.
 
 pub mod io_thread;
 mod reads;
@@ -69,6 +72,14 @@ pub struct IoThreadPool {
     server: Weak<dyn ReadService>,
     /// Maximum number of threads besides this one.
     max: usize,
+    /// Whether `max` follows from the number of cores.
+    is_sized_by_cores: bool,
+    /// Number of the first threads that may have connections now.
+    usable: Cell<usize>,
+    /// The node's numbers of applied entries and of reads at the last rebalance.
+    last_counts: Cell<(u64, u64)>,
+    /// Reads that I/O threads have served since the last rebalance.
+    reads_elsewhere: Cell<u64>,
     others: RefCell<Vec<Rc<IoThread>>>,
     load: Arc<ThreadLoad>,
     last_rebalance: Cell<Instant>,
@@ -120,10 +131,16 @@ impl IoThreadPool {
     /// Creates a pool in which connections may use `count` threads, including this thread. With 0,
     /// they may use as many as the process may.
     pub fn new(count: usize, server: Weak<dyn ReadService>) -> Rc<IoThreadPool> {
-        let count = if count == 0 { load::threads_max() } else { count };
+        let is_sized_by_cores = count == 0;
+        let count = if is_sized_by_cores { load::threads_max() } else { count };
+
         Rc::new(IoThreadPool {
             server,
             max: count - 1,
+            is_sized_by_cores,
+            usable: Cell::new(count - 1),
+            last_counts: Cell::new((0, 0)),
+            reads_elsewhere: Cell::new(0),
             others: RefCell::default(),
             load: ThreadLoad::current(),
             last_rebalance: Cell::new(Instant::now()),
@@ -170,20 +187,40 @@ impl IoThreadPool {
         self.interval.set(self.interval.get() + 1);
         let active = self.active.replace(0);
         let busy = self.load.percent();
+
+        let needs_core_for_disk = self.is_sized_by_cores && self.have_writes_outnumbered_reads();
+        let usable = self.max.saturating_sub(usize::from(needs_core_for_disk));
+        self.usable.set(usable);
+
         let mut has_headroom = false;
-        if busy >= BUSY_PERCENT {
-            if self.others.borrow().len() < self.max {
+        if busy >= BUSY_PERCENT && usable > 0 {
+            if self.others.borrow().len() < usable {
                 self.spawn_io_thread();
             }
-            let others = self.others.borrow();
-            has_headroom =
-                others.iter().any(|other| other.load.last_percent() + HEADROOM_PERCENT <= busy);
+            let least_busy = self.least_busy().map(|other| other.load.last_percent());
+            has_headroom = least_busy.is_some_and(|percent| percent + HEADROOM_PERCENT <= busy);
         }
 
-        for other in &*self.others.borrow() {
-            other.should_return.set(busy.saturating_add(other.load.percent()) <= RETURN_PERCENT);
+        for (index, other) in self.others.borrow().iter().enumerate() {
+            let fits_here = busy.saturating_add(other.load.percent()) <= RETURN_PERCENT;
+            other.should_return.set(fits_here || index >= usable);
         }
         self.to_migrate.set(if has_headroom { active.div_ceil(4) } else { 0 });
+    }
+
+    /// Whether the member has applied more entries than it has served reads and watch events since
+    /// the last call.
+    fn have_writes_outnumbered_reads(&self) -> bool {
+        let Some(node) = self.server.upgrade().and_then(|server| server.node()) else {
+            return false;
+        };
+
+        let applied = node.read(norn_node::Node::applied);
+        let reads = node.read(|node| node.counters().ranges + node.watchers().event_count());
+        let (applied_before, reads_before) = self.last_counts.replace((applied, reads));
+        let new_reads = reads.saturating_sub(reads_before) + self.reads_elsewhere.take();
+
+        applied.saturating_sub(applied_before) > new_reads
     }
 
     fn spawn_io_thread(self: &Rc<IoThreadPool>) {
@@ -216,7 +253,12 @@ impl IoThreadPool {
     }
 
     fn least_busy(&self) -> Option<Rc<IoThread>> {
-        self.others.borrow().iter().min_by_key(|other| other.load.last_percent()).cloned()
+        let others = self.others.borrow();
+
+        // A connection that is about to migrate needs a thread, even if none is usable any more.
+        let usable = others.iter().take(self.usable.get().max(1));
+
+        usable.min_by_key(|other| other.load.last_percent()).cloned()
     }
 
     /// Migrates a connection to the least busy thread. Returns its socket when it comes back, or
@@ -263,6 +305,7 @@ impl IoThread {
                 match event {
                     ConnectionEvent::MayRead { round } => self.run_read_barrier(&threads, round),
                     ConnectionEvent::Answered(calls) => {
+                        threads.reads_elsewhere.update(|reads| reads + calls.len() as u64);
                         if let Some(server) = threads.server.upgrade() {
                             server.answered(calls);
                         }
