@@ -4,7 +4,7 @@
 mod calls;
 mod watch_streams;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -31,6 +31,8 @@ pub(super) struct EventLoop {
     wake: Arc<Notify>,
     /// The node's time 0.
     started: Instant,
+    /// The deadline for which the loop's timer is set.
+    timer_deadline: Cell<Time>,
 }
 
 /// What a turn returns to the loop's owner, beside its outputs.
@@ -54,6 +56,7 @@ impl EventLoop {
             outputs: RefCell::default(),
             wake,
             started,
+            timer_deadline: Cell::default(),
         }
     }
 
@@ -214,19 +217,27 @@ impl EventLoop {
 
     /// Waits until the next turn is due: at `deadline`, or as soon as there is an input.
     pub(super) async fn wait(&self, deadline: Time, mut sleep: Pin<&mut Sleep>) {
-        let wait_ms = {
+        let (deadline, is_idle) = {
             let inbox = self.inbox.borrow();
             let deadline = inbox.requests.deadline().map_or(deadline, |paced| deadline.min(paced));
-            if inbox.is_idle() { deadline.since(self.now()) } else { 0 }
+            (deadline, inbox.is_idle())
         };
-        if wait_ms == 0 {
+
+        let now = self.now();
+        if !is_idle || deadline <= now {
             // There is background work, or more input than fits in one turn. Let the connections
             // run first.
             task::yield_now().await;
             return;
         }
 
-        sleep.as_mut().reset(Instant::now() + Duration::from_millis(wait_ms));
+        // Most turns leave the deadline at the next tick. Setting a timer again takes the runtime's
+        // lock, and may cost a system call.
+        if self.timer_deadline.replace(deadline) != deadline {
+            let wait = Duration::from_millis(deadline.since(now));
+            sleep.as_mut().reset(Instant::now() + wait);
+        }
+
         runtime::select! {
             () = self.wake.notified() => {}
             () = &mut sleep => {}

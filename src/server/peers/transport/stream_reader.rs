@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::{self, Either};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use norn_node::{NodeInput, parse_version};
@@ -173,8 +174,17 @@ impl<L: LocalMember> StreamReader<L> {
         let keep_alive_len = self.kind.keep_alive().len();
         let mut last_report = Instant::now();
 
+        // Postponing a timer costs much less than creating one for each frame.
+        let mut silence = pin!(time::sleep(READ_TIMEOUT));
+
         loop {
-            let frame = time::timeout(READ_TIMEOUT, body.frame()).await?;
+            silence.as_mut().reset(Instant::now() + READ_TIMEOUT);
+
+            // A frame counts even if the timer has fired too, as after a pause of this process.
+            let Either::Left((frame, _)) = future::select(body.frame(), silence.as_mut()).await
+            else {
+                return Err("deadline has elapsed".into());
+            };
             let Some(frame) = frame else { return Ok(()) };
             let Ok(data) = frame?.into_data() else { continue };
 
