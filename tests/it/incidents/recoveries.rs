@@ -221,7 +221,7 @@ fn old_members_whose_certificates_are_refused_are_reported() {
     });
 
     // Their claim is not authenticated, so it stops nobody.
-    site.hosts[2].wait_for_advice_with(Remedy::ChooseCluster, "has dialled this member");
+    site.hosts[2].wait_for_advice_with(Remedy::ChooseCluster, "has met another cluster");
     site.assert_cluster_of(2..3);
 
     let advice = site.hosts[0].wait_for_advice_with(Remedy::CorrectFlags, "TLS fails");
