@@ -212,22 +212,23 @@ fn find_directory(server: &Server, finding: String) -> Advice {
     advice(Remedy::FindDirectory, server, finding, instruction)
 }
 
-/// Whether the cluster of `later` was made from a copy that had everything in `earlier`.
+/// Whether the cluster of `later` was made from a copy that was not behind `earlier`.
 fn descends_from(later: &Data, earlier: &Data) -> bool {
     let source = later.source.as_ref().and_then(|source| source.ancestor_for(earlier));
 
     later.cluster != earlier.cluster && source.is_some_and(|source| source.includes(earlier))
 }
 
-/// Whether the available cluster of `other` has every write that `own` may have acknowledged.
-fn has_all_of(other: &Data, own: &Data) -> bool {
+/// Whether the positions and records show no write of `own` that the available cluster of `other`
+/// lacks.
+fn is_ahead_of(other: &Data, own: &Data) -> bool {
     if !own.is_used || descends_from(other, own) {
         return true;
     }
 
     // A cluster that has never served holds only what its source had.
     if own.has_never_had_leader() {
-        return own.source.as_ref().is_some_and(|source| has_all_of_source(other, source));
+        return own.source.as_ref().is_some_and(|source| is_ahead_of_source(other, source));
     }
 
     other.cluster == own.cluster && !was_dropped_by_force(other, own)
@@ -260,13 +261,13 @@ fn has_forgotten(other: &Data, source: &Source) -> bool {
     source.describes(other) && (has_forgotten_member || lacks_revisions)
 }
 
-fn has_all_of_source(other: &Data, source: &Source) -> bool {
+fn is_ahead_of_source(other: &Data, source: &Source) -> bool {
     if has_forgotten(other, source) {
         return false;
     }
 
     if let Some(copy) = source.copy() {
-        return has_all_of(other, &copy);
+        return is_ahead_of(other, &copy);
     }
 
     // A snapshot has no position, so it cannot be compared across a forced restart.
@@ -279,58 +280,50 @@ fn has_all_of_source(other: &Data, source: &Source) -> bool {
     source.describes(other) || ancestors().any(is_later_copy)
 }
 
-/// The advice for a member that cannot go on, while the cluster of `other` can. `None` if no
-/// cluster is available.
+/// The advice for a member that cannot go on, while another cluster can. `None` if no cluster is
+/// available.
+///
+/// Members report positions, and equal positions hold different writes after a rollback, or after
+/// a second bootstrap under the same IDs. So the positions only choose the remedy's code. The
+/// instruction always says what is given up, and leaves the proof to `nornutl recover`.
 fn beside_available_cluster(situation: &Situation, own: &Data, finding: &str) -> Option<Advice> {
     // A member that was added by hand has no record of its cluster's history. So the record of
     // every other member of that cluster is checked too.
-    let lacks_own_data = |other: &Data| other.source.is_some() && !has_all_of(other, own);
-    let has_all = |(_, other): &(&Server, &Data)| {
+    let has_contrary_record = |other: &Data| other.source.is_some() && !is_ahead_of(other, own);
+    let is_ahead = |(_, other): &(&Server, &Data)| {
         let mut same_cluster =
             situation.available_peers().filter(|(_, data)| data.cluster == other.cluster);
-        has_all_of(other, own) && !same_cluster.any(|(_, data)| lacks_own_data(data))
+        is_ahead_of(other, own) && !same_cluster.any(|(_, data)| has_contrary_record(data))
     };
 
-    if let Some((host, other)) = situation.available_peers().find(has_all) {
-        let instruction = format!(
-            "The cluster of {} has everything that this member has. To join it, {}",
-            host.name,
-            instructions::replace(situation, host, other)
-        );
-        return Some(advice(Remedy::Replace, &situation.own, finding.to_owned(), instruction));
-    }
+    let (remedy, (host, other)) = match situation.available_peers().find(is_ahead) {
+        Some(peer) => (Remedy::Replace, peer),
+        None => (Remedy::ChooseCluster, situation.available_peers().next()?),
+    };
 
-    let (host, other) = situation.available_peers().next()?;
-    Some(for_own_writes(situation, own, (host, other), finding.to_owned()))
-}
-
-/// The advice for a member that does not serve, and may have writes that the available cluster of
-/// `other` lacks.
-fn for_own_writes(
-    situation: &Situation,
-    own: &Data,
-    (host, other): (&Server, &Data),
-    finding: String,
-) -> Advice {
     // Clients of this side would wait for revisions that the other has not reached. Only a recovery
     // raises them.
-    if other.position.is_some() && other.revision < own.revision && !own.has_never_had_leader() {
-        return choose_cluster(situation, finding);
+    let newest = situation.newest_in_cluster(other);
+    let lacks_revisions = newest.position.is_some() && newest.revision < own.revision;
+    if lacks_revisions && !own.has_never_had_leader() {
+        return Some(choose_cluster(situation, finding.to_owned()));
     }
 
     let source = other.source.as_ref().and_then(|source| source.ancestor_for(own));
     let writes = match source.filter(|source| source.revision < own.revision) {
-        Some(source) => format!("revisions {} to {}", source.revision + 1, own.revision),
-        None => "writes that only this member has".to_owned(),
+        Some(source) if remedy == Remedy::ChooseCluster => {
+            format!("the revisions {} to {}", source.revision + 1, own.revision)
+        }
+        _ => "any write that only this member has".to_owned(),
     };
 
     let instruction = format!(
-        "To keep the cluster of {}, and give up the {writes}, {}. To keep those instead, stop that \
-         cluster, and run `nornutl recover` on this member's data directory",
+        "To keep the cluster of {}, and give up {writes}, {}. To see or keep such writes, first \
+         pass this member's data directory and a snapshot of that cluster to nornutl recover",
         host.name,
         instructions::replace(situation, host, other)
     );
-    advice(Remedy::ChooseCluster, &situation.own, finding, instruction)
+    Some(advice(remedy, &situation.own, finding.to_owned(), instruction))
 }
 
 /// The advice for two sides of which each may have writes. It is the same on all their members.

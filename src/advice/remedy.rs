@@ -47,7 +47,7 @@ remedies! {
     /// A server runs on a directory that is older than one that it had before.
     FindDirectory: "find-directory",
         "Start the member on its newest data directory, which a mount may hide.";
-    /// A running cluster has everything that the member has.
+    /// The member cannot go on, and its position shows no write that a running cluster lacks.
     Replace: "replace",
         "If the other members have a quorum, move the member's files aside, and replace it.";
     /// The quorum is lost, and every survivor is known.

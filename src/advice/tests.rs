@@ -177,7 +177,7 @@ fn replaced_member_points_to_the_directory_of_its_successor() {
 }
 
 #[test]
-fn data_is_given_up_only_for_a_cluster_that_has_all_of_it() {
+fn member_is_replaced_only_beside_a_cluster_that_is_ahead() {
     let successor = || has(recovered("b", &old(2, 7), Activity::Running));
     let stranger = || led(Data { cluster: NEW, members: vec![member("b", 9)], ..old(9, 99) });
     let superseded = |index| doing(Activity::Superseded, old(1, index));
@@ -496,6 +496,30 @@ fn empty_cluster_with_the_ids_of_the_source_does_not_have_its_data() {
         let situation = situation(Mode::Manual, [has(own.clone()), peer(2), peer(3)]);
         assert_eq!(advise(&situation).remedy, remedy, "{revision} {has_a_run}");
     }
+}
+
+/// `a` was rolled back or wiped, and has accepted other writes at the same positions. Its report
+/// is that of a member that merely lags behind.
+#[test]
+fn no_advice_promises_that_a_cluster_has_the_writes_of_a_member() {
+    let successor = || has(recovered("b", &old(2, 9), Activity::Running));
+    let superseded = doing(Activity::Superseded, old(1, 7));
+    let given_up = has(recovered("a", &old(1, 7), Activity::Expired));
+    let removed = doing(Activity::Removed, old(1, 7));
+
+    for pair in [(superseded, successor()), (given_up, led(old(2, 9))), (removed, led(old(2, 9)))] {
+        let text = assert_advice([pair.0, pair.1, silent()], Remedy::Replace, "a");
+
+        assert!(text.contains("give up any write that only this member has"), "{text}");
+        assert!(text.contains("a snapshot of that cluster to nornutl recover"), "{text}");
+    }
+}
+
+#[test]
+fn member_that_a_rolled_back_majority_has_removed_is_not_replaced() {
+    let removed = doing(Activity::Removed, old(1, 9));
+
+    assert_advice([removed, led(old(2, 7)), silent()], Remedy::ChooseCluster, "a");
 }
 
 #[test]
