@@ -3,8 +3,8 @@
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
-use std::sync::atomic::AtomicIsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicIsize, AtomicU64};
 
 struct CountingAllocator;
 
@@ -13,6 +13,7 @@ static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 static HELD: AtomicIsize = AtomicIsize::new(0);
 static PEAK: AtomicIsize = AtomicIsize::new(0);
+static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
     static IS_CLIENT: Cell<bool> = const { Cell::new(false) };
@@ -21,6 +22,7 @@ thread_local! {
 fn record(change: isize) {
     if !IS_CLIENT.get() {
         PEAK.fetch_max(HELD.fetch_add(change, Relaxed) + change, Relaxed);
+        ALLOCATIONS.fetch_add(u64::from(change > 0), Relaxed);
     }
 }
 
@@ -45,10 +47,20 @@ unsafe impl GlobalAlloc for CountingAllocator {
     }
 }
 
+/// Marks the calling thread as the client's.
+pub(crate) fn ignore_this_thread() {
+    IS_CLIENT.set(true);
+}
+
+/// The number of allocations so far, including the growth of existing ones.
+pub(crate) fn allocations() -> u64 {
+    ALLOCATIONS.load(Relaxed)
+}
+
 /// Runs `work`, which must stay on this thread. Returns by how many bytes the memory of the other
 /// threads rose at most.
 pub(crate) async fn peak_growth(work: impl Future<Output = ()>) -> usize {
-    IS_CLIENT.set(true);
+    ignore_this_thread();
     let before = HELD.load(Relaxed);
     PEAK.store(before, Relaxed);
     work.await;

@@ -151,6 +151,7 @@ type HistogramsByKind = BTreeMap<(bool, &'static str), Histogram>;
 
 #[derive(Debug)]
 pub struct TurnMetrics {
+    turns: Cell<u64>,
     requests: RefCell<HistogramsByKind>,
     applies: RefCell<HistogramsByKind>,
     ranges: [Histogram; 2],
@@ -175,6 +176,7 @@ impl TurnMetrics {
     pub fn new(slow: Duration) -> TurnMetrics {
         let range_histogram = || Histogram::exponential(0.0001, 2.0, 20);
         TurnMetrics {
+            turns: Cell::new(0),
             requests: RefCell::default(),
             applies: RefCell::default(),
             ranges: [range_histogram(), range_histogram()],
@@ -245,6 +247,8 @@ impl TurnMetrics {
     /// Records a turn that started at `began`. Returns the time per applied request, or `None` if
     /// nothing was applied.
     pub fn record_turn<R: Reader>(&self, began: Instant, node: &Node<R>) -> Option<Duration> {
+        self.turns.set(self.turns.get() + 1);
+
         let counters = node.counters();
         let before = self.previous_counters.get();
         let is_idle = counters.proposals_applied == before.proposals_applied
@@ -322,6 +326,7 @@ impl TurnMetrics {
     }
 
     pub(super) fn write(&self, page: &mut MetricsPage) {
+        page.counter("norn_turns_total", "Turns of the event loop.", self.turns.get());
         self.write_latencies(page);
         self.write_promotions(page);
         self.write_maintenance(page);
