@@ -473,6 +473,7 @@ impl<R: Reader> Node<R> {
             state: State::new(NodeId(id), cluster_id, backend, restored, committed),
             turn: Turn::new(config, id, now),
             has_pending_ready: false,
+            has_new_input: true,
         };
 
         node.state.log_id = log_id;

@@ -67,6 +67,8 @@ pub struct Node<R> {
     pub(crate) tasks: BackgroundTasks,
     /// Whether the host holds an output that it has not finished processing.
     pub(crate) has_pending_ready: bool,
+    /// Whether there has been an input or a new state since the background tasks last ran.
+    pub(crate) has_new_input: bool,
 }
 
 /// One bounded step of a background task.
@@ -86,6 +88,7 @@ impl<R: Reader> Node<R> {
         }
 
         self.turn.record_input(now, &input);
+        self.has_new_input = true;
 
         let Node { turn, log, state, liveness, watchers, .. } = self;
         match input {
@@ -270,10 +273,12 @@ impl<R: Reader> Node<R> {
 
         self.health.disk.time_writes(&self.turn, &self.log.raft);
         self.outbox.flush_due(&mut self.turn, &self.log.raft, &self.state.members);
-        let database_bytes = self.state.backend.log.size_in_use();
-        self.catch_up.update_retention(&self.turn, &mut self.log, database_bytes);
 
-        self.run_background_tasks();
+        // A host polls until there is no output. Without a new input, those polls leave the tasks
+        // alone: a task that has more to do says so in the deadline.
+        if std::mem::take(&mut self.has_new_input) {
+            self.run_background_tasks();
+        }
         self.state.commit(&self.turn, &mut self.log.work);
         for part in self.log.work.flush_bulk(&mut self.turn) {
             self.complete_bulk_part(part);
@@ -655,6 +660,8 @@ impl<R: Reader> Node<R> {
 
     /// Runs one bounded step of each background task, stopping if one fails.
     fn run_background_tasks(&mut self) {
+        let database_bytes = self.state.backend.log.size_in_use();
+        self.catch_up.update_retention(&self.turn, &mut self.log, database_bytes);
         self.state.commit(&self.turn, &mut self.log.work);
 
         let steps: [(&str, Step<R>); 7] = [

@@ -65,6 +65,7 @@ impl<R: Reader> Node<R> {
             snapshots,
             tasks,
             has_pending_ready: _,
+            has_new_input: _,
         } = self;
         let Turn { config, now, last_request_at, ids, credentials, counters, .. } = turn;
         let Log { raft, wal, work } = log;
@@ -273,6 +274,7 @@ impl<R: Reader> Node<R> {
                 compactor,
             },
             has_pending_ready: false,
+            has_new_input: true,
         };
 
         node.log.raft.mute_stale_acks();

@@ -23,6 +23,7 @@ impl<R: Reader> Node<R> {
     pub fn install<D: Disk>(&mut self, disk: &mut D) {
         assert!(self.wants_install(), "nothing to install, or the disk is busy");
         let install = self.log.work.install.take().expect("an install is wanted");
+        self.has_new_input = true;
 
         self.calls.proposals.on_snapshot(&mut self.turn, install.snapshot.term);
         if let Err(error) = self.try_install(disk, install) {
