@@ -121,12 +121,9 @@ impl Command {
             self.put_body(field, len, &mut out);
         }
 
-        let mut writer = crate::encoding::wire::Writer::default();
-        writer.uint(1, header.id);
-        writer.bytes(2, header.username.as_bytes());
-        writer.uint(3, header.auth_revision);
-        put_field(HEADER, writer.len(), &mut out);
-        out.extend_from_slice(&writer.finish());
+        let CommandHeader { id, username, auth_revision } = header.clone();
+        let header = pb::RequestHeader { id, username, auth_revision };
+        prost::encoding::message::encode(HEADER, &header, &mut out);
 
         if field > HEADER {
             self.put_body(field, len, &mut out);

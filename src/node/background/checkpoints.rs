@@ -147,7 +147,7 @@ impl Checkpoints {
     /// which a voter takes a checkpoint, once per `period` entries. The slots are staggered so that
     /// the other voters form a quorum that is not delayed.
     fn has_reached_slot(&self, raft: &RawNode, applied: Index, period: u64) -> bool {
-        let voters = &raft.conf_state().voters;
+        let voters = &raft.membership().voters.incoming;
         let rank = voters.iter().position(|id| *id == raft.id()).unwrap_or(0);
         // Each voter's periods are shifted by its rank. A slot is the start of a new period.
         let phase = period / voters.len().max(1) as u64 * rank as u64;

@@ -195,7 +195,7 @@ impl WalCatchUp {
 
     /// When the next step is due. `None` if no member is waiting for entries from the WAL.
     pub(crate) fn due(&self, turn: &Turn, raft: &RawNode) -> Option<Time> {
-        let is_wanted = followers(raft).any(|(id, _)| raft.wanted_from_archive(id).is_some());
+        let is_wanted = waiting_members(raft).next().is_some();
 
         // After a page cache miss, wait a millisecond. The host starts a turn sooner if the
         // prefetch completes.
@@ -204,7 +204,7 @@ impl WalCatchUp {
 
     /// Reads the next entries for each member that is ready for them, and passes them to raft.
     pub(crate) fn step<R: Reader>(&mut self, turn: &mut Turn, log: &mut Log, disk: &R) {
-        let members: Vec<NodeId> = followers(&log.raft).map(|(id, _)| id).collect();
+        let members: Vec<NodeId> = waiting_members(&log.raft).collect();
         // Read as many bytes for each member as it would be sent from memory in one turn.
         let messages = turn.config.limits.turn_bytes.div_ceil(turn.config.message_bytes_max.max(1));
         let mut has_missed = false;
@@ -340,6 +340,11 @@ impl std::fmt::Display for ReadError {
 /// The other members, if this one leads.
 fn followers(raft: &RawNode) -> impl Iterator<Item = (NodeId, &Progress)> {
     raft.progress().filter(|(id, _)| raft.is_leader() && *id != raft.id())
+}
+
+/// The members that wait for entries from the WAL.
+fn waiting_members(raft: &RawNode) -> impl Iterator<Item = NodeId> {
+    followers(raft).map(|(id, _)| id).filter(|id| raft.wanted_from_archive(*id).is_some())
 }
 
 fn progress_of(raft: &RawNode, member: NodeId) -> Option<&Progress> {

@@ -139,7 +139,8 @@ impl EventLoop {
         let outputs = &mut *outputs;
 
         let now = self.now();
-        let (inputs, blocked) = self.inbox.borrow_mut().take(now, |id| outputs.calls.is_live(id));
+        let is_wanted = |id| outputs.calls.is_live(id);
+        let (mut inputs, blocked) = self.inbox.borrow_mut().take(now, is_wanted);
         runtime::observe_turn_inputs(&inputs);
         if let Some(recorder) = &mut outputs.flight {
             let now_us = u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX);
@@ -147,9 +148,11 @@ impl EventLoop {
         }
 
         let mut disk = self.disk.borrow_mut();
+        let drained = inputs.drain(..);
         let deadline =
-            norn_node::run_turn(&mut node, &mut *disk, Node::install, now, inputs, outputs);
+            norn_node::run_turn(&mut node, &mut *disk, Node::install, now, drained, outputs);
         drop(disk);
+        self.inbox.borrow_mut().recycle(inputs);
 
         let recorder_error = record_turn(&mut outputs.flight, &node);
         self.flush_watch_streams(&node, outputs);

@@ -15,6 +15,9 @@ use crate::admission::fair_queue::{Client, FairQueue};
 /// 0.1 ms.
 const CONTENDED_DRAINS_MAX: Knob<usize> = Knob::new(128, 1..=3);
 
+/// Inputs for which memory is kept between turns. A burst leaves no more than that behind.
+const RECYCLED_INPUTS_MAX: usize = 256;
+
 #[derive(Default)]
 pub(crate) struct Inbox {
     /// Inputs that the next turn takes, however many they are.
@@ -79,6 +82,15 @@ impl Inbox {
 
         let blocked = self.requests.take(now, &mut inputs, is_wanted);
         (inputs, blocked)
+    }
+
+    /// Takes back the emptied vector of [`take`](Self::take), to reuse its allocation.
+    pub(super) fn recycle(&mut self, mut inputs: Vec<NodeInput>) {
+        debug_assert!(inputs.is_empty(), "an input would be handled twice");
+
+        inputs.shrink_to(RECYCLED_INPUTS_MAX);
+        inputs.append(&mut self.urgent);
+        self.urgent = inputs;
     }
 }
 

@@ -68,7 +68,12 @@ pub(super) struct CompletedCall {
 
 impl Ports for TurnOutputs {
     fn send(&mut self, messages: Vec<Message>) {
-        self.messages.extend(messages);
+        // Most turns have one output, whose vector needs no copy.
+        if self.messages.is_empty() {
+            self.messages = messages;
+        } else {
+            self.messages.extend(messages);
+        }
     }
 
     /// Completes a call, and charges its client for the work. A task gets the result at once, and a

@@ -210,8 +210,18 @@ impl ChunkedBuffer {
     }
 
     pub fn into_chunks(mut self) -> Vec<Bytes> {
-        self.finished.push(self.current.into());
-        self.finished
+        self.drain().collect()
+    }
+
+    /// The number of buffered bytes.
+    pub(crate) fn len(&self) -> usize {
+        self.finished.iter().map(Bytes::len).sum::<usize>() + self.current.len()
+    }
+
+    /// Empties the buffer, and returns its chunks in order.
+    pub(crate) fn drain(&mut self) -> impl Iterator<Item = Bytes> {
+        let last = std::mem::take(&mut self.current);
+        self.finished.drain(..).chain([last.into()])
     }
 }
 

@@ -108,6 +108,15 @@ pub(crate) const NORN_VERSION: &str = "X-Norn-Version";
 struct StreamWriter {
     parts: mpsc::Sender<BodyPart>,
     encoder: Encoder,
+    /// The messages of the current turn. It is empty between turns.
+    encoded: ChunkedBuffer,
+}
+
+impl StreamWriter {
+    /// Passes the encoded messages to the connection. Returns whether it has accepted all of them.
+    fn queue_encoded(&mut self) -> bool {
+        self.encoded.drain().all(|chunk| self.parts.try_send(BodyPart::Raw(chunk)).is_ok())
+    }
 }
 
 struct Peer {
@@ -312,7 +321,8 @@ impl Transport {
 
         let (parts, receiver) = mpsc::channel(QUEUE_MAX);
         let encoder = Encoder::new(kind);
-        peer.writers.insert(kind, StreamWriter { parts, encoder });
+        let encoded = ChunkedBuffer::default();
+        peer.writers.insert(kind, StreamWriter { parts, encoder, encoded });
         Some(receiver)
     }
 
@@ -373,7 +383,6 @@ impl Transport {
 
     /// Sends the messages of one turn.
     pub fn send(self: &Rc<Self>, local: &Rc<impl LocalMember + 'static>, messages: Vec<Message>) {
-        let mut chunks: BTreeMap<(u64, StreamKind), ChunkedBuffer> = BTreeMap::new();
         let mut peers = self.peers.borrow_mut();
 
         // Encode the messages by stream. Those without a stream are posted.
@@ -394,29 +403,29 @@ impl Transport {
                 StreamKind::Message
             };
             match peer.writers.get_mut(&kind) {
-                Some(writer) => {
-                    writer.encoder.encode(&message, chunks.entry((to, kind)).or_default());
-                }
+                Some(writer) => writer.encoder.encode(&message, &mut writer.encoded),
                 None => self.post(local, &peer.urls, &peer.pipeline, message),
             }
         }
 
         // Queue each stream's bytes.
-        for ((to, kind), chunks) in chunks {
-            let Some(peer) = peers.get_mut(&to) else { continue };
-            let Some(writer) = peer.writers.get_mut(&kind) else { continue };
-            let chunks = chunks.into_chunks();
-            let len = chunks.iter().map(Bytes::len).sum();
-            let is_queued =
-                chunks.into_iter().all(|chunk| writer.parts.try_send(BodyPart::Raw(chunk)).is_ok());
-            if is_queued {
-                self.metrics.sent(to, len);
-            } else {
-                // The queue is full or closed. The decoder is now out of sync with the encoder, so
-                // the peer has to open a new stream.
-                peer.writers.remove(&kind);
-                self.on_send_failed(&**local, to, "the stream to the peer is full or closed");
-            }
+        for (to, peer) in peers.iter_mut() {
+            peer.writers.retain(|_, writer| {
+                let len = writer.encoded.len();
+                if len == 0 {
+                    return true;
+                }
+
+                // If the queue is full or closed, the decoder is now out of sync with the encoder,
+                // so the peer has to open a new stream.
+                let is_queued = writer.queue_encoded();
+                if is_queued {
+                    self.metrics.sent(*to, len);
+                } else {
+                    self.on_send_failed(&**local, *to, "the stream to the peer is full or closed");
+                }
+                is_queued
+            });
         }
     }
 

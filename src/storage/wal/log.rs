@@ -39,6 +39,8 @@ pub struct Wal {
     encoder: Encoder,
     /// Segments by sequence, never empty. The last one is the tail.
     segments: Vec<SegmentName>,
+    /// The file of the last segment. Every append needs it, so it is not formatted each time.
+    tail: FileName,
     /// Number of the oldest segments that are released.
     released: usize,
     /// The offset in the tail at which the next record is written.
@@ -139,6 +141,7 @@ impl Wal {
         }
 
         Ok(Wal {
+            tail: name.file(&dir),
             dir,
             opts,
             metadata,
@@ -198,6 +201,7 @@ impl Wal {
         let mut encoder = Encoder::new(tail.crc);
         encoder.last_frame_bytes = tail.last_frame_bytes;
         let mut wal = Wal {
+            tail: segments.last().expect("there is a tail").file(&dir),
             dir,
             opts,
             metadata: replay.metadata.clone(),
@@ -416,9 +420,9 @@ impl Wal {
     fn begin_segment(&mut self, index: u64, ops: &mut Vec<DiskOp>) {
         debug_assert!(self.encoder.buffer.len() > 0, "a segment begins without its head");
 
-        let old = self.tail();
         let sequence = self.segments.last().expect("there is a tail").sequence + 1;
         let name = SegmentName { sequence, index };
+        let old = std::mem::replace(&mut self.tail, name.file(&self.dir));
 
         // A complete spare becomes the new tail. Otherwise the tail is a new, empty file.
         self.is_tail_reserved =
@@ -441,7 +445,7 @@ impl Wal {
         self.offset = head.len() as u64;
         ops.push(DiskOp::Write { file: tmp.clone(), offset: 0, data: head });
         ops.push(DiskOp::Sync { file: tmp.clone() });
-        ops.push(DiskOp::Rename { from: tmp, to: name.file(&self.dir) });
+        ops.push(DiskOp::Rename { from: tmp, to: self.tail() });
         ops.push(DiskOp::SyncDir { dir: self.dir.clone() });
         ops.push(DiskOp::Close { file: old });
         self.segments.push(name);
@@ -759,7 +763,7 @@ impl Wal {
     }
 
     fn tail(&self) -> FileName {
-        self.segments.last().expect("there is a tail").file(&self.dir)
+        self.tail.clone()
     }
 
     /// Allocates a new `.tmp` name. The caller creates the file.
