@@ -76,6 +76,14 @@ impl BackgroundTasks {
         self.images = IndexImages::new(appended + scanned, None);
     }
 
+    /// Passes the duration of a turn to the tasks that run in steps.
+    pub(crate) fn record_turn(&mut self, began: Time, took_ms: u64) {
+        self.compaction.pace.record_turn(began, took_ms);
+        self.collector.pace.record_turn(began, took_ms);
+        self.checkpoints.pacer.record_turn(began, took_ms);
+        self.images.pace.record_turn(began, took_ms);
+    }
+
     /// Runs a turn's background work: purging, spare segments, checkpoints, garbage collection, and
     /// trimming the in-memory log.
     #[allow(clippy::too_many_arguments)]

@@ -149,6 +149,12 @@ pub enum NodeInput {
     FreeWalSpace {
         bytes: u64,
     },
+    /// The duration of the previous turn, which the node cannot measure. With it, compactions and
+    /// checkpoints take at most half of the thread while clients are active.
+    TurnDuration {
+        began: Time,
+        took_ms: u64,
+    },
 }
 
 /// A member's request to join. Before the host passes it to the node, it must have dialled the

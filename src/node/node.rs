@@ -178,6 +178,7 @@ impl<R: Reader> Node<R> {
                 self.health.space.on_free_space(turn, log, state, bytes);
             }
             NodeInput::FreeWalSpace { bytes } => self.tasks.reclaim.set_free_wal_space(bytes),
+            NodeInput::TurnDuration { began, took_ms } => self.tasks.record_turn(began, took_ms),
             NodeInput::Join(request) => {
                 let leader = join::Leader::of(turn, &log.raft, state, liveness);
                 if let Ok(step) = leader.decide(&request) {

@@ -46,7 +46,7 @@ pub(crate) struct Checkpoints {
     /// Whether a checkpoint is due and the revision log's `.live` files are being written for it,
     /// one step per turn.
     pub(crate) is_saving: bool,
-    pacer: Pacer,
+    pub(super) pacer: Pacer,
     /// Whether a checkpoint is needed however little was applied, such as for a repair.
     pub(crate) is_wanted: bool,
     /// A durable checkpoint that is to be recorded in the WAL with the next write.

@@ -22,7 +22,7 @@ pub(crate) struct GarbageCollector {
     pub(crate) has_more: bool,
     /// Whether a write has lacked space during the current copy.
     has_lacked_space: bool,
-    pace: Pacer,
+    pub(super) pace: Pacer,
 }
 
 impl GarbageCollector {

@@ -28,7 +28,7 @@ pub(super) const POSTPONED: &str =
 
 #[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct CompactionTask {
-    pace: Pacer,
+    pub(super) pace: Pacer,
     /// Time when the running compaction began, and `Counters::keys_compacted` at that time.
     started: Option<(Time, u64)>,
     /// Since when a client's response has held the compaction back.

@@ -36,7 +36,7 @@ const TARGET_STEPS: Knob<usize> = Knob::new(1_000, 2..=20);
 #[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct IndexImages {
     job: Option<ImageJob>,
-    pace: Pacer,
+    pub(super) pace: Pacer,
     /// Bytes after the newest image that startup had to read; 0 once a newer image is written. A
     /// restart would read these, plus everything appended since `appended_at`, which is
     /// `RevisionLog::appended_bytes` at the start of the newest image.

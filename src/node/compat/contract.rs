@@ -76,6 +76,7 @@ impl Input {
             NodeInput::DataLost { .. }
             | NodeInput::FreeSpace { .. }
             | NodeInput::FreeWalSpace { .. }
+            | NodeInput::TurnDuration { .. }
             | NodeInput::Join(_)
             | NodeInput::StreamSnapshots
             | NodeInput::PeerAcceptsSegments { .. }

@@ -9,6 +9,8 @@ use crate::turn::Turn;
 pub(crate) struct Pacer {
     /// When the last step ran.
     stepped_at: Time,
+    /// Until when the thread belongs to the clients, after a step that took long.
+    paused_until: Time,
 }
 
 impl Pacer {
@@ -16,10 +18,22 @@ impl Pacer {
         self.stepped_at = now;
     }
 
-    /// When the next step may run.
+    /// Records how long a turn has taken. If it had a step, the clients get as much time before the
+    /// next one. Otherwise a step that outlasts its pause would be part of every turn.
+    pub(crate) fn record_turn(&mut self, began: Time, took_ms: u64) {
+        if self.stepped_at == began {
+            let ended = began + took_ms;
+            self.paused_until = ended + took_ms;
+        }
+    }
+
+    /// When the next step may run. `pause_ms` counts from the start of the last step.
     pub(crate) fn due(self, turn: &Turn, pause_ms: u64) -> Time {
-        let pause_ms = if turn.has_recent_requests() { pause_ms } else { 0 };
-        (self.stepped_at + pause_ms).max(turn.now)
+        if !turn.has_recent_requests() {
+            return turn.now;
+        }
+
+        (self.stepped_at + pause_ms).max(self.paused_until).max(turn.now)
     }
 
     /// Like [`Pacer::due`], for a snapshot that someone waits for. The pause is proportional to the

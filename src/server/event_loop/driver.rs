@@ -33,6 +33,8 @@ pub(super) struct EventLoop {
     started: Instant,
     /// The deadline for which the loop's timer is set.
     timer_deadline: Cell<Time>,
+    /// When the last turn began, and how many milliseconds it took.
+    last_turn: Cell<(Time, u64)>,
 }
 
 /// What a turn returns to the loop's owner, beside its outputs.
@@ -57,6 +59,7 @@ impl EventLoop {
             wake,
             started,
             timer_deadline: Cell::default(),
+            last_turn: Cell::default(),
         }
     }
 
@@ -141,6 +144,9 @@ impl EventLoop {
         let now = self.now();
         let is_wanted = |id| outputs.calls.is_live(id);
         let (mut inputs, blocked) = self.inbox.borrow_mut().take(now, is_wanted);
+        if let (began, took_ms @ 1..) = self.last_turn.get() {
+            inputs.push(NodeInput::TurnDuration { began, took_ms });
+        }
         runtime::observe_turn_inputs(&inputs);
         if let Some(recorder) = &mut outputs.flight {
             let now_us = u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX);
@@ -160,9 +166,12 @@ impl EventLoop {
         drop(node);
         self.node.notify_turn_end();
 
+        let ended = self.now();
+        self.last_turn.set((now, ended.since(now)));
+
         // The node learns of overdue calls in the next turn, and then completes them.
         outputs.calls.expire_abandoned(now);
-        while let Some(id) = outputs.calls.pop_overdue(self.now()) {
+        while let Some(id) = outputs.calls.pop_overdue(ended) {
             self.inbox.borrow_mut().push_urgent(NodeInput::DeadlineExceeded { id });
         }
 

@@ -861,3 +861,26 @@ fn a_long_compaction_ends_before_the_next_one_of_kubernetes() {
     });
     assert!((120_000..300_000).contains(&took), "{took} ms");
 }
+
+/// With steps that outlasted their pause, every turn had one, and a busy member fell behind.
+#[test]
+fn clients_get_as_much_time_as_a_long_compaction_step_took() {
+    let mut world = TestCluster::new(1, |config| {
+        config.compact_records = 1;
+        config.compact_pause_ms = 2;
+    });
+    let id = world.run_until_serving();
+    let revision = (0..100).map(|_| world.put(id, "k", "v")).max().unwrap();
+    world.run(1);
+
+    let compact = pb::CompactionRequest { revision, physical: false };
+    world.call::<pb::CompactionResponse>(id, Method::Compact, &compact).unwrap();
+    let began = world.now;
+    assert_eq!(world.node(id).deadline(), began + 2, "the compaction has taken a step");
+
+    world.input(id, NodeInput::TurnDuration { began: began - 1, took_ms: 9 });
+    assert_eq!(world.node(id).deadline(), began + 2, "that turn had no step");
+
+    world.input(id, NodeInput::TurnDuration { began, took_ms: 3 });
+    assert_eq!(world.node(id).deadline(), began + 6);
+}
