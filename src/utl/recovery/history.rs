@@ -1,6 +1,6 @@
 //! The writes that a copy holds, in a form that can be compared with those of another.
 
-use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::ops::ControlFlow;
 
@@ -31,7 +31,11 @@ pub(super) struct History {
     records: Vec<Record>,
     /// Records up to this revision may have been removed by a compaction.
     compacted: i64,
+    /// Whether damage has removed records, so that a missing one proves nothing.
+    has_gaps: bool,
     revision: i64,
+    /// The revision of each key's last record.
+    last_changed: HashMap<KeyHash, i64>,
     /// The revisions at which the current keys were created. A compaction leaves this trace of a
     /// record.
     created: HashMap<KeyHash, i64>,
@@ -52,7 +56,7 @@ impl History {
     /// Reads the history of a database. With `has_gaps`, a missing record proves nothing.
     pub(super) fn read(database: &Database, has_gaps: bool) -> Result<History, BoltError> {
         // An empty store is at revision 1.
-        let mut history = History { revision: 1, ..History::default() };
+        let mut history = History { revision: 1, has_gaps, ..History::default() };
 
         database.scan_revisions(0, &mut |revision, is_tombstone, value| {
             let record = KeyValue::decode(value).unwrap_or_default();
@@ -78,6 +82,7 @@ impl History {
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(key);
         let record = Record { revision, key: hash, checksum };
         self.records.push(record);
+        self.last_changed.insert(hash, revision.main);
 
         match created {
             Some(created) => self.created.insert(hash, created),
@@ -117,7 +122,7 @@ impl History {
     fn first_missing_in(&self, other: &History) -> Option<i64> {
         let is_missing = |record: &&Record| match other.find(record.revision) {
             Some(theirs) => theirs.checksum != record.checksum,
-            None => record.revision.main > other.compacted,
+            None => !other.may_have_removed(record),
         };
 
         let first_record = self.records.iter().find(is_missing).map(|record| record.revision.main);
@@ -128,6 +133,16 @@ impl History {
         let creations = self.created.iter().filter(is_not_created).map(|(_, created)| *created);
 
         creations.chain(first_record).min()
+    }
+
+    /// Whether this history may once have had a record that it lacks. A compaction removes a record
+    /// only together with all older ones of its key.
+    fn may_have_removed(&self, record: &Record) -> bool {
+        let revision = record.revision.main;
+        let has_older_value =
+            self.last_changed.get(&record.key).is_some_and(|last| *last < revision);
+
+        revision <= self.compacted && (self.has_gaps || !has_older_value)
     }
 
     /// The records of one revision.
@@ -163,8 +178,7 @@ impl History {
 
     /// The number of current keys of which `other` has no trace, not even their deletion.
     pub(super) fn count_unexplained_keys(&self, other: &History) -> usize {
-        let known: HashSet<KeyHash> = other.records.iter().map(|record| record.key).collect();
-        self.created.keys().filter(|key| !known.contains(key)).count()
+        self.created.keys().filter(|key| !other.last_changed.contains_key(key)).count()
     }
 
     /// Some keys that were written after a revision, and that `other` lacks in this form.
@@ -213,5 +227,18 @@ mod tests {
         let cleaned = history(&[(2, "a", 2), (9, "heartbeat", 7)], 9);
         assert_eq!(survivor.overlap(&cleaned).compatible_until, 4);
         assert_eq!(survivor.count_unexplained_keys(&cleaned), 2);
+    }
+
+    #[test]
+    fn older_value_of_a_key_shows_an_update_that_is_lost() {
+        let survivor = history(&[(2, "a", 2), (3, "heartbeat", 3), (4, "a", 2)], 0);
+        let rolled_back = history(&[(2, "a", 2), (9, "heartbeat", 3)], 9);
+        assert_eq!(survivor.overlap(&rolled_back).compatible_until, 3);
+
+        let overwritten = history(&[(8, "a", 2), (9, "heartbeat", 3)], 9);
+        assert_eq!(survivor.overlap(&overwritten).compatible_until, 4);
+
+        let damaged = History { has_gaps: true, ..rolled_back };
+        assert_eq!(survivor.overlap(&damaged).compatible_until, 4);
     }
 }
