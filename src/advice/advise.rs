@@ -206,7 +206,8 @@ fn find_directory(server: &Server, finding: String) -> Advice {
     let instruction = format!(
         "{name} runs on the directory of a member that was replaced, and its successor has newer \
          data. A mount may hide that directory, if {name} once started without its volume. Stop \
-         {name}, and start it on the newer directory. Do not recover from the older one"
+         {name}, and start it on the newer directory. Only if that is gone, pass all other copies \
+         to nornutl recover"
     );
 
     advice(Remedy::FindDirectory, server, finding, instruction)
@@ -301,18 +302,14 @@ fn beside_available_cluster(situation: &Situation, own: &Data, finding: &str) ->
         None => (Remedy::ChooseCluster, situation.available_peers().next()?),
     };
 
-    // Clients of this side would wait for revisions that the other has not reached. Only a recovery
-    // raises them.
-    let newest = situation.newest_in_cluster(other);
-    let lacks_revisions = newest.position.is_some() && newest.revision < own.revision;
-    if lacks_revisions && !own.has_never_had_leader() {
+    if !own.has_never_had_leader() && !can_clients_resume(situation, own, other) {
         return Some(choose_cluster(situation, finding.to_owned()));
     }
 
     let source = other.source.as_ref().and_then(|source| source.ancestor_for(own));
     let writes = match source.filter(|source| source.revision < own.revision) {
         Some(source) if remedy == Remedy::ChooseCluster => {
-            format!("the revisions {} to {}", source.revision + 1, own.revision)
+            format!("this member's writes after revision {}", source.revision)
         }
         _ => "any write that only this member has".to_owned(),
     };
@@ -324,6 +321,22 @@ fn beside_available_cluster(situation: &Situation, own: &Data, finding: &str) ->
         instructions::replace(situation, host, other)
     );
     Some(advice(remedy, &situation.own, finding.to_owned(), instruction))
+}
+
+/// Whether a client that has seen the revision of `own` can go on in the cluster of `other`. If
+/// not, only a recovery makes it read the keys again.
+fn can_clients_resume(situation: &Situation, own: &Data, other: &Data) -> bool {
+    // The client would wait for a revision that the other cluster has not reached.
+    let newest = situation.newest_in_cluster(other);
+    if newest.position.is_some() && newest.revision < own.revision {
+        return false;
+    }
+
+    // A cluster that began empty has used the same revisions for other writes. An empty store is at
+    // revision 1.
+    let mut members = situation.available_peers().filter(|(_, data)| data.cluster == other.cluster);
+    let began_from_copy = members.any(|(_, data)| data.source.is_some());
+    other.cluster == own.cluster || began_from_copy || own.revision <= 1
 }
 
 /// The advice for two sides of which each may have writes. It is the same on all their members.

@@ -59,12 +59,19 @@ pub(crate) fn replace(situation: &Situation, host: &Server, target: &Data) -> St
     let target = situation.newest_in_cluster(target);
     let registered = target.member_at(&own.peer_urls);
 
+    let add_standby = format!(
+        "`nornctl member add {} --learner --peer-urls={urls}`, and start {name} with the settings \
+         that it prints",
+        shell_word(name)
+    );
     if let Some(Member { id, role: Role::Standby, .. }) = registered {
-        return format!(
-            "{stop}. Then run `nornctl member remove {id:x}` and `nornctl member add {} --learner \
-             --peer-urls={urls}`, and start {name} with the settings that it prints",
-            shell_word(name)
-        );
+        return format!("{stop}. Then run `nornctl member remove {id:x}` and {add_standby}");
+    }
+
+    // A member that joins by itself becomes a voter.
+    let own_member = own.data().and_then(|data| data.member_with_id(data.member));
+    if registered.is_none() && own_member.is_some_and(|member| member.role == Role::Standby) {
+        return format!("{stop}. Then run {add_standby}");
     }
 
     if situation.mode == Mode::Manual {

@@ -531,6 +531,27 @@ fn side_with_higher_revisions_is_given_up_only_by_a_recovery() {
     assert!(!text.contains("mv -T"), "{text}");
 }
 
+/// The other members were initialized again on empty volumes, and have written more since.
+#[test]
+fn side_whose_revisions_a_stranger_has_repeated_is_given_up_only_by_a_recovery() {
+    let stranger = || led(Data { cluster: NEW, members: vec![member("b", 9)], ..old(9, 99) });
+    let advice = |own| assert_advice([has(own), stranger(), silent()], Remedy::ChooseCluster, "a");
+
+    assert!(!advice(old(1, 7)).contains("mv -T"));
+    assert!(advice(old(1, 1)).contains("mv -T"), "no client has seen a write of this side");
+}
+
+#[test]
+fn standby_of_a_replaced_cluster_stays_a_standby() {
+    let mut standby = old(1, 7);
+    standby.members[0].role = Role::Standby;
+    let superseded = doing(Activity::Superseded, standby);
+    let successor = has(recovered("b", &old(2, 9), Activity::Running));
+
+    let text = assert_advice([superseded, successor, silent()], Remedy::Replace, "a");
+    assert!(text.contains("`nornctl member add a --learner"), "{text}");
+}
+
 #[test]
 fn one_member_with_a_record_outranks_one_without() {
     let forced = forced("b", &old(2, 7));
