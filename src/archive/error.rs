@@ -38,8 +38,10 @@ pub enum Error {
     Unrestorable(Box<Unrestorable>),
     /// The target does not identify a timeline.
     #[error(
-        "the backup has several timelines: choose one with --timeline{}\nTo make one the \
-         default, move the directories timeline-N of the others out of the target.",
+        "the backup has several timelines: choose one with --timeline{}\nIf the cluster is \
+         at a lower revision than it once had, it lacks writes and its clients wait for them: pass \
+         this backup and a member's data directory to nornutl recover.\nTo make one the default, \
+         move the directories timeline-N of the others out of the target.",
         indented(.0)
     )]
     AmbiguousTimeline(Vec<RestorableRange>),

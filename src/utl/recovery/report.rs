@@ -116,6 +116,10 @@ fn describe_choice(text: &mut String, plan: &RecoveryPlan, copies: &Copies) {
     verdict += &match (chosen.salvaged(), &loss) {
         (Some(salvaged), _) => format!("It is damaged, and is salvaged.\n{}", salvaged.report),
         (None, DataLoss::Nothing) if lacks_writes => "It lacks writes of other copies.".to_owned(),
+        (None, DataLoss::Nothing) if chosen.lineage.source.is_some() => {
+            "No write of its own cluster is lost, if what is named here is as its member left it."
+                .to_owned()
+        }
         (None, DataLoss::Nothing) => {
             "No acknowledged write is lost, if what is named here is as its member left it."
                 .to_owned()
@@ -266,13 +270,24 @@ fn describe_new_cluster(text: &mut String, plan: &RecoveryPlan, copies: &Copies)
     } else if takes_a_url {
         add_line!(
             text,
-            "Old members stop once they reach it. Fence those that cannot, and those that run etcd."
+            "Old members stop once they reach it, if its copy knows their cluster. Fence those that \
+             cannot, and those that run etcd."
         );
     } else {
         add_line!(
             text,
             "It has no peer URL of the old members that its copy knows, so they will NOT stop for it. \
              Fence them."
+        );
+    }
+
+    let is_stranger = |other: &&RecoveryInput| other.contents.source.fork(&plan.source).is_none();
+    for stranger in copies.named.iter().filter(is_stranger).filter(|_| !plan.is_rehearsal) {
+        add_line!(
+            text,
+            "Warning: no record connects the cluster of {} with this copy, so its members will NOT \
+             stop. Move their data aside before you start them again.",
+            stranger.label()
         );
     }
 
