@@ -227,6 +227,8 @@ impl<R: Reader> Node<R> {
 
     /// The order of a turn: calls, proposals, raft and its log, reads, messages, background tasks.
     fn take_turn(&mut self) {
+        let applied_before = self.state.applied;
+
         if self.health.check_space(&self.turn, &self.log, &self.state) {
             self.act_on_health();
             self.health.report_now(&mut self.turn, &self.log, self.state.applied);
@@ -275,9 +277,10 @@ impl<R: Reader> Node<R> {
         self.health.disk.time_writes(&self.turn, &self.log.raft);
         self.outbox.flush_due(&mut self.turn, &self.log.raft, &self.state.members);
 
-        // A host polls until there is no output. Without a new input, those polls leave the tasks
-        // alone: a task that has more to do says so in the deadline.
-        if std::mem::take(&mut self.has_new_input) {
+        // A host polls until there is no output. Unless something has changed, those polls leave
+        // the tasks alone: a task that has more to do says so in the deadline.
+        let has_new_input = std::mem::take(&mut self.has_new_input);
+        if has_new_input || self.state.applied != applied_before {
             self.run_background_tasks();
         }
         self.state.commit(&self.turn, &mut self.log.work);
