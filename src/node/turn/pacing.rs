@@ -4,6 +4,10 @@
 use crate::Time;
 use crate::turn::Turn;
 
+/// The longest pause after a long turn. No step takes this long, unless the process was suspended or
+/// the disk has stalled.
+const PAUSE_AFTER_TURN_MS_MAX: u64 = 100;
+
 /// Paces one background task.
 #[derive(Clone, Copy, Debug, Default, norn_words::Codec)]
 pub(crate) struct Pacer {
@@ -23,7 +27,7 @@ impl Pacer {
     pub(crate) fn record_turn(&mut self, began: Time, took_ms: u64) {
         if self.stepped_at == began {
             let ended = began + took_ms;
-            self.paused_until = ended + took_ms;
+            self.paused_until = ended + took_ms.min(PAUSE_AFTER_TURN_MS_MAX);
         }
     }
 
