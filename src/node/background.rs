@@ -17,7 +17,7 @@ use crate::background::collector::GarbageCollector;
 use crate::background::compaction::CompactionTask;
 use crate::background::index_images::IndexImages;
 use crate::background::log_memory::LogRetention;
-use crate::background::reclaim::SpaceReclaimer;
+use crate::background::reclaim::{SpaceReclaimer, is_large_for_quota};
 use crate::calls::HashQueue;
 use crate::calls::quota::{is_overshoot_half_used, is_quota_used_up};
 use crate::config::Config;
@@ -208,6 +208,8 @@ impl BackgroundTasks {
         exports: &Exports,
     ) -> bool {
         let is_exclusive = self.are_other_tasks_idle(state, exports);
+        self.collector.is_urgent = is_large_for_quota(turn, state);
+
         let is_idle = self.collector.step(turn, work, state, is_exclusive);
         is_idle && self.reclaim.on_collector_idle(turn, state)
     }
@@ -312,10 +314,9 @@ impl BackgroundTasks {
         let must_yield = may_yield && self.reclaim.is_overdue(turn, state);
         let can_run = !turn.is_failed && are_others_idle && !is_read && !must_yield;
 
-        // The step is urgent if another compaction is queued, or if space is short even for a
-        // request of cost 0.
+        // The step is urgent if another compaction is queued, or if its space is needed soon.
         let is_urgent = revision < state.store.compacted()
-            || is_quota_used_up(turn, state, 0)
+            || is_large_for_quota(turn, state)
             || self.reclaim.is_disk_tight(turn, state);
         can_run.then(|| self.compaction.due(turn, is_urgent))
     }

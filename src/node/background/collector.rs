@@ -4,6 +4,7 @@
 use norn_knobs::Knob;
 use norn_storage::revlog::GcProgress;
 
+use super::compaction::PAUSE_DIVISOR;
 use crate::log::writes::{BulkPart, WriteQueues};
 use crate::state::State;
 use crate::turn::Turn;
@@ -22,6 +23,8 @@ pub(crate) struct GarbageCollector {
     pub(crate) has_more: bool,
     /// Whether a write has lacked space during the current copy.
     has_lacked_space: bool,
+    /// Whether the space is needed soon, so that the pauses are shorter.
+    pub(super) is_urgent: bool,
     pub(super) pace: Pacer,
 }
 
@@ -29,8 +32,13 @@ impl GarbageCollector {
     /// When the collector may run next. `None` if it has nothing to do or is blocked.
     /// `is_exclusive` is true if no other task reads or removes history.
     pub(super) fn due(&self, turn: &Turn, is_exclusive: bool) -> Option<Time> {
-        (self.has_more && !self.is_writing && is_exclusive)
-            .then(|| self.pace.due(turn, turn.config.work_pause_ms))
+        (self.has_more && !self.is_writing && is_exclusive).then(|| self.end_of_pause(turn))
+    }
+
+    fn end_of_pause(&self, turn: &Turn) -> Time {
+        let divisor = if self.is_urgent { PAUSE_DIVISOR } else { 1 };
+
+        self.pace.due(turn, turn.config.work_pause_ms.div_ceil(divisor))
     }
 
     /// Records that the last step is on disk.
@@ -57,8 +65,7 @@ impl GarbageCollector {
         state: &mut State<R>,
         is_exclusive: bool,
     ) -> bool {
-        let due = self.pace.due(turn, turn.config.work_pause_ms);
-        if self.is_writing || !is_exclusive || due > turn.now {
+        if self.is_writing || !is_exclusive || self.end_of_pause(turn) > turn.now {
             return false;
         }
 

@@ -17,7 +17,7 @@ use crate::{Error, Reader, Time};
 /// kube-apiserver compacts every five minutes, and space is only freed between two compactions.
 /// With full pauses, ten million keys take longer than that.
 const SPEED_UP_AFTER_MS: Knob<u64> = Knob::new(120_000, 50..=1_000);
-const PAUSE_DIVISOR: u64 = 5;
+pub(super) const PAUSE_DIVISOR: u64 = 5;
 /// Time for which a client's response may hold back a compaction that an operator waits for, or
 /// whose space is needed. It is below etcdctl's timeout, and a host that has the memory reads the
 /// response sooner.

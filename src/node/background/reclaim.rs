@@ -23,12 +23,12 @@ use crate::{Error, Reader};
 
 /// Dead bytes that trigger a round without a Defragment call.
 const DEAD_BYTES_MIN: Knob<u64> = Knob::new(1 << 20, 100..=10_000);
-/// The size of the files, in percent of the quota, from which the collector is eager. Common alert
-/// rules for etcd fire at 80, and a round begins at 75.
+/// The size of the files, in percent of the quota, from which the collector is eager, and it and
+/// compactions pause less. Common alert rules for etcd fire at 80, and a round begins at 75.
 const EAGER_QUOTA_PERCENT: u64 = 50;
 /// A round runs before the next compaction if this fraction of the quota is dead. Otherwise a queue
 /// of compactions that is never empty would let the files grow without bound.
-const OVERDUE_QUOTA_DIVISOR: u64 = 4;
+const OVERDUE_QUOTA_DIVISOR: u64 = 8;
 
 #[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct SpaceReclaimer {
@@ -158,10 +158,8 @@ impl SpaceReclaimer {
         is_removing: bool,
         is_short: bool,
     ) -> bool {
-        let log = &mut state.backend.log;
-        let is_large = |quota: u64| log.size_on_disk() > quota / 100 * EAGER_QUOTA_PERCENT;
-        let is_eager = turn.config.quota().is_some_and(is_large);
-        log.set_eager_gc(is_eager);
+        let is_eager = is_large_for_quota(turn, state);
+        state.backend.log.set_eager_gc(is_eager);
 
         match self.stage {
             ReclaimStage::Idle
@@ -272,6 +270,13 @@ impl SpaceReclaimer {
             || turn.config.quota().is_some_and(|quota| on_disk > quota / 4 * 3);
         is_tight || (dead > on_disk / 2 && !turn.has_recent_requests())
     }
+}
+
+/// Whether the files take so much of the quota that their growth would soon raise alerts.
+pub(super) fn is_large_for_quota<R: Reader>(turn: &Turn, state: &State<R>) -> bool {
+    let is_large = |quota| state.backend.log.size_on_disk() > quota / 100 * EAGER_QUOTA_PERCENT;
+
+    turn.config.quota().is_some_and(is_large)
 }
 
 fn no_space_error(turn: &Turn) -> Error {

@@ -1,6 +1,6 @@
 //! Derives the node's configuration from the member's.
 
-use norn_node::{Config, Limits, WatchLimits};
+use norn_node::{Config, Limits, WatchLimits, effective_quota};
 
 use crate::config::MemberConfig;
 use crate::platform::runtime;
@@ -9,6 +9,11 @@ use crate::platform::runtime::time::{self, Instant};
 /// The most memory that one watch stream holds. etcd shares an event among its stalled streams, and
 /// Norn copies it, so with a larger limit stalled streams would cost more than in etcd.
 const WATCH_STREAM_BYTES_MAX: usize = 48 << 20;
+/// The last segment cannot be collected, and a copy counts beside its source. So a segment must be a
+/// small part of the quota. The default quota has this many segments of the full size.
+const SEGMENTS_PER_QUOTA_MIN: u64 = 32;
+/// Smaller segments would cost more syncs and open files than the space is worth.
+const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 
 /// Builds the node's configuration, except for [`Config::start`] and its bootstrap check.
 pub(super) fn node_config(config: &MemberConfig, started: Instant) -> Config {
@@ -19,6 +24,10 @@ pub(super) fn node_config(config: &MemberConfig, started: Instant) -> Config {
     let budget = config.memory_budget_bytes();
     // Writes wait or are rejected at this limit, so it is above what the budget admits.
     let entry_bytes_max = budget.max(config.request_bytes_max.saturating_mul(4)) as u64;
+
+    // A negative quota is no limit.
+    let quota = u64::try_from(effective_quota(config.quota_bytes)).unwrap_or(u64::MAX);
+    let segment_bytes_max = (quota / SEGMENTS_PER_QUOTA_MIN).max(SEGMENT_BYTES_MIN);
 
     runtime::adjust_config(Config {
         force_new_cluster: config.force_new_cluster,
@@ -39,6 +48,7 @@ pub(super) fn node_config(config: &MemberConfig, started: Instant) -> Config {
         memory_entries: defaults.memory_entries.min(config.snapshot_count),
         wals_max: config.wals_max,
         snapshots_max: config.snapshots_max,
+        revlog_segment_bytes: defaults.revlog_segment_bytes.min(segment_bytes_max),
         auto_compaction: config.auto_compaction,
         compact_records: config.compact_records,
         compact_pause_ms: config.compact_pause_ms,
