@@ -53,6 +53,28 @@ impl KeyLimit {
 
         Some(&key[..key.len() - rest.len()])
     }
+
+    /// For a key that does not match, returns a later key such that none between them matches.
+    pub(crate) fn next_candidate(&self, key: &[u8]) -> Vec<u8> {
+        let mut matched = self.literal_start().len();
+
+        for literal in self.pattern.split('*').skip(1).map(str::as_bytes) {
+            let slash = key.iter().skip(matched).position(|byte| *byte == b'/');
+            let Some(wildcard_len) = slash else { break };
+            let (head, rest) = key.split_at(matched + wildcard_len);
+
+            // All keys that begin with `head` and a slash have the same text for each `*` so far.
+            if wildcard_len > 0 && rest < literal {
+                return [head, literal].concat();
+            }
+            if wildcard_len == 0 || !rest.starts_with(literal) {
+                return [head, &[b'/' + 1]].concat();
+            }
+            matched = head.len() + literal.len();
+        }
+
+        [key, &[0]].concat()
+    }
 }
 
 impl FromStr for KeyLimit {
@@ -124,6 +146,34 @@ mod tests {
 
             assert_eq!(limit.prefix_of(key.as_bytes()), prefix.map(str::as_bytes), "{key}");
         }
+    }
+
+    #[test]
+    fn next_candidate_skips_a_subtree_and_no_match() {
+        // All keys of up to six of these bytes, in order.
+        let mut keys = vec![Vec::new()];
+        for at in 0..(4_usize.pow(6) - 1) / 3 {
+            keys.extend(b"/0ab".map(|byte| [&keys[at][..], &[byte]].concat()));
+        }
+        keys.sort();
+
+        for pattern in ["*/", "/*/a", "*/a/", "*/b/*/", "a*/*/"] {
+            let limit: KeyLimit = format!("{pattern}=5").parse().unwrap();
+            let is_mismatch = |key: &Vec<u8>| limit.prefix_of(key).is_none();
+
+            for (at, key) in keys.iter().enumerate() {
+                if key.starts_with(limit.literal_start()) && is_mismatch(key) {
+                    let next = limit.next_candidate(key);
+                    let mut skipped = keys[at..].iter().take_while(|later| **later < next);
+
+                    assert!(next > *key && skipped.all(is_mismatch), "{pattern} {key:?}");
+                }
+            }
+        }
+
+        let typo: KeyLimit = "/registry/*/typo/=5".parse().unwrap();
+        assert_eq!(typo.next_candidate(b"/registry/pods/default/a"), b"/registry/pods/typo/");
+        assert_eq!(typo.next_candidate(b"/registry/pods/web/a"), b"/registry/pods0");
     }
 
     #[test]

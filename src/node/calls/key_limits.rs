@@ -191,7 +191,7 @@ fn find_prefixes(index: &KeyIndex, limit: &KeyLimit) -> PrefixSearch {
             from = end_of(prefix);
             prefixes.push(Bytes::copy_from_slice(prefix));
         } else {
-            from = [&key[..], &[0]].concat().into();
+            from = limit.next_candidate(&key).into();
         }
     }
 
