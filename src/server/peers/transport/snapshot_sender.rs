@@ -236,17 +236,24 @@ impl<L: LocalMember> SnapshotSender<L> {
         }
     }
 
+    /// Asks the member how much of a resumable transfer it has.
+    async fn query_acknowledgement(&self, url: &str) {
+        let Some(list) = &self.segments else { return };
+
+        let path = resumable::path(list.id());
+        if let Ok((_, response)) = self.transport.get_pooled(url, &path).await {
+            self.record_acknowledgement(&response);
+        }
+    }
+
     /// Waits until the member has acknowledged enough for another part, or the request has ended.
     async fn wait_for_window(&self, url: &str, body: &mpsc::Sender<BodyPart>) {
-        let Some(list) = &self.segments else { return };
-        let is_blocked = || self.buffer.borrow().is_full() && !body.is_closed();
+        let is_resumable = self.segments.is_some();
+        let is_blocked = || is_resumable && self.buffer.borrow().is_full() && !body.is_closed();
         let mut backoff = INITIAL_ACKNOWLEDGEMENT_BACKOFF;
 
         while is_blocked() {
-            let path = resumable::path(list.id());
-            if let Ok((_, response)) = self.transport.get_pooled(url, &path).await {
-                self.record_acknowledgement(&response);
-            }
+            self.query_acknowledgement(url).await;
 
             // The member runs Norn 0.4, or a proxy passes on the request only once it is complete.
             if self.reported_offset.get().is_none() {
@@ -353,7 +360,12 @@ impl<L: LocalMember> SnapshotSender<L> {
             let _ = body.send(BodyPart::Raw(Bytes::copy_from_slice(&trailer))).await;
         }
         drop(body);
-        std::future::pending().await
+
+        // A proxy may hold the rest for long, and the member's progress keeps the request alive.
+        loop {
+            time::sleep(STALL_TIMEOUT / 4).await;
+            self.query_acknowledgement(url).await;
+        }
     }
 
     /// Completes when there has been no progress for [`STALL_TIMEOUT`], after the grace period.
