@@ -156,7 +156,7 @@ fn configure(
                     variables will be ignored if provided";
         log.info(text, &[("path", path.into())]);
     }
-    log.info("Running: ", &[("args", args.into())]);
+    log_arguments(log, args);
 
     let mut config = match config {
         Ok(config) => config,
@@ -185,6 +185,23 @@ fn configure(
     Some(config)
 }
 
+/// Logs the command line as etcd does, but without the password for the discovery service.
+fn log_arguments(log: &Log, args: &[String]) {
+    log.info("Running: ", &[("args", without_password(args).as_slice().into())]);
+}
+
+fn without_password(args: &[String]) -> Vec<String> {
+    let is_secret = |flag: &str| flag.trim_start_matches('-') == "discovery-password";
+    let previous_args = [""].into_iter().chain(args.iter().map(String::as_str));
+
+    let shown = args.iter().zip(previous_args).map(|(arg, previous)| match arg.split_once('=') {
+        _ if is_secret(previous) => "****".to_owned(),
+        Some((flag, _)) if is_secret(flag) => format!("{flag}=****"),
+        _ => arg.clone(),
+    });
+    shown.collect()
+}
+
 /// Logs a flag error that etcd reports through its log. The flags cannot be trusted, so the logger
 /// uses its defaults.
 fn log_flags_error(flags_error: &FlagsError, args: &[String]) -> ProcessExit {
@@ -198,7 +215,7 @@ fn log_flags_error(flags_error: &FlagsError, args: &[String]) -> ProcessExit {
             log.line(Level::Fatal, None, text, &fields);
         }
         FlagsError::Verify(error) | FlagsError::Usage(error) => {
-            log.info("Running: ", &[("args", args.into())]);
+            log_arguments(&log, args);
             log.warn("failed to verify flags", &[("error", error.into())]);
         }
         FlagsError::Help => {}
@@ -213,4 +230,20 @@ fn usage_error(message: &str, hint: Option<String>) -> ProcessExit {
     }
     eprintln!("All flags are listed by --help.");
     ProcessExit::Code(2)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn password_is_not_logged() {
+        let line = "nornd --discovery-password=a -discovery-password b=c --name=discovery-password";
+        let args: Vec<String> = line.split(' ').map(str::to_owned).collect();
+
+        assert_eq!(
+            without_password(&args).join(" "),
+            "nornd --discovery-password=**** -discovery-password **** --name=discovery-password"
+        );
+    }
 }

@@ -236,7 +236,16 @@ fn describe(error: &Error) -> io::Error {
     };
 
     // The text may quote a response.
-    io::Error::new(kind, text.replace(char::is_control, " "))
+    io::Error::new(kind, without_details(&text).replace(char::is_control, " "))
+}
+
+/// Cuts an S3 error after its code and its message. The details repeat the request's headers, and
+/// so its session token.
+fn without_details(text: &str) -> &str {
+    let end_of = |tag: &str| Some(text.find(tag)? + tag.len());
+    let end = end_of("</Code>").max(end_of("</Message>"));
+
+    &text[..end.unwrap_or(text.len())]
 }
 
 /// The HTTP status in an error's text. The library's type that has it is private.
@@ -326,5 +335,19 @@ impl ObjectStore for Bucket {
                 Err(error) => Err(describe(&error)),
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn session_token_in_an_error_is_left_out() {
+        let shown = "403: <Error><Code>SignatureDoesNotMatch</Code><Message>No.</Message>";
+        let details = "<CanonicalRequest>x-amz-security-token:secret</CanonicalRequest></Error>";
+
+        assert_eq!(without_details(&format!("{shown}{details}")), shown);
+        assert_eq!(without_details("connection refused"), "connection refused");
     }
 }
