@@ -24,11 +24,14 @@ use crate::{Error, Reader};
 /// Dead bytes that trigger a round without a Defragment call.
 const DEAD_BYTES_MIN: Knob<u64> = Knob::new(1 << 20, 100..=10_000);
 /// The size of the files, in percent of the quota, from which the collector is eager, and it and
-/// compactions pause less. Common alert rules for etcd fire at 80, and a round begins at 75.
+/// compactions pause less.
 const EAGER_QUOTA_PERCENT: u64 = 50;
+/// The size from which a round begins. Common alert rules for etcd fire at 80, and the files still
+/// grow by a copy and by the writes during the round.
+const TIGHT_QUOTA_PERCENT: u64 = 70;
 /// A round runs before the next compaction if this fraction of the quota is dead. Otherwise a queue
 /// of compactions that is never empty would let the files grow without bound.
-const OVERDUE_QUOTA_DIVISOR: u64 = 8;
+const OVERDUE_QUOTA_DIVISOR: u64 = 4;
 
 #[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct SpaceReclaimer {
@@ -105,6 +108,11 @@ impl SpaceReclaimer {
         let log = &state.backend.log;
         let needed = log.size_on_disk() + log.dead_bytes() + turn.config.revlog_segment_bytes;
         self.capacity.is_some_and(|capacity| needed > capacity)
+    }
+
+    /// Whether the disk or the quota leaves little room for dead space.
+    fn is_tight<R: Reader>(&self, turn: &Turn, state: &State<R>) -> bool {
+        self.is_disk_tight(turn, state) || exceeds_percent(turn, state, TIGHT_QUOTA_PERCENT)
     }
 
     /// The largest size of a temporary file that leaves space for a segment of the store and of the
@@ -219,7 +227,7 @@ impl SpaceReclaimer {
     }
 
     /// Whether the next compaction must wait for a round: a Defragment call is ready for one, much
-    /// space is dead, or the disk is tight.
+    /// space is dead, or space is tight.
     pub(super) fn is_overdue<R: Reader>(&self, turn: &Turn, state: &State<R>) -> bool {
         if self.ready_count(state) > 0 {
             return true;
@@ -232,10 +240,10 @@ impl SpaceReclaimer {
         // A new round frees nothing unless a record has died since the last one began.
         let has_work = self.is_running() || self.dead_record_count != Some(log.dead_record_count());
 
-        // On a tight disk, a running round goes on, but a new one starts only before the last
+        // If space is tight, a running round goes on, but a new one starts only before the last
         // queued compaction. A round before each compaction would let their queue grow.
         let is_last = state.store.next_compaction() == Some(state.store.compacted());
-        let is_tight = (self.is_running() || is_last) && self.is_disk_tight(turn, state);
+        let is_tight = (self.is_running() || is_last) && self.is_tight(turn, state);
         let dead = log.dead_bytes();
         has_work && dead > DEAD_BYTES_MIN.get() && (is_tight || dead > dead_max)
     }
@@ -265,18 +273,21 @@ impl SpaceReclaimer {
 
         // Unless space is tight, only an idle server starts a round. A busy one reclaims space
         // through its own writes, and with fewer files.
-        let is_tight = is_short
-            || self.is_disk_tight(turn, state)
-            || turn.config.quota().is_some_and(|quota| on_disk > quota / 4 * 3);
+        let is_tight = is_short || self.is_tight(turn, state);
         is_tight || (dead > on_disk / 2 && !turn.has_recent_requests())
     }
 }
 
 /// Whether the files take so much of the quota that their growth would soon raise alerts.
 pub(super) fn is_large_for_quota<R: Reader>(turn: &Turn, state: &State<R>) -> bool {
-    let is_large = |quota| state.backend.log.size_on_disk() > quota / 100 * EAGER_QUOTA_PERCENT;
+    exceeds_percent(turn, state, EAGER_QUOTA_PERCENT)
+}
 
-    turn.config.quota().is_some_and(is_large)
+/// Whether the files take more than this percentage of the quota.
+fn exceeds_percent<R: Reader>(turn: &Turn, state: &State<R>, percent: u64) -> bool {
+    let size = state.backend.log.size_on_disk();
+
+    turn.config.quota().is_some_and(|quota| size > quota / 100 * percent)
 }
 
 fn no_space_error(turn: &Turn) -> Error {
