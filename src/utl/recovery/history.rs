@@ -132,7 +132,20 @@ impl History {
         };
         let creations = self.created.iter().filter(is_not_created).map(|(_, created)| *created);
 
-        creations.chain(first_record).min()
+        creations.chain(first_record).chain(self.hidden_deletion_in(other)).min()
+    }
+
+    /// Finds a deletion that `other` has compacted, and that this history should have and lacks: the
+    /// key was left unchanged here through all of those revisions. Returns the last of them.
+    fn hidden_deletion_in(&self, other: &History) -> Option<i64> {
+        if self.has_gaps || other.has_gaps || self.revision < other.compacted {
+            return None;
+        }
+
+        let is_deleted = |key: &KeyHash| {
+            self.last_changed[key] <= other.compacted && !other.last_changed.contains_key(key)
+        };
+        self.created.keys().any(is_deleted).then_some(other.compacted)
     }
 
     /// Whether this history may once have had a record that it lacks. A compaction removes a record
@@ -227,6 +240,19 @@ mod tests {
         let cleaned = history(&[(2, "a", 2), (9, "heartbeat", 7)], 9);
         assert_eq!(survivor.overlap(&cleaned).compatible_until, 4);
         assert_eq!(survivor.count_unexplained_keys(&cleaned), 2);
+    }
+
+    #[test]
+    fn unchanged_key_shows_a_deletion_that_is_lost() {
+        let survivor = history(&[(6, "heartbeat", 3), (7, "heartbeat", 3)], 6);
+        let rolled_back = history(&[(2, "deleted", 2), (20, "heartbeat", 3)], 20);
+        assert_eq!(survivor.overlap(&rolled_back).compatible_until, 5);
+
+        let created_later = history(&[(10, "deleted", 10), (20, "heartbeat", 3)], 20);
+        assert_eq!(survivor.overlap(&created_later).compatible_until, 7);
+
+        let lagging = history(&[(2, "deleted", 2), (3, "heartbeat", 3)], 0);
+        assert_eq!(survivor.overlap(&lagging).compatible_until, 3);
     }
 
     #[test]
