@@ -281,7 +281,11 @@ fn describe_new_cluster(text: &mut String, plan: &RecoveryPlan, copies: &Copies)
         );
     }
 
-    let is_stranger = |other: &&RecoveryInput| other.contents.source.fork(&plan.source).is_none();
+    // Only a member's directory has the records that could connect it.
+    let is_stranger = |other: &&RecoveryInput| {
+        let source = &other.contents.source;
+        source.member.is_some() && source.fork(&plan.source).is_none()
+    };
     for stranger in copies.named.iter().filter(is_stranger).filter(|_| !plan.is_rehearsal) {
         add_line!(
             text,

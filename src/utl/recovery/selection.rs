@@ -72,6 +72,8 @@ impl Contents {
         let dense_from = match first_revision {
             _ if is_same_cluster => after,
             Some(first_revision) => first_revision.max(after),
+            // The other cluster was made from this one, which has gone on without a recovery.
+            None if fork.is_some() && self.source.earlier.is_none() => after,
             None => self.history.compacted().max(after),
         };
 
@@ -221,6 +223,13 @@ mod tests {
         assert_comparison(&old, &recovered(2, 84, RECOVERED_AT, 3), (0, 3, 1));
         assert_comparison(&old, &recovered(2, 10, RECOVERED_AT, 3), (74, 3, 0));
         assert_comparison(&old, &recovered(2, 10, RECOVERED_AT, 0), (74, 0, 0));
+    }
+
+    #[test]
+    fn compacted_writes_of_the_old_cluster_count_against_a_recovery() {
+        let old = member(1, 2, &[writes(2..=2, 0), writes(110..=115, 0)], 110);
+
+        assert_comparison(&old, &recovered(2, 10, RECOVERED_AT, 24), (105, 24, 0));
     }
 
     #[test]
