@@ -22,13 +22,12 @@ use http_body::Body as _;
 use sha1::{Digest as _, Sha1};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::error::{CapacityError, ProtocolError};
-use tokio_tungstenite::tungstenite::protocol::frame::Frame;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
 use self::admission::AdmittedStream;
-use self::outbound::OutboundMessage;
+use self::outbound::{OutboundFrame, OutboundMessage};
 use super::gateway::{self, JSON_SIZE_FACTOR};
 use super::json_requests::AdmittedByTransport;
 use crate::admission::budget::Use;
@@ -215,10 +214,13 @@ async fn relay_messages<S>(
     loop {
         runtime::select! {
             () = responding.as_mut(), if !is_done => is_done = true,
-            frame = outbound.recv() => match frame {
-                Some(frame) => if socket.send(Message::Frame(frame)).await.is_err() { return },
-                None => return,
-            },
+            frame = outbound.recv() => {
+                let Some(frame) = frame else { return };
+                // The flush completes a reply to a ping, which the library may have begun.
+                if socket.flush().await.is_err() || frame.write_to(socket.get_mut()).await.is_err() {
+                    return;
+                }
+            }
             permit = inbound.reserve(), if received.is_some() => {
                 // The call may have stopped reading. Then the message is dropped.
                 if let (Ok(permit), Some(received)) = (permit, received.take()) {
@@ -259,7 +261,7 @@ async fn run_call(
     core: &Rc<Core>,
     request: Request<Body>,
     mut message: OutboundMessage,
-    frames: mpsc::Sender<Frame>,
+    frames: mpsc::Sender<OutboundFrame>,
 ) {
     let mut body = gateway::serve(core, request).await.into_body();
 
