@@ -4,8 +4,8 @@
 use crate::Time;
 use crate::turn::Turn;
 
-/// The longest pause after a long turn. No step takes this long, unless the process was suspended or
-/// the disk has stalled.
+/// The longest pause after a long turn. No step takes this long, unless the process was suspended
+/// or the disk has stalled.
 const PAUSE_AFTER_TURN_MS_MAX: u64 = 100;
 
 /// Paces one background task.

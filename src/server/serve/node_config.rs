@@ -9,8 +9,8 @@ use crate::platform::runtime::time::{self, Instant};
 /// The most memory that one watch stream holds. etcd shares an event among its stalled streams, and
 /// Norn copies it, so with a larger limit stalled streams would cost more than in etcd.
 const WATCH_STREAM_BYTES_MAX: usize = 48 << 20;
-/// The last segment cannot be collected, and a copy counts beside its source. So a segment must be a
-/// small part of the quota. The default quota has this many segments of the full size.
+/// The last segment cannot be collected, and a copy counts beside its source. So a segment must be
+/// a small part of the quota. The default quota has this many segments of the full size.
 const SEGMENTS_PER_QUOTA_MIN: u64 = 32;
 /// Smaller segments would cost more syncs and open files than the space is worth.
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;

@@ -135,8 +135,8 @@ impl History {
         creations.chain(first_record).chain(self.hidden_deletion_in(other)).min()
     }
 
-    /// Finds a deletion that `other` has compacted, and that this history should have and lacks: the
-    /// key was left unchanged here through all of those revisions. Returns the last of them.
+    /// Finds a deletion that `other` has compacted, and that this history should have and lacks:
+    /// the key was left unchanged here through all of those revisions. Returns the last of them.
     fn hidden_deletion_in(&self, other: &History) -> Option<i64> {
         if self.has_gaps || other.has_gaps || self.revision < other.compacted {
             return None;

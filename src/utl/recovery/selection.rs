@@ -158,13 +158,13 @@ mod tests {
     }
 
     /// A member of `cluster`, which was recovered from revision `from` of cluster 1 at `first`, and
-    /// has then taken `count` writes. A compaction has left only its first key of the old ones.
+    /// has then taken `count` writes. A compaction has left only the last of the old ones.
     fn recovered(cluster: u64, from: i64, first: i64, count: i64) -> Contents {
         let mut source = member(1, 2, &[writes(2..=from, 0)], 0).source;
         source.first_revision = Some(first);
         source.epoch = Some(first);
 
-        let records = [writes(2..=2, 0), writes(first + 1..=first + count, 0)];
+        let records = [writes(from..=from, 0), writes(first + 1..=first + count, 0)];
         let mut copy = member(cluster, 2, &records, first);
         copy.source.set_earlier(Some(source));
         copy
@@ -249,7 +249,7 @@ mod tests {
         let second = recovered(3, 20, 2 * RECOVERED_AT, 1);
 
         assert_eq!(first.surplus_over(&second).after, 10);
-        assert_comparison(&first, &second, (5, 1, 0));
+        assert_comparison(&first, &second, (5, 2, 0));
     }
 
     #[test]

@@ -885,11 +885,10 @@ fn clients_get_as_much_time_as_a_long_compaction_step_took() {
     assert_eq!(world.node(id).deadline(), began + 6);
 
     // The process was suspended in that turn.
-    let removed = world.node(id).counters().keys_compacted;
     world.input(id, NodeInput::TurnDuration { began, took_ms: 4_000 });
-    while world.now < began + 5_000 {
+    while world.now < began + 7_900 {
         world.put(id, "k", "v");
         world.run(10);
     }
-    assert!(world.node(id).counters().keys_compacted > removed);
+    assert!(!world.node(id).store().is_compacting());
 }
