@@ -101,8 +101,28 @@ impl Etcd {
         call
     }
 
+    /// etcd responds to a write before it advances the applied index that `Status` reports.
+    async fn wait_for_applied_index(&self, token: &str) {
+        let request = Request::Status(pb::StatusRequest {});
+
+        until_async("etcd's applied index", Duration::from_secs(60), async || {
+            // A refused call reports no index.
+            let Ok(response) = self.open(&request, token).await.next().await else {
+                return Some(());
+            };
+
+            let status = pb::StatusResponse::decode(response).unwrap();
+            (status.raft_applied_index == status.raft_index).then_some(())
+        })
+        .await;
+    }
+
     /// Makes a call, and checks its result.
     async fn call(&mut self, request: &Request, token: &str) -> Result<Bytes, Error> {
+        if matches!(request, Request::Status(_)) {
+            self.wait_for_applied_index(token).await;
+        }
+
         let credentials =
             if token.is_empty() { Credentials::None } else { Credentials::Token(token.into()) };
         let member = self.model.state(self.applied).tables.members.keys().next().copied();
