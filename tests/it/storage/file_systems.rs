@@ -92,10 +92,17 @@ async fn the_spare_wal_segment_takes_its_space_without_fallocate() {
     while files_of("wal").len() < 2 {
         server.client().put(put("k", &"v".repeat(1 << 20))).await.unwrap();
     }
-    let is_whole = |file: &fs::Metadata| file.len() >= 64_000_000;
-    let spare =
-        until_async("a spare", TIMEOUT, async || files_of("tmp").into_iter().find(is_whole)).await;
-    assert!(spare.blocks() * 512 >= spare.len(), "{} blocks", spare.blocks());
+
+    // The timeout applies to each step, because other tests share the disk.
+    let (mut len, mut blocks) = (0, 0);
+    while len < 64_000_000 {
+        let goal = format!("the spare to grow beyond {len} bytes");
+        let longer = async || files_of("tmp").into_iter().find(|file| file.len() > len);
+
+        let spare = until_async(&goal, TIMEOUT, longer).await;
+        (len, blocks) = (spare.len(), spare.blocks());
+    }
+    assert!(blocks * 512 >= len, "{blocks} blocks");
 }
 
 #[tokio::test]
