@@ -32,6 +32,9 @@ pub fn run(line: &CommandLine) -> CommandResult {
     }
     print!("{}", report::table(&named));
 
+    let mut contents: Vec<_> = named.iter_mut().map(|input| &mut input.contents).collect();
+    selection::mark_diverged(&mut contents);
+
     let index = choose(line, &named)?;
     let mut chosen = named.remove(index);
     let database = chosen.export().map_err(command_error)?;

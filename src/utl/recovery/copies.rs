@@ -34,10 +34,8 @@ impl Copies {
             return &chosen.candidate.members;
         }
 
-        let is_same_cluster = |other: &&RecoveryInput| {
-            let fork = other.contents.source.fork(&chosen.contents.source);
-            fork.is_some_and(|fork| fork.is_same_cluster)
-        };
+        let is_same_cluster =
+            |other: &&RecoveryInput| other.contents.is_same_cluster(&chosen.contents);
         let is_later = |other: &&RecoveryInput| other.candidate.index > chosen.candidate.index;
 
         let later = self.others().filter(is_same_cluster).filter(is_later);

@@ -67,8 +67,12 @@ impl RecoveryInput {
         let database = SourceDatabase::from_path(path, EntryScope::All, timeout)?;
         let modified = path.metadata().and_then(|metadata| metadata.modified()).ok();
 
+        // Snapshots of etcd 3.4 have no term.
+        let mut contents = Contents::new(candidate.source(), read_history(&database, false)?);
+        contents.last_term = Some(candidate.term).filter(|term| *term > 0);
+
         Ok(RecoveryInput {
-            contents: Contents::new(candidate.source(), read_history(&database, false)?),
+            contents,
             candidate,
             lineage: Lineage::default(),
             modified: modified.and_then(unix_time),
@@ -86,8 +90,11 @@ impl RecoveryInput {
         let mut source = candidate.source();
         source.cluster = Some(restored.cluster_id);
 
+        let mut contents = Contents::new(source, read_history(&database, false)?);
+        contents.timeline = Some(restored.timeline);
+
         Ok(RecoveryInput {
-            contents: Contents::new(source, read_history(&database, false)?),
+            contents,
             candidate: Candidate { path: PathBuf::from(target), ..candidate },
             lineage: Lineage::default(),
             modified: norn_go::parse_timestamp(&restored.time),

@@ -12,6 +12,7 @@ use super::candidate::{self, Candidate, DataLoss};
 use super::copies::Copies;
 use super::input::RecoveryInput;
 use super::plan::{RecoveryPlan, Revisions};
+use super::selection::Surplus;
 
 /// Clocks that are synchronized at all differ by less than this.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(60);
@@ -149,7 +150,7 @@ fn describe_choice(text: &mut String, plan: &RecoveryPlan, copies: &Copies) {
         add_line!(
             text,
             "Warning: an earlier recovery has replaced this copy's cluster with that of {}, which has \
-             served since. Unless that recovery was a mistake, pass {}.",
+             further writes. Unless that recovery was a mistake, pass {}.",
             later.label(),
             later.selecting_flags()
         );
@@ -198,7 +199,7 @@ fn compare(text: &mut String, chosen: &RecoveryInput, other: &RecoveryInput, how
     let after = surplus.after;
 
     if lacking.writes > 0 {
-        add_line!(text, "{path} lacks {} after revision {after}.", count(lacking.writes));
+        add_line!(text, "{path} lacks {} after revision {after}.", count_writes(lacking));
     }
 
     if surplus.writes > 0 {
@@ -214,7 +215,7 @@ fn compare(text: &mut String, chosen: &RecoveryInput, other: &RecoveryInput, how
             text,
             "GIVEN UP: {} after revision {after} in {path}{examples}. To keep that copy instead, \
              {how_to_choose}.",
-            count(surplus.writes)
+            count_writes(surplus)
         );
         if let Some(salvaged) = other.salvaged() {
             add_line!(text, "{path} has later revisions, but is damaged.\n{}", salvaged.report);
@@ -230,6 +231,13 @@ fn compare(text: &mut String, chosen: &RecoveryInput, other: &RecoveryInput, how
             "Warning: a compaction hides whether keys of {path} were deleted later, or were lost in \
              a rollback of the other members. Their number is {unexplained}."
         );
+    } else if surplus.writes == 0 && may_hide_later_writes(chosen, other) {
+        add_line!(
+            text,
+            "Warning: {path} has fewer revisions but was written to later, and a compaction hides \
+             whether its last writes are kept. If members were rolled back, they are lost. To keep \
+             that copy instead, {how_to_choose}."
+        );
     }
 
     if surplus.replaced > 0 {
@@ -240,6 +248,21 @@ fn compare(text: &mut String, chosen: &RecoveryInput, other: &RecoveryInput, how
             count(surplus.replaced)
         );
     }
+}
+
+/// Whether only the times of the copies suggest a rollback. Clocks may be wrong, and a member that
+/// lags behind writes to its files too, so this is no proof.
+fn may_hide_later_writes(chosen: &RecoveryInput, other: &RecoveryInput) -> bool {
+    let (own, theirs) = (&chosen.contents, &other.contents);
+    let is_hidden = theirs.source.revision < own.history.compacted();
+    let times = chosen.modified.zip(other.modified);
+
+    is_hidden && own.is_same_cluster(theirs) && times.is_some_and(|(own, theirs)| own < theirs)
+}
+
+fn count_writes(surplus: Surplus) -> String {
+    let bound = if surplus.is_upper_bound { "up to " } else { "" };
+    format!("{bound}{}", count(surplus.writes))
 }
 
 fn count(writes: i64) -> String {

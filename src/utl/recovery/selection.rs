@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use norn_advice::Source;
 
-use super::history::History;
+use super::history::{History, Overlap};
 
 /// What a copy holds.
 #[derive(Debug)]
@@ -17,7 +17,11 @@ pub(super) struct Contents {
     pub(super) is_damaged: bool,
     /// Whether damage has removed revisions before its last one.
     pub(super) has_gaps: bool,
-    /// Whether a leader of its cluster has contradicted its committed entries.
+    /// The term of its last entry. A continuous backup records none.
+    pub(super) last_term: Option<u64>,
+    /// The timeline, if it is a continuous backup.
+    pub(super) timeline: Option<u32>,
+    /// Whether its cluster is known to have two histories, as after a rollback.
     pub(super) has_diverged: bool,
 }
 
@@ -29,6 +33,8 @@ pub(super) struct Surplus {
     /// The number of later revisions. It is too low if a compaction hides where their cluster
     /// began.
     pub(super) writes: i64,
+    /// Whether a compaction hides if they have some of those revisions in common too.
+    pub(super) is_upper_bound: bool,
     /// The number of further revisions from entries that a later term has replaced. Only a quorum
     /// that was rolled back can have acknowledged them.
     pub(super) replaced: i64,
@@ -37,12 +43,16 @@ pub(super) struct Surplus {
 impl Contents {
     pub(super) fn new(source: Source, history: History) -> Contents {
         let committed_revision = source.revision;
+        let last_term = source.position.map(|position| position.term);
+
         Contents {
             source,
             history,
             committed_revision,
             is_damaged: false,
             has_gaps: false,
+            last_term,
+            timeline: None,
             has_diverged: false,
         }
     }
@@ -54,12 +64,11 @@ impl Contents {
 
         // Without a record of their descent, or against one of a conflict, only a write that both
         // have proves anything. An empty store is at revision 1.
-        let has_diverged = self.has_diverged != other.has_diverged;
-        let after = match fork {
-            Some(fork) if !has_diverged => fork.revision.min(overlap.compatible_until),
-            _ => overlap.last_shared.unwrap_or(1),
-        };
-        let is_same_cluster = fork.is_some_and(|fork| fork.is_same_cluster);
+        let proven = overlap.last_shared.unwrap_or(1);
+        let possible = fork.map_or(proven, |fork| fork.revision.min(overlap.compatible_until));
+        let after =
+            if self.conflicts_with(other, overlap) { proven.min(possible) } else { possible };
+        let is_same_cluster = self.is_same_cluster(other);
 
         let terms = self.source.position.zip(other.source.position);
         let is_replaced =
@@ -85,8 +94,44 @@ impl Contents {
         Surplus {
             after,
             writes: (later - shared).max(0),
+            is_upper_bound: after < possible,
             replaced: (self.source.revision - end.max(after)).max(0),
         }
+    }
+
+    /// Whether something shows that the copies have different histories where their descent says
+    /// that they have one.
+    fn conflicts_with(&self, other: &Contents, overlap: Overlap) -> bool {
+        let Some(fork) = self.source.fork(&other.source) else { return false };
+
+        let committed = fork.revision.min(self.committed_revision).min(other.committed_revision);
+        let records_differ = overlap.compatible_until < committed;
+
+        // A backup begins a new timeline when its cluster contradicts the previous one.
+        let timelines = self.timeline.zip(other.timeline);
+        let timelines_differ = timelines.is_some_and(|(own, other)| own != other);
+
+        let is_rolled_back = timelines_differ
+            || self.lacks_committed_revisions_of(other)
+            || other.lacks_committed_revisions_of(self);
+
+        self.has_diverged
+            || other.has_diverged
+            || records_differ
+            || (fork.is_same_cluster && is_rolled_back)
+    }
+
+    /// Whether this copy breaks Raft's Leader Completeness: a log with an entry of some term has
+    /// all entries that were committed in earlier terms.
+    fn lacks_committed_revisions_of(&self, other: &Contents) -> bool {
+        let terms = self.last_term.zip(other.last_term);
+        let has_later_term = terms.is_some_and(|(own, other)| own > other);
+
+        has_later_term && !self.is_damaged && self.source.revision < other.committed_revision
+    }
+
+    pub(super) fn is_same_cluster(&self, other: &Contents) -> bool {
+        self.source.fork(&other.source).is_some_and(|fork| fork.is_same_cluster)
     }
 
     /// Whether both have writes, and nothing shows that they belong to one lineage.
@@ -100,6 +145,25 @@ impl Contents {
 
     fn is_intact_member(&self) -> bool {
         !self.is_damaged && self.source.member.is_some()
+    }
+}
+
+/// Marks all copies of a cluster as diverged if any two of them conflict. A third copy, such as a
+/// backup, may have the writes of one side without the evidence.
+pub(super) fn mark_diverged(copies: &mut [&mut Contents]) {
+    for later in 1..copies.len() {
+        for earlier in 0..later {
+            let (one, other) = (&*copies[earlier], &*copies[later]);
+            let overlap = one.history.overlap(&other.history);
+            if !(one.is_same_cluster(other) && one.conflicts_with(other, overlap)) {
+                continue;
+            }
+
+            for index in 0..copies.len() {
+                let is_affected = copies[index].is_same_cluster(copies[earlier]);
+                copies[index].has_diverged |= is_affected;
+            }
+        }
     }
 }
 
@@ -206,6 +270,50 @@ mod tests {
         survivor.has_diverged = true;
 
         assert_comparison(&rolled_back, &survivor, (40, 10, 0));
+    }
+
+    #[test]
+    fn later_term_with_fewer_revisions_is_a_conflict_for_every_copy() {
+        let old_side = [writes(2..=2, 0), writes(130..=135, 0)];
+        let mut survivor = member(1, 2, &old_side, 130);
+        let mut backup = snapshot(1, &old_side, 130);
+        let mut rolled_back = member(1, 3, &[writes(2..=34, 0), writes(35..=45, 1)], 0);
+        assert_comparison(&rolled_back, &backup, (0, 90, 1));
+
+        mark_diverged(&mut [&mut backup, &mut rolled_back, &mut survivor]);
+        assert_comparison(&rolled_back, &survivor, (43, 133, 1));
+        assert_comparison(&rolled_back, &backup, (43, 133, 1));
+        assert_comparison(&survivor, &backup, (0, 0, 0));
+        assert!(rolled_back.surplus_over(&backup).is_upper_bound);
+    }
+
+    #[test]
+    fn two_timelines_of_one_cluster_are_a_conflict() {
+        let mut first = snapshot(1, &[writes(2..=2, 0), writes(130..=135, 0)], 130);
+        first.timeline = Some(1);
+        let mut second = snapshot(1, &[writes(2..=45, 0)], 0);
+        second.timeline = Some(2);
+
+        assert_comparison(&first, &second, (133, 43, 0));
+    }
+
+    #[test]
+    fn lagging_member_and_uncommitted_entries_are_no_conflict() {
+        let current = member(1, 3, &[writes(2..=2, 0), writes(130..=135, 1)], 130);
+        let lagging = member(1, 3, &[writes(2..=45, 0)], 0);
+        assert_comparison(&current, &lagging, (90, 0, 0));
+
+        let mut old_leader = member(1, 2, &[writes(2..=132, 0)], 0);
+        old_leader.committed_revision = 100;
+        assert_eq!(old_leader.surplus_over(&current).writes, 0);
+    }
+
+    #[test]
+    fn conflict_is_counted_from_the_last_shared_write() {
+        let old_side = member(1, 2, &[writes(2..=60, 0)], 0);
+        let rolled_back = member(1, 3, &[writes(10..=10, 0), writes(44..=70, 1)], 44);
+
+        assert_comparison(&old_side, &rolled_back, (50, 60, 1));
     }
 
     #[test]

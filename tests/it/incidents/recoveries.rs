@@ -126,6 +126,34 @@ fn copy_that_a_recovery_has_replaced_is_not_chosen_without_a_warning() {
     assert!(output.contains("Unless that recovery was a mistake, pass --use"), "{output}");
 }
 
+/// No record contradicts another, because the first side has overwritten and compacted the key.
+#[test]
+fn rollback_is_found_by_a_later_term_with_fewer_revisions() {
+    let mut site = single_member();
+    site.shell.sh("nornctl put k first");
+    site.hosts[0].stop();
+
+    let data_dir = site.hosts[0].data_dir();
+    site.shell.sh(&format!("cp -a {0} {0}.snapshot", data_dir.display()));
+    site.hosts[0].start();
+    site.shell.sh("for value in a b c; do nornctl put k $value; done");
+    site.shell.sh(&format!("nornctl compaction --physical {}", site.revision_at(0)));
+    site.shell.sh("nornctl snapshot save before.db");
+    site.hosts[0].stop();
+
+    site.hosts[0].mount(&data_dir.with_extension("snapshot"));
+    for _ in 0..2 {
+        site.hosts[0].start();
+        site.hosts[0].stop();
+    }
+    site.hosts[0].start();
+    site.shell.sh("nornctl put k newest");
+    site.hosts[0].stop();
+
+    let refused = site.run(&format!("nornutl recover before.db {} --yes", data_dir.display()));
+    assert!(!refused.status.success() && refused.stdout.contains("GIVEN UP"), "{refused:#?}");
+}
+
 #[test]
 fn all_members_are_recovered_from_one_directory() {
     let mut site = Site::start(Mode::Join);
