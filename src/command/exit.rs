@@ -27,7 +27,8 @@ pub type CommandResult<T = ()> = Result<T, CommandError>;
 
 impl CommandError {
     pub fn new(code: i32, message: impl fmt::Display) -> Self {
-        Self { code, message: message.to_string(), after: String::new() }
+        let message = crate::secrets::hide_user_info(&message.to_string());
+        Self { code, message, after: String::new() }
     }
 }
 

@@ -11,6 +11,7 @@ pub mod log;
 mod os;
 pub mod program;
 pub mod prompt;
+pub mod secrets;
 pub mod table;
 pub mod temporary;
 

@@ -275,7 +275,8 @@ impl Client {
     fn log_failed_call(&self, path: &str, status: &Status) {
         let first = &self.config.endpoints[0];
         let bare = first.split_once("://").map_or(first.as_str(), |(_, rest)| rest);
-        let target = format!("etcd-endpoints://{self:p}/{bare}");
+        let host = bare.rsplit_once('@').map_or(bare, |(_user_info, host)| host);
+        let target = format!("etcd-endpoints://{self:p}/{host}");
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         eprintln!(
             "{{\"level\":\"warn\",\"ts\":\"{}\",\"logger\":\"etcd-client\",\"caller\":\"ctl/connect.rs:{}\",\"msg\":\"retrying of unary invoker failed\",\"target\":{},\"method\":\"{path}\",\"attempt\":0,\"error\":{}}}",

@@ -236,7 +236,8 @@ fn describe(error: &Error) -> io::Error {
     };
 
     // The text may quote a response.
-    io::Error::new(kind, without_details(&text).replace(char::is_control, " "))
+    let text = without_details(&text).replace(char::is_control, " ");
+    io::Error::new(kind, norn_command::secrets::hide_user_info(&text))
 }
 
 /// Cuts an S3 error after its code and its message. The details repeat the request's headers, and
