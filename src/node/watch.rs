@@ -4,6 +4,7 @@ mod backlog;
 pub(crate) mod by_key;
 mod delivery;
 pub(crate) mod events;
+mod large_revision;
 pub(crate) mod limits;
 pub(crate) mod part;
 mod replay;

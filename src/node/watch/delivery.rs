@@ -6,10 +6,11 @@ use norn_mvcc::{KeyRange, Store, Values};
 
 use super::backlog::QueuedResponse;
 use super::events::{CATCH_UP_RECORDS_MAX, EncodedEvent, has_previous_state};
+use super::large_revision::LargeRevision;
 use super::responses::EventResponseEncoder;
 use super::stream::{Outbox, StreamResponses, Watcher, WatcherId};
 use super::streamed::StreamedResponse;
-use crate::Error;
+use crate::{Error, Time};
 
 /// The previous values of one revision that are read at once, as a fraction of the revisions of a
 /// catch-up step. By default that is 125, about the most that a transaction may put.
@@ -23,6 +24,8 @@ pub(super) struct Delivery<'a, V> {
     pub(super) events: Vec<EncodedEvent>,
     /// Indexes of `events` in order of key, once a watcher has needed them.
     by_key: Vec<usize>,
+    /// For one large revision: the indexes of the events that may have an encoding.
+    touched: Option<Vec<usize>>,
     encoder: EventResponseEncoder,
     source: (&'a Store, &'a V),
     /// Whether responses may be streamed. If not, they are encoded at once, whatever it takes.
@@ -64,6 +67,7 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
         Delivery {
             events,
             by_key: Vec::new(),
+            touched: None,
             encoder,
             source,
             may_stream,
@@ -73,6 +77,27 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
             sent_events: 0,
             sent_bytes: 0,
         }
+    }
+
+    /// Prepares to [keep](Self::into_large_revision) the events if they are one large revision.
+    /// `by_key` is their order from an earlier step, or empty.
+    pub(super) fn keep_if_large(&mut self, by_key: Vec<usize>) {
+        let is_large = self.events.len() > CATCH_UP_RECORDS_MAX.get() && self.is_one_revision();
+
+        self.by_key = by_key;
+        self.touched = is_large.then(Vec::new);
+    }
+
+    pub(super) fn into_large_revision(mut self, now: Time) -> Option<LargeRevision> {
+        for i in self.touched? {
+            self.events[i].drop_encodings();
+        }
+
+        Some(LargeRevision { events: self.events, by_key: self.by_key, used_at: now })
+    }
+
+    fn is_one_revision(&self) -> bool {
+        self.main_at(0) == self.main_at(self.events.len() - 1)
     }
 
     /// The positions in `by_key` of the events in a range. The first call builds `by_key`.
@@ -97,10 +122,7 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
         let main_at = |i: usize| self.events[i].event.revision.main;
 
         // The events are one large revision, which is read from history instead.
-        if self.may_stream
-            && found.len() > CATCH_UP_RECORDS_MAX.get()
-            && main_at(0) == main_at(self.events.len() - 1)
-        {
+        if self.may_stream && found.len() > CATCH_UP_RECORDS_MAX.get() && self.is_one_revision() {
             self.stream(to, main_at(0));
             return Ok(None);
         }
@@ -121,6 +143,9 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
         may_wait: bool,
     ) -> Result<Option<i64>, Error> {
         debug_assert!(indexes.is_sorted(), "events are sent out of order");
+        if let Some(touched) = &mut self.touched {
+            touched.extend_from_slice(indexes);
+        }
 
         let mut bytes_left = to.responses.capacity(to.outbox).max(to.outbox.overshoot_max());
         // Once less than this is left, the response has exceeded `response_bytes_max`.

@@ -33,6 +33,7 @@ impl EventFilter {
 }
 
 /// An event with its encodings, each computed at most once for all watchers.
+#[derive(Debug)]
 pub(crate) struct EncodedEvent {
     pub(crate) event: Event,
     plain: Option<Bytes>,
@@ -44,6 +45,10 @@ pub(crate) struct EncodedEvent {
 impl EncodedEvent {
     pub(crate) fn new(event: Event) -> EncodedEvent {
         EncodedEvent { event, plain: None, with_prev: None, would_block: false }
+    }
+
+    pub(super) fn drop_encodings(&mut self) {
+        *self = EncodedEvent::new(self.event.clone());
     }
 
     /// The encoded event, with its previous value if `prev_kv` is set. `None` while that value is

@@ -27,6 +27,7 @@ use crate::encoding::wire::Header;
 use crate::ids::StreamId;
 use crate::watch::by_key::WatcherIndex;
 use crate::watch::events::EventFilter;
+use crate::watch::large_revision::LargeRevision;
 use crate::watch::limits::WatchLimits;
 use crate::watch::replay::{Grace, ReplayPacer};
 use crate::watch::responses::encode_response;
@@ -39,8 +40,8 @@ use crate::{Error, Time};
 /// lagging watchers would keep the thread busy.
 const CATCH_UP_PAUSE_MS: u64 = 1;
 
-/// Time without progress of any streamed response after which their shared events are dropped.
-const SPLIT_IDLE_MS_MAX: u64 = 1_000;
+/// Time without progress after which the events that streams share are dropped.
+const SHARED_IDLE_MS_MAX: u64 = 1_000;
 
 /// The watch id of a response that concerns the whole stream.
 const WHOLE_STREAM: i64 = -1;
@@ -70,6 +71,7 @@ pub struct Watchers {
     last_streamed: StreamId,
     outbox: Outbox,
     split: SplitEvents,
+    large_revision: Option<LargeRevision>,
     /// Whether the host accepts responses in parts.
     may_stream: bool,
     /// Whether this turn has fed lagging watchers. A turn may produce several outputs.
@@ -95,6 +97,7 @@ impl Watchers {
             last_streamed: StreamId(0),
             outbox: Outbox::new(limits),
             split: SplitEvents::default(),
+            large_revision: None,
             may_stream: false,
             has_stepped: false,
             caught_up_at: Time::default(),
@@ -405,10 +408,11 @@ impl Watchers {
 
         // Drop the cached events if no streamed response makes progress: they do not count against
         // the streams' byte limits.
-        let is_idle = |(_, progress_at): &(i64, Time)| now.since(*progress_at) > SPLIT_IDLE_MS_MAX;
+        let is_idle = |(_, progress_at): &(i64, Time)| now.since(*progress_at) > SHARED_IDLE_MS_MAX;
         if self.outbox.backlogged.values().all(is_idle) {
             self.split = SplitEvents::default();
         }
+        self.large_revision.take_if(|kept| now.since(kept.used_at) > SHARED_IDLE_MS_MAX);
 
         let mut quiet = Vec::new();
         for (stream, state) in &mut self.streams {
@@ -455,6 +459,7 @@ impl Watchers {
 
         self.synced = WatcherIndex::default();
         self.split = SplitEvents::default();
+        self.large_revision = None;
     }
 
     fn send_ordered(&mut self, id: WatcherId, response: Bytes) {
@@ -530,6 +535,7 @@ impl Watchers {
         image.push(&self.split);
         image.push(&self.graces);
         image.push(&self.paused);
+        image.push(&self.large_revision);
     }
 
     /// Restores the streams and watchers from an image, keeping the settings of `self`.
@@ -546,6 +552,7 @@ impl Watchers {
         watchers.split = Codec::take(from)?;
         watchers.graces = Codec::take(from)?;
         watchers.paused = Codec::take(from)?;
+        watchers.large_revision = Codec::take(from)?;
 
         // The outbox's byte count and the index of synced watchers follow from the streams.
         for (stream, state) in &watchers.streams {

@@ -533,7 +533,7 @@ fn events_of_many_lagging_watchers_share_responses() {
             read_for_a_millisecond(&mut world);
         }
     }
-    for _ in 0..120 {
+    for _ in 0..220 {
         read_for_a_millisecond(&mut world);
     }
 

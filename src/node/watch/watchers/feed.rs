@@ -125,8 +125,8 @@ impl Watchers {
                 debug_assert!(start <= main, "{id:?} wants nothing before {start}, such as {main}");
                 let responses = &mut state.responses;
                 let outbox = &mut self.outbox;
-                if !responses.has_capacity(outbox) {
-                    // The stream is full, so the watcher falls back to reading history.
+                if !responses.has_capacity(outbox) || state.rounds.is_batching() {
+                    // The watcher falls back to reading history.
                     watcher.is_synced = false;
                     state.synced_count -= 1;
                     watcher.next = main;
@@ -193,7 +193,11 @@ impl Watchers {
         };
 
         let limits = self.step_limits(first);
-        let (events, upto) = read_history(values, from, current, &limits, !self.may_stream)?;
+        let kept = self.large_revision.take_if(|kept| kept.main() == Some(from));
+        let ((events, upto), by_key) = match kept {
+            Some(kept) => ((kept.events, from), kept.by_key),
+            None => (read_history(values, from, current, &limits, !self.may_stream)?, Vec::new()),
+        };
         assert!(upto <= current, "history up to {upto}, and {current} is current");
         if upto < from.min(current) {
             // The first revision is being prefetched.
@@ -203,6 +207,8 @@ impl Watchers {
         let mut delivery = self.delivery(events, header, (store, values));
         let is_replay = self.may_stream && upto < current;
         if self.may_stream {
+            delivery.keep_if_large(by_key);
+
             // Limit the responses too, since previous values can be much larger than the history
             // that was read.
             delivery.response_bytes_max = limits.catch_up_bytes;
@@ -252,8 +258,9 @@ impl Watchers {
                     let unsent = delivery.send_matching(target, may_wait)?;
                     watcher.next = unsent.unwrap_or(upto + 1);
 
-                    if delivery.sent_events > events_before {
-                        state.rounds.record_response(self.caught_up_at, current);
+                    let events = delivery.sent_events - events_before;
+                    if events > 0 {
+                        state.rounds.record_response(self.caught_up_at, current, events);
                     }
                 }
 
@@ -286,6 +293,10 @@ impl Watchers {
         }
 
         self.event_count += delivery.sent_events;
+        let large_revision = delivery.into_large_revision(self.caught_up_at);
+        let is_needed = !self.catching_up.is_empty();
+        self.large_revision = large_revision.or(self.large_revision.take()).filter(|_| is_needed);
+
         self.unlist_if_idle(first);
         Ok(!self.can_catch_up.is_empty())
     }
