@@ -11,7 +11,7 @@ use crate::run_plan::experiment::Experiment;
 pub const USAGE: &str = "\
 usage: norn-sim run --seed N             run one seed, and describe its setup and result
        norn-sim sweep --seeds A..B       run a range of seeds
-       norn-sim coverage --seeds A..B    list what these seeds never send, receive or overlap
+       norn-sim coverage --seeds A..B    list what these seeds never reach, send, receive or overlap
        norn-sim shrink --seed N | FILE   write the smallest run that violates the same invariant
        norn-sim replay FILE              rerun a saved failure; its trace must match
        norn-sim report --seed N | FILE --out PAGE.html
@@ -36,7 +36,7 @@ What to run:
 How:
   --jobs N                    number of processes or threads (sweep, bugs)
   --shard I/N                 run only the seeds whose index is I-1 modulo N (sweep, bugs)
-  --time SECONDS              start no run after this time (sweep, shrink)
+  --time SECONDS              start no run after this time (sweep, coverage, shrink)
   --keep DIR                  save a file for every failure (sweep, bugs)
   --keep-going                continue after a failure (sweep, bugs)
   --runs N                    maximum number of runs (shrink; 1000)

@@ -1,7 +1,9 @@
-//! `norn-sim coverage`: what a range of seeds sends, receives and overlaps, and what it never does.
+//! `norn-sim coverage`: what a range of seeds sends, receives, overlaps and reaches, and what it
+//! never does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{LazyLock, Mutex};
+use std::time::Instant;
 
 use norn_node::Error;
 use prost_reflect::{
@@ -11,8 +13,8 @@ use prost_reflect::{
 use super::args::Args;
 use super::case_result::CaseResult;
 use super::launch::Launcher;
-use super::parallel;
 use super::runner::run_core;
+use super::{conditions, parallel};
 use crate::checkers::responses::allowances::Allowance;
 use crate::event_log::api_coverage::{self, Coverage};
 use crate::event_log::report::RunStatus;
@@ -73,7 +75,11 @@ static POOL: LazyLock<DescriptorPool> =
 /// Runs a case, and adds what it covers to its output.
 pub(crate) fn with_facts(run: impl FnOnce() -> CaseResult) -> CaseResult {
     let mut ran = None;
-    let Coverage { api, overlaps, allowances } = api_coverage::collect_all(|| ran = Some(run()));
+    let mut reached = BTreeSet::new();
+    let Coverage { api, overlaps, allowances } = api_coverage::collect_all(|| {
+        reached = norn_knobs::conditions::collect(|| ran = Some(run()));
+    });
+
     let mut fields = BTreeMap::new();
     for (name, body) in api.requests {
         let name = format!("{name}Request");
@@ -88,6 +94,7 @@ pub(crate) fn with_facts(run: impl FnOnce() -> CaseResult) -> CaseResult {
     let facts = fields
         .chain(api.errors.iter().map(|error| format!("error {error}")))
         .chain(overlaps.iter().map(|overlap| format!("overlap {overlap:?}")))
+        .chain(reached.iter().map(|name| format!("condition {name}")))
         .chain(allowances.iter().map(|(name, uses)| format!("allowance {name} {uses}")));
     let mut ran = ran.expect("it has run");
     ran.text.extend(facts.map(|fact| format!("{PREFIX}{fact}\n")));
@@ -145,10 +152,16 @@ pub fn report(args: &Args) -> Result<RunStatus, String> {
         Some(launcher) => launcher.run_with(&Experiment::new(case, None), &["--coverage".as_ref()]),
         None => Ok(with_facts(|| run_core(case, false).0)),
     };
-    let seeds = Mutex::new((BTreeMap::new(), RunStatus::Pass));
-    parallel::for_each(args.jobs, args.cases.iter(), |case| {
+
+    let started = Instant::now();
+    let has_time = |_: &_| args.time.is_none_or(|time| started.elapsed() < time);
+
+    let seeds = Mutex::new((BTreeMap::<String, usize>::new(), 0, RunStatus::Pass));
+    parallel::for_each(args.jobs, args.cases.iter().take_while(has_time), |case| {
         let ran = run(case)?;
-        let (counts, exit) = &mut *seeds.lock().expect("no job panics");
+        let (counts, run_count, exit) = &mut *seeds.lock().expect("no job panics");
+        *run_count += 1;
+
         for line in ran.text.lines() {
             match line.strip_prefix(PREFIX) {
                 Some(fact) => *counts.entry(fact.to_owned()).or_default() += 1,
@@ -159,7 +172,15 @@ pub fn report(args: &Args) -> Result<RunStatus, String> {
         *exit = ran.exit.max(*exit);
         Ok(true)
     })?;
-    let (counts, exit) = seeds.into_inner().expect("no job panics");
+    let (counts, run_count, exit) = seeds.into_inner().expect("no job panics");
+    println!("{run_count} seeds in {:.0} s", started.elapsed().as_secs_f64());
+
+    let reached = counts.iter().filter_map(|(fact, seeds)| {
+        let name = fact.strip_prefix("condition ")?;
+        Some((name, *seeds))
+    });
+    conditions::print(&reached.collect());
+
     let has_all_overlaps = print_matrix(&counts);
     let needs_all_allowances = print_allowances(&counts, is_cluster);
     let has_no_gaps = print_gaps(&counts, is_cluster);

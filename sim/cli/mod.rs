@@ -3,6 +3,7 @@
 pub mod args;
 pub mod case_result;
 pub mod command;
+mod conditions;
 pub mod coverage;
 pub mod failure_file;
 pub mod launch;

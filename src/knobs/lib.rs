@@ -12,7 +12,10 @@
 //!
 //! A knob must not change a file format or a limit that clients can observe.
 //!
-//! A simulation can also hold a task of one member between two of its steps: see [`is_held`].
+//! A simulation can also hold a task of one member between two of its steps: see [`is_held`]. And
+//! it can count the runs that reach a rare state: see [`sometimes!`].
+
+pub mod conditions;
 
 use std::ops::RangeInclusive;
 
