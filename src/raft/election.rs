@@ -3,6 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use norn_knobs::sometimes;
 
 use crate::message::{Message, MessageKind};
 use crate::quorum::VoteResult;
@@ -67,6 +68,7 @@ impl Raft {
         // With a committed but unapplied membership change, we could count votes in an outdated
         // configuration.
         if self.log.has_unapplied_conf_change() {
+            sometimes!("a campaign waits for an unapplied membership change");
             note!(
                 self.sink,
                 Warn,
@@ -141,6 +143,27 @@ impl Raft {
 
         // Learners vote, too: a candidate may know of a learner's promotion, and need its vote,
         // before the learner knows.
+        sometimes!(
+            "a second candidate of one term is refused a vote",
+            !is_pre_vote
+                && !self.vote.is_none()
+                && !can_vote
+                && self.log.is_up_to_date(message.index, message.log_term)
+        );
+        sometimes!(
+            "a vote is refused for a shorter log",
+            can_vote
+                && !is_pre_vote
+                && message.log_term == self.log.last_term()
+                && message.index < self.log.last_index()
+        );
+        sometimes!(
+            "a vote is refused for a longer log of an older term",
+            can_vote
+                && !is_pre_vote
+                && message.log_term < self.log.last_term()
+                && message.index > self.log.last_index()
+        );
         if can_vote && self.log.is_up_to_date(message.index, message.log_term) {
             self.log_vote(message, format_args!("cast {} for", message.kind.name()), None);
 
@@ -149,6 +172,7 @@ impl Raft {
             self.send(Message { term: message.term, ..Message::new(response, message.from) });
 
             if !is_pre_vote {
+                sometimes!("a learner grants a vote", self.is_learner);
                 let from = message.from;
                 let term = self.term;
                 let previous = self.vote;
@@ -261,10 +285,20 @@ impl Raft {
 
         // A non-voter adds its commit index: see `commit_hint`. If our log has the same entry at
         // that index, the entry is committed here too.
+        sometimes!(
+            "a commit hint has another term than the entry in the log",
+            message.log_term != Term(0)
+                && self.log.term(message.commit).is_ok_and(|own| own != message.log_term)
+        );
+        sometimes!("a commit hint is beyond the log", message.commit > self.log.last_index());
         if message.log_term != Term(0) && self.log.matches(message.commit, message.log_term) {
             self.log.commit_to(message.commit);
         }
 
+        sometimes!(
+            "a candidate is granted a vote by a non-voter",
+            !message.reject && !self.is_known_voter(message.from)
+        );
         self.tracker.record_vote(message.from, !message.reject);
         let (granted, rejected, result) = self.tracker.tally();
         note!(

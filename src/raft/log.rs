@@ -9,7 +9,7 @@
 //! `committed` may lie beyond what is durable on this node, because other members can form the
 //! quorum.
 
-use norn_knobs::Knob;
+use norn_knobs::{Knob, sometimes};
 
 use crate::sink::{LogSink, note};
 use crate::storage::{self, MemStorage, StorageError};
@@ -150,6 +150,7 @@ impl Log {
         leader_commit: Index,
     ) -> Option<Index> {
         if !self.matches(prev, prev_term) {
+            sometimes!("an append's previous entry has another term", self.term(prev).is_ok());
             return None;
         }
 
@@ -167,8 +168,13 @@ impl Log {
                 .unwrap_or(entries.len())
         };
 
+        sometimes!(
+            "a repeated append ends before the follower's log",
+            !entries.is_empty() && first_new == entries.len() && last_new < last
+        );
         if let Some(conflict) = entries.get(first_new) {
             if conflict.index <= last {
+                sometimes!("durable entries are replaced", conflict.index < self.unstable.offset());
                 note!(
                     sink,
                     Info,
@@ -190,6 +196,10 @@ impl Log {
         }
 
         // Our entries after `last_new` were not compared, and may differ from the leader's.
+        sometimes!(
+            "the leader's commit index covers entries that were not compared",
+            leader_commit > last_new && self.last_index() > last_new
+        );
         self.commit_to(leader_commit.min(last_new));
         Some(last_new)
     }
@@ -227,6 +237,10 @@ impl Log {
     /// Returns whether the commit index has advanced.
     pub(crate) fn maybe_commit(&mut self, index: Index, term: Term) -> bool {
         let is_own = self.matches(index, term);
+        sometimes!(
+            "a quorum has an uncommitted entry of an earlier term",
+            index > self.committed && !is_own
+        );
         if index <= self.committed || !is_own {
             return false;
         }
@@ -263,6 +277,10 @@ impl Log {
             let stable_end = high.min(offset);
             bytes = self.storage.entries_into(low, stable_end, bytes_max, &mut out)?;
             // If storage stopped early, more entries would leave a gap.
+            sometimes!(
+                "a size limit ends a slice before its unstable entries",
+                high > offset && out.len() < stable_end.distance_from(low)
+            );
             if out.len() < stable_end.distance_from(low) || bytes >= bytes_max {
                 return Ok(out);
             }

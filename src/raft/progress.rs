@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use norn_knobs::sometimes;
+
 use crate::config::Config;
 use crate::inflights::Inflights;
 use crate::quorum::{VoteResult, Voters};
@@ -143,6 +145,7 @@ impl Progress {
     /// Records an acknowledgement up to `index`. Returns whether it advanced `matched`.
     pub(crate) fn on_acked(&mut self, index: Index) -> bool {
         if index <= self.matched {
+            sometimes!("an ack is older than the match index", index < self.matched);
             return false;
         }
 
@@ -159,6 +162,7 @@ impl Progress {
         if self.state == ProgressState::Replicate {
             // The member has acknowledged this index since it sent the rejection.
             if rejected <= self.matched {
+                sometimes!("a rejection arrives after the ack of its index");
                 return false;
             }
 

@@ -4,6 +4,7 @@
 //! it is still the leader then. With [`ReadOnly::Safe`], a quorum must confirm that.
 
 use bytes::Bytes;
+use norn_knobs::sometimes;
 
 use crate::config::ReadOnly;
 use crate::message::{Message, MessageKind};
@@ -19,6 +20,7 @@ impl Raft {
         // Before its first commit, a new leader may not know what is committed. etcd lets a sole
         // voter respond immediately. We do not, because the commit index on disk may trail what was
         // acknowledged before a crash.
+        sometimes!("a read precedes its leader's first commit", !self.has_committed_in_term());
         if !self.has_committed_in_term() {
             if self.reads.postponed_count() < self.config.reads_max {
                 self.reads.postpone(message);
@@ -36,6 +38,11 @@ impl Raft {
         // transfer.
         let trusts_clock = self.config.read_only == ReadOnly::LeaseBased;
         let has_lease = trusts_clock && self.leader_transferee.is_none();
+        sometimes!("a lease read arrives during a leadership transfer", trusts_clock && !has_lease);
+        sometimes!(
+            "a removed leader gets a read while one voter is left",
+            !is_alone && self.tracker.membership.voters.incoming.len() == 1 && !self.is_voter()
+        );
         if is_alone || has_lease {
             self.respond_to_read(from, entries, committed);
             return;

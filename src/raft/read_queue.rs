@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use norn_knobs::sometimes;
 
 use crate::message::Message;
 use crate::quorum::Voters;
@@ -76,6 +77,10 @@ impl ReadQueue {
         // Only a corrupt echo can have a number that we have not used yet.
         let number = number.min(self.newest());
 
+        sometimes!(
+            "a heartbeat response is older than every waiting read",
+            number <= self.confirmed && !self.queue.is_empty()
+        );
         match self.acks.iter_mut().find(|(member, _)| *member == id) {
             Some((_, highest)) => *highest = number.max(*highest),
             None => self.acks.push((id, number)),

@@ -5,6 +5,8 @@
 //!                 | handed to storage | not handed out yet
 //! ```
 
+use norn_knobs::sometimes;
+
 use crate::block_deque::BlockDeque;
 use crate::sink::{LogSink, note};
 use crate::types::{Entry, Index, Snapshot, Term};
@@ -124,6 +126,7 @@ impl Unstable {
             return;
         }
         if own_term != term {
+            sometimes!("a write completes for an entry that was replaced");
             note!(
                 sink,
                 Info,
@@ -141,6 +144,10 @@ impl Unstable {
 
     /// Notes that storage holds the snapshot at `index`.
     pub(crate) fn stable_snapshot_to(&mut self, index: Index) {
+        sometimes!(
+            "a snapshot becomes durable while a newer one is pending",
+            self.snapshot.as_ref().is_some_and(|snapshot| snapshot.index > index)
+        );
         if self.snapshot.as_ref().is_some_and(|snapshot| snapshot.index == index) {
             self.snapshot = None;
             self.snapshot_in_progress = false;
@@ -162,6 +169,10 @@ impl Unstable {
         let from = first.index;
 
         if from < self.end() || from < self.offset {
+            sometimes!(
+                "entries are replaced while they are being written",
+                from > self.offset && from < self.offset_in_progress
+            );
             if from <= self.offset {
                 note!(sink, Info, "replace the unstable entries from index {from}");
                 self.entries.clear();
