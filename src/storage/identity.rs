@@ -16,6 +16,7 @@
 //! synced, so an older version only makes the check at startup weaker.
 
 use bytes::{Buf, BufMut, BytesMut};
+use norn_knobs::sometimes;
 
 use crate::disk::{DiskError, DiskOp, DiskRead, FileName};
 use crate::wal::WalMark;
@@ -66,6 +67,7 @@ impl Identity {
         let offset = body.get_u64_le();
         let crc = body.get_u32_le();
         if body.get_u32_le() != crc32c::crc32c(&bytes[..BYTES - 4]) {
+            sometimes!("the identity file has a wrong CRC");
             return Ok(None);
         }
 

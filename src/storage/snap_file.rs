@@ -16,6 +16,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use norn_knobs::sometimes;
 
 use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
 use crate::wire::{self, Field, Fields};
@@ -122,6 +123,7 @@ pub fn decode(file: &FileName, body: &Bytes) -> Result<Bytes, SnapError> {
         return Err(corrupt("empty snapshot file"));
     }
     if crc32c::crc32c(&data) != crc {
+        sometimes!("a snap file has a wrong CRC");
         return Err(corrupt("checksum mismatch"));
     }
     Ok(data)

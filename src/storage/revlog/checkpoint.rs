@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use norn_knobs::sometimes;
 
 use crate::disk::{DiskOp, DiskRead, FileName};
 
@@ -226,6 +227,7 @@ impl<R: DiskRead> RevisionLog<R> {
         // Wait for the last GC step. Writing a `.live` file drops dead slots, which that step needs
         // in order to find the records that died meanwhile.
         if self.gc_run.as_ref().is_some_and(GcRun::is_finishing) {
+            sometimes!("a .live file waits for the collector's last step");
             return true;
         }
 

@@ -9,6 +9,7 @@
 //! collector continues with smaller runs, which may free enough space for the larger one.
 
 use bytes::{BufMut, BytesMut};
+use norn_knobs::sometimes;
 
 use crate::disk::{DiskOp, DiskRead, FileName};
 
@@ -191,6 +192,10 @@ impl<R: DiskRead> RevisionLog<R> {
             GcStage::Finishing => left.iter().any(is_commit),
             GcStage::Removing => false,
         };
+        sometimes!(
+            "the disk is full after the collector's rename",
+            run.is_finishing() && !is_unfinished
+        );
         if !is_unfinished {
             return false;
         }
@@ -254,6 +259,7 @@ impl<R: DiskRead> RevisionLog<R> {
         };
 
         if !run.sources.iter().all(is_unchanged) {
+            sometimes!("records die while the collector copies their segment");
             self.garbage.push(run.tmp.clone());
             if run.live_file.is_some() {
                 self.garbage.push(run.target.live_file(&self.dir, 0));
@@ -521,6 +527,10 @@ impl<R: DiskRead> RevisionLog<R> {
         // Records may have been marked dead after the rename was emitted. The target takes over
         // these marks, and the next checkpoint persists them.
         for source in self.segments.iter().filter(|segment| is_source(segment.uid)) {
+            sometimes!(
+                "records die after the collector has emitted its rename",
+                !run.sources.contains(&(source.uid, source.dead_count))
+            );
             for slot in source.slots.iter().filter(|slot| slot.is_dead()) {
                 segment.mark_dead(slot.revision());
             }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use norn_knobs::Knob;
+use norn_knobs::{Knob, sometimes};
 use norn_words::Codec;
 
 use crate::disk::{DiskOp, DiskRead, FileName};
@@ -637,6 +637,7 @@ impl<R: DiskRead> RevisionLog<R> {
         record: &Bytes,
     ) -> Result<Bytes, RevLogError> {
         record::check_record(slot, record).ok_or_else(|| {
+            sometimes!("a revision record is damaged when it is read");
             let file = segment.file.clone();
             let offset = u64::from(slot.offset);
             let what = "damaged revision record";
@@ -795,6 +796,7 @@ impl<R: DiskRead> RevisionLog<R> {
         };
 
         if bytes.len() < len {
+            sometimes!("a segment ends before a revision record that is read");
             return Err(self.record_if_corrupt(RevLogError::Corrupt {
                 file: segment.file.clone(),
                 offset: offset + bytes.len() as u64,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::{Buf, Bytes};
-use norn_knobs::Knob;
+use norn_knobs::{Knob, sometimes};
 
 use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
 use crate::quarantine;
@@ -127,6 +127,8 @@ impl<R: DiskRead> InspectedLog<R> {
         }
 
         if let Some(TornTail { file, offset, .. }) = self.recovered.cut {
+            sometimes!("the revision log has a torn tail");
+
             // The truncation must be durable. Otherwise a power loss could keep the next batch
             // written here, but not the new length. The stale bytes after it would then reappear,
             // with a valid chain if that batch equals the lost one.
@@ -293,11 +295,17 @@ impl<R: DiskRead> RevisionLog<R> {
             // The collector may have replaced the listed segment after the checkpoint.
             let newer = files.iter().filter(|name| name.supersedes(listed.name));
             if let Some(newer) = newer.max_by_key(|name| name.generation) {
+                sometimes!("recovery finds a segment that was collected after the checkpoint");
                 covered = Some(newer.last);
                 // The collector writes version 0 of a `.live` file.
                 let segment = self.load_segment(disk, listed, *newer, 0)?;
                 self.segments.push(segment);
             } else if listed.live_records == 0 && listed.name.last != manifest.segment {
+                sometimes!(
+                    "recovery skips a dead segment whose file is gone",
+                    !files.contains(&listed.name)
+                );
+
                 // A sealed segment without live records is skipped, because the collector may have
                 // removed some of its files.
                 continue;
@@ -305,6 +313,7 @@ impl<R: DiskRead> RevisionLog<R> {
                 let segment = self.load_segment(disk, listed, listed.name, listed.live_version)?;
                 self.segments.push(segment);
             } else {
+                sometimes!("a segment that the checkpoint lists is missing");
                 return Err(RevLogError::Missing { file: listed.name.file(&self.dir) });
             }
         }
@@ -332,6 +341,7 @@ impl<R: DiskRead> RevisionLog<R> {
         segment.chain = chain_of_header(&header, name)
             .ok_or_else(|| corrupt(&file, 0, "damaged segment header"))?;
         if !self.is_own_segment(name, segment.chain) {
+            sometimes!("a segment belongs to another revision log");
             return Err(corrupt(&file, 0, "the segment is another store's"));
         }
 
@@ -400,6 +410,7 @@ impl<R: DiskRead> RevisionLog<R> {
         while batches.offset < manifest.offset {
             let at = batches.offset;
             let Some((_, batch)) = batches.next(disk)? else {
+                sometimes!("a batch before the checkpoint is damaged");
                 return Err(corrupt(&file, at, "damaged batch before the checkpoint"));
             };
             // The checkpoint has the tables up to here, so their changes are ignored.
@@ -448,9 +459,17 @@ impl<R: DiskRead> RevisionLog<R> {
             // The log continues in the next segment only if this one is complete, and the next
             // header continues the chain.
             let next = SegmentName::appended(number + 1);
+            sometimes!(
+                "a later segment follows a torn batch",
+                end < file_bytes && files.contains(&next)
+            );
             if end == file_bytes && files.contains(&next) {
                 let header =
                     disk.read_at(&next.file(&self.dir), 0, SEGMENT_HEADER_BYTES as usize)?;
+                sometimes!(
+                    "the next segment's header continues another chain",
+                    chain_of_header(&header, next).is_some_and(|other| other != chain)
+                );
                 if chain_of_header(&header, next) == Some(chain) {
                     let segment = self.new_segment(next, chain);
                     batches = BatchReader::open(disk, &segment)?;
@@ -490,6 +509,7 @@ impl<R: DiskRead> RevisionLog<R> {
                 Err(error) if !error.is_damage() => return Err(error),
                 // A corrupt image only costs a scan to rebuild the index.
                 Err(error) => {
+                    sometimes!("an index image is damaged");
                     recovered.index_damage = Some(error);
                     damaged.push(file);
                     continue;
@@ -505,6 +525,10 @@ impl<R: DiskRead> RevisionLog<R> {
             let image_dead_count = checkpoint::salted(body.get_u64_le(), self.salt);
             // An image with a higher count is skipped: it lacks revisions that are live in the
             // checkpoint.
+            sometimes!(
+                "an index image lacks revisions that are live in the checkpoint",
+                image_dead_count > dead_count
+            );
             if image_dead_count <= dead_count {
                 self.images.files.push(file);
                 self.images.bytes = bytes;
@@ -664,6 +688,7 @@ impl BatchReader {
             return Ok(None);
         };
         let Some(chain) = record::check_chain(self.chain, &batch) else {
+            sometimes!("a complete batch has a wrong chain value", header.body_len > 0);
             return Ok(None);
         };
 

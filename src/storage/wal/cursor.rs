@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use bytes::{Buf, Bytes};
-use norn_knobs::Knob;
+use norn_knobs::{Knob, sometimes};
 
 use super::frame::{self, FRAME_HEADER_BYTES, FrameHeader, RecordKind};
 use super::log::Wal;
@@ -92,6 +92,7 @@ impl Wal {
         }
 
         if cursor.offset == start {
+            sometimes!("a follower's catch-up stops at a damaged WAL record");
             return Err(WalError::Corrupt { file, offset: start, what: "damaged record" });
         }
         Ok(WalRead::Advanced)
@@ -162,6 +163,10 @@ fn take_frame(bytes: &mut Bytes, cursor: WalCursor) -> Option<(Option<WalEntry>,
         _ => record.crc == crc32c::crc32c_append(cursor.crc, &record.data),
     };
     if !is_intact {
+        sometimes!(
+            "an entry that is read from the WAL for a follower has a wrong CRC",
+            record.kind == RecordKind::Entry as u64
+        );
         return None;
     }
 

@@ -11,6 +11,7 @@
 //! Records after the hole that do not fit it come from a later write, so the hole had been synced.
 
 use bytes::{Buf, Bytes};
+use norn_knobs::sometimes;
 
 use crate::disk::{DiskRead, FileName};
 
@@ -40,7 +41,9 @@ pub(super) fn was_synced(
 
         let is_intact =
             crc.is_some_and(|crc| crc32c::crc32c_append(crc, &record.data) == record.crc);
+        sometimes!("an intact WAL record follows a hole", is_intact);
         if is_intact && detector.follows_a_sync(&record) {
+            sometimes!("synced WAL records follow a hole");
             return Ok(true);
         }
 

@@ -1,7 +1,7 @@
 //! The running WAL: decides what to write where, and emits operations for the host to run.
 
 use bytes::Bytes;
-use norn_knobs::Knob;
+use norn_knobs::{Knob, sometimes};
 
 use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
 use crate::quarantine;
@@ -193,7 +193,10 @@ impl Wal {
             match quarantine::copy(disk, &repair.file, 0, &copy) {
                 // A full disk tears writes, and the member must run to free space. The start
                 // continues without a copy: nothing that is cut off was acknowledged.
-                Err(DiskError::NoSpace { .. }) => repair.copy = FileName::new(""),
+                Err(DiskError::NoSpace { .. }) => {
+                    sometimes!("the disk is too full for a copy of a torn WAL segment");
+                    repair.copy = FileName::new("");
+                }
                 other => other?,
             }
         }
@@ -232,6 +235,8 @@ impl Wal {
 
         let mut ops = Vec::new();
         if !tail.saw_metadata {
+            sometimes!("the last WAL segment has lost its head");
+
             // Later starts may begin with this file, so it needs its head.
             self.encoder.crc = tail.crc_at_start;
             self.offset = 0;
@@ -249,6 +254,7 @@ impl Wal {
             match zeroing.iter().try_for_each(|op| disk.execute(op)) {
                 // The zeros only make syncs faster, so a full disk need not prevent a start.
                 Err(DiskError::NoSpace { .. }) => {
+                    sometimes!("the disk is too full to zero the WAL's tail at a start");
                     self.is_tail_allocated = false;
                     ops.push(DiskOp::SetLen { file: file.clone(), len: self.offset });
                 }
@@ -434,6 +440,10 @@ impl Wal {
                 tmp
             }
             other => {
+                sometimes!(
+                    "a WAL segment begins while its spare is incomplete",
+                    !matches!(other, SpareSegment::Absent)
+                );
                 self.spare = other;
                 let tmp = self.next_spare();
                 ops.push(DiskOp::Create { file: tmp.clone() });
@@ -560,6 +570,8 @@ impl Wal {
             }
             SpareSegment::Absent => match self.recycled.take() {
                 Some(file) => {
+                    sometimes!("a WAL segment with old records becomes the spare");
+
                     // The old name is gone durably. All old bytes are overwritten before the file
                     // gets a new name.
                     ops.push(DiskOp::SetLen { file: file.clone(), len: segment_bytes });

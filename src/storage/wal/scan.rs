@@ -1,7 +1,7 @@
 //! Reads segments: frames, checksums, and distinguishing a torn tail from corruption.
 
 use bytes::{Buf, Bytes};
-use norn_knobs::Knob;
+use norn_knobs::{Knob, sometimes};
 
 use crate::disk::{DiskRead, FileName};
 
@@ -117,6 +117,7 @@ pub(super) fn scan(
                 return Err(reader.corrupt("no metadata record before the end of the file"));
             }
             if !is_zero(disk, &reader.file, reader.offset, reader.file_bytes)? {
+                sometimes!("a sealed WAL segment has zeros instead of a record");
                 return Err(reader.corrupt("zeros instead of a record"));
             }
         }
@@ -161,6 +162,7 @@ pub(crate) fn verify_segment(
         };
 
         if !is_of_its_type {
+            sometimes!("the scrub finds a WAL record of the wrong type");
             return Err(record.corrupt("a record of the wrong type"));
         }
         if until.is_some_and(|mark| (mark.offset, mark.crc) == (record.offset, reader.crc)) {
@@ -171,6 +173,7 @@ pub(crate) fn verify_segment(
     let is_complete = until.is_none()
         && reader.offset > 0
         && is_zero(disk, file, reader.offset, reader.file_bytes)?;
+    sometimes!("the scrub finds that synced WAL records are missing", !is_complete);
     if is_complete { Ok(()) } else { Err(reader.corrupt("synced records are missing")) }
 }
 
@@ -239,6 +242,7 @@ impl ReplayBuilder {
             // Terms never decrease in a log. Entries of an older term are left over from before a
             // leader's snapshot replaced the log.
             if self.entries.first().is_some_and(|entry| entry.term < snapshot.term) {
+                sometimes!("the WAL has entries from before a snapshot replaced the log");
                 self.entries.clear();
             }
         } else if snapshot.index > self.start.index {
@@ -279,6 +283,7 @@ impl ReplayBuilder {
         if index > self.start.index {
             let keep = index - self.start.index - 1;
             if keep > self.entries.len() as u64 {
+                sometimes!("the entries in the WAL have a gap");
                 return Err(WalError::EntryGap {
                     file: record.file,
                     offset: record.offset,
@@ -288,6 +293,10 @@ impl ReplayBuilder {
             }
 
             // A new leader's entries replace the uncommitted entries of an old one.
+            sometimes!(
+                "a replayed entry replaces several earlier ones",
+                keep + 1 < self.entries.len() as u64
+            );
             self.entries.truncate(keep as usize);
             if self.entries.last().is_some_and(|previous| previous.term > term) {
                 return Err(record.corrupt("the entry before is of a later term"));
@@ -301,6 +310,7 @@ impl ReplayBuilder {
         } else {
             // This entry is at or before the start, and replaces everything after it. etcd keeps
             // the old entries, even though their terms then decrease.
+            sometimes!("an entry before a snapshot replaces later ones", !self.entries.is_empty());
             self.entries.clear();
         }
         Ok(())
@@ -393,6 +403,7 @@ impl<'a, D: DiskRead> Reader<'a, D> {
             if !(self.offset + FRAME_HEADER_BYTES).is_multiple_of(SECTOR_BYTES)
                 && self.intact_record_len()?.is_some()
             {
+                sometimes!("the length of an intact WAL record is zero");
                 return Err(self.corrupt("the length of an intact record is zero"));
             }
             return Ok(ReadStep::End);
@@ -403,6 +414,7 @@ impl<'a, D: DiskRead> Reader<'a, D> {
         if header.len + header.padding > left - FRAME_HEADER_BYTES {
             // An intact record that only lacks its padding is torn.
             if self.intact_record_len()?.is_some_and(|len| len != header.len) {
+                sometimes!("the length of an intact WAL record exceeds its file");
                 return Err(self.corrupt("the length of an intact record is damaged"));
             }
             return self.torn_or_corrupt("a record reaches beyond the end of the file");
@@ -427,8 +439,10 @@ impl<'a, D: DiskRead> Reader<'a, D> {
                 if self.intact_record_len()?.is_some() {
                     Err(self.corrupt("the frame header of an intact record is damaged"))
                 } else if self.is_last && self.is_torn(&header, &body)? {
+                    sometimes!("the last WAL record is torn");
                     Ok(ReadStep::Torn(what))
                 } else {
+                    sometimes!("the last WAL segment is damaged and not torn", self.is_last);
                     Err(self.corrupt(what))
                 }
             }
@@ -457,6 +471,7 @@ impl<'a, D: DiskRead> Reader<'a, D> {
             }
             // A reader that began at a later segment has no checksum of its own yet.
             if self.crc != 0 && self.crc != record.crc {
+                sometimes!("a WAL segment does not continue the CRC of the one before");
                 return Err(mismatch);
             }
             return Ok((kind, record.crc, record.data));
@@ -464,6 +479,10 @@ impl<'a, D: DiskRead> Reader<'a, D> {
 
         let crc = crc32c::crc32c_append(self.crc, &record.data);
         let agrees = crc == record.crc;
+        sometimes!(
+            "a WAL record has a wrong CRC in a segment that cannot be torn",
+            !agrees && !self.is_last
+        );
         if agrees { Ok((kind, crc, record.data)) } else { Err(mismatch) }
     }
 
