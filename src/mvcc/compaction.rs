@@ -12,6 +12,8 @@
 //!
 //! No step reads what has not changed since the previous compaction.
 
+use norn_knobs::sometimes;
+
 use crate::digest::Digest;
 use crate::digest_cache::{DigestCache, Records};
 use crate::hash::{HASH_PREFIX, HashScan, KvHash, keeps_any};
@@ -148,6 +150,7 @@ impl Compaction {
                 self.stage = if keeps_any(target.index, self.main, policy) {
                     Stage::HashingNew
                 } else {
+                    sometimes!("a compaction keeps no revision");
                     Stage::HashingAll(HashScan::new(self.main, self.previous, policy))
                 };
             }

@@ -13,7 +13,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use crc32c::crc32c_append;
-use norn_knobs::Knob;
+use norn_knobs::{Knob, sometimes};
 
 use crate::history::TombstonePolicy;
 use crate::{CodecError, Error, KeyIndex, KeyRange, KeyValue, Revision, Values};
@@ -142,6 +142,7 @@ impl HashScan {
             return Ok(true);
         }
         if revision.main == self.compacted && tombstone {
+            sometimes!("a hash meets a tombstone at the compacted revision");
             return Ok(false);
         }
 

@@ -15,6 +15,8 @@
 
 use std::sync::Arc;
 
+use norn_knobs::sometimes;
+
 use crate::Revision;
 
 /// A key's metadata at some revision. It suffices for `keys_only`, counts, filters, and sorting by
@@ -238,6 +240,7 @@ impl KeyHistory {
         }
 
         // Find the generation that was current at `main`, and the key's version then.
+        sometimes!("a key changes while its index image is written");
         let next = finished.partition_point(|generation| generation.tombstone().main <= main);
         let (revisions, now) = match finished.get(next) {
             Some(generation) => {
@@ -299,6 +302,7 @@ impl KeyHistory {
             return;
         }
 
+        sometimes!("a tombstone is restored without the put before it");
         let generation =
             Generation { created: revision.main, version: 1, revisions: vec![revision] };
         Arc::make_mut(self.older.get_or_insert_default()).finished.push(generation);
@@ -335,6 +339,10 @@ impl KeyHistory {
 
         // Remove the generations that ended before `main`.
         let gone = older.finished.partition_point(|generation| generation.tombstone().main < main);
+        sometimes!(
+            "a compaction is at the revision of a tombstone",
+            older.finished.get(gone).is_some_and(|generation| generation.tombstone().main == main)
+        );
         for generation in older.finished.drain(..gone) {
             for revision in generation.revisions {
                 dead(revision);
@@ -402,6 +410,7 @@ impl KeyHistory {
             return Some(self);
         }
 
+        sometimes!("an index image has revisions that have died since");
         let mut kept: Option<KeyHistory> = None;
         for (revision, is_tombstone) in self.revisions() {
             if dropped.binary_search(&revision).is_ok() {

@@ -1,6 +1,7 @@
 //! Reading a range of keys at a revision.
 
 use bytes::Bytes;
+use norn_knobs::sometimes;
 
 use crate::count_deltas::KeyCountDeltas;
 use crate::history::KeyMeta;
@@ -151,6 +152,7 @@ where
 
         let main = if revision <= 0 { self.current } else { revision };
         if main < self.compacted {
+            sometimes!("a range reads a revision that is compacted");
             return Err(Error::Compacted);
         }
         Ok(main)

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use norn_knobs::sometimes;
 
 use crate::compaction::{Compaction, NEVER_COMPACTED, Target};
 use crate::count_deltas::KeyCountDeltas;
@@ -95,6 +96,10 @@ impl Store {
     /// resumes. `last` is the log's last main revision.
     pub fn restore(index: KeyIndex, last: i64, finished: i64, scheduled: i64) -> Store {
         let current = last.max(finished).max(scheduled).max(1);
+        sometimes!(
+            "a restored store is compacted beyond its last record",
+            scheduled.max(finished) > last.max(1)
+        );
         let count_deltas = KeyCountDeltas::starting_after(current);
         let mut store = Store { index, count_deltas, current, compacted: finished, ..Store::new() };
 
@@ -102,6 +107,7 @@ impl Store {
         // collection had not removed yet.
         let resumed = scheduled.max(finished);
         if resumed >= 0 {
+            sometimes!("an unfinished compaction resumes after a restart", scheduled > finished);
             store.compacted = resumed;
             store.purged = resumed;
             store.compactions.push_back(Compaction::restored(resumed, resumed == finished));
@@ -169,6 +175,7 @@ impl Store {
     }
 
     pub(crate) fn check_not_purged<E>(&self, main: i64) -> Result<(), Error<E>> {
+        sometimes!("a compaction removes revisions that a scan still needs", main < self.purged);
         if main < self.purged { Err(Error::Compacted) } else { Ok(()) }
     }
 
@@ -202,6 +209,7 @@ impl Store {
         main: i64,
     ) -> Result<Option<Bytes>, V::Error> {
         if main < self.compacted {
+            sometimes!("a previous value is compacted and not yet removed", main >= self.purged);
             return Ok(None);
         }
 
@@ -221,14 +229,17 @@ impl Store {
     /// removes the revisions.
     pub fn compact(&mut self, main: i64) -> Result<(), Error<std::convert::Infallible>> {
         if main <= self.compacted {
+            sometimes!("a compaction repeats the compacted revision", main == self.compacted);
             return Err(Error::Compacted);
         }
         if main > self.current {
+            sometimes!("a compaction is for a future revision");
             return Err(Error::Future);
         }
 
         let before = self.compactions.back().map(|compaction| compaction.main);
         assert!(before < Some(main), "compaction {main} is queued after {before:?}");
+        sometimes!("a compaction is accepted while another is unfinished", before.is_some());
         self.compactions.push_back(Compaction::new(main, self.compacted));
         self.compacted = main;
         Ok(())
@@ -350,6 +361,7 @@ impl Store {
         }
 
         if revision > 0 && revision < self.compacted {
+            sometimes!("a hash is requested for a compacted revision");
             return Err(Error::Compacted);
         }
         if revision > self.current {
@@ -503,6 +515,7 @@ impl WriteTxn<'_> {
         let mut scan = RangeScan::new(&view, request)?;
 
         if let Some(last) = self.changes.last() {
+            sometimes!("a deferred range follows a write of its transaction");
             scan.hide_changes_after(last.revision);
         }
         Ok(scan)
@@ -539,6 +552,7 @@ impl WriteTxn<'_> {
     /// Reads a record. This transaction's own records are not in `values` yet.
     fn fetch<V: Values>(&self, values: &V, revision: Revision) -> Result<Bytes, V::Error> {
         if revision.main == self.next_main() {
+            sometimes!("a transaction reads a record that it has written");
             return Ok(self.changes[revision.sub as usize].record.clone());
         }
         values.read(revision)

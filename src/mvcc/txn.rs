@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use norn_knobs::sometimes;
 
 use crate::history::KeyMeta;
 use crate::range_set::RangeSet;
@@ -282,9 +283,11 @@ impl PutRequest {
         lease_exists: &dyn Fn(i64) -> bool,
     ) -> Result<(), ApplyError<V>> {
         if self.lease != 0 && !lease_exists(self.lease) {
+            sometimes!("a put names a lease that does not exist");
             return Err(ApplyError::LeaseNotFound);
         }
         if (self.ignore_value || self.ignore_lease) && store.index().live(&self.key).is_none() {
+            sometimes!("a put keeps the value or lease of a missing key");
             return Err(ApplyError::KeyNotFound);
         }
         Ok(())
@@ -486,9 +489,11 @@ impl TxnRequest {
         for op in self.ops(path) {
             match op {
                 Op::Range(range) if range.revision > store.current() => {
+                    sometimes!("a txn with a put reads a future revision", self.has_put());
                     return Err(Error::Future.into());
                 }
                 Op::Range(range) if range.revision != 0 && range.revision < store.compacted() => {
+                    sometimes!("a txn with a put reads a compacted revision", self.has_put());
                     return Err(Error::Compacted.into());
                 }
                 Op::Put(put) => put.check_state(store, lease_exists)?,
