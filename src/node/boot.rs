@@ -18,6 +18,7 @@ mod survey;
 mod takeover;
 mod unused;
 
+use norn_knobs::sometimes;
 use norn_raft::{Config as RaftConfig, Index, NodeId, Snapshot, Term, codec};
 use norn_storage::identity::Identity as StoreIdentity;
 use norn_storage::snap_file::{self, SnapName};
@@ -331,6 +332,7 @@ fn resume<D: Disk, R: Reader>(
     // be only in the page cache, and a power loss then needs the older segments again. So no WAL
     // segment may be purged yet.
     if revisions.durable_index() < wal.start.index {
+        sometimes!("a start finds the store's checkpoint before the WAL's");
         wal.wal.hold_all();
     }
 
@@ -395,6 +397,10 @@ fn skip_to<D: Disk, R: Reader>(
 ) -> Result<(), BootError> {
     let DatabaseSummary { index, term, ref members, ref cluster_version, .. } = *fetched;
     let saved = open.replay.state.unwrap_or_default();
+    sometimes!(
+        "a fetched snapshot is of a term after the vote",
+        term > saved.term && saved.vote != 0
+    );
     let vote = if term > saved.term { 0 } else { saved.vote };
     let state = WalHardState { term: saved.term.max(term), vote, commit: index };
 

@@ -16,6 +16,7 @@ pub(crate) mod resource_usage;
 
 pub use between_turns::ShortRange;
 
+use norn_knobs::sometimes;
 use norn_raft::{Index, Message, MessageKind, NodeId, Ready as RaftReady, Role};
 use norn_storage::Completion;
 
@@ -529,6 +530,7 @@ impl<R: Reader> Node<R> {
         turn.journal.observe(turn.now, turn.config.election_ms(), log.raft.last_index(), &message);
 
         if self.catch_up.is_outdated_ack(&log.raft, &message) {
+            sometimes!("an ack from before a snapshot arrives after its delivery");
             return;
         }
 
@@ -554,6 +556,7 @@ impl<R: Reader> Node<R> {
         // Check the stamp again: this log's ID may have become known only with this message, after
         // the filter ran.
         if state.log_id.update(&log.raft) && state.log_id.conflicts(&log.raft, kind, stamp) {
+            sometimes!("a member finds that it has mixed two logs");
             stop_after_mixing_logs(turn, &log.raft);
         } else if is_out_of_space {
             self.act_on_health();
@@ -606,6 +609,7 @@ impl<R: Reader> Node<R> {
 
         // Next, the garbage collector gives up its copy.
         if collector::give_way(turn, &mut log.work, state, has_freed_spare) {
+            sometimes!("the collector gives up its copy on a full disk");
             health.disk.on_no_space_for_copy(turn);
             self.act_on_health();
             return;

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use norn_knobs::sometimes;
 use norn_raft::{Index, RawNode};
 
 use crate::auth::Credentials;
@@ -118,6 +119,10 @@ impl ReadQueue {
     /// Ends the current round if `context` belongs to it. Its reads then wait until `index` is
     /// applied.
     pub(crate) fn confirm_round(&mut self, context: &Bytes, index: Index) {
+        sometimes!(
+            "a read index arrives for an earlier round",
+            self.round.as_ref().is_some_and(|round| !round.contexts.contains(context))
+        );
         if let Some(round) = self.round.take_if(|round| round.contexts.contains(context)) {
             self.confirmed.entry(index).or_default().extend(round.reads);
         }
@@ -134,6 +139,7 @@ impl ReadQueue {
         for reads in [&mut self.confirmed, &mut self.awaiting_apply] {
             while let Some(entry) = reads.first_entry() {
                 if *entry.key() > applied {
+                    sometimes!("a confirmed read waits for its index to be applied");
                     break;
                 }
                 released.extend(entry.remove());

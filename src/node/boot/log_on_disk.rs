@@ -1,5 +1,6 @@
 //! The WAL as startup has read it, and whether it continues a given state.
 
+use norn_knobs::sometimes;
 use norn_raft::Index;
 use norn_storage::wal::{InspectedWal, Wal, WalError, WalPosition, WalSnapshot};
 
@@ -139,6 +140,10 @@ impl LogOnDisk {
         let mut crossed = later.filter(|snapshot| (index + 1..=base).contains(&snapshot.index));
         let is_continuous = older.last_index() >= base && crossed.all(is_checkpoint);
 
+        sometimes!(
+            "an old store would be replayed across a leader's snapshot",
+            older.last_index() >= base && !is_continuous
+        );
         Ok(if is_continuous { WalFit::Continues(older.start()) } else { WalFit::TooOld })
     }
 }

@@ -5,6 +5,7 @@
 //! The store holds results that every member has, so any state that the WAL continues can replace
 //! it.
 
+use norn_knobs::sometimes;
 use norn_storage::FileName;
 use norn_storage::wal::{WalMark, WalPosition};
 
@@ -125,12 +126,24 @@ pub(super) fn decide(findings: &Findings, is_forced: bool) -> Result<BootPlan, B
     }
 
     match wal.clone() {
-        WalFinding::Absent { evidence: Some(evidence) } => Err(BootRefusal::NoWal { evidence }),
+        WalFinding::Absent { evidence: Some(evidence) } => {
+            sometimes!("a start finds a used data directory without a WAL");
+            Err(BootRefusal::NoWal { evidence })
+        }
         WalFinding::Absent { evidence: None } => Ok(BootPlan::Bootstrap),
         WalFinding::Damaged(what) => Err(BootRefusal::DamagedWal(what)),
-        WalFinding::LostEntries => Err(BootRefusal::LostEntries),
-        WalFinding::OfOtherMember { wal, store } => Err(BootRefusal::OtherMember { wal, store }),
-        WalFinding::Shortened(mark) => Err(BootRefusal::ShortenedWal(mark)),
+        WalFinding::LostEntries => {
+            sometimes!("a start finds the marker of lost entries");
+            Err(BootRefusal::LostEntries)
+        }
+        WalFinding::OfOtherMember { wal, store } => {
+            sometimes!("a start finds the WAL of another member");
+            Err(BootRefusal::OtherMember { wal, store })
+        }
+        WalFinding::Shortened(mark) => {
+            sometimes!("a start finds a WAL without its last synced record");
+            Err(BootRefusal::ShortenedWal(mark))
+        }
         WalFinding::Intact { base, last } => choose_state(states, base, last, is_forced),
     }
 }
@@ -149,6 +162,7 @@ fn choose_state(
     // entries were lost.
     for (source, state) in [(StateSource::Store, store), (StateSource::Database, database)] {
         if let CandidateState::Intact { index, fit: WalFit::Ahead } = *state {
+            sometimes!("a start finds a state that is ahead of the WAL");
             return Err(BootRefusal::AheadOfWal { source, index, last });
         }
     }

@@ -3,6 +3,7 @@
 //! A crash at any step leaves a directory for which the next start makes the same plan. A database
 //! keeps its name until its import is durable, and until then the store has applied nothing.
 
+use norn_knobs::sometimes;
 use norn_storage::identity::{self, Identity};
 use norn_storage::revlog::{InspectedLog, RevisionLog};
 use norn_storage::scrub::ScrubTarget;
@@ -149,6 +150,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
             CandidateState::Damaged(what) => self.quarantine(&dir, what)?,
             // The leader's snapshot supersedes the store, and the disk may not have space for both.
             CandidateState::Intact { .. } if source == StateSource::Received => {
+                sometimes!("a start completes the install of a snapshot");
                 remove_store(self.disk, self.config)?;
             }
             // A store that has applied no entry holds nothing worth keeping.
@@ -204,6 +206,8 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
         if let Some(newest) = received.last_entry()
             && *newest.key() > store.durable_index()
         {
+            sometimes!("a start finds a received database ahead of the store");
+
             // A database that is newer than the store stays on disk, because a corrupt WAL may have
             // lost the record of its snapshot.
             newest.remove();

@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 
+use norn_knobs::sometimes;
 use norn_raft::{EntryKind, Message, MessageKind, RawNode};
 
 use super::proposals::{PROPOSAL_BYTES, has_room_for, is_applying_change};
@@ -56,6 +57,10 @@ impl ForwardedProposals {
             self.bytes -= payload_bytes(&message);
             debug_assert!(self.bytes == 0 || !self.waiting.is_empty(), "bytes without a proposal");
 
+            sometimes!(
+                "a queued forwarded proposal outlives its term",
+                message.term.0 != 0 && message.term < raft.term()
+            );
             if turn.now.since(since) <= timeout {
                 return Some(message);
             }

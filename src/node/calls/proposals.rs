@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use norn_knobs::Knob;
+use norn_knobs::{Knob, sometimes};
 use norn_raft::{EntryKind, Message, ProposeError, RawNode, Term};
 
 use crate::auth::{AuthRequest, AuthStore, Caller};
@@ -323,7 +323,10 @@ impl Proposals {
 
             let can_retry = proposal.call_id.is_some() && retried.len() < capacity;
             match data {
-                Some(data) if can_retry => retried.push((*id, data)),
+                Some(data) if can_retry => {
+                    sometimes!("a proposal of an ended term is submitted again");
+                    retried.push((*id, data));
+                }
                 _ => failed.push(*id),
             }
         }
@@ -340,6 +343,11 @@ impl Proposals {
     /// Handles the installation of a snapshot that ends in `term`. The snapshot may include any
     /// submitted proposal, so none of them may be retried.
     pub(crate) fn on_snapshot(&mut self, turn: &mut Turn, term: Term) {
+        sometimes!(
+            "a snapshot may hold a proposal that could be retried",
+            self.pending.values().any(|proposal| proposal.retained.is_some()
+                && proposal.term.is_some_and(|submitted| submitted < term))
+        );
         self.pending.values_mut().for_each(|proposal| proposal.retained = None);
         self.retained_bytes = 0;
         self.settle_earlier_terms(turn, term);
@@ -392,6 +400,7 @@ impl Proposals {
         for id in late {
             let Some(proposal) = self.pending.get(&id) else { continue };
             let error = if held.binary_search(&id).is_ok() {
+                sometimes!("a proposal expires before it is submitted");
                 Error::DeadlineExceeded
             } else {
                 liveness.timeout_cause(turn, raft, &state.members, proposal.started)

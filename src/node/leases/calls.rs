@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use norn_knobs::sometimes;
 use norn_proto::etcdserverpb as pb;
 use norn_raft::RawNode;
 
@@ -196,6 +197,8 @@ pub(crate) fn renew<R: Reader>(
     let is_confirmed_leader =
         is_recent && liveness.stall_barrier.is_none() && !liveness.was_stalled(turn);
     if !is_confirmed_leader {
+        sometimes!("a renewal reaches a leader that was stalled", is_recent);
+
         // Extend the lease now, so that it does not expire during the ReadIndex round.
         let _ = extend(turn, state, proposals, id);
         liveness.confirmation.request(turn);
@@ -209,6 +212,7 @@ pub(crate) fn renew<R: Reader>(
             // The response waits for the reset of the lease's checkpoint. Until that is committed,
             // a successor would expire the lease by the old checkpoint.
             if state.lessor.is_resetting(id.0) {
+                sometimes!("a renewal waits for the reset of a checkpoint");
                 return Ok(Dispatch::HoldRenewal(id));
             }
             ttl
@@ -226,7 +230,10 @@ pub(crate) fn renew<R: Reader>(
         Err(RenewError::NotFound) => 0,
         Err(RenewError::NotPrimary) => return Err(Error::NotPrimaryLessor),
         // The client learns of the expiry only once the revocation is applied.
-        Err(RenewError::Expired) => return Ok(Dispatch::HoldRenewal(id)),
+        Err(RenewError::Expired) => {
+            sometimes!("a renewal finds its lease expired and not yet revoked");
+            return Ok(Dispatch::HoldRenewal(id));
+        }
     };
 
     Ok(Dispatch::Respond(keep_alive_reply(&header, id, ttl)))
@@ -294,6 +301,7 @@ pub(crate) fn time_left<R: Reader>(
     keys: bool,
 ) -> Result<Dispatch, Error> {
     if !state.lessor.is_primary() {
+        sometimes!("leadership is lost while a lease's TTL is read");
         return Err(Error::LeaderChanged);
     }
 

@@ -1,6 +1,7 @@
 //! Applies lease grants, revocations and checkpoints, identically on every member.
 
 use bytes::Bytes;
+use norn_knobs::sometimes;
 use norn_proto::{etcdserverpb as pb, leasepb};
 use norn_storage::revlog::Table;
 use prost::Message;
@@ -36,6 +37,7 @@ pub(crate) fn grant<R: Reader>(
         return Err(Error::LeaseTtlTooLarge);
     }
     if state.lessor.contains(request.id) {
+        sometimes!("a lease grant names an ID that exists");
         return Err(Error::LeaseExists);
     }
 

@@ -21,7 +21,7 @@ mod no_space;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use norn_knobs::Knob;
+use norn_knobs::{Knob, sometimes};
 use norn_raft::{Entry, HardState, Index, Message, MessageKind, Snapshot, codec};
 use norn_storage::identity::{self, Identity};
 use norn_storage::revlog::{AppendId, CheckpointTicket, GcTicket};
@@ -333,6 +333,7 @@ impl Log {
         let is_install_ready = self.work.install.as_ref().is_some_and(|install| install.is_ready);
         // Snapshots are installed one at a time.
         let must_wait = is_installing && self.work.appends.front().is_some_and(carries_snapshot);
+        sometimes!("a snapshot waits for the install of another", must_wait);
         if self.work.log.is_some() || is_install_ready || must_wait {
             return false;
         }
@@ -350,6 +351,10 @@ impl Log {
         // A received snapshot supersedes a checkpoint that is not recorded yet. Recording it after
         // the snapshot would send the next start back to before the gap.
         let is_outdated = snapshot.is_some() || is_installing;
+        sometimes!(
+            "a received snapshot supersedes an unrecorded checkpoint",
+            is_outdated && to_record.is_some()
+        );
         let recorded = to_record.take().filter(|_| !is_outdated);
         let record = snapshot.or_else(|| recorded.clone());
 
@@ -443,6 +448,10 @@ impl Log {
             self.wal.append(&Save { entries: &[], state: None, snapshot: None, sync: true }, ops);
         }
 
+        sometimes!(
+            "the WAL is rewritten with uncommitted entries",
+            entries.last().is_some_and(|last| last.index > state.commit)
+        );
         self.wal.rewrite(checkpoint, &entries, state, ops);
         self.work.rewrites_wal = false;
 
@@ -530,6 +539,7 @@ impl Log {
         match result {
             Ok(()) => {}
             Err(DiskError::NoSpace { file }) => {
+                sometimes!("a WAL write fails on a full disk");
                 turn.warn(
                     "no space for the write-ahead log; waiting for free space",
                     vec![("file", file.to_string())],
@@ -550,6 +560,7 @@ impl Log {
             // After a failed sync the content of the disk is unknown: going on could lose
             // acknowledged writes.
             Err(error) => {
+                sometimes!("a WAL write or sync fails with an I/O error");
                 turn.fail(&format!("write-ahead log: {error}"));
                 return None;
             }
@@ -592,6 +603,11 @@ impl Log {
             if response.to != self.raft.id() {
                 turn.out.messages.push(response);
             } else if let Some(install) = &mut self.work.install {
+                sometimes!(
+                    "entries become durable while a snapshot is installed",
+                    response.snapshot.is_none() && response.kind == MessageKind::StorageAppendResp
+                );
+
                 // Raft must not see the snapshot as applied before the state is replaced.
                 install.for_raft.push(response);
             } else {
@@ -618,6 +634,7 @@ impl Log {
                 Some(WriteOutcome::NoSpaceForReplacement)
             }
             Err(DiskError::NoSpace { file }) => {
+                sometimes!("a bulk batch fails on a full disk after some operations", ran > 0);
                 turn.warn(
                     "no space for a background write; waiting for free space",
                     vec![("file", file.to_string())],
@@ -700,6 +717,10 @@ impl AppendBatch {
         for entry in &append.entries {
             // A new leader may have replaced what was queued and not written yet.
             let index = entry.index;
+            sometimes!(
+                "a leader replaces entries that wait for their WAL write",
+                self.entries.last().is_some_and(|queued| queued.index >= index)
+            );
             self.entries.truncate(self.entries.partition_point(|queued| queued.index < index));
 
             let last = self.entries.last().map_or(index.prev(), |last| last.index);

@@ -2,6 +2,7 @@
 //! waits on this member.
 
 use bytes::Bytes;
+use norn_knobs::sometimes;
 use norn_mvcc::{DeferredReads, ResponseReads};
 use norn_proto::membershippb::Attributes;
 use norn_raft::{Entry, EntryKind, MessageKind};
@@ -147,6 +148,10 @@ impl<R: Reader> Node<R> {
         }
 
         self.reads.retry_now();
+        sometimes!(
+            "a leader applies the first entry of an earlier term",
+            self.log.raft.is_leader() && self.log.raft.term() > self.state.applied_term
+        );
         if self.log.raft.is_leader() && self.log.raft.term() == self.state.applied_term {
             self.state.lessor.promote(self.turn.now, self.turn.config.election_ms());
             self.liveness.stall_barrier = None;
@@ -212,6 +217,7 @@ impl<R: Reader> Node<R> {
         // Element 0 counts the failed requests, and element 1 the successful ones.
         turn.counters.applied[op][usize::from(is_ok)] += 1;
         if let Err(Error::Storage(reason)) = &result {
+            sometimes!("a storage error interrupts the apply of an entry");
             turn.fail(reason);
         }
 

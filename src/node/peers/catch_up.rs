@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use norn_knobs::Knob;
+use norn_knobs::{Knob, sometimes};
 use norn_raft::{
     Entry, Index, Message, MessageKind, NodeId, Progress, ProgressState, RawNode, codec,
 };
@@ -251,6 +251,10 @@ impl WalCatchUp {
                 log.raft.send_archived(member, entries);
             }
             Err(error) => {
+                sometimes!(
+                    "a catch-up finds its segment purged",
+                    matches!(error, ReadError::Purged)
+                );
                 let fields = vec![("member-id", member.to_string()), ("error", error.to_string())];
                 turn.warn(
                     "cannot read old entries from the write-ahead log; the member gets a snapshot",
@@ -297,6 +301,10 @@ impl WalReader {
             let next = first.plus(records.len());
             let Some(term) = log.raft.archived_term(next) else { return ControlFlow::Break(()) };
             // An entry with another term is one that a later leader has overwritten.
+            sometimes!(
+                "catch-up from the WAL meets an overwritten entry",
+                record.index == next.0 && record.term != term.0
+            );
             if record.index != next.0 || record.term != term.0 {
                 return ControlFlow::Continue(());
             }

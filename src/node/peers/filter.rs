@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use norn_knobs::sometimes;
 use norn_raft::{EntryKind, Index, Message, MessageKind, NodeId, RawNode, Role};
 use norn_storage::REMEDY;
 
@@ -38,6 +39,7 @@ impl PeerFilter {
     ) -> Result<(), DropReason> {
         let from = message.from;
         let reason = if state.members.is_removed(from.0) {
+            sometimes!("a removed member sends a message");
             DropReason::Removed
         } else if !self.confirmations.contains(&from) && needs_bootstrap_check(turn, raft, state) {
             DropReason::Unconfirmed
@@ -49,6 +51,7 @@ impl PeerFilter {
             }
             DropReason::NeverAdded
         } else if state.log_id.conflicts(raft, message.kind, message.vote) {
+            sometimes!("a message comes from a log of another origin");
             DropReason::OtherLog
         } else {
             return Ok(());
@@ -134,6 +137,7 @@ fn has_always_been_alone<R: Reader>(raft: &RawNode, state: &State<R>) -> bool {
 fn stop_if_superseded(turn: &mut Turn, raft: &RawNode, message: &Message) {
     use MessageKind::{App, Heartbeat, Snap};
     if matches!(message.kind, App | Heartbeat | Snap) {
+        sometimes!("a member that has always been alone hears from a leader");
         turn.fail_with_data_loss(&format!(
             "member {id} has already been bootstrapped: member {leader} leads its cluster, but this data directory has never had \
              another member. It was probably created after the member had lost its disk, from an --initial-cluster that lists \

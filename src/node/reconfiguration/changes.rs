@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use norn_knobs::sometimes;
 use norn_proto::etcdserverpb as pb;
 use norn_raft::{
     ConfChange, ConfChangeKind, ConfChangeV2, Index, Message, MessageKind, NodeId, RawNode, codec,
@@ -240,7 +241,10 @@ impl PendingChanges {
 
             match result {
                 Ok(()) => self.held.push(queued),
-                Err(error) => turn.reply(queued.call_id, Err(error)),
+                Err(error) => {
+                    sometimes!("a queued membership change has become unsafe");
+                    turn.reply(queued.call_id, Err(error));
+                }
             }
         }
     }
@@ -303,6 +307,7 @@ impl PendingChanges {
         // does not know that flag, so it fails rather than reject the learner.
         let limit = recorded_limit.unwrap_or(turn.config.learners_max);
         let result = state.members.check(change.kind, id, &context, limit);
+        sometimes!("a committed membership change is rejected", result.is_err());
         let is_guess = recorded_limit.is_none() && turn.config.is_offline();
         if is_guess && result == Err(Error::TooManyLearners) {
             turn.fail(&format!(
@@ -328,6 +333,10 @@ impl PendingChanges {
         // Raft has the membership of a snapshot as soon as it arrives. Older entries may still be
         // applied after that, and must not change it.
         let is_superseded = applied < log.raft.first_index();
+        sometimes!(
+            "a membership change is applied after a newer snapshot has arrived",
+            is_superseded && result.is_ok()
+        );
         if !is_superseded && let Err(error) = log.raft.apply_conf_change(&effective) {
             // Raft and the database disagree about who the members are.
             turn.fail(&format!("entry {applied}: {error}"));

@@ -1,6 +1,7 @@
 //! The checks of `--strict-reconfig-check`, which refuse a membership change that could cost the
 //! quorum.
 
+use norn_knobs::sometimes;
 use norn_raft::NodeId;
 
 use crate::members::{Member, Members, quorum};
@@ -53,6 +54,7 @@ pub(super) fn check_removal<R: Reader>(
     let is_connected = id == state.id || liveness.is_connected(turn.now, id, 0);
     let voters = state.members.voters().count();
     if is_connected && connected_count(turn, state, liveness, Some(id)) < quorum(voters - 1) {
+        sometimes!("the removal of a voter would cost the quorum");
         return Err(Error::Unhealthy);
     }
     Ok(())

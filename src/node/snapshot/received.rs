@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use norn_knobs::sometimes;
 use norn_raft::{Index, Message, NodeId};
 use norn_storage::{DiskOp, DiskRead, FileName, snap_file};
 
@@ -70,6 +71,7 @@ impl ReceivedDatabases {
         self.left.remove(&index);
         // A repeated snapshot has the same file, which must stay for the pending one.
         if self.waiting.contains_key(&index) {
+            sometimes!("a snapshot is repeated while the first one waits");
             if is_admitted {
                 log.step_peer(turn, message);
             }
@@ -82,6 +84,7 @@ impl ReceivedDatabases {
         // 2. The second database is stored under the same name.
         // 3. The removal takes the second file, and completes before this call.
         if let Ok(None) = reader.len(&file) {
+            sometimes!("a received database is removed before it reaches the node");
             turn.log_drop(DropReason::SnapshotBacklog, &message);
             return;
         }
@@ -100,6 +103,7 @@ impl ReceivedDatabases {
         // too old or from a former leader. One that was dropped above counts as lost: the leader
         // will probe and send another.
         if before >= index || log.raft.committed().0 != index {
+            sometimes!("raft refuses a received snapshot", is_admitted && has_capacity);
             self.waiting.remove(&index);
             self.remove(&mut log.work, file);
         }

@@ -16,6 +16,7 @@
 //! If the disk has no space for both states, the old one is removed first, and the member is
 //! blocked until the new one is ready.
 
+use norn_knobs::sometimes;
 use norn_mvcc::Revision;
 use norn_storage::revlog::{
     AppendId, CheckpointTicket, RevisionLog, RevisionRecord, Table, TableRecord,
@@ -229,6 +230,7 @@ impl<R: Reader> Snapshots<R> {
     /// Abandons the replacement because there is no space for two states. The new state will be
     /// built in place of the old one.
     pub(crate) fn on_no_space_for_replacement(&mut self, turn: &mut Turn, work: &mut WriteQueues) {
+        sometimes!("the disk has no space for a snapshot beside the state");
         self.replacement = None;
         if let Some(install) = &mut work.install {
             install.is_ready = true;

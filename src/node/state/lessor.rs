@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
-use norn_knobs::Knob;
+use norn_knobs::{Knob, sometimes};
 
 use crate::Time;
 
@@ -313,6 +313,7 @@ impl Lessor {
             lease.due = None;
             lease.checkpoint_due = None;
             if lease.checkpoint == CheckpointState::Resetting {
+                sometimes!("leadership is lost during the reset of a lease checkpoint");
                 lease.checkpoint = CheckpointState::Set;
             }
         }
@@ -532,7 +533,10 @@ impl Lessor {
         lease.remaining_ttl = remaining_ttl;
         lease.checkpoint = match (lease.checkpoint, remaining_ttl) {
             // This checkpoint precedes the proposed reset, which is still awaited.
-            (CheckpointState::Resetting, 1..) => CheckpointState::Resetting,
+            (CheckpointState::Resetting, 1..) => {
+                sometimes!("a lease checkpoint is applied before a proposed reset");
+                CheckpointState::Resetting
+            }
             (_, 1..) => CheckpointState::Set,
             // This reset is a repeated one, and the leader may have proposed a newer checkpoint.
             (CheckpointState::Set, _) if self.is_primary => CheckpointState::Set,

@@ -17,6 +17,7 @@ mod feed;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use norn_knobs::sometimes;
 use norn_mvcc::KeyRange;
 use norn_proto::etcdserverpb as pb;
 use norn_words::{Codec, DecodeError, Image};
@@ -395,6 +396,10 @@ impl Watchers {
             watcher.is_synced && !watcher.is_compacted && watcher.start <= current
         };
         let all_synced = state.watchers.values().all(is_current);
+        sometimes!(
+            "progress is requested while a watcher lags",
+            state.watchers.values().any(|watcher| !watcher.is_synced && !watcher.is_compacted)
+        );
         if !state.watchers.is_empty() && all_synced && state.responses.has_capacity(&self.outbox) {
             let response = encode_response(header, WHOLE_STREAM, |_| {});
             self.send_ordered((stream, WHOLE_STREAM), response);
@@ -450,6 +455,7 @@ impl Watchers {
             state.synced_count = 0;
             for (id, watcher) in &mut state.watchers {
                 if watcher.is_synced && !watcher.is_compacted {
+                    sometimes!("a snapshot replaces the state under a synced watcher");
                     watcher.is_synced = false;
                     self.catching_up.insert((*stream, watcher.next, *id));
                     self.can_catch_up.insert(*stream);

@@ -1,5 +1,6 @@
 //! Frees space for a batch that has failed for lack of it, and retries the batch.
 
+use norn_knobs::sometimes;
 use norn_storage::{BatchId, DiskOp, FileName};
 
 use super::{BulkPart, WriteQueues};
@@ -82,6 +83,7 @@ impl Log {
         let mut ops: Vec<DiskOp> = failed.batch.ops.extract_if(.., is_of_wal).collect();
         ops.extend(next_bulk.ops.extract_if(.., is_of_wal));
 
+        sometimes!("a purge on a full disk follows one that has not run", !ops.is_empty());
         self.wal.purge(kept, &mut ops);
         ops.extend(self.wal.discard_spare().into_iter().map(|file| DiskOp::Remove { file }));
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
 
 use bytes::Bytes;
-use norn_knobs::Knob;
+use norn_knobs::{Knob, sometimes};
 use norn_mvcc::{Change, Event, Store, Values};
 
 use super::Watchers;
@@ -126,6 +126,11 @@ impl Watchers {
                 let responses = &mut state.responses;
                 let outbox = &mut self.outbox;
                 if !responses.has_capacity(outbox) || state.rounds.is_batching() {
+                    sometimes!(
+                        "a synced watcher falls behind on a full stream",
+                        !responses.has_capacity(outbox)
+                    );
+
                     // The watcher falls back to reading history.
                     watcher.is_synced = false;
                     state.synced_count -= 1;
@@ -218,6 +223,7 @@ impl Watchers {
         pacer.prefers_newest = is_replay && !pacer.prefers_newest;
 
         // History that is only readable under a grace is not shared with other streams.
+        sometimes!("a watcher reads compacted history during its grace", from < store.compacted());
         let streams_max = if from < store.compacted() { 1 } else { self.can_catch_up.len() };
         let mut stream = first;
         let mut visits = 0;
@@ -374,6 +380,7 @@ impl Watchers {
             let overtaken: Vec<_> = overtaken.take_while(is_overtaken).collect();
             for id in overtaken.into_iter().map(|(_, id)| (stream, id)) {
                 if self.streams[&stream].responses.has_capacity(&self.outbox) {
+                    sometimes!("a compaction overtakes a watcher");
                     let last = self.mark_compacted(id, header, store.compacted());
                     self.send_ordered(id, last);
                 }
@@ -454,6 +461,8 @@ impl Watchers {
             steps += 1;
             if !first.survives_purge(store.purged()) {
                 if first.has_begun() {
+                    sometimes!("a compaction overtakes a partly sent watch response");
+
                     // A response that is partly sent can neither be completed nor withdrawn, so the
                     // whole stream is aborted.
                     self.outbox.out.push((stream, WatchOutput::Part(WatchPart::Abort)));
