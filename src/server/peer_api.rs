@@ -10,6 +10,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method as HttpMethod, Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use norn_knobs::sometimes;
 use norn_node::{CLUSTER_VERSION, Error, Method, NodeInput, SERVER_VERSION, parse_version};
 use norn_proto::{etcdserverpb as pb, leasepb};
 use norn_raft::codec;
@@ -160,6 +161,7 @@ fn check_cluster(core: &Core, headers: &HeaderMap) -> Result<(), Box<Response<Bo
         return Ok(());
     }
 
+    sometimes!("a request comes from another cluster");
     let urls = headers.get("X-PeerURLs").and_then(|urls| urls.to_str().ok());
     let url = urls.and_then(|urls| urls.split(',').find(|url| norn_node::is_peer_url(url)));
     core.transport.encounters.record(dialer::cluster_id(headers), url.map(str::to_owned));
@@ -225,6 +227,7 @@ fn serve_stream(core: &Rc<Core>, path: &str, request: &Request<Incoming>) -> Res
     }
     let to = headers.get("X-Raft-To").and_then(|value| value.to_str().ok());
     if to.and_then(|id| u64::from_str_radix(id, 16).ok()) != Some(core.transport.id()) {
+        sometimes!("a stream is requested for another member's ID");
         core.transport.log_id_mismatch(&core.log, from, to.unwrap_or_default());
         return page(412, PLAIN, "to field mismatch\n");
     }
@@ -320,6 +323,7 @@ fn check_addresses(core: &Core, message: &norn_raft::Message) -> Option<Response
         return Some(refuse("cannot process message from removed member"));
     }
     if message.to.0 != core.transport.id() {
+        sometimes!("a raft message is posted to another member's ID");
         return Some(refuse("cannot process message to mismatch member"));
     }
     None

@@ -22,6 +22,7 @@ use std::time::Duration;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use norn_advice::{Advice, Lineage, Source, Step, Verdict, advise, decide};
+use norn_knobs::sometimes;
 use norn_node::{
     Member, NodeInput, SERVER_VERSION, Start, generate_member_id, is_generated_member_id,
 };
@@ -184,6 +185,7 @@ impl Applicant {
 
         // The result of the inspection is void if the directory has changed since.
         if self.has_directory_changed().await {
+            sometimes!("the data directory has changed when a peer queries it");
             return Err(Refusal::NotRunning);
         }
 
@@ -196,6 +198,7 @@ impl Applicant {
             // Two servers that both have the first listed name must not both count this server
             // towards a quorum, so the second gets another ID.
             if self.claimed_by.get().is_some_and(|earlier| earlier != claimant) {
+                sometimes!("two servers claim one empty server for their bootstrap");
                 id = self.generate_id();
             }
             self.claimed_by.set(Some(claimant));
@@ -244,6 +247,7 @@ impl Applicant {
 
             // A peer's claim may have changed the ID during the round, which voids the decision.
             if self.id.get() != Some(id) {
+                sometimes!("a claim changes the member ID during a round");
                 continue;
             }
 
@@ -326,6 +330,7 @@ impl Applicant {
             && !self.config.skips_cluster_check()
             && let Err(error) = self.own_urls.prove(dialer, &list[name]).await
         {
+            sometimes!("a server cannot prove that its listed URLs are its own");
             self.status.advise(Advice::for_unproved_url(name, error));
             return false;
         }
@@ -410,6 +415,7 @@ impl Applicant {
         match decide(&situation) {
             Verdict::Leave => core.mark_removed(),
             Verdict::StartOver if has_applied => {
+                sometimes!("an initial member starts over");
                 core.repairs.starts_over.set(true);
                 core.enqueue(NodeInput::Fail { reason: "starting over".to_owned() });
             }

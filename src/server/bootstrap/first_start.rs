@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use norn_advice::{Conflict, Data, Directory, FirstStart, Server, Situation, Verdict, decide};
+use norn_knobs::sometimes;
 use norn_node::{LogOrigin, Member, Node, NodeInput, cluster_id};
 
 use super::survey::{Membership, Survey, query_membership};
@@ -219,6 +220,7 @@ async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64, reported:
                 return core.enqueue(NodeInput::BootstrapConfirmed { peer });
             }
             Verdict::Refuse(conflict) => {
+                sometimes!("a peer rejects the bootstrap of a member that has a log");
                 let reason = check.error(conflict, &membership).to_string();
                 return core.enqueue(NodeInput::BootstrapRejected { reason });
             }

@@ -10,6 +10,7 @@ use norn_advice::{
     Advice, Data, Directory, Remedy, Server, Situation, Source, Verdict, advise, decide,
     find_other_clusters, is_related,
 };
+use norn_knobs::sometimes;
 use norn_node::{NodeInput, cluster_id, is_generated_member_id};
 
 use super::protocol::{self, Origin, Sender};
@@ -66,6 +67,7 @@ pub(crate) async fn run(core: Rc<Core>, config: Rc<MemberConfig>) {
         surveyed_at = Some(Instant::now());
 
         if let Verdict::Stop(successor) = decide(&situation) {
+            sometimes!("a running member stops for a successor cluster");
             let reason = format!("cluster {:x} has taken the place of this one", successor.cluster);
             core.history.lineage.borrow_mut().successor = Some(successor);
             core.enqueue(NodeInput::Fail { reason });

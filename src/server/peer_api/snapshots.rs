@@ -11,6 +11,7 @@ use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use norn_knobs::sometimes;
 use norn_node::NodeInput;
 use norn_raft::Message;
 use norn_storage::FileName;
@@ -273,6 +274,7 @@ impl Reception {
                 return Ok(frame.map(|frame| frame.into_data().unwrap_or_default()));
             }
             if self.is_obsolete() {
+                sometimes!("a stalled snapshot transfer has become obsolete");
                 break;
             }
         }

@@ -7,6 +7,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use norn_knobs::sometimes;
 use norn_storage::{DiskRead, FileName};
 
 /// The names that this process gives to databases, and whether each file has its name yet.
@@ -25,6 +26,7 @@ impl DatabaseClaims {
         claims.retain(|name, is_stored| !(*is_stored && is_removed(name)));
 
         if claims.contains_key(name) {
+            sometimes!("a second database arrives under a name that is in use");
             return Err(DatabaseInUse);
         }
 

@@ -23,6 +23,7 @@ use bytes::{Bytes, BytesMut};
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
+use norn_knobs::sometimes;
 use norn_node::{Credentials, Members};
 use norn_proto::etcdserverpb::AlarmType;
 use norn_storage::FileName;
@@ -74,6 +75,7 @@ pub(crate) fn serve(core: &Rc<Core>, request: &Request<Incoming>) -> Response<Bo
         } else if node.members().member(from).is_none() {
             Some((412, "unknown member\n"))
         } else if is_corrupt || core.disk_metrics.repair.has_unrepaired() {
+            sometimes!("a damaged member is asked for a snapshot for a repair");
             Some((503, "this member's data is damaged, too\n"))
         } else if !node.can_write() {
             Some((507, "this member's disk is stalled or full\n"))
@@ -258,6 +260,7 @@ impl SnapshotFetcher<'_> {
         }
 
         if held != hash.finish().as_ref() {
+            sometimes!("a snapshot for a repair is incomplete or has a wrong hash");
             return Err(failed("the snapshot is incomplete, or its checksum is wrong"));
         }
         file.finish().await.map_err(FetchError::Failed)

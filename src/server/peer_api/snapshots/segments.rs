@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use norn_knobs::Knob;
+use norn_knobs::{Knob, sometimes};
 use norn_storage::FileName;
 use norn_storage::revlog::{SegmentList, TransferId};
 
@@ -41,6 +41,7 @@ impl Reception {
             None => start.offset == 0,
         };
         if !can_begin {
+            sometimes!("a transfer is resumed that the receiver cannot continue");
             return Err(SaveError::failed("this transfer cannot be resumed"));
         }
 
@@ -50,7 +51,10 @@ impl Reception {
         let saved = self.store(&list, start).await;
         match saved {
             Ok(()) => directories.deliver(self.core.reader(), id),
-            Err(SaveError::Interrupted(_)) if !self.is_obsolete() => directories.interrupt(id),
+            Err(SaveError::Interrupted(_)) if !self.is_obsolete() => {
+                sometimes!("a transfer of segments is interrupted and kept");
+                directories.interrupt(id);
+            }
             Err(_) => directories.remove(id).await,
         }
 
@@ -88,6 +92,7 @@ impl Reception {
             // A segment that ends at `start` gets no more bytes. But it is synced, because an
             // earlier process may have been killed before it did that.
             if position.offset <= file_end {
+                sometimes!("a transfer resumes at the end of a segment", start.offset == file_end);
                 self.store_segment(list.id(), file, file_start..file_end, &mut position).await?;
             }
             file_start = file_end;
@@ -95,6 +100,7 @@ impl Reception {
 
         let trailer = position.trailer();
         if self.read_exact(trailer.len()).await? != trailer {
+            sometimes!("a snapshot's checksum differs at its receiver");
             return Err(SaveError::failed("the segments were damaged in transit"));
         }
 
@@ -108,6 +114,7 @@ impl Reception {
     /// Ends the transfer of a former leader, which would take the space that its successor needs.
     fn check_sender(&self) -> Result<(), SaveError> {
         if self.is_sender_deposed() {
+            sometimes!("the sender of a snapshot is deposed during the transfer");
             return Err(SaveError::failed("the sender is no longer the leader"));
         }
 
@@ -121,6 +128,7 @@ impl Reception {
             return Ok(());
         }
 
+        sometimes!("the receiver has no space for a snapshot's segments");
         time::sleep(Duration::from_millis(REFUSAL_DELAY_MS.get())).await;
         let reason = format!(
             "the snapshot needs {needed} bytes beside the current store, but {} has only {free} \
@@ -153,6 +161,7 @@ impl Reception {
         }
 
         if found != start {
+            sometimes!("the stored part of a resumed transfer is lost or damaged");
             let reason = format!("some of the first {} bytes are lost or damaged", start.offset);
             return Err(SaveError::failed(&reason));
         }
