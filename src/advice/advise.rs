@@ -2,6 +2,8 @@
 //!
 //! A remedy is the one next step. The advice that follows it depends on what that step has shown.
 
+use norn_knobs::sometimes;
+
 use crate::instructions::{self, names};
 use crate::new_cluster::{Obstacle, find_obstacle};
 use crate::remedy::{Advice, Remedy};
@@ -145,6 +147,7 @@ fn without_leader(situation: &Situation, finding: String) -> Advice {
     };
 
     if let Some(server) = find_outdated_directory(situation, newest) {
+        sometimes!("a survivor runs on the directory of a replaced member");
         return find_directory(server, finding);
     }
     if let Some(advice) = for_unknown_peers(situation, &finding) {
@@ -156,6 +159,7 @@ fn without_leader(situation: &Situation, finding: String) -> Advice {
     let is_other_side =
         |data: &Data| data.cluster != newest.cluster || has_stopped(data) != has_stopped(newest);
     if candidates.iter().any(|(_, data)| is_other_side(data)) {
+        sometimes!("the survivors have different histories");
         return choose_cluster(situation, finding);
     }
 
@@ -163,6 +167,14 @@ fn without_leader(situation: &Situation, finding: String) -> Advice {
     if candidates.iter().any(|(_, data)| data.position.is_none()) {
         return advice(Remedy::Recover, own, finding, Remedy::Recover.summary().to_owned());
     }
+
+    sometimes!(
+        "the longest log among the survivors does not have the highest term",
+        candidates
+            .iter()
+            .filter_map(|(_, data)| data.position.zip(newest.position))
+            .any(|(other, chosen)| other.index > chosen.index)
+    );
 
     let instruction = format!(
         "Check that the volumes of the other members are mounted. If their data is lost, run \
@@ -329,6 +341,7 @@ fn can_clients_resume(situation: &Situation, own: &Data, other: &Data) -> bool {
     // The client would wait for a revision that the other cluster has not reached.
     let newest = situation.newest_in_cluster(other);
     if newest.position.is_some() && newest.revision < own.revision {
+        sometimes!("the available cluster is behind this member's revision");
         return false;
     }
 

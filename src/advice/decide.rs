@@ -1,6 +1,8 @@
 //! Whether a member serves, waits or stops. The server asks nothing else, before its start and
 //! while it runs.
 
+use norn_knobs::sometimes;
+
 use crate::new_cluster::{Obstacle, find_obstacle, has_quorum_without_force, has_undecided_peer};
 use crate::situation::{Activity, Data, Directory, Mode, Situation};
 use crate::succession::find_successor;
@@ -38,6 +40,7 @@ fn decide_with_data(situation: &Situation, own: &Data) -> Verdict {
 
 fn decide_for_new_cluster(situation: &Situation) -> Verdict {
     if has_quorum_without_force(situation) {
+        sometimes!("a forced member has a quorum without the force");
         return Verdict::GiveUp;
     }
 

@@ -1,6 +1,8 @@
 //! How a member with `auto` or `join` enters its cluster. A peer that does not respond proves
 //! nothing, so its silence can only make the member wait.
 
+use norn_knobs::sometimes;
+
 use crate::situation::{Activity, Data, Directory, Member, Mode, Role, Server, Situation};
 use crate::verdict::{Hindrance, Step, Verdict};
 
@@ -40,6 +42,7 @@ fn step_as_known_member(situation: &Situation, id: u64) -> Option<Step> {
     // The membership has changed since the bootstrap, so this voter would have to learn the members
     // from the log, one entry at a time. It could then mistake the first few members for the whole
     // cluster. It takes a new ID instead, and is replaced.
+    sometimes!("an empty server is a voter of a changed membership", is_listed_as_voter);
     is_listed_as_voter.then_some(Step::GenerateId)
 }
 
@@ -75,6 +78,7 @@ fn find_added_member(situation: &Situation) -> Option<Step> {
     let voters = cluster.voters().count();
     let overlaps_every_quorum = responding + quorum(voters) > voters;
 
+    sometimes!("too few voters respond to adopt an added member's ID", !overlaps_every_quorum);
     overlaps_every_quorum.then(|| Step::Adopt(added.id, host.name.clone()))
 }
 
@@ -89,6 +93,7 @@ fn ask_leader(situation: &Situation) -> Option<Step> {
 
     let (newest, leader) = led().max_by_key(|(data, _)| data.term)?;
     if led().any(|(data, _)| data.cluster != newest.cluster) {
+        sometimes!("an empty server finds leaders of two clusters");
         return None;
     }
 

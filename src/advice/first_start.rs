@@ -3,6 +3,8 @@
 //! acknowledgements that it has given. So it trusts a peer only once that peer has said that the ID
 //! is unused.
 
+use norn_knobs::sometimes;
+
 use crate::situation::{Data, FirstStart, Member, Server, Situation};
 use crate::verdict::{Conflict, Verdict};
 
@@ -65,6 +67,7 @@ fn is_listed_member(situation: &Situation, peer: &Server, data: &Data) -> bool {
 fn compare_initial_states(own: &FirstStart, data: &Data) -> Verdict {
     match (own.initial_state, data.initial_state) {
         (Some(ours), Some(theirs)) if ours != theirs => {
+            sometimes!("two initial members have different initial states");
             if ours == EMPTY_INITIAL_STATE || has_run(data) {
                 Verdict::Refuse(Conflict::OtherInitialState)
             } else {

@@ -1,5 +1,7 @@
 //! The check that a restored or recovered cluster must pass before it serves.
 
+use norn_knobs::sometimes;
+
 use crate::kinship;
 use crate::situation::{Activity, Data, Directory, QueryFailure, Server, Situation};
 
@@ -29,6 +31,7 @@ pub fn find_obstacle(situation: &Situation) -> Option<Obstacle<'_>> {
 
     let with_newer_data = others().filter(|peer| has_newer_data(own, peer));
     if let Some(peer) = with_newer_data.max_by_key(|peer| peer.data().map(|data| data.position)) {
+        sometimes!("a peer has newer data than a recovered cluster");
         return Some(Obstacle::NewerData(peer));
     }
 

@@ -4,6 +4,8 @@
 //! neither an unrelated cluster nor a rehearsal can give. Every other contact between two clusters
 //! is only reported.
 
+use norn_knobs::sometimes;
+
 use crate::kinship::{Kinship, kinship};
 use crate::lineage::Successor;
 use crate::situation::{Data, Server, Situation};
@@ -20,6 +22,10 @@ pub fn find_successor(situation: &Situation, has_bootstrapped_alone: bool) -> Op
         }
 
         // While the member that is registered at this URL is connected, only DNS has gone astray.
+        sometimes!(
+            "a successor responds at the URL of a connected member",
+            peer.is_connected && kinship(&own, data) == Kinship::Successor
+        );
         let is_successor = !peer.is_connected && kinship(&own, data) == Kinship::Successor;
         is_successor || (has_bootstrapped_alone && was_member_of(&situation.own, &own, data))
     };
