@@ -26,14 +26,15 @@ pub fn run(line: &CommandLine) -> CommandResult {
         );
     }
 
-    let Arguments { mut named, found, unusable } = Arguments::open(line)?;
+    let Arguments { mut named, mut found, unusable } = Arguments::open(line)?;
     if named.is_empty() {
         return failed(RecoveryError::NoCandidates);
     }
     print!("{}", report::table(&named));
 
-    let mut contents: Vec<_> = named.iter_mut().map(|input| &mut input.contents).collect();
-    selection::mark_diverged(&mut contents);
+    let inputs = named.iter_mut().chain(&mut found);
+    let mut contents: Vec<&mut Contents> = inputs.map(|input| &mut input.contents).collect();
+    selection::share_evidence(&mut contents);
 
     let index = choose(line, &named)?;
     let mut chosen = named.remove(index);
@@ -42,6 +43,7 @@ pub fn run(line: &CommandLine) -> CommandResult {
     let data_dir = choose_data_dir(line, &chosen, &named)?;
     let mut copies = Copies { chosen, named, found, unusable };
     open_earlier(line, &data_dir, &mut copies);
+    selection::share_sources(&mut copies.contents_mut());
 
     let plan = RecoveryPlan::new(line, &copies, data_dir, &database)?;
     print!("{}", report::plan(&plan, &copies));

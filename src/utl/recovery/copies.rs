@@ -6,6 +6,7 @@ use norn_node::Member;
 
 use super::input::RecoveryInput;
 use super::location::{Location, is_same_file};
+use super::selection::Contents;
 
 pub(super) struct Copies {
     pub(super) chosen: RecoveryInput,
@@ -24,6 +25,11 @@ impl Copies {
 
     pub(super) fn all(&self) -> impl Iterator<Item = &RecoveryInput> {
         [&self.chosen].into_iter().chain(self.others())
+    }
+
+    pub(super) fn contents_mut(&mut self) -> Vec<&mut Contents> {
+        let others = self.named.iter_mut().chain(&mut self.found);
+        [&mut self.chosen].into_iter().chain(others).map(|input| &mut input.contents).collect()
     }
 
     /// The members of the chosen copy's cluster, as its latest copy knows them. A backup may have

@@ -25,6 +25,14 @@ struct Record {
     checksum: u32,
 }
 
+/// Where a key is in its life. A compaction leaves this trace of its earlier records.
+#[derive(Clone, Copy, Debug)]
+struct Generation {
+    created: i64,
+    /// The number of puts since then.
+    version: i64,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct History {
     /// In the order of their revisions.
@@ -36,9 +44,8 @@ pub(super) struct History {
     revision: i64,
     /// The revision of each key's last record.
     last_changed: HashMap<KeyHash, i64>,
-    /// The revisions at which the current keys were created. A compaction leaves this trace of a
-    /// record.
-    created: HashMap<KeyHash, i64>,
+    /// The keys that exist at the last revision.
+    current: HashMap<KeyHash, Generation>,
     /// The last records, with their keys.
     last_keys: VecDeque<(Record, Bytes)>,
 }
@@ -60,9 +67,11 @@ impl History {
 
         database.scan_revisions(0, &mut |revision, is_tombstone, value| {
             let record = KeyValue::decode(value).unwrap_or_default();
-            let created = (!is_tombstone).then_some(record.create_revision);
+            let generation =
+                Generation { created: record.create_revision, version: record.version };
+            let generation = (!is_tombstone).then_some(generation);
 
-            history.push(revision, &record.key, created, crc32c::crc32c(value));
+            history.push(revision, &record.key, generation, crc32c::crc32c(value));
             ControlFlow::Continue(())
         })?;
 
@@ -70,8 +79,14 @@ impl History {
         Ok(history)
     }
 
-    /// `created` is the revision at which the key was created, or `None` if this deletes it.
-    fn push(&mut self, revision: Revision, key: &[u8], created: Option<i64>, checksum: u32) {
+    /// `generation` is `None` if the record deletes its key.
+    fn push(
+        &mut self,
+        revision: Revision,
+        key: &[u8],
+        generation: Option<Generation>,
+        checksum: u32,
+    ) {
         self.revision = revision.main;
 
         // A record without a key only raises the revision.
@@ -84,9 +99,9 @@ impl History {
         self.records.push(record);
         self.last_changed.insert(hash, revision.main);
 
-        match created {
-            Some(created) => self.created.insert(hash, created),
-            None => self.created.remove(&hash),
+        match generation {
+            Some(generation) => self.current.insert(hash, generation),
+            None => self.current.remove(&hash),
         };
 
         if self.last_keys.len() == LAST_KEYS_MAX {
@@ -127,12 +142,26 @@ impl History {
 
         let first_record = self.records.iter().find(is_missing).map(|record| record.revision.main);
 
-        let is_not_created = |(key, created): &(&KeyHash, &i64)| {
-            **created > other.compacted && !other.at(**created).any(|theirs| theirs.key == **key)
-        };
-        let creations = self.created.iter().filter(is_not_created).map(|(_, created)| *created);
+        let keys = self.current.iter();
+        let of_keys = keys.filter_map(|(key, own)| self.first_missing_put(*key, *own, other));
 
-        creations.chain(first_record).chain(self.hidden_deletion_in(other)).min()
+        of_keys.chain(first_record).chain(self.hidden_deletion_in(other)).min()
+    }
+
+    /// The revision of a current key's first or last put, if `other` cannot have had that put.
+    fn first_missing_put(&self, key: KeyHash, own: Generation, other: &History) -> Option<i64> {
+        let has_creation = || other.at(own.created).any(|theirs| theirs.key == key);
+        if own.created > other.compacted && !has_creation() {
+            return Some(own.created);
+        }
+
+        // Each later put takes a revision of its own, and raises the version by one.
+        let theirs = other.current.get(&key).filter(|theirs| theirs.created == own.created)?;
+        let changed = self.last_changed[&key];
+        let later_revisions = other.last_changed[&key] - changed;
+        let later_puts = theirs.version - own.version;
+
+        (later_revisions > 0 && !(1..=later_revisions).contains(&later_puts)).then_some(changed)
     }
 
     /// Finds a deletion that `other` has compacted, and that this history should have and lacks:
@@ -145,7 +174,7 @@ impl History {
         let is_deleted = |key: &KeyHash| {
             self.last_changed[key] <= other.compacted && !other.last_changed.contains_key(key)
         };
-        self.created.keys().any(is_deleted).then_some(other.compacted)
+        self.current.keys().any(is_deleted).then_some(other.compacted)
     }
 
     /// Whether this history may once have had a record that it lacks. A compaction removes a record
@@ -189,9 +218,12 @@ impl History {
         self.revisions(after, until).filter(is_shared).map(|_| 1).sum()
     }
 
-    /// The number of current keys of which `other` has no trace, not even their deletion.
+    /// The number of current keys that `other` lacks, and whose deletion it may have compacted.
     pub(super) fn count_unexplained_keys(&self, other: &History) -> usize {
-        self.created.keys().filter(|key| !other.last_changed.contains_key(key)).count()
+        let is_unexplained = |key: &&KeyHash| {
+            self.last_changed[key] <= other.compacted && !other.last_changed.contains_key(key)
+        };
+        self.current.keys().filter(is_unexplained).count()
     }
 
     /// Some keys that were written after a revision, and that `other` lacks in this form.
@@ -225,7 +257,8 @@ mod tests {
     fn history(puts: &[(i64, &str, i64)], compacted: i64) -> History {
         let mut history = History { compacted, ..History::default() };
         for (revision, key, created) in puts {
-            history.push(Revision::new(*revision, 0), key.as_bytes(), Some(*created), 0);
+            let generation = Generation { created: *created, version: revision - created + 1 };
+            history.push(Revision::new(*revision, 0), key.as_bytes(), Some(generation), 0);
         }
         history
     }
@@ -240,6 +273,22 @@ mod tests {
         let cleaned = history(&[(2, "a", 2), (9, "heartbeat", 7)], 9);
         assert_eq!(survivor.overlap(&cleaned).compatible_until, 4);
         assert_eq!(survivor.count_unexplained_keys(&cleaned), 2);
+    }
+
+    #[test]
+    fn version_of_a_key_shows_updates_that_are_lost() {
+        let with_put = |revision, version| {
+            let mut history = History { compacted: revision, ..History::default() };
+            let generation = Generation { created: 2, version };
+
+            history.push(Revision::new(revision, 0), b"key", Some(generation), 0);
+            history
+        };
+
+        for (later_version, compatible_until) in [(41, 49), (42, 50), (51, 50), (52, 49)] {
+            let overlap = with_put(50, 41).overlap(&with_put(60, later_version));
+            assert_eq!(overlap.compatible_until, compatible_until, "version {later_version}");
+        }
     }
 
     #[test]

@@ -67,9 +67,11 @@ impl RecoveryInput {
         let database = SourceDatabase::from_path(path, EntryScope::All, timeout)?;
         let modified = path.metadata().and_then(|metadata| metadata.modified()).ok();
 
-        // Snapshots of etcd 3.4 have no term.
         let mut contents = Contents::new(candidate.source(), read_history(&database, false)?);
-        contents.last_term = Some(candidate.term).filter(|term| *term > 0);
+        contents.committed_index = candidate.index;
+        // Snapshots of etcd 3.4 have no term.
+        contents.last_entry =
+            (candidate.term > 0).then(|| Position::new(candidate.term, candidate.index));
 
         Ok(RecoveryInput {
             contents,
@@ -91,7 +93,7 @@ impl RecoveryInput {
         source.cluster = Some(restored.cluster_id);
 
         let mut contents = Contents::new(source, read_history(&database, false)?);
-        contents.timeline = Some(restored.timeline);
+        contents.timeline = Some((target.to_owned(), restored.timeline));
 
         Ok(RecoveryInput {
             contents,
@@ -125,7 +127,7 @@ impl RecoveryInput {
         contents.has_gaps = has_gaps;
         contents.is_damaged = salvaged.is_some();
         if salvaged.is_none() {
-            contents.committed_revision = committed_revision(&paths)?;
+            (contents.committed_index, contents.committed_revision) = last_committed(&paths)?;
         }
 
         Ok(RecoveryInput {
@@ -143,7 +145,7 @@ impl RecoveryInput {
         })
     }
 
-    /// Adds a note on what a backup has beyond the point that was restored.
+    /// Reports what a backup has beyond the point that was restored.
     pub(super) fn note_later_revisions(&mut self, timelines: &[Timeline]) {
         let InputKind::Backup(restored, _) = &mut self.kind else { return };
 
@@ -151,9 +153,7 @@ impl RecoveryInput {
             let later = revision - self.candidate.revision;
 
             if *number != restored.timeline {
-                let note =
-                    format!("Timeline {number} ends at revision {revision}, and was not read.");
-                restored.notes.push(note);
+                println!("not compared: timeline {number}, which ends at revision {revision}");
             } else if later > 0 {
                 restored
                     .notes
@@ -300,12 +300,12 @@ fn salvage(
     Ok((candidate, database, salvaged))
 }
 
-/// The revision after the entries that a member knows to be committed.
-fn committed_revision(paths: &DataDirPaths) -> Result<i64, RecoveryError> {
+/// The index of the last entry that a member knows to be committed, and the revision after it.
+fn last_committed(paths: &DataDirPaths) -> Result<(u64, i64), RecoveryError> {
     let scratch = source::temporary_dir()?;
     let member = OfflineMember::read_only(paths.clone(), EntryScope::Committed, scratch.path())?;
 
-    Ok(member.node().store().current())
+    Ok((member.node().applied(), member.node().store().current()))
 }
 
 fn read_history(file: &SourceDatabase, has_gaps: bool) -> Result<History, RecoveryError> {

@@ -209,16 +209,5 @@ fn describe_source(copies: &Copies) -> Source {
 
     let mut source = chosen.contents.source.clone();
     source.members = copies.members().iter().map(Member::describe).collect();
-
-    // A snapshot does not tell where its cluster comes from, but a member of that cluster does.
-    let is_member = |other: &&Source| {
-        other.member.is_some() && other.fork(&source).is_some_and(|fork| fork.is_same_cluster)
-    };
-
-    let member = copies.others().map(|other| &other.contents.source).find(is_member);
-    if let Some(member) = member.filter(|_| source.member.is_none()) {
-        source.cluster = member.cluster;
-        source.earlier.clone_from(&member.earlier);
-    }
     source
 }

@@ -12,7 +12,7 @@ use super::candidate::{self, Candidate, DataLoss};
 use super::copies::Copies;
 use super::input::RecoveryInput;
 use super::plan::{RecoveryPlan, Revisions};
-use super::selection::Surplus;
+use super::selection::{Precision, Surplus};
 
 /// Clocks that are synchronized at all differ by less than this.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(60);
@@ -261,7 +261,11 @@ fn may_hide_later_writes(chosen: &RecoveryInput, other: &RecoveryInput) -> bool 
 }
 
 fn count_writes(surplus: Surplus) -> String {
-    let bound = if surplus.is_upper_bound { "up to " } else { "" };
+    let bound = match surplus.precision {
+        Precision::Exact => "",
+        Precision::UpperBound => "up to ",
+        Precision::LowerBound => "at least ",
+    };
     format!("{bound}{}", count(surplus.writes))
 }
 

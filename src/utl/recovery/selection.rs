@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use norn_advice::Source;
+use norn_advice::{Position, Source};
 
 use super::history::{History, Overlap};
 
@@ -12,15 +12,17 @@ pub(super) struct Contents {
     /// Its cluster, the end of its log, and the sources of that cluster.
     pub(super) source: Source,
     pub(super) history: History,
+    /// The term and the index of its last entry. A continuous backup records none.
+    pub(super) last_entry: Option<Position>,
     /// Later revisions come from entries that are not known to be committed.
     pub(super) committed_revision: i64,
+    /// The index of the last entry that is known to be committed, or 0.
+    pub(super) committed_index: u64,
     pub(super) is_damaged: bool,
     /// Whether damage has removed revisions before its last one.
     pub(super) has_gaps: bool,
-    /// The term of its last entry. A continuous backup records none.
-    pub(super) last_term: Option<u64>,
-    /// The timeline, if it is a continuous backup.
-    pub(super) timeline: Option<u32>,
+    /// The target and the timeline, if it is a continuous backup.
+    pub(super) timeline: Option<(String, u32)>,
     /// Whether its cluster is known to have two histories, as after a rollback.
     pub(super) has_diverged: bool,
 }
@@ -28,30 +30,37 @@ pub(super) struct Contents {
 /// What one copy has that another lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Surplus {
-    /// The last revision that they have in common.
+    /// The last revision that they are known to have in common.
     pub(super) after: i64,
-    /// The number of later revisions. It is too low if a compaction hides where their cluster
-    /// began.
+    /// The number of later writes.
     pub(super) writes: i64,
-    /// Whether a compaction hides if they have some of those revisions in common too.
-    pub(super) is_upper_bound: bool,
+    pub(super) precision: Precision,
+    /// The number of those that the other copy cannot have, whatever its compactions hide.
+    pub(super) certain_writes: i64,
     /// The number of further revisions from entries that a later term has replaced. Only a quorum
     /// that was rolled back can have acknowledged them.
     pub(super) replaced: i64,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Precision {
+    Exact,
+    /// A compaction hides whether the other copy has some of the writes too.
+    UpperBound,
+    /// A compaction hides which revisions were writes, and which were skipped by a restore.
+    LowerBound,
+}
+
 impl Contents {
     pub(super) fn new(source: Source, history: History) -> Contents {
-        let committed_revision = source.revision;
-        let last_term = source.position.map(|position| position.term);
-
         Contents {
+            last_entry: source.position,
+            committed_revision: source.revision,
+            committed_index: 0,
             source,
             history,
-            committed_revision,
             is_damaged: false,
             has_gaps: false,
-            last_term,
             timeline: None,
             has_diverged: false,
         }
@@ -61,42 +70,73 @@ impl Contents {
     pub(super) fn surplus_over(&self, other: &Contents) -> Surplus {
         let overlap = self.history.overlap(&other.history);
         let fork = self.source.fork(&other.source);
+        let has_conflict = self.conflicts_with(other, overlap);
 
         // Without a record of their descent, or against one of a conflict, only a write that both
         // have proves anything. An empty store is at revision 1.
-        let proven = overlap.last_shared.unwrap_or(1);
-        let possible = fork.map_or(proven, |fork| fork.revision.min(overlap.compatible_until));
-        let after =
-            if self.conflicts_with(other, overlap) { proven.min(possible) } else { possible };
-        let is_same_cluster = self.is_same_cluster(other);
+        let possible = fork.map_or(i64::MAX, |fork| fork.revision).min(overlap.compatible_until);
+        let proven = overlap.last_shared.unwrap_or(1).min(possible);
+        let after = if fork.is_none() || has_conflict { proven } else { possible };
 
-        let terms = self.source.position.zip(other.source.position);
-        let is_replaced =
-            is_same_cluster && terms.is_some_and(|(own, other)| own.term < other.term);
+        let is_replaced = !has_conflict && self.is_tail_replaced_in(other, overlap);
         let end = if is_replaced { self.committed_revision } else { self.source.revision };
 
-        // A recovery skips revisions. Every revision after `dense_from` is known to be a write.
-        let first_revision =
-            self.source.earlier.as_ref().and_then(|earlier| earlier.first_revision);
-        let dense_from = match first_revision {
-            _ if is_same_cluster => after,
-            Some(first_revision) => first_revision.max(after),
-            // The other cluster was made from this one, which has gone on without a recovery.
-            None if fork.is_some() && self.source.earlier.is_none() => after,
-            None => self.history.compacted().max(after),
+        // A member that has followed a rolled-back leader has some of its writes after its own.
+        let dense_from = self.dense_from(other);
+        let count_after = |after: i64| {
+            let dense_from = dense_from.max(after);
+            let later = self.history.count_revisions(after, dense_from) + (end - dense_from).max(0);
+
+            (later - self.history.count_shared_revisions(&other.history, after, end)).max(0)
         };
 
-        let later = self.history.count_revisions(after, dense_from) + (end - dense_from).max(0);
-
-        // A member that has followed a rolled-back leader has some of its writes after its own.
-        let shared = self.history.count_shared_revisions(&other.history, after, end);
+        let precision = if after < dense_from && self.first_revision().is_none() {
+            Precision::LowerBound
+        } else if after < possible {
+            Precision::UpperBound
+        } else {
+            Precision::Exact
+        };
 
         Surplus {
             after,
-            writes: (later - shared).max(0),
-            is_upper_bound: after < possible,
+            writes: count_after(after),
+            precision,
+            certain_writes: count_after(possible),
             replaced: (self.source.revision - end.max(after)).max(0),
         }
+    }
+
+    /// The revision at which a recovery has begun this copy's cluster.
+    fn first_revision(&self) -> Option<i64> {
+        self.source.earlier.as_ref().and_then(|earlier| earlier.first_revision)
+    }
+
+    /// The revision after which each is known to be a write, as far as `other` lacks them. A
+    /// recovery or a restore skips revisions.
+    fn dense_from(&self, other: &Contents) -> i64 {
+        if let Some(first_revision) = self.first_revision() {
+            return first_revision;
+        }
+
+        // This cluster is the other's, or has gone on since the other was made from it.
+        let fork = self.source.fork(&other.source);
+        let has_continued = fork.is_some_and(|fork| fork.is_same_cluster)
+            || (fork.is_some() && self.source.earlier.is_none());
+        let has_entry_for_each = |last: Position| self.source.revision <= last.index.cast_signed();
+
+        let is_dense = self.last_entry.is_some_and(has_entry_for_each)
+            || (has_continued && !self.has_skipped_revisions_since(other));
+        if is_dense { 1 } else { self.history.compacted() }
+    }
+
+    /// Whether this copy's uncommitted entries can never be committed, because `other` has a later
+    /// term, or has committed something else in their place.
+    fn is_tail_replaced_in(&self, other: &Contents, overlap: Overlap) -> bool {
+        let has_committed_another =
+            overlap.compatible_until < self.source.revision.min(other.committed_revision);
+
+        self.is_same_cluster(other) && (other.has_later_term_than(self) || has_committed_another)
     }
 
     /// Whether something shows that the copies have different histories where their descent says
@@ -108,26 +148,41 @@ impl Contents {
         let records_differ = overlap.compatible_until < committed;
 
         // A backup begins a new timeline when its cluster contradicts the previous one.
-        let timelines = self.timeline.zip(other.timeline);
-        let timelines_differ = timelines.is_some_and(|(own, other)| own != other);
-
-        let is_rolled_back = timelines_differ
-            || self.lacks_committed_revisions_of(other)
-            || other.lacks_committed_revisions_of(self);
+        let timelines_differ = match (&self.timeline, &other.timeline) {
+            (Some((target, own)), Some((other_target, theirs))) => {
+                target == other_target && own != theirs
+            }
+            _ => false,
+        };
+        let logs_differ =
+            timelines_differ || self.cannot_follow(other) || other.cannot_follow(self);
 
         self.has_diverged
             || other.has_diverged
             || records_differ
-            || (fork.is_same_cluster && is_rolled_back)
+            || (fork.is_same_cluster && logs_differ)
     }
 
-    /// Whether this copy breaks Raft's Leader Completeness: a log with an entry of some term has
-    /// all entries that were committed in earlier terms.
-    fn lacks_committed_revisions_of(&self, other: &Contents) -> bool {
-        let terms = self.last_term.zip(other.last_term);
-        let has_later_term = terms.is_some_and(|(own, other)| own > other);
+    /// Whether the end of this copy's log cannot be in one log with what `other` has committed.
+    fn cannot_follow(&self, other: &Contents) -> bool {
+        // By Leader Completeness, a log has all entries that were committed before its last term.
+        let lacks_committed =
+            self.has_later_term_than(other) && self.source.revision < other.committed_revision;
 
-        has_later_term && !self.is_damaged && self.source.revision < other.committed_revision
+        (lacks_committed && !self.is_damaged) || self.has_skipped_revisions_since(other)
+    }
+
+    /// Whether this copy is more revisions ahead than entries. An entry makes at most one revision.
+    fn has_skipped_revisions_since(&self, other: &Contents) -> bool {
+        let later_entries = self.committed_index.saturating_sub(other.committed_index);
+        let later_revisions = self.committed_revision - other.committed_revision;
+
+        self.committed_index > 0 && later_revisions > later_entries.cast_signed()
+    }
+
+    fn has_later_term_than(&self, other: &Contents) -> bool {
+        let entries = self.last_entry.zip(other.last_entry);
+        entries.is_some_and(|(own, theirs)| own.term > theirs.term)
     }
 
     pub(super) fn is_same_cluster(&self, other: &Contents) -> bool {
@@ -148,9 +203,30 @@ impl Contents {
     }
 }
 
+/// Passes on to all copies of a cluster what only some of them show.
+pub(super) fn share_evidence(copies: &mut [&mut Contents]) {
+    share_sources(copies);
+    mark_diverged(copies);
+}
+
+/// A snapshot does not tell where its cluster comes from, but a member of that cluster does.
+pub(super) fn share_sources(copies: &mut [&mut Contents]) {
+    for index in 0..copies.len() {
+        let mut members = copies.iter().filter(|other| other.source.member.is_some());
+        let member = members.find(|member| member.is_same_cluster(copies[index]));
+        let Some(known) = member.map(|member| member.source.clone()) else { continue };
+
+        let source = &mut copies[index].source;
+        if source.member.is_none() {
+            source.cluster = known.cluster;
+            source.earlier = known.earlier;
+        }
+    }
+}
+
 /// Marks all copies of a cluster as diverged if any two of them conflict. A third copy, such as a
 /// backup, may have the writes of one side without the evidence.
-pub(super) fn mark_diverged(copies: &mut [&mut Contents]) {
+fn mark_diverged(copies: &mut [&mut Contents]) {
     for later in 1..copies.len() {
         for earlier in 0..later {
             let (one, other) = (&*copies[earlier], &*copies[later]);
@@ -175,7 +251,9 @@ pub(super) fn recommend(copies: &[&Contents]) -> Option<usize> {
 
     let rank = |copy: &Contents| {
         let others = copies.iter().filter(|other| is_eligible(other));
-        let lost = others.map(|other| other.surplus_over(copy).writes).max();
+
+        // An upper bound would favour an old copy, whose writes the others have compacted.
+        let lost = others.map(|other| other.surplus_over(copy).certain_writes).max();
 
         // Among equal writes, a member has the exact users and leases, and a later one has the
         // changes to them that need no revision.
@@ -190,7 +268,7 @@ pub(super) fn recommend(copies: &[&Contents]) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use norn_advice::{Member, Position};
+    use norn_advice::Member;
 
     use super::*;
 
@@ -218,6 +296,7 @@ mod tests {
         copy.source.cluster = Some(cluster);
         copy.source.member = Some(cluster);
         copy.source.position = Some(Position::new(term, copy.source.revision.cast_unsigned()));
+        copy.last_entry = copy.source.position;
         copy
     }
 
@@ -284,17 +363,61 @@ mod tests {
         assert_comparison(&rolled_back, &survivor, (43, 133, 1));
         assert_comparison(&rolled_back, &backup, (43, 133, 1));
         assert_comparison(&survivor, &backup, (0, 0, 0));
-        assert!(rolled_back.surplus_over(&backup).is_upper_bound);
+        assert_eq!(rolled_back.surplus_over(&backup).precision, Precision::UpperBound);
     }
 
     #[test]
     fn two_timelines_of_one_cluster_are_a_conflict() {
         let mut first = snapshot(1, &[writes(2..=2, 0), writes(130..=135, 0)], 130);
-        first.timeline = Some(1);
+        first.timeline = Some(("backup".into(), 1));
         let mut second = snapshot(1, &[writes(2..=45, 0)], 0);
-        second.timeline = Some(2);
-
+        second.timeline = Some(("backup".into(), 2));
         assert_comparison(&first, &second, (133, 43, 0));
+
+        second.timeline = Some(("another backup".into(), 2));
+        assert_comparison(&first, &second, (90, 0, 0));
+    }
+
+    #[test]
+    fn more_revisions_than_entries_are_a_conflict() {
+        let mut old = member(1, 2, &[writes(2..=42, 0)], 0);
+        old.committed_index = 49;
+
+        let records = [writes(12..=12, 0), writes(1_013..=1_017, 0)];
+        let mut restored = member(1, 2, &records, 1_012);
+        restored.last_entry = Some(Position::new(2, 12));
+        restored.committed_index = 12;
+
+        assert_comparison(&old, &restored, (30, 5, 1));
+    }
+
+    #[test]
+    fn old_snapshot_of_other_members_is_not_preferred_for_its_longer_history() {
+        let old = snapshot(1, &[writes(2..=302, 0)], 0);
+        let current = member(2, 5, &[writes(2..=2, 0), writes(902..=927, 0)], 902);
+
+        assert_comparison(&old, &current, (300, 925, 1));
+        assert_eq!(old.surplus_over(&current).precision, Precision::UpperBound);
+    }
+
+    #[test]
+    fn backup_replaces_the_uncommitted_entries_of_an_old_leader() {
+        let mut old_leader = member(1, 2, &[writes(2..=51, 0)], 0);
+        old_leader.committed_revision = 21;
+        let backup = snapshot(1, &[writes(2..=21, 0), writes(22..=31, 1)], 0);
+
+        assert_comparison(&old_leader, &backup, (0, 10, 1));
+    }
+
+    #[test]
+    fn backup_has_the_sources_of_its_cluster() {
+        let mut old = snapshot(1, &[writes(2..=8, 0)], 0);
+        let mut survivor = recovered(2, 10, RECOVERED_AT, 3);
+        let mut backup =
+            snapshot(2, &[writes(RECOVERED_AT + 1..=RECOVERED_AT + 5, 0)], RECOVERED_AT);
+
+        share_evidence(&mut [&mut old, &mut survivor, &mut backup]);
+        assert_eq!(old.surplus_over(&backup).writes, 0);
     }
 
     #[test]
@@ -346,7 +469,9 @@ mod tests {
         let records = [writes(2..=10, 0), writes(RECOVERED_AT + 1..=RECOVERED_AT + 3, 0)];
         let later = snapshot(2, &records, RECOVERED_AT);
 
-        assert_comparison(&old, &later, (74, 3, 0));
+        // Only the later copy's writes are certain to be lost with the other choice.
+        assert_comparison(&old, &later, (74, 3, 1));
+        assert_eq!(old.surplus_over(&later).precision, Precision::UpperBound);
         assert!(!old.is_unrelated_to(&later));
         assert!(old.is_unrelated_to(&snapshot(3, &[writes(2..=9, 7)], 0)));
     }
