@@ -448,6 +448,16 @@ impl Watchers {
         }
     }
 
+    /// Moves the cursors of the synced watchers past `current`. A cursor otherwise moves only with
+    /// an event, so after a [reset](Self::reset) a quiet watcher would seem to need old revisions.
+    pub(crate) fn advance_synced(&mut self, current: i64) {
+        let watchers = self.streams.values_mut().flat_map(|state| state.watchers.values_mut());
+
+        for watcher in watchers.filter(|watcher| watcher.is_synced) {
+            watcher.next = watcher.next.max(current + 1);
+        }
+    }
+
     /// Makes synced watchers read history again, because the state was replaced by a snapshot.
     pub fn reset(&mut self) {
         self.graces.clear();

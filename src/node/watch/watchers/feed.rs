@@ -263,6 +263,7 @@ impl Watchers {
                     let events_before = delivery.sent_events;
                     let unsent = delivery.send_matching(target, may_wait)?;
                     watcher.next = unsent.unwrap_or(upto + 1);
+                    debug_assert!(watcher.next >= next, "{id:?} would get events twice");
 
                     let events = delivery.sent_events - events_before;
                     if events > 0 {
@@ -509,5 +510,50 @@ impl Watchers {
     ) -> Delivery<'a, V> {
         let encoder = EventResponseEncoder::new(header, self.fragment_bytes);
         Delivery::new(events, encoder, source, self.may_stream)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use norn_mvcc::MemoryValues;
+    use norn_proto::etcdserverpb as pb;
+
+    use super::*;
+    use crate::{Credentials, Time};
+
+    #[test]
+    fn large_revision_is_read_once_for_all_watchers() {
+        const KEYS: u64 = 5_000;
+        let key = |i| format!("k{i:05}").into();
+        let header = Header { revision: 2, ..Header::default() };
+
+        let mut store = Store::new();
+        let mut txn = store.write();
+        for i in 0..KEYS {
+            txn.put(key(i), "v".into(), 0);
+        }
+        let mut values = MemoryValues::default();
+        for change in txn.finish() {
+            values.insert(change.revision, change.tombstone, change.record);
+        }
+
+        let stream = StreamId(1);
+        let mut watchers = Watchers::new(1 << 20, 60_000, WatchLimits::default());
+        watchers.enable_parts();
+        watchers.open(stream, Credentials::None, Time::default(), 0);
+        for i in 0..KEYS {
+            let request =
+                pb::WatchCreateRequest { key: key(i), start_revision: 2, ..Default::default() };
+            watchers.create(stream, &request, None, &header);
+        }
+
+        while watchers.catching_up_count() > 0 {
+            watchers.drained(stream, usize::MAX);
+            watchers.catch_up(&header, &store, &values).unwrap();
+
+            // A later step that read the history would find no events.
+            values = MemoryValues::default();
+        }
+        assert_eq!(watchers.event_count(), KEYS);
     }
 }
