@@ -10,7 +10,7 @@ use crate::disk::{DiskError, DiskRead, FileName};
 use crate::identity::{self, Identity};
 use crate::revlog::{FileCheck, RevLogError, RevisionLog};
 use crate::snap_file::{self, SnapError};
-use crate::wal::{self, Wal, WalError, WalMark};
+use crate::wal::{self, SegmentEnd, Wal, WalError, WalMark};
 
 /// A file, and what it must contain.
 #[derive(Clone)]
@@ -21,8 +21,7 @@ pub struct ScrubTarget {
 
 #[derive(Clone)]
 enum Check {
-    /// A segment, up to this record if it is the tail.
-    Wal(Option<WalMark>),
+    Wal(SegmentEnd),
     RevisionLog(FileCheck),
     Snap,
     Identity,
@@ -96,8 +95,7 @@ impl From<RevLogError> for ScrubError {
 impl ScrubTarget {
     /// The segments of a WAL, as far as they hold the records up to `synced`.
     pub fn for_wal(wal: &Wal, synced: WalMark) -> impl Iterator<Item = ScrubTarget> {
-        wal.synced_segments(synced)
-            .map(|(file, until)| ScrubTarget { file, check: Check::Wal(until) })
+        wal.synced_segments(synced).map(|(file, end)| ScrubTarget { file, check: Check::Wal(end) })
     }
 
     /// The files of a revision log that are not being replaced. Holding the target of the active
@@ -136,13 +134,11 @@ impl ScrubTarget {
         let len = disk.len(file)?.ok_or_else(|| DiskError::NotFound { file: file.clone() })?;
 
         match &self.check {
-            Check::Wal(until) => {
-                wal::verify_segment(disk, file, *until).map_err(|error| match error {
-                    WalError::Disk(error) => error.into(),
-                    WalError::Corrupt { offset, what, .. } => corrupt(offset, what),
-                    _ => corrupt(0, "unreadable segment"),
-                })
-            }
+            Check::Wal(end) => wal::verify_segment(disk, file, end).map_err(|error| match error {
+                WalError::Disk(error) => error.into(),
+                WalError::Corrupt { offset, what, .. } => corrupt(offset, what),
+                _ => corrupt(0, "unreadable segment"),
+            }),
             Check::RevisionLog(check) => Ok(check.verify(disk, file)?),
             Check::Snap => {
                 let body = disk.read_at(file, 0, usize::try_from(len).unwrap_or(usize::MAX))?;

@@ -7,6 +7,7 @@ use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
 use crate::quarantine;
 use crate::rewrite_unsynced::rewrite_range;
 
+use super::SegmentEnd;
 use super::frame::{Encoder, RecordKind};
 use super::inspect::{self, InspectedWal};
 use super::scan::{self, Record, Tail};
@@ -516,16 +517,22 @@ impl Wal {
         WalMark { sequence, offset, crc: self.encoder.crc }
     }
 
-    /// The segments that hold the records up to `synced`. The segment with the marked record comes
-    /// with the mark.
+    /// The segments that hold the records up to `synced`, each with what shows its end.
     pub(crate) fn synced_segments(
         &self,
         synced: WalMark,
-    ) -> impl Iterator<Item = (FileName, Option<WalMark>)> {
-        let segments = self.segments.iter().filter(move |name| name.sequence <= synced.sequence);
-        segments.map(move |name| {
-            let until = if name.sequence == synced.sequence { Some(synced) } else { None };
-            (name.file(&self.dir), until)
+    ) -> impl Iterator<Item = (FileName, SegmentEnd)> {
+        let segments = self.segments.iter().enumerate();
+
+        segments.filter(move |(_, name)| name.sequence <= synced.sequence).map(move |(at, name)| {
+            let end = if name.sequence == synced.sequence {
+                SegmentEnd::Mark(synced)
+            } else {
+                SegmentEnd::Sealed {
+                    next: self.segments.get(at + 1).map(|next| next.file(&self.dir)),
+                }
+            };
+            (name.file(&self.dir), end)
         })
     }
 

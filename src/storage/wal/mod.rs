@@ -67,7 +67,7 @@ pub use frame::RecordKind;
 pub use inspect::InspectedWal;
 pub use log::Wal;
 pub use scan::Record;
-pub(crate) use scan::verify_segment;
+pub(crate) use scan::{SegmentEnd, verify_segment};
 
 #[doc(hidden)]
 pub use crate::compat::in_wal::*;

@@ -139,12 +139,20 @@ pub(super) fn scan(
     tail.ok_or_else(|| WalError::NotFound { dir: dir.clone(), index: 0 })
 }
 
-/// Checks the records of one segment. `until` marks the last record to check, because later records
-/// are being written. Without it, the segment must be complete.
+/// What shows that a segment has all its synced records.
+#[derive(Clone, Debug)]
+pub(crate) enum SegmentEnd {
+    /// The last record to check. Later ones are being written.
+    Mark(WalMark),
+    /// The next segment begins with the checksum at which this one must end.
+    Sealed { next: Option<FileName> },
+}
+
+/// Checks the records of one segment.
 pub(crate) fn verify_segment(
     disk: &impl DiskRead,
     file: &FileName,
-    until: Option<WalMark>,
+    end: &SegmentEnd,
 ) -> Result<(), WalError> {
     // Only synced records are read, so none may be torn. The checksum 0 makes the reader adopt the
     // one in the file's first record.
@@ -154,7 +162,9 @@ pub(crate) fn verify_segment(
         // Checksums do not cover the type of a record.
         let data = record.data.clone();
         let is_of_its_type = match record.kind {
-            RecordKind::Entry => frame::parse_entry(data).is_some(),
+            RecordKind::Entry => {
+                frame::parse_entry(data).is_some_and(|(term, index)| term > 0 && index > 0)
+            }
             RecordKind::State => frame::parse_state(data).is_some(),
             RecordKind::Snapshot => frame::parse_snapshot(data).is_some(),
             RecordKind::Metadata => record.offset < HEAD_BYTES_MAX,
@@ -165,16 +175,36 @@ pub(crate) fn verify_segment(
             sometimes!("the scrub finds a WAL record of the wrong type");
             return Err(record.corrupt("a record of the wrong type"));
         }
-        if until.is_some_and(|mark| (mark.offset, mark.crc) == (record.offset, reader.crc)) {
+        if let SegmentEnd::Mark(mark) = end
+            && (mark.offset, mark.crc) == (record.offset, reader.crc)
+        {
             return Ok(());
         }
     }
 
-    let is_complete = until.is_none()
-        && reader.offset > 0
-        && is_zero(disk, file, reader.offset, reader.file_bytes)?;
+    let is_at_end = match end {
+        SegmentEnd::Mark(_) => false,
+        SegmentEnd::Sealed { next } => {
+            let expected = next.as_ref().and_then(|next| first_crc(disk, next));
+            expected.is_none_or(|expected| expected == reader.crc)
+        }
+    };
+    let is_complete =
+        is_at_end && reader.offset > 0 && is_zero(disk, file, reader.offset, reader.file_bytes)?;
     sometimes!("the scrub finds that synced WAL records are missing", !is_complete);
     if is_complete { Ok(()) } else { Err(reader.corrupt("synced records are missing")) }
+}
+
+/// The checksum with which a segment begins. `None` if its head is damaged or cannot be read, which
+/// the check of that segment reports.
+fn first_crc(disk: &impl DiskRead, file: &FileName) -> Option<u32> {
+    let may_be_torn = false;
+    let mut reader = Reader::open(disk, file.clone(), may_be_torn, 0).ok()?;
+    let mut read_record = || matches!(reader.next(), Ok(ReadStep::Record(_))).then_some(reader.crc);
+
+    // Only the second record shows that the first is intact.
+    let crc = read_record()?;
+    read_record().map(|_| crc)
 }
 
 /// The metadata record follows the checksum record, whose frame is shorter than this.
