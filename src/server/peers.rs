@@ -8,7 +8,6 @@ pub(crate) mod export_reader;
 mod local_member;
 mod pool;
 mod requests;
-mod resend_buffer;
 pub(crate) mod resumable;
 pub(crate) mod segment_directories;
 pub(crate) mod transport;

@@ -15,13 +15,13 @@ use norn_knobs::sometimes;
 use norn_node::NodeInput;
 use norn_raft::Message;
 use norn_storage::FileName;
-use norn_storage::revlog::TransferId;
+use norn_storage::revlog::{TransferId, TransferPosition};
 
 use super::{check_addresses, check_versions, empty_response, record_sender};
 use crate::connections::reply::{Body, PLAIN, page};
 use crate::event_loop::Core;
 use crate::peers::codec::{SnapshotHeaderDecoder, SnapshotHeaderError};
-use crate::peers::resumable::{Position, acknowledgement};
+use crate::peers::resumable::{acknowledgement, parse_position};
 use crate::peers::segment_directories::{TransferState, snapshot_file};
 use crate::peers::transport::snapshot_index;
 use crate::platform::runtime::disk::{SnapshotReceiver, close_replaced};
@@ -38,7 +38,7 @@ const IDLE_CHECKS_MAX: usize = 10;
 enum Content {
     Database,
     /// The segments of this transfer, from this position on.
-    Segments(TransferId, Position),
+    Segments(TransferId, TransferPosition),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -107,7 +107,7 @@ pub(super) async fn receive_segments(
     let Some(id) = TransferId::parse(id) else {
         return page(400, PLAIN, "the transfer's ID is malformed\n");
     };
-    let Some(start) = Position::from_headers(request.headers()) else {
+    let Some(start) = parse_position(request.headers()) else {
         return page(400, PLAIN, "the transfer's position is malformed\n");
     };
 

@@ -12,7 +12,7 @@
 //! 4. After a failure, the leader polls that path. Status 200 means that the member has a part, 409
 //!    that it is starting, and 503 that it has not noticed the failure yet. Any other server error
 //!    may be a proxy's. Any other status ends the transfer.
-//! 5. The leader posts again, and skips the segments' bytes up to a [`Position`] shortly before the
+//! 5. The leader posts again, and skips the segments' bytes up to a position shortly before the
 //!    last acknowledged byte. The member first compares its part with the checksum of that
 //!    position.
 
@@ -22,7 +22,7 @@ use std::time::Duration;
 use http::HeaderMap;
 use http::request::Builder;
 use norn_knobs::Knob;
-use norn_storage::revlog::TransferId;
+use norn_storage::revlog::{TransferId, TransferPosition};
 
 pub(crate) const PATH_PREFIX: &str = "/norn/segments/";
 pub(crate) const ACCEPTS_SEGMENTS: &str = "X-Norn-Accepts-Segments";
@@ -51,34 +51,16 @@ pub(crate) fn parse_acknowledgement(body: &[u8]) -> Option<u64> {
     str::from_utf8(body).ok()?.strip_prefix(ACKNOWLEDGEMENT_PREFIX)?.trim_end().parse().ok()
 }
 
-/// An offset in the segments of a transfer, with the CRC-32C of all bytes before it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Position {
-    pub(crate) offset: u64,
-    pub(crate) checksum: u32,
+/// The position from which a request continues its transfer.
+pub(crate) fn parse_position(headers: &HeaderMap) -> Option<TransferPosition> {
+    let offset = parse_header(headers, OFFSET_HEADER)?;
+    let checksum = parse_header(headers, CHECKSUM_HEADER)?;
+
+    Some(TransferPosition::new(offset, checksum))
 }
 
-impl Position {
-    pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Position> {
-        let offset = parse_header(headers, OFFSET_HEADER)?;
-        let checksum = parse_header(headers, CHECKSUM_HEADER)?;
-
-        Some(Position { offset, checksum })
-    }
-
-    pub(crate) fn add_headers(self, request: Builder) -> Builder {
-        request.header(OFFSET_HEADER, self.offset).header(CHECKSUM_HEADER, self.checksum)
-    }
-
-    pub(crate) fn advance(&mut self, bytes: &[u8]) {
-        self.offset += bytes.len() as u64;
-        self.checksum = crc32c::crc32c_append(self.checksum, bytes);
-    }
-
-    /// The bytes that end a request, if this is the end of the segments.
-    pub(crate) fn trailer(self) -> [u8; 4] {
-        self.checksum.to_be_bytes()
-    }
+pub(crate) fn add_position(request: Builder, start: TransferPosition) -> Builder {
+    request.header(OFFSET_HEADER, start.offset).header(CHECKSUM_HEADER, start.checksum)
 }
 
 fn parse_header<T: FromStr>(headers: &HeaderMap, name: &str) -> Option<T> {

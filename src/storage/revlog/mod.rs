@@ -132,7 +132,8 @@ pub use record::VALUE_BYTES_MAX;
 pub use recover::{InspectedLog, is_own_file};
 pub use rows::Rows;
 pub use transfer::{
-    LoadedBatch, SegmentEncoder, SegmentLayout, SegmentList, SegmentLoader, TransferId,
+    LoadedBatch, ReceiverHost, ResendBuffer, SegmentEncoder, SegmentLayout, SegmentList,
+    SegmentLoader, TransferId, TransferPosition, TransferRefusal, receive_segments,
 };
 pub(crate) use verify::FileCheck;
 

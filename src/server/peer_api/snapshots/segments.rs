@@ -3,16 +3,17 @@
 //! The segments are synced first, and their list last. The node learns only of a list, so a crash
 //! at any byte leaves it with its old state.
 
-use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use norn_knobs::{Knob, sometimes};
 use norn_storage::FileName;
-use norn_storage::revlog::{SegmentList, TransferId};
+use norn_storage::revlog::{
+    ReceiverHost, SegmentList, TransferId, TransferPosition, TransferRefusal, receive_segments,
+};
 
 use super::{Reception, SaveError};
-use crate::peers::resumable::Position;
 use crate::peers::segment_directories::store_dir;
 use crate::platform::runtime::disk::{
     SnapshotReceiver, create_segment_dir, extend_checksum, free_bytes, sync_segment_dir,
@@ -28,7 +29,7 @@ impl Reception {
     pub(super) async fn save_segments(
         &mut self,
         id: TransferId,
-        start: Position,
+        start: TransferPosition,
     ) -> Result<u64, SaveError> {
         let list = self.read_list().await?;
         if list.id() != id || id.index != self.index() || start.offset > list.total_bytes() {
@@ -72,7 +73,11 @@ impl Reception {
         SegmentList::decode(&list).ok_or_else(|| SaveError::failed("malformed list of segments"))
     }
 
-    async fn store(&mut self, list: &SegmentList, start: Position) -> Result<(), SaveError> {
+    async fn store(
+        &mut self,
+        list: &SegmentList,
+        start: TransferPosition,
+    ) -> Result<(), SaveError> {
         let dir = list.id().dir(&store_dir());
         let files = list.files(&store_dir());
 
@@ -81,29 +86,12 @@ impl Reception {
             self.core.segment_directories.remove_resumable().await;
             self.check_space(list.total_bytes()).await?;
             create_segment_dir(self.core.data_dir(), &dir).await?;
-        } else {
-            self.verify_part(&files, start).await?;
+        } else if self.is_obsolete() {
+            return Err(SaveError::failed("the snapshot is no longer needed"));
         }
 
-        let mut position = start;
-        let mut file_start = 0;
-        for (file, len) in &files {
-            let file_end = file_start + len;
-            // A segment that ends at `start` gets no more bytes. But it is synced, because an
-            // earlier process may have been killed before it did that.
-            if position.offset <= file_end {
-                sometimes!("a transfer resumes at the end of a segment", start.offset == file_end);
-                self.store_segment(list.id(), file, file_start..file_end, &mut position).await?;
-            }
-            file_start = file_end;
-        }
-
-        let trailer = position.trailer();
-        if self.read_exact(trailer.len()).await? != trailer {
-            sometimes!("a snapshot's checksum differs at its receiver");
-            return Err(SaveError::failed("the segments were damaged in transit"));
-        }
-
+        let mut host = SegmentHost { reception: self, id: list.id() };
+        receive_segments(&mut host, &files, start).await?;
         sync_segment_dir(self.core.data_dir(), &dir).await?;
 
         let mut list_file = SnapshotReceiver::create(self.core.data_dir(), &self.final_name())?;
@@ -137,67 +125,51 @@ impl Reception {
         );
         Err(SaveError::failed(&reason))
     }
+}
 
-    /// Checks that the snapshot is still needed, and that the files have the bytes before `start`.
-    async fn verify_part(
-        &self,
-        files: &[(FileName, u64)],
-        start: Position,
-    ) -> Result<(), SaveError> {
-        if self.is_obsolete() {
-            return Err(SaveError::failed("the snapshot is no longer needed"));
-        }
+/// The request and the real disk, for [`receive_segments`].
+struct SegmentHost<'a> {
+    reception: &'a mut Reception,
+    id: TransferId,
+}
 
-        let mut found = Position::default();
-        for (file, len) in files {
-            let len = (*len).min(start.offset - found.offset);
-            if len == 0 {
-                break;
-            }
+impl ReceiverHost for SegmentHost<'_> {
+    type Error = SaveError;
+    type File = SnapshotReceiver;
 
-            let extended = extend_checksum(self.core.data_dir(), file, len, found.checksum).await?;
-            let Some(checksum) = extended else { break };
-            found = Position { offset: found.offset + len, checksum };
-        }
-
-        if found != start {
-            sometimes!("the stored part of a resumed transfer is lost or damaged");
-            let reason = format!("some of the first {} bytes are lost or damaged", start.offset);
-            return Err(SaveError::failed(&reason));
-        }
-        Ok(())
+    async fn read_up_to(&mut self, len_max: u64) -> Result<Bytes, SaveError> {
+        let received = self.reception.read_up_to(len_max).await;
+        self.reception.check_sender().and(received)
     }
 
-    /// Writes and syncs the rest of a segment, which has this range of the transfer's bytes.
-    async fn store_segment(
+    async fn extend_checksum(
         &mut self,
-        id: TransferId,
         name: &FileName,
-        range: Range<u64>,
-        position: &mut Position,
-    ) -> Result<(), SaveError> {
-        let offset = position.offset - range.start;
-        let mut file = SnapshotReceiver::open_segment(self.core.data_dir(), name, offset)?;
+        len: u64,
+        checksum: u32,
+    ) -> Result<Option<u32>, SaveError> {
+        Ok(extend_checksum(self.reception.core.data_dir(), name, len, checksum).await?)
+    }
 
-        let mut result = Ok(());
-        while position.offset < range.end {
-            let received = self.read_up_to(range.end - position.offset).await;
-            match self.check_sender().and(received) {
-                Ok(data) => {
-                    file.write(&data).await?;
-                    position.advance(&data);
-                    self.core.segment_directories.record_offset(id, position.offset);
-                }
-                Err(error) => {
-                    result = Err(error);
-                    break;
-                }
-            }
-        }
+    fn open(&mut self, name: &FileName, offset: u64) -> Result<SnapshotReceiver, SaveError> {
+        Ok(SnapshotReceiver::open_segment(self.reception.core.data_dir(), name, offset)?)
+    }
 
-        // The sync also follows a failed request: no write may be in flight when the transfer is
-        // resumed or its directory is removed.
-        file.sync().await?;
-        result
+    async fn write(&mut self, file: &mut SnapshotReceiver, data: Bytes) -> Result<(), SaveError> {
+        Ok(file.write(&data).await?)
+    }
+
+    async fn sync(&mut self, mut file: SnapshotReceiver) -> Result<(), SaveError> {
+        Ok(file.sync().await?)
+    }
+
+    fn record_offset(&mut self, offset: u64) {
+        self.reception.core.segment_directories.record_offset(self.id, offset);
+    }
+}
+
+impl From<TransferRefusal> for SaveError {
+    fn from(refusal: TransferRefusal) -> SaveError {
+        SaveError::Failed(refusal.into())
     }
 }

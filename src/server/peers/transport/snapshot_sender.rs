@@ -10,14 +10,13 @@ use bytes::Bytes;
 use norn_node::NodeInput;
 use norn_raft::{Message, codec};
 use norn_storage::FileName;
-use norn_storage::revlog::{SegmentList, TransferId};
+use norn_storage::revlog::{ResendBuffer, SegmentList, TransferId};
 
 use super::{LocalMember, Transport, error_text, snapshot_index};
 use crate::connections::dialer::{self, DialError};
 use crate::connections::reply::{Body, BodyPart};
 use crate::log::Value;
 use crate::peers::export_reader::{ExportError, ExportReader};
-use crate::peers::resend_buffer::ResendBuffer;
 use crate::peers::resumable::{self, resume_timeout};
 use crate::platform::runtime::sync::mpsc;
 use crate::platform::runtime::time::Instant;
@@ -289,7 +288,9 @@ impl<L: LocalMember> SnapshotSender<L> {
                 head.extend_from_slice(&(encoded.len() as u64).to_be_bytes());
                 head.extend_from_slice(&encoded);
                 rest_len += start.trailer().len() as u64;
-                start.add_headers(dialer::request("POST", url, &resumable::path(list.id())))
+
+                let request = dialer::request("POST", url, &resumable::path(list.id()));
+                resumable::add_position(request, start)
             }
         };
 

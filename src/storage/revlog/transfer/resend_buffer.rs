@@ -1,12 +1,12 @@
 //! The bytes of a transfer that its receiver may not have yet. An export cannot be read twice, so a
-//! [resumed](super::resumable) transfer begins with these bytes.
+//! resumed transfer begins with these bytes.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use norn_knobs::Knob;
 
-use super::resumable::Position;
+use super::TransferPosition;
 
 /// Bytes that may be unacknowledged before the sender waits. That allows 240 MB/s at a round-trip
 /// time of 100 ms.
@@ -15,42 +15,47 @@ const WINDOW_BYTES: Knob<u64> = Knob::new(24 << 20, 400..=8_000);
 /// to 2 MiB in memory, and syncs every 4 MiB.
 const UNSYNCED_BYTES_MAX: Knob<u64> = Knob::new(8 << 20, 100..=2_000);
 
-#[derive(Default)]
-pub(super) struct ResendBuffer {
+/// The sender's window: the parts from shortly before the last acknowledged byte on.
+#[derive(Debug, Default)]
+pub struct ResendBuffer {
     /// The position of the first part.
-    start: Position,
+    start: TransferPosition,
     /// Each part, with the position after it.
-    parts: VecDeque<(Bytes, Position)>,
+    parts: VecDeque<(Bytes, TransferPosition)>,
     /// The offset up to which the receiver has acknowledged the bytes.
     acknowledged: u64,
 }
 
 impl ResendBuffer {
-    pub(super) fn start(&self) -> Position {
+    /// The position from which the next request continues.
+    pub fn start(&self) -> TransferPosition {
         self.start
     }
 
-    pub(super) fn end(&self) -> Position {
+    /// The position after the last part.
+    pub fn end(&self) -> TransferPosition {
         self.parts.back().map_or(self.start, |(_, end)| *end)
     }
 
-    pub(super) fn parts(&self) -> impl Iterator<Item = Bytes> {
+    /// The parts that the next request begins with.
+    pub fn parts(&self) -> impl Iterator<Item = Bytes> {
         self.parts.iter().map(|(part, _)| part.clone())
     }
 
-    pub(super) fn push(&mut self, part: Bytes) {
+    /// Adds the part that is sent next.
+    pub fn push(&mut self, part: Bytes) {
         let mut end = self.end();
         end.advance(&part);
         self.parts.push_back((part, end));
     }
 
     /// Whether the sender must wait for an acknowledgement before it adds a part.
-    pub(super) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.end().offset - self.acknowledged >= WINDOW_BYTES.get()
     }
 
     /// Records that the receiver has the bytes before `offset`.
-    pub(super) fn acknowledge(&mut self, offset: u64) {
+    pub fn acknowledge(&mut self, offset: u64) {
         self.acknowledged = self.acknowledged.max(offset.min(self.end().offset));
 
         while let Some(&(_, oldest_end)) = self.parts.front()
@@ -63,7 +68,7 @@ impl ResendBuffer {
 
     /// Makes room without an acknowledgement, by assuming that at most half of the window is in
     /// flight. If that is wrong, a broken transfer starts again.
-    pub(super) fn assume_received(&mut self) {
+    pub fn assume_received(&mut self) {
         self.acknowledge(self.end().offset.saturating_sub(WINDOW_BYTES.get() / 2));
     }
 }
