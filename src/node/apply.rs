@@ -173,6 +173,9 @@ pub(crate) fn record_changes<R: Reader>(
         if change.tombstone {
             state.lessor.detach(&change.key);
         } else {
+            let has_lease = || change.lease == 0 || state.lessor.contains(change.lease);
+            debug_assert!(has_lease(), "a key's lease {} does not exist", change.lease);
+
             state.lessor.attach(&change.key, change.lease);
         }
     }

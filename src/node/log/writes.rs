@@ -600,6 +600,10 @@ impl Log {
         }
 
         for response in append.responses {
+            let is_ack = response.kind == MessageKind::AppResp && !response.reject;
+            let is_early = is_ack && response.index > self.raft.storage().last_index();
+            debug_assert!(!is_early, "entry {} is acknowledged, and not durable", response.index);
+
             if response.to != self.raft.id() {
                 turn.out.messages.push(response);
             } else if let Some(install) = &mut self.work.install {

@@ -52,6 +52,7 @@ impl<R: Reader> Node<R> {
         snapshots.exports.restart(turn, &mut log.work);
         self.calls.hashes.restart();
 
+        self.watchers.advance_synced(state.store.current());
         state.replace(revisions, new);
         state.log_id.inherit(&install.snapshot.data);
         membership.serve_clients(turn, state);

@@ -121,6 +121,9 @@ impl ReceivedDatabases {
                 };
                 // An error means only that the log is already beyond the snapshot.
                 let _ = log.raft.storage_mut().apply_snapshot((*snapshot).clone());
+                let last_index = log.raft.storage().last_index();
+                debug_assert!(last_index >= snapshot.index, "the log lacks its snapshot");
+
                 let other = log.work.install.replace(PendingInstall::new(file, *snapshot));
                 assert!(other.is_none(), "two snapshots are installed at once: {other:?}");
             }

@@ -391,6 +391,7 @@ impl<R: DiskRead> RevisionLog<R> {
         // The collector leaves all segments alone during a checkpoint, so it may have work again.
         self.is_gc_idle = false;
         if ok {
+            debug_assert!(pending.applied_index >= self.durable_index, "a checkpoint goes back");
             self.durable_index = pending.applied_index;
             self.durable_segment = pending.active;
             self.checkpoint_bytes = pending.bytes;

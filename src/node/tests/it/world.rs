@@ -1,5 +1,5 @@
 //! A deterministic test cluster: a few nodes, their disks, and a queue as the network. Nothing
-//! happens unless the test drives it.
+//! happens unless the test drives it. The simulator's small simulations use it too.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,7 +10,7 @@ use norn_node::{
 };
 use norn_proto::etcdserverpb as pb;
 use norn_raft::{Message, MessageKind};
-use norn_storage::{DiskRead, FileName, MemDisk};
+use norn_storage::{DiskQueue, DiskRead, FileName, MemDisk};
 use prost::Message as _;
 
 pub(crate) struct TestCluster {
@@ -229,6 +229,7 @@ impl TestCluster {
             use norn_storage::{Disk, DiskOp};
             let file = FileName::new(format!("member/snap/{:016x}.snap.db", index.0));
             let mut disk = self.disks[&to].clone();
+            complete_writes(&disk);
             for op in [
                 DiskOp::Create { file: file.clone() },
                 DiskOp::Write { file: file.clone(), offset: 0, data: body },
@@ -357,12 +358,17 @@ impl TestCluster {
     ) -> Result<M, Error> {
         self.run_until("a reply", |world| world.has_response(id, call_id));
 
+        self.take_response(id, call_id).map(|bytes| M::decode(bytes).unwrap())
+    }
+
+    /// Takes the response to a call that has one.
+    pub(crate) fn take_response(&mut self, id: u64, call_id: CallId) -> Result<Bytes, Error> {
         let running = self.nodes.get_mut(&id).unwrap();
-        let reply = match running.outputs.ranges.remove(&call_id) {
+
+        match running.outputs.ranges.remove(&call_id) {
             Some(range) => read_large_range(running.host.node(), range),
             None => running.outputs.replies.remove(&call_id).unwrap(),
-        };
-        reply.map(|bytes| M::decode(bytes).unwrap())
+        }
     }
 
     pub(crate) fn call<M: prost::Message + Default>(
@@ -398,6 +404,13 @@ impl TestCluster {
     pub(crate) fn take_watch_responses(&mut self, id: u64) -> Vec<pb::WatchResponse> {
         let outputs = &mut self.nodes.get_mut(&id).unwrap().outputs;
         std::mem::take(&mut outputs.watch).into_iter().map(|(_, response)| response).collect()
+    }
+}
+
+/// Completes the batches that a deferring disk holds.
+pub(crate) fn complete_writes(disk: &MemDisk) {
+    for queue in [DiskQueue::Log, DiskQueue::Bulk] {
+        while disk.complete_next(queue).is_some() {}
     }
 }
 
