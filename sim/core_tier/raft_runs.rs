@@ -1,15 +1,18 @@
 //! Raft-only runs: a group of `RawNode`s with their WALs, and nothing else.
 //!
 //! There is no time. Each step delivers a message, completes a write, ticks a node or injects a
-//! fault, so a few hundred steps reach diverged logs, snapshots and many elections.
+//! fault, so a few hundred steps reach diverged logs, snapshots and many elections. Short
+//! runs begin with logs that have [`diverged`] already.
 
+mod diverged;
 mod replica;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use norn_raft::{
-    ConfChangeKind, ConfChangeSingle, ConfChangeV2, Config, Index, Message, NodeId, RawNode, Term,
+    ConfChangeKind, ConfChangeSingle, ConfChangeTransition, ConfChangeV2, Config, Index, Message,
+    NodeId, RawNode, Term,
 };
 
 use self::replica::Replica;
@@ -21,9 +24,13 @@ use crate::event_log::history::{CheckResult, Failure};
 use crate::rng::{Rng, mix};
 use crate::workload::weighted_index;
 
-/// Together they take about a tenth of a seed's CPU time.
-pub(crate) const RUNS_PER_SEED: u64 = 8;
+/// Together they take about a fifth of a seed's CPU time.
+pub(crate) const RUNS_PER_SEED: u64 = 32;
+/// The first runs of a seed begin with empty logs.
+const RUNS_FROM_EMPTY_LOGS: u64 = 8;
 const STEPS: usize = 250;
+/// Diverged logs are repaired soon after the first election.
+const STEPS_FROM_DIVERGED_LOGS: usize = 60;
 /// Ticks for a healed group to commit an entry: enough for dozens of split votes.
 const RECOVERY_TICKS: usize = 1_000;
 /// Steps for a healed group to fall silent between two ticks.
@@ -80,8 +87,11 @@ pub(crate) fn run_all(seed: u64) -> Result<u64, Failure> {
     let mut rng = Rng::new(seed ^ 0x5261_6674);
     let mut hash = 0;
     for number in 0..RUNS_PER_SEED {
-        let mut group = Group::new(rng.fork(number));
-        let result = panics::catch(|| group.run())
+        let has_diverged = number >= RUNS_FROM_EMPTY_LOGS;
+        let steps = if has_diverged { STEPS_FROM_DIVERGED_LOGS } else { STEPS };
+
+        let mut group = Group::new(rng.fork(number), has_diverged);
+        let result = panics::catch(|| group.run(steps))
             .unwrap_or_else(|message| Err(Failure::new("A node never panics.", message)));
         if let Err(failure) = result {
             let last = &group.steps[group.steps.len().saturating_sub(REPORTED_STEPS)..];
@@ -113,7 +123,7 @@ struct Group {
 }
 
 impl Group {
-    fn new(mut rng: Rng) -> Group {
+    fn new(mut rng: Rng, has_diverged: bool) -> Group {
         let config = Config {
             election_ticks: rng.between(5, 6) as u32,
             check_quorum: rng.chance_permille(500),
@@ -125,9 +135,14 @@ impl Group {
             ..Config::new(NodeId(1), 0)
         };
         let (voters, count) = *rng.pick(&[(1, 3), (2, 3), (3, 3), (3, 3), (3, 4), (4, 5), (5, 5)]);
+
+        let logs =
+            if has_diverged { diverged::draw_logs(&mut rng, voters as usize) } else { Vec::new() };
+        let mut logs = logs.into_iter();
+
         let replica = |id| {
             let config = Config { id: NodeId(id), seed: rng.next(), ..config.clone() };
-            (Replica::new(config, voters), RaftMonitors::default())
+            (Replica::new(config, voters, logs.next().unwrap_or_default()), RaftMonitors::default())
         };
         Group {
             replicas: (1..=count).map(replica).collect(),
@@ -145,11 +160,16 @@ impl Group {
         }
     }
 
-    fn run(&mut self) -> CheckResult {
+    fn run(&mut self, steps: usize) -> CheckResult {
         let mut weights = WEIGHTS.map(|(_, weight)| weight);
         weights[3..].iter_mut().for_each(|weight| *weight *= *self.rng.pick(&[0, 1, 1, 1, 3]));
+
+        // The first replica may know of commits that rest on the disks of the others.
+        self.disks.misses_some = true;
         (0..self.replicas.len()).try_for_each(|at| self.turn(at, |_| {}))?;
-        for _ in 0..STEPS {
+        self.disks.misses_some = false;
+
+        for _ in 0..steps {
             let mut step = WEIGHTS[weighted_index(&mut self.rng, &weights)].0;
             // A silent group waits for nothing but its timers.
             if self.network.is_empty() && matches!(step, Step::Deliver) {
@@ -237,15 +257,23 @@ impl Group {
         Ok(())
     }
 
-    /// One change, or two in a joint configuration that is left automatically.
+    /// One change, or two in a joint configuration. An empty change leaves that, if it is explicit.
     fn draw_change(&mut self) -> ConfChangeV2 {
         use ConfChangeKind::{AddLearnerNode, AddNode, RemoveNode};
-        let count = *self.rng.pick(&[1, 1, 1, 2]);
+        use ConfChangeTransition::{Auto, JointExplicit};
+
+        let kinds =
+            [(1, Auto), (1, Auto), (1, Auto), (1, Auto), (2, Auto), (2, JointExplicit), (0, Auto)];
+        let (count, transition) = *self.rng.pick(&kinds);
         let change = |_| ConfChangeSingle {
             kind: *self.rng.pick(&[AddNode, AddNode, AddLearnerNode, RemoveNode]),
             node_id: NodeId(self.rng.between(1, self.replicas.len() as u64)),
         };
-        ConfChangeV2 { changes: (0..count).map(change).collect(), ..ConfChangeV2::default() }
+        ConfChangeV2 {
+            transition,
+            changes: (0..count).map(change).collect(),
+            ..ConfChangeV2::default()
+        }
     }
 
     fn deliver(&mut self, position: usize) -> CheckResult {

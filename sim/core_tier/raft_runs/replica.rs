@@ -12,6 +12,7 @@ use norn_storage::wal::{
 };
 use norn_storage::{BatchId, Disk as _, DiskBatch, DiskOp, DiskQueue, FileName, MemDisk};
 
+use super::diverged::{DurableLog, FIRST};
 use crate::rng::mix;
 
 /// A run fills a few segments.
@@ -47,26 +48,33 @@ fn wal_snapshot(snapshot: &Snapshot) -> WalSnapshot {
     WalSnapshot { index: snapshot.index.0, term: snapshot.term.0, conf_state }
 }
 
+fn wal_entry(entry: &Entry) -> WalEntry {
+    WalEntry { term: entry.term.0, index: entry.index.0, data: codec::encode_entry(entry) }
+}
+
 impl Replica {
     /// A replica of a group that began with the voters 1 to `voters`.
-    pub(super) fn new(config: Config, voters: u64) -> Replica {
+    pub(super) fn new(config: Config, voters: u64, durable: DurableLog) -> Replica {
         let conf_state =
             ConfState { voters: (1..=voters).map(NodeId).collect(), ..Default::default() };
         let data = Bytes::from_static(&[0; 8]);
-        let snapshot = Snapshot { data, index: Index(1), term: Term(1), conf_state };
+        let snapshot = Snapshot { data, index: Index(FIRST), term: Term(FIRST), conf_state };
         let mut disk = MemDisk::new();
         let mut ops = Vec::new();
         let wal = Wal::create(&mut disk, FileName::new(WAL_DIR), Bytes::new(), WAL_OPTIONS);
         let mut wal = wal.expect("the disk is empty");
-        let state = Some(WalHardState { term: 1, vote: 0, commit: 1 });
+
+        let HardState { term, vote, commit } = durable.state;
+        let state = Some(WalHardState { term: term.0, vote: vote.0, commit: commit.0 });
+        let entries: Vec<WalEntry> = durable.entries.iter().map(wal_entry).collect();
         wal.append(
-            &Save { entries: &[], state, snapshot: Some(wal_snapshot(&snapshot)), sync: true },
+            &Save { entries: &entries, state, snapshot: Some(wal_snapshot(&snapshot)), sync: true },
             &mut ops,
         );
         ops.iter().for_each(|op| disk.execute(op).expect("the disk works"));
-        let state = HardState { term: Term(1), vote: NodeId::NONE, commit: Index(1) };
-        let log = MemStorage::recovered(snapshot.clone(), state, Vec::new());
-        Replica::start(config, log, (disk, wal), BTreeMap::from([(1, snapshot)]))
+
+        let log = MemStorage::recovered(snapshot.clone(), durable.state, durable.entries);
+        Replica::start(config, log, (disk, wal), BTreeMap::from([(FIRST, snapshot)]))
     }
 
     fn start(
@@ -141,12 +149,7 @@ impl Replica {
             }
         }
         if let Some(append) = self.appends.front().filter(|_| !self.is_writing) {
-            let encode = |entry: &Entry| WalEntry {
-                term: entry.term.0,
-                index: entry.index.0,
-                data: codec::encode_entry(entry),
-            };
-            let entries: Vec<WalEntry> = append.entries.iter().map(encode).collect();
+            let entries: Vec<WalEntry> = append.entries.iter().map(wal_entry).collect();
             let term = append.term.0;
             let vote = append.vote.0;
             let commit = append.commit.0;
