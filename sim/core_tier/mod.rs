@@ -12,4 +12,5 @@ pub(crate) mod raft_runs;
 pub mod restored;
 pub mod run;
 mod store_runs;
+mod subsystems;
 pub mod world;

@@ -3,7 +3,7 @@
 use crate::checkers::invariants::linearizable::SearchStats;
 use crate::checkers::verdict::{self, RunHistory};
 use crate::core_tier::world::{Counts, World};
-use crate::core_tier::{raft_runs, store_runs};
+use crate::core_tier::{raft_runs, store_runs, subsystems};
 use crate::driver::recovery;
 use crate::event_log::history::{Failure, Outcome};
 use crate::event_log::tally::EventCounts;
@@ -41,7 +41,7 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
     let mut world = World::new(options, keeps_records);
     let mut effort = SearchStats::default();
     if world.options.has_components() {
-        for component in [raft_runs::run_all, store_runs::run_all] {
+        for component in [raft_runs::run_all, store_runs::run_all, subsystems::run_all] {
             match component(world.options.seed) {
                 Ok(hash) => world.trace.fold(hash),
                 Err(failure) => world.fail(failure),

@@ -1,0 +1,25 @@
+//! The fate of proposals across elections and snapshots.
+//!
+//! A case begins with proposals in flight on every member, so the first faults already meet them.
+
+use super::Steps;
+use super::faults::FaultyCluster;
+use super::writes::Writes;
+use crate::rng::Rng;
+
+const STEPS: usize = 80;
+
+pub(super) fn run(mut rng: Rng, steps: &mut Steps) {
+    let size = *rng.pick(&[3, 3, 3, 5]);
+    let faulty = &mut FaultyCluster::start(rng, steps, size, |_| {});
+
+    let mut writes = Writes::default();
+    for member in faulty.members.clone() {
+        writes.put(faulty, member);
+    }
+
+    for _ in 0..STEPS {
+        writes.step(faulty);
+    }
+    writes.check(faulty);
+}
