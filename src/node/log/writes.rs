@@ -600,8 +600,11 @@ impl Log {
         }
 
         for response in append.responses {
+            // A later leader may have replaced the entry before its write began. No quorum can
+            // acknowledge such an entry, so only the current term matters.
             let is_ack = response.kind == MessageKind::AppResp && !response.reject;
-            let is_early = is_ack && response.index > self.raft.storage().last_index();
+            let is_current = is_ack && response.term == self.raft.term();
+            let is_early = is_current && response.index > self.raft.storage().last_index();
             debug_assert!(!is_early, "entry {} is acknowledged, and not durable", response.index);
 
             if response.to != self.raft.id() {
