@@ -186,13 +186,16 @@ mod tests {
 
         for seed in 0..200 {
             let logs = draw_logs(&mut Rng::new(seed), 3);
-            let (one, other) = (&logs[0], &logs[1]);
+            let mut has_conflict = false;
 
-            let mut pairs = one.entries.iter().zip(&other.entries);
-            if let Some((conflict, _)) = pairs.find(|(own, theirs)| own != theirs) {
-                assert!(conflict.index > one.state.commit.min(other.state.commit), "{logs:?}");
-                conflict_count += 1;
+            for (one, other) in [(&logs[0], &logs[1]), (&logs[0], &logs[2]), (&logs[1], &logs[2])] {
+                let mut pairs = one.entries.iter().zip(&other.entries);
+                if let Some((conflict, _)) = pairs.find(|(own, theirs)| own != theirs) {
+                    assert!(conflict.index > one.state.commit.min(other.state.commit), "{logs:?}");
+                    has_conflict = true;
+                }
             }
+            conflict_count += u32::from(has_conflict);
         }
         assert!(conflict_count > 20, "{conflict_count}");
     }
