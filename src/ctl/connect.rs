@@ -9,6 +9,7 @@ use norn_client::method::Method;
 use norn_client::{Code, Endpoints, Error, Options, Status};
 use norn_command::exit::{self, CommandError, CommandResult};
 use norn_command::flags::CommandLine;
+use norn_command::secrets::hide_user_info;
 use norn_go as go;
 use prost::Message;
 
@@ -121,11 +122,8 @@ impl Config {
 fn endpoints(line: &CommandLine) -> CommandResult<Vec<String>> {
     let domain = line.text("discovery-srv");
     if domain.is_empty() {
-        return Ok(line
-            .list("endpoints")
-            .into_iter()
-            .filter(|endpoint| !endpoint.is_empty())
-            .collect());
+        let listed = line.list("endpoints").into_iter().filter(|endpoint| !endpoint.is_empty());
+        return Ok(listed.map(without_password).collect());
     }
 
     let found =
@@ -133,6 +131,12 @@ fn endpoints(line: &CommandLine) -> CommandResult<Vec<String>> {
     let mut found: Vec<String> = found.or_else(exit::bad_args)?.iter().map(str::to_owned).collect();
     found.retain(|url| line.bool("insecure-discovery") || url.starts_with("https://"));
     Ok(found)
+}
+
+/// Many commands print their endpoints, and no connection uses the user information of a URL. In
+/// the name of a Unix socket, `@` has another meaning.
+fn without_password(endpoint: String) -> String {
+    if endpoint.starts_with("http") { hide_user_info(&endpoint) } else { endpoint }
 }
 
 fn user(line: &CommandLine) -> CommandResult<Option<(String, String)>> {
