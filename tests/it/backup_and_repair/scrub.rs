@@ -64,6 +64,35 @@ async fn damage_in_each_kind_of_file_is_found_and_repaired() {
 }
 
 #[tokio::test]
+async fn sealed_wal_segment_is_damaged_only_if_it_has_lost_its_end() {
+    let server = Server::start();
+    let wal = server.data_dir().join("member/wal");
+    let first = files::newest(&wal, "wal");
+    while files::newest(&wal, "wal") == first {
+        server.client().put(put("k", &"v".repeat(1 << 20))).await.unwrap();
+    }
+    server.client().put(put("k", "in the second segment")).await.unwrap();
+
+    let stdout = scrub(&server, &[]).ok();
+    assert!(!stdout.contains("Damage"), "{stdout}");
+
+    // Only the first record stays: its length of 8 bytes, and the checksum record.
+    OpenOptions::new().write(true).open(&first).unwrap().set_len(16).unwrap();
+    let stdout = scrub(&server, &[]).ok();
+    assert!(stdout.contains("synced records are missing"), "{stdout}");
+}
+
+#[test]
+fn password_in_an_endpoint_is_not_printed() {
+    let server = Server::start();
+    let endpoint = server.client_url().replace("://", "://root:secret@");
+
+    let mut command = Command::new(nornctl_path());
+    let stdout = run(command.args(["--endpoints", &endpoint, "scrub"]), TIMEOUT).ok();
+    assert!(stdout.contains("***@") && !stdout.contains("secret"), "{stdout}");
+}
+
+#[tokio::test]
 async fn only_root_may_scrub() {
     let mut server = Server::start_with(ServerSetup::single_member().flag("--bcrypt-cost=4"));
     server.client().put(put("a", "precious")).await.unwrap();

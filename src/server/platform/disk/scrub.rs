@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use norn_files::lock::{DirectoryLock, Presence};
-use norn_files::{LayeredDisk, entries, to_disk_error};
+use norn_files::{LayeredDisk, LayeredReader, entries, to_disk_error};
 use norn_storage::scrub::{ScrubError, ScrubTarget};
 use norn_storage::{Disk, DiskError, DiskRead, FileName, quarantine};
 use rustix::io::Errno;
@@ -50,6 +50,8 @@ pub(crate) async fn in_background<T: Send + 'static>(
 /// Verifies a file as stored on the device, bypassing the page cache. Returns the bytes read.
 pub(crate) async fn verify(reader: &FileReader, target: ScrubTarget) -> Result<u64, ScrubError> {
     let path = reader.root.paths.path(target.file());
+    let others = LayeredDisk::plain(reader.root.paths.clone()).reader();
+
     in_background(move |is_wanted| {
         let (opened, is_direct) = match os::open_uncached(&path) {
             Err(Errno::INVAL) => (File::open(&path), false),
@@ -57,9 +59,9 @@ pub(crate) async fn verify(reader: &FileReader, target: ScrubTarget) -> Result<u
         };
         let file = opened.map_err(|error| to_disk_error(target.file(), "open", &error))?;
 
-        let reader = DeviceReader::new(file, is_direct, rustix::param::page_size(), is_wanted);
-        target.verify(&reader)?;
-        Ok(reader.bytes.get())
+        let device = DeviceReader::new(file, is_direct, rustix::param::page_size(), is_wanted);
+        target.verify(&TargetDisk { name: target.file(), device: &device, others })?;
+        Ok(device.bytes.get())
     })
     .await?
 }
@@ -141,6 +143,34 @@ impl PresenceCheck {
         let check = move || lock.map_or(Presence::Intact, |lock| lock.presence());
 
         async move { tokio::task::spawn_blocking(check).await.unwrap_or(Presence::Intact) }
+    }
+}
+
+/// The disk as the check of one file sees it. That file is read from the device. A check may also
+/// consult others, such as the next segment of the WAL.
+struct TargetDisk<'a> {
+    name: &'a FileName,
+    device: &'a DeviceReader<'a>,
+    others: LayeredReader,
+}
+
+impl TargetDisk<'_> {
+    fn reader_of(&self, name: &FileName) -> &dyn DiskRead {
+        if name == self.name { self.device } else { &self.others }
+    }
+}
+
+impl DiskRead for TargetDisk<'_> {
+    fn list(&self, dir: &FileName) -> Result<Vec<String>, DiskError> {
+        self.others.list(dir)
+    }
+
+    fn len(&self, name: &FileName) -> Result<Option<u64>, DiskError> {
+        self.reader_of(name).len(name)
+    }
+
+    fn read_at(&self, name: &FileName, offset: u64, len: usize) -> Result<Bytes, DiskError> {
+        self.reader_of(name).read_at(name, offset, len)
     }
 }
 
