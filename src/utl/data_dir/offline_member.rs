@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use norn_advice::Position;
 use norn_node::{
     CallId, Config, Credentials, Error, Host, Method, Node, NodeEvent, NodeInput, Ports, StreamId,
     Time,
@@ -23,6 +24,7 @@ pub struct OfflineMember {
     host: Host<LayeredDisk, LayeredReader>,
     outputs: CollectedOutputs,
     now: Time,
+    last_stored: Position,
     place: DataDirPaths,
 }
 
@@ -107,7 +109,11 @@ impl OfflineMember {
         let reader = disk.reader();
         let node = Node::open(&mut disk, reader, config, Time::default())
             .map_err(|error| start_error(error.into()))?;
+        let index = node.raft().status().last_index;
+        let term = node.raft().term_at(index).map_or(node.applied_term(), |term| term.0);
+
         let mut member = OfflineMember {
+            last_stored: Position::new(term, index.0),
             // `request` returns a whole response, so it has no use for chunks.
             host: Host::new(node, disk),
             outputs: CollectedOutputs::default(),
@@ -116,6 +122,12 @@ impl OfflineMember {
         };
         member.run_until_idle().map_err(start_error)?;
         Ok(member)
+    }
+
+    /// The last entry of the log as it was found. A sole voter elects itself when it is opened,
+    /// and appends another.
+    pub(crate) fn last_stored(&self) -> Position {
+        self.last_stored
     }
 
     pub fn node(&self) -> &Node<LayeredReader> {

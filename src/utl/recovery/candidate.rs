@@ -49,12 +49,12 @@ impl Candidate {
         let scratch = source::temporary_dir()?;
         let member = OfflineMember::read_only(place, EntryScope::All, scratch.path())?;
         let node = member.node();
-        let status = node.raft().status();
+        let Position { term, index, .. } = member.last_stored();
         Ok(Candidate {
             path: path.to_owned(),
             member: Some(MemberIdentity { id: node.id(), cluster_id: node.cluster_id() }),
-            term: node.raft().term_at(status.last_index).map_or(node.applied_term(), |term| term.0),
-            index: status.last_index.0,
+            term,
+            index,
             revision: node.store().current(),
             members: node.members().iter().cloned().collect(),
         })
