@@ -28,11 +28,13 @@ pub(crate) async fn run(args: &Arguments) -> CommandResult {
 /// The end of each timeline, oldest first.
 fn to_json(catalog: &Catalog) -> Value {
     let current = catalog.current_timelines();
+    let is_damaged = !catalog.problems().is_empty();
     let describe = |range: &RestorableRange| {
         json!({
             "timeline": range.timeline,
             "revision": range.last.revision,
             "is_current": current.contains(&range.timeline),
+            "is_backup_damaged": is_damaged,
         })
     };
 

@@ -26,7 +26,7 @@ pub(super) struct Arguments {
     pub(super) named: Vec<RecoveryInput>,
     /// Those that are only compared.
     pub(super) found: Vec<RecoveryInput>,
-    /// The arguments that cannot be read.
+    /// The arguments that cannot be read, or not completely.
     pub(super) unusable: Vec<String>,
 }
 
@@ -54,31 +54,56 @@ impl Arguments {
     /// Each timeline of a backup is a copy, unless the flags select one point.
     fn open_backup(&mut self, line: &CommandLine, target: &str) -> CommandResult {
         let timelines = backup::list(target, line).map_err(command_error)?;
-        let open = |timeline: Option<i64>| {
+        let open = |timeline: Option<i64>, point: &str| {
             let (restored, file) =
-                backup::restore(target, timeline, line).map_err(command_error)?;
+                backup::restore(target, timeline, point, line).map_err(command_error)?;
             RecoveryInput::from_backup(target, restored, file).map_err(command_error)
         };
+        let open_last =
+            |timeline: &Timeline| open(Some(timeline.number.into()), &timeline.last_point());
 
         if line.is_set("to") || line.is_set("timeline") {
-            let mut input = open(line.is_set("timeline").then(|| line.int("timeline")))?;
+            let number = line.is_set("timeline").then(|| line.int("timeline"));
+            let listed = timelines.iter().find(|listed| Some(listed.number.into()) == number);
+
+            let mut input = match listed {
+                _ if line.is_set("to") => open(number, line.text("to"))?,
+                Some(timeline) => open_last(timeline)?,
+                None => open(number, backup::LATEST)?,
+            };
             input.note_later_revisions(&timelines);
             self.named.push(input);
             return Ok(());
         }
 
-        let (current, earlier): (Vec<Timeline>, _) =
+        let mut is_complete = !timelines.iter().any(|timeline| timeline.is_backup_damaged);
+        let (mut current, mut earlier): (Vec<Timeline>, _) =
             timelines.into_iter().partition(|timeline| timeline.is_current);
+
+        // A new timeline is not listed until it has its first snapshot.
         if current.is_empty() {
-            // This fails, and says what can be restored.
-            self.named.push(open(None)?);
-        }
-        for timeline in current {
-            self.named.push(open(Some(timeline.number.into()))?);
+            current.extend(earlier.pop());
+            is_complete = false;
         }
 
-        for (age, Timeline { number, revision, .. }) in earlier.into_iter().rev().enumerate() {
-            let input = (age < EARLIER_TIMELINES_MAX).then(|| open(Some(number.into())));
+        // Some damage shows only in a restore, which then prints what can be restored.
+        for timeline in current {
+            match open_last(&timeline) {
+                Ok(input) => self.named.push(input),
+                Err(_) => {
+                    println!("not usable: the end of timeline {} of {target}", timeline.number);
+                    is_complete = false;
+                }
+            }
+        }
+
+        if !is_complete {
+            self.unusable.push(format!("a part of {target}"));
+        }
+
+        for (age, timeline) in earlier.into_iter().rev().enumerate() {
+            let Timeline { number, revision, .. } = timeline;
+            let input = (age < EARLIER_TIMELINES_MAX).then(|| open_last(&timeline));
             match input {
                 Some(Ok(input)) => self.found.push(input),
                 _ => println!(

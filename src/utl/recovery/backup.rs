@@ -16,7 +16,9 @@ const PROGRAM: &str = "nornbackup";
 
 const KEY_FLAG: &str = "encryption-key-file";
 
-/// Why a backup cannot be read. A recovery never goes on without a backup that it was given.
+pub(super) const LATEST: &str = "latest";
+
+/// Why a backup cannot be read. A recovery never passes over a backup in silence.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum BackupError {
     #[error(
@@ -44,6 +46,15 @@ pub(super) struct Timeline {
     pub(super) revision: i64,
     /// Whether no later timeline has replaced it.
     pub(super) is_current: bool,
+    /// Whether an object of any timeline is unusable. It may have held later revisions.
+    pub(super) is_backup_damaged: bool,
+}
+
+impl Timeline {
+    /// Its last restorable point. `nornbackup` refuses [`LATEST`] if damage hides a later one.
+    pub(super) fn last_point(&self) -> String {
+        if self.is_backup_damaged { self.revision.to_string() } else { LATEST.to_owned() }
+    }
 }
 
 /// The output of `nornbackup restore --write-out json`.
@@ -73,15 +84,15 @@ pub(super) fn list(target: &str, line: &CommandLine) -> Result<Vec<Timeline>, Ba
     run(Command::new(program()).arg("list"), target, line)
 }
 
-/// Builds a temporary snapshot of the point that `--to` names, or else of the latest one.
+/// Builds a temporary snapshot of a point, which has the syntax of `--to`.
 pub(super) fn restore(
     target: &str,
     timeline: Option<i64>,
+    point: &str,
     line: &CommandLine,
 ) -> Result<(Restored, SourceDatabase), BackupError> {
     let scratch = source::temporary_dir()?;
     let snapshot = scratch.path().join("db");
-    let point = if line.is_set("to") { line.text("to") } else { "latest" };
 
     let mut command = Command::new(program());
     command.args(["restore", &format!("--to={point}"), "--output"]).arg(&snapshot);

@@ -156,7 +156,7 @@ fn confirm_plan(line: &CommandLine, plan: &RecoveryPlan, copies: &Copies) -> Com
 
     let chosen = &copies.chosen;
     let loses_writes = |other: &&RecoveryInput| {
-        !other.contents.has_gaps && other.contents.surplus_over(&chosen.contents).writes > 0
+        !other.contents.has_gaps && !other.contents.surplus_over(&chosen.contents).is_empty()
     };
 
     let replaced = copies.in_data_dir(&plan.target.data_dir).filter(|_| !plan.is_rehearsal);

@@ -126,7 +126,9 @@ impl RecoveryInput {
         contents.has_diverged = lineage.has_diverged;
         contents.has_gaps = has_gaps;
         contents.is_damaged = salvaged.is_some();
-        if salvaged.is_none() {
+        if let Some(salvaged) = &salvaged {
+            contents.lost_revisions.clone_from(&salvaged.report.lost_revisions);
+        } else {
             (contents.committed_index, contents.committed_revision) = last_committed(&paths)?;
         }
 
@@ -305,7 +307,9 @@ fn last_committed(paths: &DataDirPaths) -> Result<(u64, i64), RecoveryError> {
     let scratch = source::temporary_dir()?;
     let member = OfflineMember::read_only(paths.clone(), EntryScope::Committed, scratch.path())?;
 
-    Ok((member.node().applied(), member.node().store().current()))
+    let index = member.node().applied().min(member.last_stored().index);
+
+    Ok((index, member.node().store().current()))
 }
 
 fn read_history(file: &SourceDatabase, has_gaps: bool) -> Result<History, RecoveryError> {

@@ -89,7 +89,7 @@ pub(super) fn plan(plan: &RecoveryPlan, copies: &Copies) -> String {
 }
 
 fn has_surplus(other: &RecoveryInput, chosen: &RecoveryInput) -> bool {
-    other.contents.surplus_over(&chosen.contents).writes > 0
+    !other.contents.surplus_over(&chosen.contents).is_empty()
 }
 
 /// Whether the cluster of `other` was made from that of `chosen`, and has taken writes.
@@ -220,18 +220,30 @@ fn compare(text: &mut String, chosen: &RecoveryInput, other: &RecoveryInput, how
         if let Some(salvaged) = other.salvaged() {
             add_line!(text, "{path} has later revisions, but is damaged.\n{}", salvaged.report);
         }
-    } else if lacking.writes == 0 {
+    } else if lacking.is_empty() && surplus.is_empty() {
         add_line!(text, "{path} has the same writes.");
     }
 
+    if lacking.in_gaps > 0 {
+        add_line!(text, "Damage has removed up to {} from {path}.", count(lacking.in_gaps));
+    }
+    if surplus.in_gaps > 0 {
+        add_line!(
+            text,
+            "GIVEN UP: up to {} in {path} that damage has removed from this copy. To keep that copy \
+             instead, {how_to_choose}.",
+            count(surplus.in_gaps)
+        );
+    }
+
     let unexplained = other.contents.history.count_unexplained_keys(&chosen.contents.history);
-    if unexplained > 0 && surplus.writes == 0 {
+    if unexplained > 0 && surplus.is_empty() {
         add_line!(
             text,
             "Warning: a compaction hides whether keys of {path} were deleted later, or were lost in \
              a rollback of the other members. Their number is {unexplained}."
         );
-    } else if surplus.writes == 0 && may_hide_later_writes(chosen, other) {
+    } else if surplus.is_empty() && may_hide_later_writes(chosen, other) {
         add_line!(
             text,
             "Warning: {path} has fewer revisions but was written to later, and a compaction hides \

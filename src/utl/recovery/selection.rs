@@ -1,6 +1,7 @@
 //! Compares copies by their writes, and recommends the one that loses the fewest.
 
 use std::cmp::Reverse;
+use std::ops::RangeInclusive;
 
 use norn_advice::{Position, Source};
 
@@ -21,6 +22,8 @@ pub(super) struct Contents {
     pub(super) is_damaged: bool,
     /// Whether damage has removed revisions before its last one.
     pub(super) has_gaps: bool,
+    /// The revisions that those gaps may have affected.
+    pub(super) lost_revisions: Vec<RangeInclusive<i64>>,
     /// The target and the timeline, if it is a continuous backup.
     pub(super) timeline: Option<(String, u32)>,
     /// Whether its cluster is known to have two histories, as after a rollback.
@@ -40,6 +43,14 @@ pub(super) struct Surplus {
     /// The number of further revisions from entries that a later term has replaced. Only a quorum
     /// that was rolled back can have acknowledged them.
     pub(super) replaced: i64,
+    /// The number of common writes that damage may have removed from the other copy.
+    pub(super) in_gaps: i64,
+}
+
+impl Surplus {
+    pub(super) fn is_empty(&self) -> bool {
+        self.writes == 0 && self.in_gaps == 0
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +72,7 @@ impl Contents {
             history,
             is_damaged: false,
             has_gaps: false,
+            lost_revisions: Vec::new(),
             timeline: None,
             has_diverged: false,
         }
@@ -104,7 +116,27 @@ impl Contents {
             precision,
             certain_writes: count_after(possible),
             replaced: (self.source.revision - end.max(after)).max(0),
+            in_gaps: other.count_lost_until(possible),
         }
+    }
+
+    /// The number of revisions up to `until` that damage may have removed. Another copy that
+    /// reaches so far has their effects, even if it has compacted their records.
+    fn count_lost_until(&self, until: i64) -> i64 {
+        let count = |lost: &RangeInclusive<i64>| {
+            let count_between = |after: i64, last: i64| {
+                let last = last.min(until).min(*lost.end());
+                (last - after.max(lost.start() - 1)).max(0)
+            };
+
+            // The revisions that a recovery has skipped were no writes.
+            let skipped = self.source.ancestors().filter_map(|source| {
+                source.first_revision.map(|first| count_between(source.revision, first))
+            });
+            (count_between(0, until) - skipped.sum::<i64>()).max(0)
+        };
+
+        self.lost_revisions.iter().map(count).fold(0, i64::saturating_add)
     }
 
     /// The revision at which a recovery has begun this copy's cluster.
@@ -253,7 +285,9 @@ pub(super) fn recommend(copies: &[&Contents]) -> Option<usize> {
         let others = copies.iter().filter(|other| is_eligible(other));
 
         // An upper bound would favour an old copy, whose writes the others have compacted.
-        let lost = others.map(|other| other.surplus_over(copy).certain_writes).max();
+        let surpluses = others.map(|other| other.surplus_over(copy));
+        let lost =
+            surpluses.map(|surplus| surplus.certain_writes.saturating_add(surplus.in_gaps)).max();
 
         // Among equal writes, a member has the exact users and leases, and a later one has the
         // changes to them that need no revision.
@@ -275,7 +309,7 @@ mod tests {
     const RECOVERED_AT: i64 = 5_000_000_000;
 
     /// Revisions that one history has written. Histories with other `tag`s have other records.
-    fn writes(revisions: std::ops::RangeInclusive<i64>, tag: u32) -> Vec<(i64, u32)> {
+    fn writes(revisions: RangeInclusive<i64>, tag: u32) -> Vec<(i64, u32)> {
         revisions.map(|revision| (revision, tag)).collect()
     }
 
@@ -489,6 +523,31 @@ mod tests {
     fn restore_with_the_old_ids_is_another_cluster() {
         let old = snapshot(1, &[writes(2..=23, 0)], 0);
         assert_comparison(&recovered(1, 4, 1004, 1), &old, (1, 19, 1));
+    }
+
+    #[test]
+    fn writes_in_the_gaps_of_a_damaged_copy_count_as_lost() {
+        let mut damaged = member(1, 2, &[writes(2..=77, 0)], 77);
+        damaged.is_damaged = true;
+        damaged.has_gaps = true;
+        damaged.lost_revisions = vec![41..=53];
+
+        // The backup has compacted those writes, but still has their effects.
+        for (last, in_gaps, chosen) in [(76, 13, 1), (45, 5, 0), (30, 0, 0)] {
+            let backup = snapshot(1, &[writes(last..=last, 0)], last);
+
+            assert_eq!(backup.surplus_over(&damaged).in_gaps, in_gaps);
+            assert_eq!(recommend(&[&damaged, &backup]), Some(chosen), "a backup until {last}");
+        }
+    }
+
+    #[test]
+    fn gap_across_a_recovery_has_only_its_writes() {
+        let mut damaged = recovered(2, 10, RECOVERED_AT, 50);
+        damaged.lost_revisions = vec![9..=RECOVERED_AT + 3];
+
+        assert_eq!(damaged.count_lost_until(RECOVERED_AT + 50), 5);
+        assert_eq!(damaged.count_lost_until(10), 2);
     }
 
     #[test]

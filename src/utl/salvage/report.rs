@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, RangeInclusive};
 
 use bytes::Bytes;
 use norn_go::quote;
@@ -26,6 +26,8 @@ pub(crate) struct Report {
     pub(super) unknown: Vec<String>,
     /// Whether data from before the salvaged state is lost, and not only later writes.
     pub(crate) has_gaps: bool,
+    /// The revisions that those gaps may have affected.
+    pub(crate) lost_revisions: Vec<RangeInclusive<i64>>,
 }
 
 /// The newest record of a key in the salvaged state.
@@ -70,6 +72,7 @@ impl Report {
         for (key, at) in &rebuilt.maybe_deleted {
             if keys.get(key).is_some_and(|newest| newest.revision == *at) {
                 report.add_key(key, "may be undeleted: a compaction may have removed its deletion");
+                report.lost_revisions.push(at.main..=at.main);
             }
         }
 
@@ -144,6 +147,11 @@ impl Report {
                 let effect = describe_key_loss(keys.get(key), at, gap.is_tombstone);
                 self.add_key(key, format!("{effect} (name read from the damaged record)"));
             }
+        }
+
+        for (first, last) in &ranges {
+            let first = if first.main == i64::MAX { 1 } else { first.main };
+            self.lost_revisions.push(first..=last.main);
         }
 
         self.lost.extend(ranges.into_iter().map(|(first, last)| describe_lost_range(first, last)));

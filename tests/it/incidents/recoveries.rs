@@ -93,6 +93,46 @@ fn backup_that_cannot_be_read_is_not_passed_over() {
     assert!(with_key.contains("a backup, timeline 1"), "{with_key}");
 }
 
+#[test]
+fn damaged_backup_is_compared_as_far_as_it_can_be_read() {
+    let mut site = single_member();
+    let backup = site.back_up("backup");
+    for value in ["first", "second"] {
+        site.shell.sh(&format!("nornctl put k {value}"));
+        site.run_until_accepted(&format!("nornbackup diff backup --from {}", site.revision_at(0)));
+    }
+    drop(backup);
+    site.hosts[0].stop();
+    site.shell.sh("truncate -s 10 $(ls backup/timeline-1/log/*/* | tail -n 1)");
+
+    let data_dir = site.hosts[0].data_dir().display().to_string();
+    let refused = site.run(&format!("nornutl recover {data_dir} backup --yes"));
+    assert!(refused.stdout.contains("a backup, timeline 1"), "{refused:#?}");
+    assert!(refused.stderr.contains("a part of backup is not usable"), "{refused:#?}");
+
+    site.shell.sh(&format!("nornutl recover {data_dir} backup --yes --use {data_dir}"));
+    site.hosts[0].start();
+    assert_eq!(site.shell.sh("nornctl get k --print-value-only"), "second\n");
+}
+
+/// A directory records only a few generations of its sources.
+#[test]
+fn old_members_stop_however_often_the_command_is_repeated() {
+    let mut site = Site::prepare(Mode::Join, 3, Duration::ZERO);
+    site.bootstrap();
+    site.writer.stop();
+    site.hosts.iter_mut().for_each(|host| host.stop());
+
+    for _ in 0..6 {
+        site.recover(0, "/var/lib/norn/data");
+    }
+    site.hosts[0].start();
+    site.revision_at(0);
+
+    site.hosts[1].launch();
+    wait_until_superseded(&site, 1);
+}
+
 /// The first recovery has passed over the backup, which then went on in a second timeline.
 #[test]
 fn earlier_timeline_of_a_backup_is_compared() {
