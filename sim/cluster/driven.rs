@@ -278,6 +278,12 @@ impl Cluster for DrivenCluster<'_> {
         });
     }
 
+    fn begin_faults(&mut self) {
+        for (after_us, fault) in self.state.drawn_faults.take() {
+            self.state.push_event_later(after_us, Event::Fault(fault));
+        }
+    }
+
     fn release_reader(&mut self) {
         self.state.scenario_link.take();
     }

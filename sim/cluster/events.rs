@@ -34,6 +34,8 @@ pub(super) async fn run_until(state: &Rc<State>, rng: &mut Rng, until_us: u64) {
                 }
                 Event::Joined { host } => members::start_later(host, 100_000),
                 Event::SendsDatabase { from, to } => members::maybe_break_snapshot(state, from, to),
+                Event::Fault(_) if state.is_healed.get() => {}
+                Event::Fault(fault) => members::inject(state, rng, fault),
                 Event::Operator(_) if state.is_over.get() => {}
                 Event::Operator(task) => operator::run(&mut DrivenCluster { state, rng }, task),
                 Event::ScenarioEnded => {

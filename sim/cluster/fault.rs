@@ -13,7 +13,7 @@ const RATES: [u64; 3] = [20_000, 200_000, 2_000_000];
 const SET_BACK_US: u64 = 5_000_000;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum ClusterFault {
+pub(crate) enum ClusterFault {
     Shared(Fault),
     /// All connections between two machines are reset.
     Sever {

@@ -172,6 +172,7 @@ async fn simulate(state: &Rc<State>) {
 /// Runs the fault phase.
 async fn run_fault_phase(state: &Rc<State>, rng: &mut Rng, faults: Vec<(u64, ClusterFault)>) {
     if let Some(pair) = state.options.overlap() {
+        state.drawn_faults.replace(faults);
         return overlap::run(&mut DrivenCluster { state, rng }, pair)
             .await
             .unwrap_or_else(|failure| state.fail(failure));

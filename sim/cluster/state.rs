@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 
 use super::certificates::Certificates;
 use super::credentials::ROOT;
+use super::fault::ClusterFault as ScheduledFault;
 use super::holders::LockHolders;
 use super::membership::{Membership, PEER_PORT};
 use super::relay_queue::Relay;
@@ -154,6 +155,7 @@ pub(crate) enum Event {
     /// A rule has fired, and this step follows after its delay.
     RuleFired(DueStep),
     RuleStep(DueStep),
+    Fault(ScheduledFault),
     Operator(Task),
     ScenarioEnded,
 }
@@ -176,6 +178,8 @@ pub(crate) struct State {
     pub counts: RefCell<Counts>,
     pub failure: RefCell<Option<Failure>>,
     pub events: RefCell<Vec<Event>>,
+    /// The faults that wait for an overlap's activity, each with its time since then.
+    pub(super) drawn_faults: RefCell<Vec<(u64, ScheduledFault)>>,
     /// Notified on every event or failure.
     pub bell: Notify,
     pub is_healed: Cell<bool>,
@@ -280,6 +284,7 @@ impl State {
             counts: RefCell::default(),
             failure: RefCell::default(),
             events: RefCell::default(),
+            drawn_faults: RefCell::default(),
             bell: Notify::new(),
             is_healed: Cell::new(false),
             is_unhurried: Cell::new(false),

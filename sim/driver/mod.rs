@@ -106,6 +106,8 @@ pub(crate) trait Cluster {
     fn note(&mut self, node: usize, text: impl FnOnce() -> String) {
         self.record(EventKind::Log { node }, text);
     }
+    /// Begins the random faults of a run with an overlap. Their times count from now.
+    fn begin_faults(&mut self);
     fn disrupt(&mut self, node: usize, how: Disruption, for_us: u64);
     /// Ends a disruption early. Those of the network all end together.
     fn end_disruption(&mut self, node: usize, how: Disruption);

@@ -1,5 +1,6 @@
 //! Brings about the [overlap](crate::run_plan::overlap) of a seed: begins its activity on one
-//! member, holds it open, and causes the event.
+//! member, holds it open, and causes the event. The seed's other faults begin once the activity is
+//! open, and a second interruption may meet the activity as it resumes.
 
 use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
@@ -36,6 +37,16 @@ const OVERWRITTEN_ENTRIES: usize = 5;
 /// The lease of every tenth key that is written in a batch. It outlasts the run.
 const LEASE: pb::LeaseGrantRequest = pb::LeaseGrantRequest { id: 9_000, ttl: 3_600 };
 const KEYS_PER_LEASED_KEY: usize = 10;
+/// The interruptions that need no preparation, and take effect before an activity has ended.
+const SECOND_INTERRUPTIONS: [Interruption; 7] = [
+    Interruption::Election,
+    Interruption::AuthChange,
+    Interruption::Compaction,
+    Interruption::Restart,
+    Interruption::FullDisk,
+    Interruption::HungDisk,
+    Interruption::LostConnection,
+];
 
 struct OverlapRun<'a, C> {
     cluster: &'a mut C,
@@ -71,13 +82,14 @@ pub(crate) async fn run(cluster: &mut impl Cluster, overlap: Overlap) -> CheckRe
         run.write_past_snapshot().await;
     }
     run.cluster.with_overlaps(|overlaps| overlaps.take_reached(overlap));
-    run.interrupt().await;
+    run.cluster.begin_faults();
+    run.interrupt(overlap.1).await;
     run.wait(|run| run.cluster.with_overlaps(|overlaps| overlaps.take_reached(overlap))).await;
     // The activity resumes at once, while the event takes effect, or when that is over.
     let within_us = *run.rng.pick(&[1, STEP_US, run.cluster.options().election_us()]);
     run.cluster.run_for(run.rng.below(within_us)).await;
     run.release();
-    run.maybe_lose_appends().await;
+    run.maybe_interrupt_again().await;
     run.cluster.run_for(10 * STEP_US).await;
     Ok(())
 }
@@ -247,10 +259,10 @@ impl<C: Cluster> OverlapRun<'_, C> {
         false
     }
 
-    /// In half of the runs, loses the leader's appends for a while, beginning within the first few
-    /// round trips of the activity that has resumed.
-    async fn maybe_lose_appends(&mut self) {
-        if self.rng.below(2) == 0 || !self.cluster.supports(Disruption::LoseAppends) {
+    /// In three runs of four, interrupts the activity within the first few round trips after it
+    /// has resumed: by another event, or by losing the leader's appends for a while.
+    async fn maybe_interrupt_again(&mut self) {
+        if self.rng.below(4) == 0 {
             return;
         }
 
@@ -258,7 +270,12 @@ impl<C: Cluster> OverlapRun<'_, C> {
         let round_trip_us = 2 * options.latency_us + options.disk_us;
         self.cluster.run_for(self.rng.below(4 * round_trip_us)).await;
 
-        if let Some(leader) = self.cluster.leader() {
+        let loses_appends =
+            self.rng.below(2) == 0 && self.cluster.supports(Disruption::LoseAppends);
+        if !loses_appends {
+            let interruption = *self.rng.pick(&SECOND_INTERRUPTIONS);
+            self.interrupt(interruption).await;
+        } else if let Some(leader) = self.cluster.leader() {
             self.cluster.disrupt(leader, Disruption::LoseAppends, 5 * STEP_US);
         }
     }
@@ -370,11 +387,11 @@ impl<C: Cluster> OverlapRun<'_, C> {
         self.cluster.run_for(5 * STEP_US).await;
     }
 
-    async fn interrupt(&mut self) {
+    async fn interrupt(&mut self, interruption: Interruption) {
         let subject = self.subject;
         let election_us = self.cluster.options().election_us();
         let for_us = self.rng.between(election_us / 4, 2 * election_us);
-        let how = match self.overlap.1 {
+        let how = match interruption {
             Interruption::Election => {
                 // A successor must have the leader's log.
                 let members = self

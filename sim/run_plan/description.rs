@@ -93,9 +93,6 @@ fn format_shares(names: &[&str], weights: &[u64]) -> String {
 }
 
 fn describe_faults(o: &Options, tier: Tier) -> Vec<String> {
-    if let Some((activity, interruption)) = o.overlap() {
-        return vec![format!("{interruption:?} during {activity:?}")];
-    }
     let hard = &o.hardships;
     let whole_servers = [
         ("a peer stream is corrupted", hard.nonsense_every_us),
@@ -113,7 +110,7 @@ fn describe_faults(o: &Options, tier: Tier) -> Vec<String> {
         ("a sync fails", o.sync_failure_every_us),
         ("all members lose power", o.blackout_every_us),
         ("leadership is transferred", o.transfer_every_us),
-        ("the membership changes", o.member_every_us),
+        ("the membership changes", o.member_every_us * u64::from(o.overlap().is_none())),
         ("a disk gets full", o.full_every_us),
         ("a file on a disk is damaged", o.rot_every_us),
         ("a disk read fails", o.unreadable_every_us),
@@ -132,8 +129,12 @@ fn describe_faults(o: &Options, tier: Tier) -> Vec<String> {
         ("startups crash", o.boot_crash_permille),
     ];
     let chances = chances.into_iter().filter(|(_, permille)| *permille > 0);
-    let mut lines: Vec<String> =
-        often.map(|(what, every)| format!("{what}: every {}", Micros(every))).collect();
+
+    let mut lines = Vec::new();
+    if let Some((activity, interruption)) = o.overlap() {
+        lines.push(format!("{interruption:?} during {activity:?}"));
+    }
+    lines.extend(often.map(|(what, every)| format!("{what}: every {}", Micros(every))));
     lines.extend(
         chances.map(|(what, permille)| format!("{what}: {}.{} %", permille / 10, permille % 10)),
     );

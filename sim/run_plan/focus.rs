@@ -7,7 +7,7 @@ use crate::run_plan::overlap::{self, Activity, Interruption};
 use crate::run_plan::profile::Profile;
 use crate::run_plan::reductions::{CLUSTER, COMPONENTS};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Focus {
     Everything,
     /// Elections, replication and reads, under faults of the network and of leaders.
@@ -21,7 +21,7 @@ pub(crate) enum Focus {
     Watches,
     /// The API and the server's connections, with few faults.
     Requests,
-    /// One [overlap](super::overlap), and no other faults.
+    /// One [overlap](super::overlap), alone or under a few kinds of other faults.
     Overlap,
 }
 
@@ -31,6 +31,28 @@ const FOCUSES: [Focus; 8] =
     [Everything, Consensus, Consensus, Membership, Storage, Leases, Watches, Requests];
 /// Watchers in a few runs of the core tier. They share a few streams.
 const CROWD_OF_WATCHERS: usize = 2_000;
+/// The length of an overlap's fault phase, which begins once its activity is open.
+const OVERLAP_FAULTS_US: u64 = 600_000;
+
+/// Draws the kinds of faults that accompany an overlap. Many bugs need a third condition, but
+/// with all faults at once, few activities would stay open until their interruption.
+struct Companions {
+    rng: Rng,
+    permille: u64,
+}
+
+impl Companions {
+    fn draw(options: &Options, focus: Focus) -> Companions {
+        let mut rng = options.rng_for("companions");
+        let permille = if focus == Overlap { *rng.pick(&[0, 150, 300]) } else { 0 };
+
+        Companions { rng, permille }
+    }
+
+    fn includes_next(&mut self) -> bool {
+        self.rng.chance_permille(self.permille)
+    }
+}
 
 impl Options {
     pub(crate) fn focus(&self) -> Focus {
@@ -41,7 +63,7 @@ impl Options {
         }
     }
 
-    /// The pair that replaces the random faults of this seed.
+    /// The pair around which the faults of this seed occur.
     pub(crate) fn overlap(&self) -> Option<overlap::Overlap> {
         let nth = mix(self.seed ^ 0x5061_6972) as usize % overlap::all().count();
         overlap::all().nth(nth).filter(|_| self.focus() == Overlap && self.has_drills)
@@ -168,7 +190,7 @@ impl Options {
         self.clients = 2;
         self.watchers = 1;
         self.think_us = 60_000;
-        self.safety_us = 600_000;
+        self.safety_us = OVERLAP_FAULTS_US;
         self.tick_ms = 100;
         self.election_ticks = 5;
         self.latency_us = self.latency_us.min(1_000);
@@ -183,7 +205,6 @@ impl Options {
         self.is_mixed = false;
         self.hardships.has_mixed_flags = false;
         self.limits = norn_node::Limits::default();
-        self.slow_disk_permille = 0;
         self.snapshot_crash_permille = 0;
         // A leader retains whole segments of its WAL, up to a quarter of the database.
         let reads_wal = matches!(self.overlap(), Some((Activity::ReadingWal, _)));
@@ -203,6 +224,10 @@ impl Options {
             // The operator's machines exist, but it makes no change of its own.
             self.member_every_us = 1 << 40;
             self.strict_reconfig = false;
+
+            // No other change may overlap the replacement of a member with a damaged disk.
+            self.rot_every_us = 0;
+            self.stray_every_us = 0;
         }
     }
 
@@ -211,6 +236,7 @@ impl Options {
         let network = [Consensus, Membership, Leases];
         let all = [Consensus, Membership, Storage, Watches];
         let safety_us = self.safety_us;
+        let mut companions = Companions::draw(self, focus);
         let intervals: [(&mut u64, &[Focus]); 19] = [
             (&mut self.crash_every_us, &all),
             (&mut self.blackout_every_us, &[Consensus, Membership, Storage]),
@@ -233,15 +259,32 @@ impl Options {
             (&mut self.hardships.narrow_links_every_us, &[Consensus, Storage]),
         ];
         for (every_us, homes) in intervals {
-            *every_us = if homes.contains(&focus) { *every_us * safety_us / drawn_us } else { 0 };
+            let is_companion = companions.includes_next() && *every_us > 0 && !homes.is_empty();
+
+            *every_us = if homes.contains(&focus) {
+                *every_us * safety_us / drawn_us
+            } else if is_companion {
+                OVERLAP_FAULTS_US / 2
+            } else {
+                0
+            };
         }
+
         if !network.contains(&focus) {
             self.loss_permille = 0;
-            self.duplicate_permille = 0;
-            self.tail_permille = 0;
-            self.late_reply_permille = 0;
-            self.garble_permille = 0;
             self.hardships.long_pause_every_us = 0;
+
+            for permille in [
+                &mut self.duplicate_permille,
+                &mut self.tail_permille,
+                &mut self.late_reply_permille,
+                &mut self.garble_permille,
+            ] {
+                *permille *= u64::from(companions.includes_next());
+            }
+        }
+        if focus == Overlap && !companions.includes_next() {
+            self.slow_disk_permille = 0;
         }
         if focus != Storage {
             self.quota_bytes = 0;

@@ -293,6 +293,10 @@ impl Cluster for World {
         Cluster::send(self, node, Request::Range(request));
     }
 
+    fn begin_faults(&mut self) {
+        self.schedule_faults();
+    }
+
     fn release_reader(&mut self) {
         self.holds_readers = false;
     }

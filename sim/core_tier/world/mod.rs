@@ -289,6 +289,8 @@ pub struct World {
     measured_us: Option<u64>,
     /// Members whose appends are lost if they have entries, and until when.
     losing_appends: BTreeMap<usize, u64>,
+    /// The faults that are not scheduled yet, each with its time since the first may occur.
+    drawn_faults: Vec<(u64, Fault)>,
     rules: ArmedRules,
     /// Errors of the operations that belong to no client.
     errors: BTreeMap<usize, norn_node::Error>,
@@ -360,6 +362,7 @@ impl World {
             full: BTreeMap::new(),
             measured_us: None,
             losing_appends: BTreeMap::new(),
+            drawn_faults: Vec::new(),
             rules: ArmedRules::default(),
             errors: BTreeMap::new(),
             damaged_wals: BTreeSet::new(),
@@ -415,16 +418,23 @@ impl World {
         let (rules, rule_count) = rules::draw(&self.options, faults.len());
         self.rules = ArmedRules::new(rules);
         self.counts.faults = faults.len() + rule_count;
-        for (at, fault) in Reductions::filter_faults(&self.options, faults, Fault::node) {
-            if let Fault::Upgrade { node, .. } = fault {
-                self.members[node].version = OLDER;
-            }
-            self.schedule(at, ScheduledEvent::Fault { fault });
+        self.drawn_faults = Reductions::filter_faults(&self.options, faults, Fault::node);
+        if self.options.overlap().is_none() {
+            self.schedule_faults();
         }
         self.schedule(0, ScheduledEvent::GenerateCall);
         self.schedule(COMPARE_INTERVAL_US, ScheduledEvent::Compare);
         self.schedule(repair::SCRUB_INTERVAL_US, ScheduledEvent::ScrubRandomMember);
         operator::start(self);
+    }
+
+    fn schedule_faults(&mut self) {
+        for (after_us, fault) in std::mem::take(&mut self.drawn_faults) {
+            if let Fault::Upgrade { node, .. } = fault {
+                self.members[node].version = OLDER;
+            }
+            self.schedule(after_us, ScheduledEvent::Fault { fault });
+        }
     }
 
     /// Indexes of the machines that belong to the cluster, and whether each is a voter.
