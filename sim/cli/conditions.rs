@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::run_plan::focus::Focus;
+
 const MARKER: &str = "sometimes!(";
 /// The folders of `src` whose code the simulator runs.
 const MARKED_CRATES: [&str; 6] = ["advice", "mvcc", "node", "raft", "server", "storage"];
@@ -14,6 +16,13 @@ struct Condition {
     name: String,
     /// Relative to `src`.
     file: PathBuf,
+}
+
+/// What one seed has cost and reached.
+pub(super) struct SeedYield {
+    pub(super) focus: Focus,
+    pub(super) cpu_us: u64,
+    pub(super) conditions: Vec<String>,
 }
 
 /// Finds the markers in the checkout that this program was built from. A condition that no run
@@ -43,7 +52,8 @@ fn names_in(source: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Prints each condition with the number of seeds that have reached it, rarest first.
-pub(super) fn print(seeds_by_name: &BTreeMap<&str, usize>) {
+pub(super) fn print(yields: &[SeedYield]) {
+    let seeds_by_name = count_seeds(yields);
     let mut conditions = match find_all() {
         Ok(conditions) => conditions,
         Err(error) => return println!("the list of conditions needs the source: {error}"),
@@ -61,9 +71,68 @@ pub(super) fn print(seeds_by_name: &BTreeMap<&str, usize>) {
     println!("conditions: {reached} of {}", conditions.len());
 }
 
+fn count_seeds(yields: &[SeedYield]) -> BTreeMap<&str, usize> {
+    let mut seeds_by_name = BTreeMap::new();
+
+    for name in yields.iter().flat_map(|seed| &seed.conditions) {
+        *seeds_by_name.entry(name.as_str()).or_default() += 1;
+    }
+    seeds_by_name
+}
+
+/// What the seeds of one focus have cost and reached together.
+#[derive(Debug, Default, PartialEq)]
+struct FocusYield {
+    seeds: usize,
+    cpu_us: u64,
+    /// Each condition is worth one point, which the seeds that have reached it share.
+    points: f64,
+}
+
+fn sum_by_focus(yields: &[SeedYield]) -> BTreeMap<Focus, FocusYield> {
+    let seeds_by_name = count_seeds(yields);
+    let mut sums = BTreeMap::<Focus, FocusYield>::new();
+
+    for seed in yields {
+        let shares = seed.conditions.iter().map(|name| 1.0 / seeds_by_name[name.as_str()] as f64);
+
+        let sum = sums.entry(seed.focus).or_default();
+        sum.seeds += 1;
+        sum.cpu_us += seed.cpu_us;
+        sum.points += shares.sum::<f64>();
+    }
+    sums
+}
+
+/// Prints what each focus gains for its time, from which its weight is chosen.
+pub(super) fn print_yields(yields: &[SeedYield]) {
+    println!("{:<12}{:>7}{:>9}{:>9}{:>12}", "focus", "seeds", "CPU s", "points", "per CPU s");
+
+    for (focus, FocusYield { seeds, cpu_us, points }) in sum_by_focus(yields) {
+        let name = format!("{focus:?}").to_lowercase();
+        let cpu_s = cpu_us as f64 / 1e6;
+
+        println!("{name:<12}{seeds:>7}{cpu_s:>9.1}{points:>9.1}{:>12.2}", points / cpu_s);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn seeds_share_the_point_of_a_condition() {
+        let seed = |focus, names: &[&str]| SeedYield {
+            focus,
+            cpu_us: 10,
+            conditions: names.iter().map(|name| (*name).to_owned()).collect(),
+        };
+        let yields = [seed(Focus::Leases, &["common"]), seed(Focus::Storage, &["common", "rare"])];
+
+        let sums = sum_by_focus(&yields);
+        assert_eq!(sums[&Focus::Leases], FocusYield { seeds: 1, cpu_us: 10, points: 0.5 });
+        assert_eq!(sums[&Focus::Storage], FocusYield { seeds: 1, cpu_us: 10, points: 1.5 });
+    }
 
     #[test]
     fn names_are_found_on_any_line_of_a_marker() {

@@ -12,6 +12,7 @@ use prost_reflect::{
 
 use super::args::Args;
 use super::case_result::CaseResult;
+use super::conditions::SeedYield;
 use super::launch::Launcher;
 use super::runner::run_core;
 use super::{conditions, parallel};
@@ -156,11 +157,11 @@ pub fn report(args: &Args) -> Result<RunStatus, String> {
     let started = Instant::now();
     let has_time = |_: &_| args.time.is_none_or(|time| started.elapsed() < time);
 
-    let seeds = Mutex::new((BTreeMap::<String, usize>::new(), 0, RunStatus::Pass));
+    let seeds = Mutex::new((BTreeMap::<String, usize>::new(), Vec::new(), RunStatus::Pass));
     parallel::for_each(args.jobs, args.cases.iter().take_while(has_time), |case| {
         let ran = run(case)?;
-        let (counts, run_count, exit) = &mut *seeds.lock().expect("no job panics");
-        *run_count += 1;
+        let (counts, yields, exit) = &mut *seeds.lock().expect("no job panics");
+        yields.push(yield_of(case, &ran));
 
         for line in ran.text.lines() {
             match line.strip_prefix(PREFIX) {
@@ -172,14 +173,11 @@ pub fn report(args: &Args) -> Result<RunStatus, String> {
         *exit = ran.exit.max(*exit);
         Ok(true)
     })?;
-    let (counts, run_count, exit) = seeds.into_inner().expect("no job panics");
-    println!("{run_count} seeds in {:.0} s", started.elapsed().as_secs_f64());
+    let (counts, yields, exit) = seeds.into_inner().expect("no job panics");
+    println!("{} seeds in {:.0} s", yields.len(), started.elapsed().as_secs_f64());
 
-    let reached = counts.iter().filter_map(|(fact, seeds)| {
-        let name = fact.strip_prefix("condition ")?;
-        Some((name, *seeds))
-    });
-    conditions::print(&reached.collect());
+    conditions::print(&yields);
+    conditions::print_yields(&yields);
 
     let has_all_overlaps = print_matrix(&counts);
     let needs_all_allowances = print_allowances(&counts, is_cluster);
@@ -192,6 +190,17 @@ pub fn report(args: &Args) -> Result<RunStatus, String> {
         );
     }
     Ok(if is_complete || exit != RunStatus::Pass { exit } else { RunStatus::Harness })
+}
+
+fn yield_of(case: &Case, ran: &CaseResult) -> SeedYield {
+    let facts = ran.text.lines().filter_map(|line| line.strip_prefix(PREFIX));
+    let conditions = facts.filter_map(|fact| fact.strip_prefix("condition "));
+
+    SeedYield {
+        focus: case.options().focus(),
+        cpu_us: ran.stats.cpu_us,
+        conditions: conditions.map(str::to_owned).collect(),
+    }
 }
 
 fn print_matrix(seeds: &BTreeMap<String, usize>) -> bool {
