@@ -42,7 +42,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [search, regressions, coverage, fuzz]
+        part: [search, regressions, coverage, tests, fuzz]
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/setup

@@ -98,6 +98,11 @@ fn select(only: Option<&str>) -> Result<Vec<Mutant>, String> {
     if mutants.is_empty() {
         return Err("only a fuzz target detects this mutant: see fuzz/mutants".to_owned());
     }
+
+    mutants.retain(|mutant| !mutant.is_detected_by(Detector::Test));
+    if mutants.is_empty() {
+        return Err("only a test detects this mutant: see sim/ci/test-mutants".to_owned());
+    }
     Ok(mutants)
 }
 

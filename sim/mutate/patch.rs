@@ -30,7 +30,9 @@ pub struct Patch {
     pub less: Option<String>,
     /// The invariant whose violation is expected to reveal the mutant.
     pub invariant: Option<String>,
-    /// Whether no known seed finds it.
+    /// For [`Detector::Test`]: the name of the test function that must fail.
+    pub test: Option<String>,
+    /// Whether no known seed finds it. A bug that the product has had must always be found.
     #[serde(default)]
     pub is_undetected: bool,
     /// Whether the patch generates a mutant `Name.Method` for each method of the protocol.
@@ -55,6 +57,8 @@ pub enum Detector {
     Restored,
     /// A fuzz target (`fuzz/mutants`).
     Fuzz,
+    /// The test that the patch names (`sim/ci/test-mutants`).
+    Test,
 }
 
 #[derive(Debug, Deserialize)]
@@ -177,6 +181,30 @@ mod tests {
         let switches: BTreeSet<&str> =
             uses.filter_map(|rest| rest.split([')', ',']).next()).collect();
         assert_eq!(switches, names);
+    }
+
+    #[test]
+    fn no_real_bug_is_undetected() {
+        for patch in load().unwrap().iter().filter(|patch| patch.is_undetected) {
+            let is_invented = ["constructed", "model-written"].contains(&patch.origin.as_str());
+            assert!(is_invented, "{} needs a seed or a test", patch.path.display());
+        }
+    }
+
+    #[test]
+    fn every_test_that_must_find_a_mutant_exists() {
+        let mut sources = String::new();
+        for file in ["src", "tests"].into_iter().flat_map(|dir| files(workspace(), dir).unwrap()) {
+            if file.extension().is_some_and(|extension| extension == "rs") {
+                sources += &fs::read_to_string(workspace().join(file)).unwrap();
+            }
+        }
+
+        for Patch { detector, test, path, .. } in load().unwrap() {
+            let count = test.map(|name| sources.matches(&format!("fn {name}(")).count());
+            let expected = (detector == Some(Detector::Test)).then_some(1);
+            assert_eq!(count, expected, "{}", path.display());
+        }
     }
 
     #[test]

@@ -2,14 +2,15 @@
 //!
 //! A mutant is a deliberate bug that the simulator or a fuzz target must detect. The production
 //! crates do not depend on this crate: `norn-mutate` applies the edits in `sim/mutants` to a copy
-//! of the workspace, and only that copy has switches. All of them are off until [`enable`] turns
-//! one on, so a single build serves every mutant.
+//! of the workspace, and only that copy has switches. All of them are off, except the one that
+//! [`enable`] or the variable `NORN_PLANT` names. So a single build serves every mutant.
 //!
 //! This crate has no list of the mutants, so a new one rebuilds only the crate that it changes.
 
 mod compat;
 
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 #[allow(deprecated)]
@@ -29,7 +30,11 @@ macro_rules! mutant {
 }
 
 /// The switch of the enabled mutant.
-static ENABLED: AtomicU64 = AtomicU64::new(NO_SWITCH);
+static ENABLED: LazyLock<AtomicU64> = LazyLock::new(|| {
+    let name = mutant_in_env("NORN_PLANT").filter(|_| is_switchable());
+
+    AtomicU64::new(name.as_deref().map(current_name).map_or(NO_SWITCH, switch_of))
+});
 const NO_SWITCH: u64 = 0;
 
 /// Whether this is a build of the mutated copy.
@@ -53,10 +58,16 @@ pub fn enable(name: Option<&str>) {
 /// # Panics
 /// If there is no such mutant, or this is not a build of the mutated copy.
 pub fn enable_from_env(variable: &str) {
-    let Ok(name) = std::env::var(variable) else { return };
+    if let Some(name) = mutant_in_env(variable) {
+        enable(Some(&name));
+    }
+}
+
+fn mutant_in_env(variable: &str) -> Option<String> {
+    let name = std::env::var(variable).ok()?;
 
     assert!(has_patch(current_name(&name)), "{variable}={name}: no such mutant in sim/mutants");
-    enable(Some(&name));
+    Some(name)
 }
 
 /// Whether a folder of `sim/mutants` has a file that is named after a mutant.

@@ -177,3 +177,80 @@ impl Meter {
         stall.check() && account.evicts_stalled()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use norn_grpc::Time;
+    use norn_grpc::keepalive::KeepaliveConfig;
+
+    use super::*;
+    use crate::admission::account::Counted;
+    use crate::admission::budget::MemoryBudget;
+    use crate::admission::stall::{CHECKS_MAX, PROGRESS_BYTES};
+
+    const BUDGET_BYTES: usize = 16 << 20;
+
+    /// A connection that has received the beginning of a large request, and has no output left.
+    fn connection_with_upload() -> Connection {
+        const DATA: u8 = 0;
+        const HEADERS: u8 = 1;
+        const SETTINGS: u8 = 4;
+        const END_HEADERS: u8 = 4;
+        /// `POST`, `http` and `/` in HPACK's static table.
+        const REQUEST_HEAD: [u8; 3] = [0x83, 0x86, 0x84];
+
+        let frame = |kind: u8, flags: u8, stream: u32, payload: &[u8]| {
+            let length = (payload.len() as u32).to_be_bytes();
+            [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+        };
+        let input = [
+            b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
+            frame(SETTINGS, 0, 0, &[]),
+            frame(HEADERS, END_HEADERS, 1, &REQUEST_HEAD),
+            frame(DATA, 0, 1, &[0; PROGRESS_BYTES / 2]),
+        ];
+
+        let never = Duration::ZERO;
+        let limits = Limits {
+            streams_max: STREAMS_MIN,
+            stream_window: INITIAL_WINDOW,
+            connection_window: INITIAL_WINDOW,
+            header_bytes_max: 1 << 10,
+            keepalive: KeepaliveConfig { ping_min: never, interval: never, timeout: never },
+        };
+        let mut connection = Connection::new(limits, Time::ZERO);
+        connection.receive(&input.concat(), Time::ZERO);
+        connection.advance_output(connection.output().len());
+
+        assert!(connection.transferred_bytes() > PROGRESS_BYTES as u64 / 2);
+        connection
+    }
+
+    fn open_account() -> Arc<Account> {
+        Account::open(&MemoryBudget::new(BUDGET_BYTES, u32::MAX, None), None)
+    }
+
+    #[test]
+    fn connection_is_checked_while_its_upload_waits_for_memory() {
+        let account = open_account();
+        let connection = connection_with_upload();
+        let meter = Meter::new(&account, &connection);
+        assert!(!meter.needs_check(&connection));
+
+        let _waiting = Counted::new(&account.waiting);
+        assert!(meter.needs_check(&connection));
+    }
+
+    #[test]
+    fn stalled_upload_is_closed_although_its_connection_migrates() {
+        let account = open_account();
+        let connection = connection_with_upload();
+        let _upload = Counted::new(&account.uploads);
+        let _memory = account.charge(Use::Uploads, BUDGET_BYTES);
+
+        let migrate_and_check = |_| Meter::new(&account, &connection).check(&connection, 0);
+        assert!((0..CHECKS_MAX).any(migrate_and_check));
+    }
+}

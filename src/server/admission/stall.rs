@@ -5,8 +5,8 @@ use std::time::Duration;
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A client is stalled if it has not read or sent this many bytes during this many checks. That is
 /// 26 kbit/s, and TCP retransmits after a pause of a few seconds at most.
-const PROGRESS_BYTES: usize = 32 << 10;
-const CHECKS_MAX: u32 = 10;
+pub(super) const PROGRESS_BYTES: usize = 32 << 10;
+pub(super) const CHECKS_MAX: u32 = 10;
 /// Limit of a socket's unsent bytes. The kernel wakes a writer when half of them are sent. Without
 /// this limit, the buffer grows to megabytes, and a client that reads 100 kB/s shows no progress.
 pub(crate) const KERNEL_UNSENT_BYTES: u32 = 2 * PROGRESS_BYTES as u32;

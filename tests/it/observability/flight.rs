@@ -9,9 +9,9 @@ use norn_tests::req::*;
 use norn_tests::{Cluster, Server, ServerSetup};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
-const AS_RECORDED: &str = "every turn reproduced its recorded output";
+pub(crate) const AS_RECORDED: &str = "every turn reproduced its recorded output";
 
-fn replay(dir: &Path, more: &[&str]) -> Output {
+pub(crate) fn replay(dir: &Path, more: &[&str]) -> Output {
     run(Command::new(norn_sim_path()).arg("flight").arg(dir).args(more), TIMEOUT)
 }
 

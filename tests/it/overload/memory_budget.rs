@@ -390,6 +390,28 @@ async fn sorted_ranges_of_a_transaction_take_turns_and_delay_no_upload() {
     peak.assert_within_budget(0);
 }
 
+#[tokio::test]
+async fn sort_does_not_wait_for_the_memory_of_its_own_request() {
+    // The request alone exceeds its connection's share, which is half of what is free.
+    let request_bytes = (BUDGET_MB as usize * 2 / 5) << 20;
+    let setup = ServerSetup::single_member()
+        .flag("--unsafe-no-fsync")
+        .flag(format!("--memory-budget={BUDGET_MB}MB"))
+        .flag(format!("--max-request-bytes={}", request_bytes + 1_000));
+    let server = Server::start_with(setup);
+    let client = Client::with_timeout(&server.client_url(), TIMEOUT);
+    fill(&client, 30, 100_000).await;
+
+    let absent = op_get(get(&"a".repeat(request_bytes)));
+    let sorted = op_get(RangeRequest { sort_order: 2, sort_target: 3, ..prefix("k") });
+    let request = txn(vec![], vec![sorted], vec![absent]);
+
+    let connection = Connection::open_with_window(&server.client_address(), 1 << 30).await.unwrap();
+    let mut call = send_call(&connection, "/etcdserverpb.KV/Txn", &request).await;
+    let response = tokio::time::timeout(TIMEOUT, call.next()).await.unwrap().unwrap();
+    assert!(response.len() > 30 * 100_000);
+}
+
 /// Begins to read all keys, pauses, deletes them, and compacts. Returns the call and its
 /// connection.
 async fn compact_under_a_reader(

@@ -13,6 +13,7 @@ use norn_tests::req::{get, put};
 use norn_tests::{Cluster, Server, ServerSetup, files};
 
 use crate::backup_and_repair::salvage::path_str;
+use crate::observability::flight::{AS_RECORDED, replay};
 use crate::support::disk_faults::has_strace;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -103,6 +104,34 @@ async fn the_spare_wal_segment_takes_its_space_without_fallocate() {
         (len, blocks) = (spare.len(), spare.blocks());
     }
     assert!(blocks * 512 >= len, "{blocks} blocks");
+}
+
+/// A member that cannot zero the end of its WAL starts in another state.
+#[tokio::test]
+async fn start_on_a_full_disk_is_replayed() {
+    if !has_strace() {
+        return;
+    }
+    let mut server = Server::start_with(ServerSetup::single_member());
+    server.client().put(put("k", "v")).await.unwrap();
+    server.terminate();
+
+    // The next start extends the segment again, with thousands of writes.
+    let wal = server.data_dir().join("member/wal/0000000000000000-0000000000000000.wal");
+    fs::File::options().write(true).open(&wal).unwrap().set_len(1 << 20).unwrap();
+
+    let recording = server.dir().join("recording");
+    server.setup.flags.push(format!("--flight-recorder={}", recording.display()));
+    let options =
+        ["-P", path_str(&wal), "--trace=pwrite64", "--inject=pwrite64:error=ENOSPC:when=1000"];
+    let mut traced = Traced::launch(&server, &options);
+    traced.wait_serving().await;
+    server.client().put(put("k", "w")).await.unwrap();
+    assert!(traced.trace().contains("INJECTED"));
+    drop(traced);
+
+    let output = replay(&recording, &[]).ok();
+    assert!(output.contains(AS_RECORDED), "{output}");
 }
 
 #[tokio::test]
