@@ -1,6 +1,6 @@
 //! The workload of a Kubernetes cluster with a given number of nodes: `nornbench kube --nodes N`.
 //! It is open-loop: requests are sent when nodes would send them, not when the previous response
-//! arrives. See `docs/deploying/sizing.md` for where the numbers come from.
+//! arrives. See `docs/reference/benchmarks.md` for where the numbers come from.
 
 mod pacer;
 mod pods;
