@@ -271,7 +271,8 @@ impl<'a> Case<'a> {
         }
 
         let node = self.faulty.cluster.node(self.member);
-        let (revision, lagging) = (node.store().current(), node.watchers().catching_up_count());
+        let revision = node.store().current();
+        let lagging = node.watchers().catching_up_count();
         panic!("{:?} lacks events at revision {revision}; {lagging} lag", self.find_waiting());
     }
 
