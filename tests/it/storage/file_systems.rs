@@ -84,26 +84,51 @@ async fn the_spare_wal_segment_takes_its_space_without_fallocate() {
     let options = ["--trace=fallocate", "--inject=fallocate:error=EOPNOTSUPP"];
     let mut traced = Traced::launch(&server, &options);
     traced.wait_serving().await;
-    let files_of = |extension: &str| {
-        let paths = fs::read_dir(&wal).unwrap().map(|entry| entry.unwrap().path());
-        let paths = paths.filter(|path| path.extension().is_some_and(|found| found == extension));
-        paths.filter_map(|path| path.metadata().ok()).collect::<Vec<_>>()
-    };
-    // The first spare is zeroed in any case. Large fsyncs make the second one preallocated.
-    while files_of("wal").len() < 2 {
-        server.client().put(put("k", &"v".repeat(1 << 20))).await.unwrap();
-    }
+    let large_put = put("k", &"v".repeat(1 << 20));
 
-    // The timeout applies to each step, because other tests share the disk.
-    let (mut len, mut blocks) = (0, 0);
-    while len < 64_000_000 {
+    // The first spare is zeroed in any case, at the pace of the writes, and all of it is due after
+    // four of them. If further writes filled the segment before it is complete, the rest of the
+    // zeroing would wait for writes to the next segment.
+    for _ in 0..4 {
+        server.client().put(large_put.clone()).await.unwrap();
+    }
+    complete_spare(&wal).await;
+
+    // After these large fsyncs, the second spare is preallocated.
+    while files_with_extension(&wal, "wal").len() < 2 {
+        server.client().put(large_put.clone()).await.unwrap();
+    }
+    let spare = complete_spare(&wal).await;
+    assert!(spare.blocks() * 512 >= spare.len(), "{} blocks", spare.blocks());
+}
+
+/// Waits until the spare segment has its full length. The timeout applies to each step, because
+/// other tests share the disk.
+async fn complete_spare(wal: &Path) -> fs::Metadata {
+    const SEGMENT_BYTES: u64 = 64_000_000;
+
+    let mut len = 0;
+    loop {
         let goal = format!("the spare to grow beyond {len} bytes");
-        let longer = async || files_of("tmp").into_iter().find(|file| file.len() > len);
+        let longer = async || {
+            let spares = files_with_extension(wal, "tmp");
+            spares.into_iter().find(|file| file.len() > len)
+        };
 
         let spare = until_async(&goal, TIMEOUT, longer).await;
-        (len, blocks) = (spare.len(), spare.blocks());
+        if spare.len() >= SEGMENT_BYTES {
+            return spare;
+        }
+        len = spare.len();
     }
-    assert!(blocks * 512 >= len, "{blocks} blocks");
+}
+
+fn files_with_extension(dir: &Path, extension: &str) -> Vec<fs::Metadata> {
+    let mut paths: Vec<_> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
+    paths.retain(|path| path.extension().is_some_and(|found| found == extension));
+
+    // The server may rename a file meanwhile.
+    paths.iter().filter_map(|path| path.metadata().ok()).collect()
 }
 
 /// A member that cannot zero the end of its WAL starts in another state.
