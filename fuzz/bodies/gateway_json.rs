@@ -15,7 +15,7 @@ use crate::choices::FuzzInput;
 use crate::memory;
 use pieces::JSON_FRAGMENTS;
 
-#[path = "../../tests/httpdiff/pieces.rs"]
+#[path = "../../tests/programs/httpdiff/pieces.rs"]
 mod pieces;
 
 /// Methods with different request types: a large one with every kind of field, a small one, a

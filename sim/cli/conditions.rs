@@ -8,7 +8,7 @@ use crate::run_plan::focus::Focus;
 
 const MARKER: &str = "sometimes!(";
 /// The folders of `src` whose code the simulator runs.
-const MARKED_CRATES: [&str; 6] = ["advice", "mvcc", "node", "raft", "server", "storage"];
+const MARKED_CRATES: [&str; 6] = ["support/advice", "mvcc", "node", "raft", "server", "storage"];
 
 /// A marker in the source.
 #[derive(Debug)]

@@ -125,7 +125,8 @@ fn shuffle(value: u64) -> u64 {
 }
 
 fn simulated_files(workspace: &Path, krate: &str) -> anyhow::Result<Vec<PathBuf>> {
-    let walk = walkdir::WalkDir::new(workspace.join("src").join(krate)).sort_by_file_name();
+    let parent = if krate == "grpc" { "src/support" } else { "src" };
+    let walk = walkdir::WalkDir::new(workspace.join(parent).join(krate)).sort_by_file_name();
     let is_product =
         |entry: &walkdir::DirEntry| !NOT_THE_PRODUCT.iter().any(|name| entry.file_name() == *name);
     let mut files = Vec::new();

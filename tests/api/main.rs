@@ -33,7 +33,7 @@ fn main() -> anyhow::Result<ExitCode> {
             if !problems.is_empty() {
                 println!("{}", problems.join("\n"));
                 println!(
-                    "Keep a deprecated alias or wrapper in the crate's compat.rs (see src/alias)."
+                    "Keep a deprecated alias or wrapper in the crate's compat.rs (see src/support/alias)."
                 );
                 return Ok(ExitCode::FAILURE);
             }

@@ -460,7 +460,7 @@ mod tests {
 
     #[test]
     fn small_rsa_key_rejects_a_forgery() {
-        let key = concat!(env!("CARGO_MANIFEST_DIR"), "/../trust/fixtures/small.key");
+        let key = concat!(env!("CARGO_MANIFEST_DIR"), "/../support/trust/fixtures/small.key");
 
         for method in ["RS256", "RS384", "RS512", "PS256", "PS384"] {
             let flag = format!("jwt,sign-method={method},priv-key={key}");

@@ -2,7 +2,7 @@
 //! may change in any release.
 
 pub mod disk;
-#[path = "../testing/port.rs"]
+#[path = "../../testing/port.rs"]
 pub mod port;
 pub mod process;
 pub mod relay;
