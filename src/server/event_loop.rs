@@ -12,26 +12,26 @@
 //! thread is busy, I/O threads take over some connections and forward their requests in batches too
 //! (see [`crate::connections::threads`]). Between turns they read the state directly.
 
-mod attribution;
 mod auditing;
+mod availability;
 mod call_context;
 mod calls;
 mod clients;
 mod driver;
-mod exports;
-mod history;
+pub(crate) mod exports;
 mod inbox;
 mod io_thread_reads;
 pub(crate) mod large_reads;
+mod membership;
 mod metrics;
 mod node_events;
+mod observers;
 mod outputs;
 pub(crate) mod pending_calls;
 mod repairs;
 mod responder;
 mod turn;
-mod unavailable;
-mod version_rise;
+mod version_limit;
 mod watch_sender;
 mod watches;
 
@@ -42,30 +42,28 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use norn_flight::Recorder;
-use norn_node::{Host, Node, NodeInput, Time};
+use norn_node::{Credentials, Host, Node, NodeInput, StreamId, Time};
 
+use self::availability::Availability;
 use self::clients::Clients;
 use self::driver::EventLoop;
-use self::history::History;
 use self::large_reads::LargeReads;
+use self::membership::Membership;
+use self::observers::Observers;
 use crate::config::MemberConfig;
+use crate::connections::reply::{BodyPart, Status};
 use crate::connections::threads::IoThreadPool;
 use crate::connections::threads::shared_node::SharedNode;
 use crate::connections::threads::slow_reads::SlowReads;
-use crate::connections::tls::TlsMonitor;
 use crate::formats::jwt::JwtProvider;
 use crate::log::Log;
-use crate::log::throttle::LogThrottle;
 use crate::peers::segment_directories::SegmentDirectories;
 use crate::peers::{LocalMember, Transport};
-use crate::platform::runtime;
 use crate::platform::runtime::disk::{Disk, Reader};
-use crate::platform::runtime::sync::{Notify, watch};
+use crate::platform::runtime::sync::{Notify, mpsc, watch};
 use crate::platform::runtime::time::{self, Instant};
 use crate::telemetry::metrics::{DiskMetrics, GrpcMetrics, HealthMetrics, TurnMetrics};
 use crate::telemetry::slow_log::SlowLog;
-use crate::telemetry::spans::RequestTracer;
 use crate::telemetry::wait_status::WaitStatus;
 
 pub(crate) use self::call_context::CallContext;
@@ -85,44 +83,56 @@ pub enum Phase {
     Failed(String),
 }
 
-/// A running member: its event loop, and the services that its tasks share.
+/// A node that is opened, and has not run a turn yet.
+pub(crate) struct OpenedNode {
+    pub(crate) host: Host<Disk, Reader>,
+    /// The disk signals its completions here.
+    pub(crate) wake: Arc<Notify>,
+    /// The node's time 0.
+    pub(crate) started: Instant,
+    pub(crate) disk_metrics: Arc<DiskMetrics>,
+}
+
+/// A running member: its event loop, and the parts around it.
+///
+/// Each part owns its state, and is passed what it needs. `Core` only connects them, in the order
+/// of a turn and of a call. New state and its methods belong in a part.
 pub struct Core {
-    event_loop: EventLoop,
-    clients: Clients,
+    pub(crate) event_loop: Rc<EventLoop>,
     pub wake: Arc<Notify>,
-    large_reads: LargeReads,
-    pub log: Rc<Log>,
-    pub disk_metrics: Arc<DiskMetrics>,
-    pub grpc_metrics: RefCell<GrpcMetrics>,
-    pub turn_metrics: TurnMetrics,
-    pub(crate) slow_log: SlowLog,
-    pub health_metrics: HealthMetrics,
-    /// Number of metrics scrapes so far.
-    pub scrapes: Cell<u64>,
     phase: watch::Sender<Phase>,
-    unavailability: unavailable::Unavailability,
-    pub transport: Rc<Transport>,
-    data_dir: PathBuf,
-    pub(crate) segment_directories: Rc<SegmentDirectories>,
+
+    // Clients.
+    pub(crate) clients: Clients,
+    pub(crate) availability: Availability,
+    large_reads: LargeReads,
+    /// The I/O threads. They are set at startup, if there are any.
+    pub(crate) threads: OnceCell<Rc<IoThreadPool>>,
     pub bcrypt_cost: u32,
     /// The JWT signing keys. `None` selects simple tokens, which members keep in memory.
     pub signed_tokens: Option<Arc<JwtProvider>>,
     /// Whether a client certificate identifies the user. An auth token in the request takes
     /// precedence.
     pub certificates_name_users: bool,
-    /// Request tracing. Unset if tracing is disabled.
-    telemetry: OnceCell<Rc<RequestTracer>>,
-    /// The I/O threads. Unset if there are none.
-    threads: OnceCell<Rc<IoThreadPool>>,
+
+    // Peers.
+    pub transport: Rc<Transport>,
+    pub(crate) membership: Membership,
+
+    // Files.
+    data_dir: PathBuf,
+    pub(crate) segment_directories: Rc<SegmentDirectories>,
     pub(crate) repairs: Repairs,
-    /// The value of `--max-cluster-version`, as (major, minor).
-    pub(crate) max_cluster_version: Option<(u64, u64)>,
-    has_warned_of_version_rise: Cell<bool>,
-    pub(crate) tls_monitor: TlsMonitor,
-    tls_errors: LogThrottle,
-    diagnostics: attribution::Diagnostics,
-    pub(crate) status: Rc<WaitStatus>,
-    pub(crate) history: History,
+
+    // Logs and metrics.
+    pub log: Rc<Log>,
+    pub(crate) observers: Observers,
+    pub disk_metrics: Arc<DiskMetrics>,
+    pub grpc_metrics: RefCell<GrpcMetrics>,
+    pub turn_metrics: TurnMetrics,
+    pub health_metrics: HealthMetrics,
+    /// Number of metrics scrapes so far.
+    pub scrapes: Cell<u64>,
 }
 
 impl Core {
@@ -136,83 +146,54 @@ impl Core {
         config: &MemberConfig,
     ) -> Rc<Core> {
         let status = Rc::new(WaitStatus::new(Rc::clone(&log), &config.name));
-        Core::with_status(host, (wake, started), log, disk_metrics, transport, config, status)
+        let opened = OpenedNode { host, wake, started, disk_metrics };
+        Core::with_status(opened, log, transport, config, status)
     }
 
     /// Like [`Core::with_config`], but keeps the status that the member has reported while it
     /// waited to start.
     pub(crate) fn with_status(
-        host: Host<Disk, Reader>,
-        (wake, started): (Arc<Notify>, Instant),
+        opened: OpenedNode,
         log: Rc<Log>,
-        disk_metrics: Arc<DiskMetrics>,
         transport: Rc<Transport>,
         config: &MemberConfig,
         status: Rc<WaitStatus>,
     ) -> Rc<Core> {
+        let OpenedNode { host, wake, started, disk_metrics } = opened;
+
         let slow_log = SlowLog::new(Rc::clone(&log), config);
         let slow_reads = SlowReads::new(slow_log.threshold());
         let (node, disk) = host.into_parts();
         let node = SharedNode::with_slow_reads(node, slow_reads);
 
+        let clients = Clients::new(config, &log);
+        let event_loop = EventLoop::new(node, disk, clients.server(), Arc::clone(&wake), started);
+        let observers = Observers::new(config, Arc::clone(event_loop.node()), slow_log);
+
         Rc::new(Core {
-            event_loop: EventLoop::new(node, disk, Arc::clone(&wake), started),
-            clients: Clients::new(config, &log),
+            event_loop: Rc::new(event_loop),
             wake,
-            large_reads: LargeReads::default(),
-            log,
-            disk_metrics,
-            grpc_metrics: RefCell::new(GrpcMetrics::new(config.metrics_extensive)),
-            turn_metrics: TurnMetrics::new(Duration::from_millis(config.warning_apply_ms)),
-            slow_log,
-            health_metrics: HealthMetrics::default(),
-            scrapes: Cell::new(0),
             phase: watch::Sender::new(Phase::Starting),
-            unavailability: unavailable::Unavailability::default(),
-            transport,
-            data_dir: config.data_dir.clone(),
-            segment_directories: SegmentDirectories::new(&config.data_dir),
+            clients,
+            availability: Availability::default(),
+            large_reads: LargeReads::default(),
+            threads: OnceCell::new(),
             bcrypt_cost: config.bcrypt_cost,
             signed_tokens: config.jwt.clone(),
             certificates_name_users: config.client_tls.client_cert_auth,
-            telemetry: OnceCell::new(),
-            threads: OnceCell::new(),
-            repairs: Repairs::default(),
-            max_cluster_version: config.max_cluster_version,
-            has_warned_of_version_rise: Cell::new(false),
-            tls_monitor: TlsMonitor::default(),
-            tls_errors: LogThrottle::default(),
-            diagnostics: attribution::Diagnostics::default(),
-            status,
-            history: History::default(),
+            transport,
+            membership: Membership::new(config, status),
+            data_dir: config.data_dir.clone(),
+            segment_directories: SegmentDirectories::new(&config.data_dir),
+            repairs: Repairs::new(Arc::clone(&disk_metrics)),
+            log,
+            observers,
+            disk_metrics,
+            grpc_metrics: RefCell::new(GrpcMetrics::new(config.metrics_extensive)),
+            turn_metrics: TurnMetrics::new(Duration::from_millis(config.warning_apply_ms)),
+            health_metrics: HealthMetrics::default(),
+            scrapes: Cell::new(0),
         })
-    }
-
-    /// Enables request tracing.
-    pub(crate) fn enable_tracing(&self, telemetry: Rc<RequestTracer>) {
-        // Called once, at startup.
-        let _ = self.telemetry.set(telemetry);
-    }
-
-    /// Allows I/O threads to take over connections.
-    pub(crate) fn enable_io_threads(&self, threads: Rc<IoThreadPool>) {
-        // Called once, at startup.
-        let _ = self.threads.set(threads);
-    }
-
-    pub(crate) fn threads(&self) -> Option<&Rc<IoThreadPool>> {
-        self.threads.get()
-    }
-
-    /// Starts the flight recorder. The node must not have received any input since it was opened.
-    pub(crate) fn start_recording(&self, recorder: Recorder) {
-        // A replay could not tell which reads had missed the page cache.
-        runtime::disk::disable_prefetch(&self.reader());
-        self.event_loop.start_recording(recorder);
-    }
-
-    pub(crate) fn telemetry(&self) -> Option<&Rc<RequestTracer>> {
-        self.telemetry.get()
     }
 
     pub fn now(&self) -> Time {
@@ -221,16 +202,7 @@ impl Core {
 
     /// Queues an input for the next turn.
     pub fn enqueue(&self, input: NodeInput) {
-        // The inputs of a watch stream must stay in order, so they share its connection's queue.
-        let client = match &input {
-            NodeInput::WatchRequest { stream, .. } | NodeInput::WatchClose { stream } => {
-                self.event_loop.watch_client(*stream)
-            }
-            _ => None,
-        };
-
-        let client = client.unwrap_or_else(|| self.client_at(None));
-        self.input_from(&client, input);
+        self.event_loop.enqueue(input);
     }
 
     pub fn with_node<T>(&self, f: impl FnOnce(&Node<Reader>) -> T) -> T {
@@ -282,6 +254,37 @@ impl Core {
     pub fn close(&self) {
         self.event_loop.stop_recording();
         self.event_loop.with_disk(Disk::close);
+    }
+
+    /// Opens a watch stream that delivers one response per body part.
+    pub fn open_watch(&self, by: Credentials) -> (StreamId, mpsc::UnboundedReceiver<BodyPart>) {
+        let accepts_batches = false;
+        self.event_loop.open_watch(&self.clients.server(), by, accepts_batches)
+    }
+
+    pub fn close_watch(&self, stream: StreamId) {
+        self.event_loop.close_watch(stream);
+    }
+
+    /// Ends a watch stream with a status.
+    pub fn end_watch(&self, stream: StreamId, status: Status) {
+        self.event_loop.end_watch(stream, status);
+    }
+
+    /// Records that the connection consumed one body part of a watch stream.
+    pub fn watch_response_consumed(&self, stream: StreamId) {
+        self.event_loop.mark_watch_part_consumed(stream);
+    }
+
+    /// Waits until the node has processed the queued inputs of the stream's connection, and the
+    /// stream has capacity for more responses or is closed.
+    pub async fn wait_for_watch_capacity(&self, stream: StreamId) {
+        self.event_loop.wait_for_watch_capacity(stream).await;
+    }
+
+    /// Number of watch responses that their connections have not consumed yet.
+    pub fn watch_responses_queued(&self) -> usize {
+        self.event_loop.watch_responses_queued()
     }
 }
 

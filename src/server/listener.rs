@@ -175,7 +175,7 @@ pub async fn accept_connections(
         // A flood of new connections would keep this thread busy, and delay the connected clients.
         let is_client_listener =
             !matches!(context.serves, ListenerKind::Peers | ListenerKind::Metrics);
-        if context.tls.is_some() || (is_client_listener && core.has_light_client()) {
+        if context.tls.is_some() || (is_client_listener && core.event_loop.has_light_client()) {
             handshake_rate.throttle().await;
         }
 
@@ -216,7 +216,7 @@ async fn serve_connection(
     permit: Permit,
 ) {
     let serves = context.serves;
-    let _counted = core.count_connection(serves, stream.remote_address());
+    let _counted = core.observers.load.count_connection(serves, stream.remote_address());
 
     // Metrics listeners have few permits, and a health probe that gets none restarts the member. So
     // when permits are scarce, a connection gets little time and no keep-alive.
@@ -297,7 +297,7 @@ async fn write_stall(core: &Rc<Core>, serves: ListenerKind, remote: Option<Remot
         ListenerKind::Peers => time::sleep(WRITE_STALL_TIMEOUT).await,
         ListenerKind::Metrics => time::sleep(METRICS_WRITE_STALL_TIMEOUT).await,
         // A client may pause for as long as nobody needs its memory.
-        _ => core.client_at(remote.map(|address| address.0)).account.wait_for_eviction().await,
+        _ => core.clients.at(remote.map(|address| address.0)).account.wait_for_eviction().await,
     }
 }
 

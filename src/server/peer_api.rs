@@ -133,7 +133,7 @@ fn version_json(core: &Core) -> String {
 fn serve_members(core: &Core) -> Response<Body> {
     let mut response = page(200, JSON, members_json(core));
 
-    let state = core.history.initial_state.get();
+    let state = core.membership.initial_state.get();
     if let Some(state) = state.filter(|_| core.with_node(initial_state::is_relevant)) {
         response.headers_mut().insert(initial_state::HEADER, hex_header(state));
     }
@@ -246,7 +246,7 @@ fn serve_stream(core: &Rc<Core>, path: &str, request: &Request<Incoming>) -> Res
     core.log.info(STREAM_ESTABLISHED, &fields);
     // The stream carries every later write, so it is audited like a download of the data.
     let download = PeerDownload::new("PeerStream", request.extensions(), Some(from));
-    core.audit_download(&download, "started", false);
+    core.observers.audit.record_download(&download, "started", false);
 
     let mut response = Response::new(Body::Stream(parts));
     response.headers_mut().insert(FAST_FAILOVER, HeaderValue::from_static("1"));

@@ -220,7 +220,7 @@ async fn run_once(
 
     // Start the node, and let the peers reach it.
     let OpenedMember { core, config, .. } = &member;
-    let _audit_log = core.start_audit_log(config)?;
+    let _audit_log = core.observers.audit.start(config, core.event_loop.node(), &core.log)?;
     member.start(&tls)?;
     member.start_corruption_checks(process.has_restarted).await?;
     let (stop, stopped) = watch::channel(false);

@@ -2,6 +2,7 @@
 //! logs.
 
 pub(crate) mod activity;
+pub(crate) mod attribution;
 pub(crate) mod audit;
 pub mod metrics;
 pub(crate) mod slow_log;

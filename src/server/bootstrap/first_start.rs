@@ -207,7 +207,7 @@ async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64, reported:
         let mut own = identity(transport.cluster_id(), transport.id());
         own.has_log = true;
         own.is_restored = origin == LogOrigin::Restore;
-        own.initial_state = core.history.initial_state.get();
+        own.initial_state = core.membership.initial_state.get();
 
         let own_urls = &config.advertise_peer_urls;
         let check = Check { config: &config, dialer, own, own_urls, url };

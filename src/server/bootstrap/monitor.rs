@@ -54,12 +54,12 @@ pub(crate) async fn run(core: Rc<Core>, config: Rc<MemberConfig>) {
         // The member counts as leaderless only after an election timeout, so that an ordinary
         // election is not reported.
         let is_leaderless = led_at.elapsed() > Duration::from_millis(election_timeout);
-        core.status.missing_members.set(count_missing_members(&core, &config));
+        core.membership.status.missing_members.set(count_missing_members(&core, &config));
         let is_survey_due = surveyed_at.is_none_or(|at| at.elapsed() >= STRANGERS_INTERVAL)
             && knows_strangers(&core, &config);
         let needs_survey = is_leaderless || !encounters.recent().is_empty() || is_survey_due;
         if !needs_survey {
-            core.status.set_finding(None);
+            core.membership.status.set_finding(None);
             continue;
         }
 
@@ -69,13 +69,13 @@ pub(crate) async fn run(core: Rc<Core>, config: Rc<MemberConfig>) {
         if let Verdict::Stop(successor) = decide(&situation) {
             sometimes!("a running member stops for a successor cluster");
             let reason = format!("cluster {:x} has taken the place of this one", successor.cluster);
-            core.history.lineage.borrow_mut().successor = Some(successor);
+            core.membership.lineage.borrow_mut().successor = Some(successor);
             core.enqueue(NodeInput::Fail { reason });
             return;
         }
 
         record_other_clusters(&core, &config, &situation).await;
-        core.status.set_finding(finding(&core, &situation, is_leaderless));
+        core.membership.status.set_finding(finding(&core, &situation, is_leaderless));
         time::sleep(SURVEY_INTERVAL).await;
     }
 }
@@ -106,7 +106,7 @@ fn knows_strangers(core: &Core, config: &MemberConfig) -> bool {
     // With `new` and `existing`, operators do not keep the list current.
     let lists_strangers = match config.auto_mode() {
         Some(_) => !config.initial_cluster.values().all(|urls| is_member_at(core, urls)),
-        None => core.status.missing_members.get() > 0,
+        None => core.membership.status.missing_members.get() > 0,
     };
 
     lists_strangers || recovered_elsewhere(core).is_some()
@@ -115,7 +115,7 @@ fn knows_strangers(core: &Core, config: &MemberConfig) -> bool {
 /// The source of a recovery, with only those members whose URLs this cluster does not have. They
 /// would never dial this cluster if they returned.
 fn recovered_elsewhere(core: &Core) -> Option<Source> {
-    let mut source = core.history.lineage.borrow().source.clone()?;
+    let mut source = core.membership.lineage.borrow().source.clone()?;
     source.members.retain(|member| !is_member_at(core, &member.peer_urls));
 
     (source.is_recovery && !source.members.is_empty()).then_some(source)
@@ -170,7 +170,7 @@ async fn survey(core: &Core, config: &MemberConfig) -> Situation {
 
     situation.has_bootstrapped_alone = has_bootstrapped_alone(core);
     situation.has_met_other_log = core.with_node(|node| node.has_met_other_log());
-    situation.rejected = core.history.lineage.borrow().rejected;
+    situation.rejected = core.membership.lineage.borrow().rejected;
 
     // The survey may have taken seconds, so the member's own data is read again.
     let own = own_data();

@@ -43,8 +43,8 @@ pub(crate) fn of_running(core: &Core, config: &MemberConfig, sender: u64) -> Rep
             revision: node.store().current(),
             unapplied_writes: unapplied_writes(node),
             has_removed_members: node.members().removed().next().is_some(),
-            initial_state: core.history.lineage.borrow().initial_state,
-            source: core.history.lineage.borrow().source.clone(),
+            initial_state: core.membership.lineage.borrow().initial_state,
+            source: core.membership.lineage.borrow().source.clone(),
             ..details(config)
         }
     });

@@ -138,9 +138,9 @@ pub fn accept(
     let source = MessageSource::Client { frames: MessageReader::new(core, compression), body };
     let stream_request = request_stream(core, route_index, source, head, extensions);
     match METHODS[route_index].route {
-        Route::Unary(method) if core.response_reservation(method, &[]).is_none() => {
+        Route::Unary(method) if core.event_loop.response_reservation(method, &[]).is_none() => {
             let GrpcMethod { service, name, .. } = METHODS[route_index];
-            let telemetry = core.telemetry();
+            let telemetry = core.observers.tracer();
             let span = telemetry.and_then(|tracer| tracer.sample(head, (service, name)));
             serve_unary(method, stream_request, deadline, response, span);
         }
@@ -189,7 +189,7 @@ fn request_stream(
 
 /// Starts the span of a call that a task serves, if the call is sampled.
 fn sample_call(core: &Core, route: usize, headers: &impl Metadata) -> Option<CallSpan> {
-    let tracer = core.telemetry()?;
+    let tracer = core.observers.tracer()?;
     let GrpcMethod { service, name, .. } = METHODS[route];
     let sampled = tracer.sample(headers, (service, name))?;
 
@@ -261,8 +261,8 @@ fn serve_unary(
     response: UnaryResponder,
     span: Option<spans::SampledRequest>,
 ) {
-    let submit = move |rpc: Rpc, message, timeout, response| {
-        let deadline = rpc.core.deadline_after(timeout);
+    let submit = move |rpc: Rpc, message, timeout: Option<Duration>, response| {
+        let deadline = timeout.map(|timeout| rpc.core.event_loop.client_deadline(timeout));
         let context = CallContext { deadline, span: span.map(Box::new), ..rpc.context };
         rpc.core.submit_in(context, method, message, response);
     };
@@ -362,7 +362,7 @@ async fn dispatch(mut stream_request: RequestStream, needs_leader: bool) -> Resu
             Ok(Reply::Message(response)) => Some(response.len()),
             _ => None,
         };
-        caller.slow_log.log_composite_request(
+        caller.observers.slow_log.log_composite_request(
             (*at, *remote),
             began.elapsed(),
             request_bytes,
@@ -380,8 +380,8 @@ async fn serve_message(
 ) -> Result<Reply, Status> {
     let rpc = &Rpc::new(request.caller.clone(), request.origin());
     let response_bytes = match route {
-        Route::Unary(method) => rpc.response_reservation(method, &message),
-        Route::TimeToLive => rpc.response_reservation(Method::LeaseTimeToLive, &message),
+        Route::Unary(method) => rpc.event_loop.response_reservation(method, &message),
+        Route::TimeToLive => rpc.event_loop.response_reservation(Method::LeaseTimeToLive, &message),
         _ => None,
     };
 

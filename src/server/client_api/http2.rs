@@ -91,7 +91,9 @@ pub async fn serve_connection(
     config: &Rc<MemberConfig>,
     mut stop: watch::Receiver<bool>,
 ) {
-    if core.closes_channels() && !eager_client::sends_request_first(&mut wire, &mut read).await {
+    if core.availability.closes_channels()
+        && !eager_client::sends_request_first(&mut wire, &mut read).await
+    {
         return;
     }
 
@@ -108,7 +110,7 @@ pub async fn serve_connection(
         extensions.insert(RemoteAddress(address));
     }
 
-    let client = core.connect_client(wire.remote_address());
+    let client = core.clients.connect(wire.remote_address());
     let accepting_core = Rc::clone(&core);
     let config = Rc::clone(config);
     let accept =
@@ -118,10 +120,10 @@ pub async fn serve_connection(
     let stop = async {
         runtime::select! {
             _ = stop.wait_for(|stop| *stop) => {}
-            () = core.wait_until_channel_closes(client.remote) => {}
+            () = core.availability.wait_until_channel_closes(&core.event_loop, client.remote) => {}
         }
     };
-    serve_client((wire, read), limits, stop, core.threads(), Rc::new(accept), budgeted_client)
+    serve_client((wire, read), limits, stop, core.threads.get(), Rc::new(accept), budgeted_client)
         .await;
 }
 

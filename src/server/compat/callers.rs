@@ -41,6 +41,6 @@ pub async fn run(caller: &Caller, recipe: Recipe, message: Bytes) -> Result<Byte
 }
 
 pub fn observe(caller: &Caller, message: Bytes) -> Result<Body, Status> {
-    let account = &caller.client_at(None).account;
+    let account = &caller.clients.server().account;
     locks_and_elections::observer::observe(account, &caller.into(), message)
 }

@@ -1,20 +1,28 @@
 //! Turns the node's journal and the results of calls into records of the audit log.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use norn_node::{Credentials, JournalEvent, Node};
 
-use super::Core;
 use super::outputs::TurnOutputs;
 use crate::config::MemberConfig;
+use crate::connections::threads::shared_node::SharedNode;
 use crate::formats::prometheus::MetricsPage;
+use crate::log::Log;
 use crate::platform::runtime::disk::Reader;
 use crate::telemetry::audit::{
     self, AuditError, AuditLog, CloseOnDrop, Field, Origin, PeerDownload, Record,
 };
 use crate::telemetry::metrics::RequestInfo;
 
-pub(super) struct Auditing {
+/// Writes the audit log. Its methods do nothing if there is none.
+#[derive(Default)]
+pub(crate) struct Auditor {
+    auditing: RefCell<Option<Auditing>>,
+}
+
+struct Auditing {
     log: AuditLog,
     /// The node's progress at the end of the last turn.
     progress: Progress,
@@ -36,26 +44,28 @@ impl Progress {
     }
 }
 
-impl Core {
+impl Auditor {
     /// Opens the audit log, if there is one. Call it before the first turn.
-    pub(crate) fn start_audit_log(
+    pub(crate) fn start(
         &self,
         config: &MemberConfig,
+        node: &SharedNode,
+        server_log: &Log,
     ) -> Result<Option<CloseOnDrop>, AuditError> {
         let Some(config) = &config.audit_log else { return Ok(None) };
 
-        let mut node = self.event_loop.node().lock_for_turn();
-        let (log, closer) = AuditLog::open(config, &self.log, node.raft().committed().0)?;
+        let mut node = node.lock_for_turn();
+        let (log, closer) = AuditLog::open(config, server_log, node.raft().committed().0)?;
         node.enable_journal();
 
         let auditing = Auditing { log, progress: Progress::of(&node) };
-        self.diagnostics.auditing.replace(Some(auditing));
+        self.auditing.replace(Some(auditing));
         Ok(Some(closer))
     }
 
     /// Writes the audit records of a turn.
-    pub(super) fn audit_turn(&self, node: &mut Node<Reader>, outputs: &TurnOutputs) {
-        let mut auditing = self.diagnostics.auditing.borrow_mut();
+    pub(super) fn record_turn(&self, node: &mut Node<Reader>, outputs: &TurnOutputs) {
+        let mut auditing = self.auditing.borrow_mut();
         let Some(Auditing { log, progress }) = &mut *auditing else { return };
 
         // A call that the journal names is either still pending, or was completed in this turn.
@@ -93,7 +103,7 @@ impl Core {
                     records.extend(log.describe_applied(*applied, node.members()));
                 }
                 JournalEvent::MemberReplaced { index, id, successor, peer_urls } => {
-                    records.push(log.describe_replacement(index, (id, successor), &peer_urls));
+                    records.push(log.describe_replacement(index, id, successor, &peer_urls));
                 }
                 _ => {}
             }
@@ -120,8 +130,8 @@ impl Core {
     }
 
     /// Records that a client has failed to authenticate as `user`.
-    pub(crate) fn audit_failed_authentication(&self, origin: &Origin, user: &str, error: &str) {
-        if let Some(Auditing { log, .. }) = &*self.diagnostics.auditing.borrow() {
+    pub(crate) fn record_failed_authentication(&self, origin: &Origin, user: &str, error: &str) {
+        if let Some(Auditing { log, .. }) = &*self.auditing.borrow() {
             log.write(vec![Record {
                 origin: origin.clone(),
                 result: error.to_owned(),
@@ -132,14 +142,14 @@ impl Core {
     }
 
     /// Records a request on the peer port that gives the peer keys and values, or access to them.
-    pub(crate) fn audit_download(&self, download: &PeerDownload, result: &str, is_rejected: bool) {
-        if let Some(Auditing { log, .. }) = &*self.diagnostics.auditing.borrow() {
+    pub(crate) fn record_download(&self, download: &PeerDownload, result: &str, is_rejected: bool) {
+        if let Some(Auditing { log, .. }) = &*self.auditing.borrow() {
             log.write(vec![Record { result: result.to_owned(), is_rejected, ..download.record() }]);
         }
     }
 
-    pub(super) fn write_audit_metrics(&self, page: &mut MetricsPage) {
-        if let Some(Auditing { log, .. }) = &*self.diagnostics.auditing.borrow() {
+    pub(super) fn write_metrics(&self, page: &mut MetricsPage) {
+        if let Some(Auditing { log, .. }) = &*self.auditing.borrow() {
             page.counters(
                 "norn_audit_lines_dropped_total",
                 "Audit log lines that were not written.",

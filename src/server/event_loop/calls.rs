@@ -4,8 +4,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_node::{CallId, Credentials, Error, Method, NodeInput, Time};
+use norn_node::{CallId, Credentials, Error, Method, NodeInput};
 
+use super::driver::EventLoop;
 use super::pending_calls::Waiter;
 use super::{CallContext, Core, UnaryResponder};
 use crate::admission::fair_queue::Client;
@@ -14,7 +15,7 @@ use crate::telemetry::metrics::RequestInfo;
 
 /// Cancels a call when its future is dropped.
 struct CancelOnDrop<'a> {
-    core: &'a Core,
+    event_loop: &'a EventLoop,
     call_id: CallId,
     is_done: bool,
 }
@@ -22,8 +23,8 @@ struct CancelOnDrop<'a> {
 impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
         if !self.is_done {
-            self.core.event_loop.remove_call(self.call_id);
-            self.core.enqueue(NodeInput::Cancel { id: self.call_id });
+            self.event_loop.remove_call(self.call_id);
+            self.event_loop.enqueue(NodeInput::Cancel { id: self.call_id });
         }
     }
 }
@@ -53,12 +54,12 @@ impl Core {
         on_start: impl FnOnce(CallId),
     ) -> Result<Bytes, Error> {
         let (sender, receiver) = oneshot::channel();
-        let client = self.client_at(context.origin.address);
+        let client = self.clients.at(context.origin.address);
         let started = self.start_call(&client, context, method, body, Waiter::Task(sender));
         let Ok(call_id) = started else { return Err(Error::TooManyRequests) };
         on_start(call_id);
 
-        let mut guard = CancelOnDrop { core: self, call_id, is_done: false };
+        let mut guard = CancelOnDrop { event_loop: &self.event_loop, call_id, is_done: false };
         let result = receiver.await;
         guard.is_done = true;
         result.unwrap_or(Err(Error::Stopped))
@@ -80,17 +81,12 @@ impl Core {
         let call_id = self.event_loop.add_call(client, waiter, info, deadline)?;
 
         if let Some(span) = span
-            && let Some(tracer) = self.telemetry()
+            && let Some(tracer) = self.observers.tracer()
         {
             tracer.track(call_id, *span);
         }
-        self.input_from(client, NodeInput::Call { id: call_id, method, body, credentials });
+        self.event_loop.push(client, NodeInput::Call { id: call_id, method, body, credentials });
         Ok(call_id)
-    }
-
-    /// The deadline of a call whose client gives up after `timeout`, counted from now.
-    pub(crate) fn deadline_after(&self, timeout: Option<Duration>) -> Option<Time> {
-        timeout.map(|timeout| self.event_loop.client_deadline(timeout))
     }
 
     /// Submits a client request to the node. The turn that produces the result sends it through the
@@ -103,7 +99,8 @@ impl Core {
         timeout: Option<Duration>,
         response: UnaryResponder,
     ) {
-        let context = CallContext { deadline: self.deadline_after(timeout), ..by.into() };
+        let deadline = timeout.map(|timeout| self.event_loop.client_deadline(timeout));
+        let context = CallContext { deadline, ..by.into() };
         self.submit_in(context, method, body, response);
     }
 
@@ -115,14 +112,14 @@ impl Core {
         body: Bytes,
         response: UnaryResponder,
     ) {
-        if self.is_removed() || self.must_redirect(method) {
+        if self.is_removed() || self.availability.must_redirect(method) {
             response.redirect_to_other_member(&self.grpc_metrics);
             return;
         }
 
         let client = match response.respond.client() {
             Some(client) => Rc::clone(client),
-            None => self.client_at(context.origin.address),
+            None => self.clients.at(context.origin.address),
         };
         match self.start_call(&client, context, method, body, Waiter::Client(response)) {
             Ok(_) => {}
@@ -138,11 +135,6 @@ impl Core {
         self.event_loop.has_calls()
             || self.large_reads.are_running()
             || self.with_node(|node| node.export_count()) > 0
-    }
-
-    /// Whether a client waits for the removal of a member.
-    pub(crate) fn has_removal_in_flight(&self) -> bool {
-        self.event_loop.has_call_of(Method::MemberRemove)
     }
 
     /// Fails all pending client calls with `Error::Stopped`.

@@ -2,6 +2,7 @@
 //! server's other services.
 
 mod calls;
+mod files;
 mod watch_streams;
 
 use std::cell::{Cell, RefCell};
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use norn_flight::Recorder;
-use norn_node::{Credentials, Node, NodeInput, Time};
+use norn_node::{Credentials, Error, Node, NodeInput, Time};
 
 use super::inbox::{self, Inbox};
 use super::outputs::{Deliveries, Replies, TurnOutputs};
@@ -22,11 +23,13 @@ use crate::platform::runtime::sync::Notify;
 use crate::platform::runtime::time::{Instant, Sleep};
 use crate::platform::runtime::{self, task};
 
-pub(super) struct EventLoop {
+pub(crate) struct EventLoop {
     node: Arc<SharedNode>,
     disk: RefCell<Disk>,
     inbox: RefCell<Inbox>,
     outputs: RefCell<TurnOutputs>,
+    /// The client whose queue takes the server's own inputs.
+    server: Rc<Client>,
     /// Signals a new input, or a completion of the disk.
     wake: Arc<Notify>,
     /// The node's time 0.
@@ -50,12 +53,19 @@ pub(super) struct TurnEnd<T> {
 }
 
 impl EventLoop {
-    pub(super) fn new(node: SharedNode, disk: Disk, wake: Arc<Notify>, started: Instant) -> Self {
+    pub(super) fn new(
+        node: SharedNode,
+        disk: Disk,
+        server: Rc<Client>,
+        wake: Arc<Notify>,
+        started: Instant,
+    ) -> EventLoop {
         EventLoop {
             node: Arc::new(node),
             disk: RefCell::new(disk),
             inbox: RefCell::default(),
             outputs: RefCell::default(),
+            server,
             wake,
             started,
             timer_deadline: Cell::default(),
@@ -67,7 +77,7 @@ impl EventLoop {
         Time::from_ms(u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX))
     }
 
-    pub(super) fn node(&self) -> &Arc<SharedNode> {
+    pub(crate) fn node(&self) -> &Arc<SharedNode> {
         &self.node
     }
 
@@ -77,11 +87,14 @@ impl EventLoop {
     }
 
     /// Gives access to the disk between turns.
-    pub(super) fn with_disk<T>(&self, f: impl FnOnce(&mut Disk) -> T) -> T {
+    pub(crate) fn with_disk<T>(&self, f: impl FnOnce(&mut Disk) -> T) -> T {
         f(&mut self.disk.borrow_mut())
     }
 
-    pub(super) fn start_recording(&self, recorder: Recorder) {
+    /// Starts the flight recorder. The node must not have received any input since it was opened.
+    pub(crate) fn start_recording(&self, recorder: Recorder) {
+        // A replay could not tell which reads had missed the page cache.
+        runtime::disk::disable_prefetch(&self.reader());
         self.outputs.borrow_mut().flight = Some(Box::new(recorder));
     }
 
@@ -92,14 +105,46 @@ impl EventLoop {
 
     /// Whether a light connection, one for which latency matters more than throughput, was active
     /// recently.
-    pub(super) fn is_contended(&self) -> bool {
+    pub(crate) fn has_light_client(&self) -> bool {
         self.inbox.borrow().requests.is_contended()
     }
 
-    /// Resumes serving a connection that a turn has reported as blocked.
-    pub(super) fn resume(&self, client: Rc<Client>) {
-        self.inbox.borrow_mut().requests.activate(client);
-        self.wake.notify_one();
+    /// Serves a connection that a turn has reported as blocked again, once it has memory.
+    pub(super) fn resume_when_admitted(self: &Rc<Self>, client: Rc<Client>) {
+        let event_loop = Rc::clone(self);
+
+        task::spawn_local(async move {
+            client.account.wait_to_start_call().await;
+            event_loop.inbox.borrow_mut().requests.activate(client);
+            event_loop.wake.notify_one();
+        });
+    }
+
+    /// Whether `client` is the server itself, and not a connection.
+    pub(super) fn is_server(&self, client: &Rc<Client>) -> bool {
+        Rc::ptr_eq(client, &self.server)
+    }
+
+    /// Queues an input of the server itself, or of a watch stream.
+    pub(super) fn enqueue(&self, input: NodeInput) {
+        // The inputs of a watch stream must stay in order, so they share its connection's queue.
+        let stream_client = match &input {
+            NodeInput::WatchRequest { stream, .. } | NodeInput::WatchClose { stream } => {
+                self.watch_client(*stream)
+            }
+            _ => None,
+        };
+
+        self.push(stream_client.as_ref().unwrap_or(&self.server), input);
+    }
+
+    /// Passes through the result of a read between turns. A storage error is reported to the node,
+    /// which stops the member.
+    pub(crate) fn check_read_result<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
+        if let Err(Error::Storage(reason)) = &result {
+            self.enqueue(NodeInput::Fail { reason: reason.clone() });
+        }
+        result
     }
 
     /// Queues an input of a connection.

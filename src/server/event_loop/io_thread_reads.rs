@@ -21,7 +21,7 @@ impl ReadService for Core {
     fn node(&self) -> Option<Arc<SharedNode>> {
         // With distributed tracing, the I/O threads get no node and serve no reads, because each
         // request must be measured on this thread.
-        self.telemetry().is_none().then(|| self.shared_node())
+        self.observers.tracer().is_none().then(|| self.shared_node())
     }
 
     /// Runs a read barrier, and passes its result to `then`, or `None` if this member was removed.
@@ -58,9 +58,14 @@ impl ReadService for Core {
             let origin = Origin { address: read.remote, certificate: read.certificate, rpc: None };
             let info = info.with_caller(&Credentials::None, origin);
 
-            self.slow_log.log_request_that_took(read.took, &info, stats);
-            self.count_request(route, info.origin(), &Credentials::None, &read.request);
-            self.count_response(&info, stats);
+            self.observers.slow_log.log_request_that_took(read.took, &info, stats);
+            self.observers.load.count_request(
+                route,
+                info.origin(),
+                &Credentials::None,
+                &read.request,
+            );
+            self.observers.load.count_response(&info, stats);
         }
 
         for ServedRead { question: request, asked_at, answer: response, .. } in calls {

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use norn_node::{CallId, Code, Error, LargeRange, Method, NodeInput, RangeStep};
+use norn_node::{CallId, Code, Error, LargeRange, Method, RangeStep};
 
 use self::response_reader::{PrefetchBackoff, ResponseReader, Step};
 use self::streamed_calls::StreamedCalls;
@@ -140,7 +140,7 @@ async fn read(core: &Rc<Core>, mut unread: UnreadResponse) {
 
     match admitted {
         Some(Admitted::Short(result)) => {
-            finish(core, unread.waiter, &unread.info, core.check_read_result(result));
+            finish(core, unread.waiter, &unread.info, core.event_loop.check_read_result(result));
         }
         Some(Admitted::Long) => {
             overhead.resize(RUNNING_BYTES);
@@ -150,7 +150,7 @@ async fn read(core: &Rc<Core>, mut unread: UnreadResponse) {
             if let Waiter::Client(UnaryResponder { call, .. }) = unread.waiter {
                 core.grpc_metrics.borrow_mut().record_handled(call, Code::Canceled as u8);
             }
-            core.slow_log.log_request(&unread.info, None);
+            core.observers.slow_log.log_request(&unread.info, None);
         }
     }
 }
@@ -184,8 +184,8 @@ async fn read_if_short(
 /// Records a response that was read as a whole, and sends it to its waiter.
 fn finish(core: &Core, waiter: Waiter, info: &RequestInfo, response: Result<Bytes, Error>) {
     let stats = response.as_ref().ok().map(|bytes| ResponseStats::of(info.method(), bytes));
-    core.slow_log.log_request(info, stats);
-    core.count_response(info, stats);
+    core.observers.slow_log.log_request(info, stats);
+    core.observers.load.count_response(info, stats);
 
     match waiter {
         Waiter::Client(responder) => {
@@ -206,17 +206,17 @@ async fn read_long(core: &Rc<Core>, unread: UnreadResponse) {
     match waiter {
         Waiter::Client(UnaryResponder { respond, call }) => {
             let (sender, parts) = mpsc::channel(QUEUED_CHUNKS_MAX);
-            let body = core.count_chunked_response(&info, Body::Stream(parts));
+            let body = core.observers.load.count_chunked_response(&info, Body::Stream(parts));
             task::spawn_local(http2_stream::send(respond, grpc_response(body)));
             let streamed =
                 run_on_helper(stream_response(reader, account, method, range, sender)).await;
 
-            core.slow_log.log_request(&info, streamed.stats_if_complete());
+            core.observers.slow_log.log_request(&info, streamed.stats_if_complete());
             if let Some(stats) = streamed.stats {
                 core.grpc_metrics.borrow_mut().record_sent(call.route, stats.bytes);
             }
             let code = match streamed.result {
-                Some(result) => match core.check_read_result(result) {
+                Some(result) => match core.event_loop.check_read_result(result) {
                     // 0 is gRPC's code for OK.
                     Ok(()) => 0,
                     Err(error) => error.code() as u8,
@@ -237,32 +237,21 @@ async fn read_long(core: &Rc<Core>, unread: UnreadResponse) {
                 if let Some(result) = streamed.result {
                     // This only reports a storage error to the node. The caller has got the error
                     // as the last part.
-                    let _ = core.check_read_result(result);
+                    let _ = core.event_loop.check_read_result(result);
                 }
-                core.slow_log.log_request(&info, stats);
+                core.observers.slow_log.log_request(&info, stats);
                 return;
             }
 
             let response = runtime::select! {
                 response = run_on_helper(collect_response(reader, account, range)) => response,
                 () = waiter.closed() => {
-                    core.slow_log.log_request(&info, None);
+                    core.observers.slow_log.log_request(&info, None);
                     return;
                 }
             };
-            finish(core, Waiter::Task(waiter), &info, core.check_read_result(response));
+            finish(core, Waiter::Task(waiter), &info, core.event_loop.check_read_result(response));
         }
-    }
-}
-
-impl Core {
-    /// Passes through the result of a read between turns. A storage error is reported to the node,
-    /// which stops the member.
-    pub(crate) fn check_read_result<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
-        if let Err(Error::Storage(reason)) = &result {
-            self.enqueue(NodeInput::Fail { reason: reason.clone() });
-        }
-        result
     }
 }
 

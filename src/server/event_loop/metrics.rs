@@ -2,7 +2,7 @@
 
 use super::Core;
 use crate::formats::prometheus::MetricsPage;
-use crate::telemetry::metrics::{MetricSources, MetricsProvider, certificates};
+use crate::telemetry::metrics::{MetricSources, MetricsProvider};
 
 impl MetricsProvider for Core {
     fn write_more(&self, page: &mut MetricsPage) {
@@ -14,7 +14,7 @@ impl MetricsProvider for Core {
         drop(family);
 
         self.clients.write_metrics(page);
-        self.write_audit_metrics(page);
+        self.observers.audit.write_metrics(page);
         page.counter(
             "norn_member_replacements_total",
             "Members that were replaced because they had started with an empty data directory.",
@@ -25,24 +25,9 @@ impl MetricsProvider for Core {
             "Members whose data differed from this leader's when they were last compared.",
             self.repairs.hash_mismatches.get() as f64,
         );
-        self.status.write_metrics(self.transport.encounters.recent().len(), page);
+        self.membership.status.write_metrics(self.transport.encounters.recent().len(), page);
 
-        let files = self.tls_monitor.statuses();
-        certificates::write(page, &files);
-
-        // Log the reload errors here too, so that an alert on these metrics finds its reason in the
-        // log even if no handshake has failed.
-
-        for file in &files {
-            if let Some(error) = &file.error
-                && self.tls_errors.count(file.flag, error).is_some()
-            {
-                self.log.warn(
-                    "failed to reload a TLS file",
-                    &[("flag", file.flag.into()), ("error", error.into())],
-                );
-            }
-        }
+        self.observers.certificates.write_metrics(page, &self.log);
     }
 
     fn measured<T>(&self, f: impl FnOnce(&MetricSources<'_>) -> T) -> T {

@@ -40,7 +40,7 @@ impl Core {
                     self.with_node(|node| node.members().iter().cloned().collect());
                 let removed = self.with_node(|node| node.members().removed().collect());
                 self.transport.set_members(self, members, removed);
-                self.warn_of_version_rise();
+                self.membership.version_limit.warn_of_rise(self.event_loop.node(), &self.log);
             }
             NodeEvent::Serving => {
                 self.phase.send_if_modified(|phase| {

@@ -29,14 +29,14 @@ impl Core {
     pub(super) fn turn(self: &Rc<Core>) -> Time {
         let began = Instant::now();
         let end = self.event_loop.turn(|node, outputs| {
-            self.update_availability(node, outputs);
+            self.availability.update(&self.event_loop, node, outputs);
             runtime::observe_turn(node);
-            self.audit_turn(node, outputs);
+            self.observers.audit.record_turn(node, outputs);
 
             let apply = self.turn_metrics.record_turn(began, node);
             let disk_done = outputs.disk_done.take();
             let mut traced = None;
-            if let Some(tracer) = self.telemetry() {
+            if let Some(tracer) = self.observers.tracer() {
                 tracer.record_turn(began, disk_done.unwrap_or(began), node);
                 traced = Some((tracer, Instant::now()));
             }
@@ -45,7 +45,7 @@ impl Core {
         let TurnEnd { deadline, blocked, recorder_error, inspected: times } = end;
 
         for client in blocked {
-            self.resume_when_admitted(client);
+            self.event_loop.resume_when_admitted(client);
         }
         if let Some(error) = &recorder_error {
             let fields = [("error", error.into())];
@@ -70,16 +70,21 @@ impl Core {
         }
 
         let infos = replies.completed.iter().map(|call| &call.info);
-        self.slow_log.log_turn(apply, infos, &self.disk_metrics);
-        self.count_responses(&replies.completed);
+        self.observers.slow_log.log_turn(apply, infos, &self.disk_metrics);
+        if self.observers.load.is_measuring() {
+            for call in &replies.completed {
+                self.observers.load.count_response(&call.info, call.result.as_ref().ok().copied());
+            }
+        }
+
         for CompletedCall { call_id, info, result, is_complete } in replies.completed.drain(..) {
             if let Some((tracer, applied)) = traced {
                 // 0 is gRPC's code for OK.
                 let code = result.as_ref().err().map_or(0, |error| error.code() as u8);
-                tracer.finish(call_id, info.body(), (began, applied), code);
+                tracer.finish(call_id, info.body(), began..applied, code);
             }
             if is_complete {
-                self.slow_log.log_request(&info, result.as_ref().ok().copied());
+                self.observers.slow_log.log_request(&info, result.as_ref().ok().copied());
             }
             self.turn_metrics.record_completed(info, result.as_ref().err(), &self.disk_metrics);
         }
@@ -92,7 +97,7 @@ impl Core {
 
         for (file, part) in exports {
             if let ExportPart::Failed(error) = &part {
-                self.export_failed(error);
+                self.repairs.on_export_failed(error);
             }
             self.transport.exports.push(file, part);
         }

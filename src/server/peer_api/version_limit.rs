@@ -18,7 +18,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// It is never below the cluster version: leaders refuse a downgrade that skips a version or that a
 /// member has anticipated.
 pub(crate) fn advertised_version(core: &Core) -> Option<(u64, u64)> {
-    let limit = core.max_cluster_version?;
+    let limit = core.membership.version_limit.max?;
     let cluster_version = core.with_node(|node| node.cluster_version().and_then(parse_version));
 
     Some(cluster_version.unwrap_or(limit).max(limit))
@@ -27,8 +27,8 @@ pub(crate) fn advertised_version(core: &Core) -> Option<(u64, u64)> {
 /// Starts reporting the advertised version to the node. Must be called before the first turn, in
 /// which a sole member may already raise the cluster version.
 pub(crate) fn start(core: &Rc<Core>) {
-    core.warn_of_version_rise();
-    let Some(limit) = core.max_cluster_version else { return };
+    core.membership.version_limit.warn_of_rise(core.event_loop.node(), &core.log);
+    let Some(limit) = core.membership.version_limit.max else { return };
 
     let core = Rc::clone(core);
     let mut has_warned = false;

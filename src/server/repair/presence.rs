@@ -30,15 +30,15 @@ pub(crate) async fn monitor(core: Rc<Core>) {
 
         let errors = core.with_node(Node::wal_read_errors);
         if std::mem::replace(&mut wal_read_errors, errors) < errors {
-            core.scrub_after_failed_read();
+            core.repairs.scrub_after_failed_read();
         }
 
-        match core.presence().await {
+        match core.event_loop.presence().await {
             Presence::Intact => {}
             // The member still has its log in memory, so a scrub can rewrite it.
             Presence::SegmentGone => {
                 scrub::repair_wal(&core).await;
-                if core.presence().await != Presence::Intact {
+                if core.event_loop.presence().await != Presence::Intact {
                     break "the newest segment of the write-ahead log was removed, and cannot be written again";
                 }
             }

@@ -234,7 +234,7 @@ async fn rewrite(core: &Core, target: ScrubTarget) -> Result<(), RepairError> {
         Err(error) => format!("none ({error})"),
     };
 
-    core.rewrite(&target);
+    core.event_loop.rewrite(&target, &core.log);
     drop(target);
     let rewritten = async {
         loop {

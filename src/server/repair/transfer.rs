@@ -30,7 +30,7 @@ use norn_storage::FileName;
 
 use crate::connections::dialer::{self, CLUSTER_ID, Dialer, RESPONSE_TIMEOUT};
 use crate::connections::reply::{Body, BodyPart, PLAIN, page};
-use crate::event_loop::Core;
+use crate::event_loop::{Core, exports};
 use crate::log::Log;
 use crate::peers::export_reader::ExportReader;
 use crate::platform::runtime::disk::SnapshotReceiver;
@@ -60,7 +60,7 @@ pub(crate) fn serve(core: &Rc<Core>, request: &Request<Incoming>) -> Response<Bo
     let from = headers.get(FROM).and_then(|id| u64::from_str_radix(id.to_str().ok()?, 16).ok());
     let download = PeerDownload::new("PeerSnapshot", request.extensions(), from);
     let refuse = |status, text: &'static str| {
-        core.audit_download(&download, text.trim_end(), true);
+        core.observers.audit.record_download(&download, text.trim_end(), true);
         page(status, PLAIN, text)
     };
 
@@ -94,13 +94,17 @@ pub(crate) fn serve(core: &Rc<Core>, request: &Request<Incoming>) -> Response<Bo
     let remote = download.origin.address.map(|address| address.to_string()).unwrap_or_default();
     let fields = [("remote-peer-id", (&id).into()), ("remote", (&remote).into())];
     core.log.info("sending a snapshot for a repair", &fields);
-    core.audit_download(&download, "started", false);
+    core.observers.audit.record_download(&download, "started", false);
 
     let (parts, body) = mpsc::channel(CHUNKS_MAX);
     let core = Rc::clone(core);
     task::spawn_local(async move {
         let sent = export(&core, parts, permit).await;
-        core.audit_download(&download, sent.map_or("incomplete", |()| "ok"), false);
+        core.observers.audit.record_download(
+            &download,
+            sent.map_or("incomplete", |()| "ok"),
+            false,
+        );
     });
     Response::new(Body::Stream(body))
 }
@@ -112,7 +116,7 @@ async fn export(
     parts: mpsc::Sender<BodyPart>,
     _permit: OwnedSemaphorePermit,
 ) -> Option<()> {
-    let mut exported = pin!(core.export(Credentials::Server.into()));
+    let mut exported = pin!(exports::start(core, Credentials::Server.into()));
     let export = loop {
         match time::timeout(HEARTBEAT, &mut exported).await {
             Ok(Ok(export)) => break export,

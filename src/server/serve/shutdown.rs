@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use norn_advice::DIVERGED;
-use norn_node::NodeInput;
+use norn_node::{Method, NodeInput};
 use norn_storage::DiskError;
 
 use super::error::RunError;
@@ -100,7 +100,7 @@ pub(super) async fn run_until_stopped(
         () = core.repairs.restart.notified() => {
             shut_down(core, stop, config).await;
             let is_suspect = true;
-            core.write_restart_markers(is_suspect)?;
+            core.event_loop.write_restart_markers(is_suspect)?;
             return Ok(RunOutcome::Restart);
         }
     };
@@ -123,7 +123,7 @@ pub(super) async fn run_until_stopped(
 /// its removal before that is durable, and may hear of it from a peer before it has applied it.
 async fn complete_own_removal(core: &Core) {
     let completed = async {
-        while core.has_removal_in_flight() {
+        while core.event_loop.has_call_of(Method::MemberRemove) {
             time::sleep(DRAIN_POLL_INTERVAL).await;
         }
     };
@@ -151,24 +151,24 @@ pub(super) fn close_after_failure(core: &Core, exit: RunOutcome) -> RunOutcome {
 /// Leaves on the disk what the next start must know about the failure.
 fn record_failure(core: &Core, exit: &RunOutcome) -> Result<(), Box<dyn std::error::Error>> {
     let is_suspect = false;
-    core.write_restart_markers(is_suspect)?;
+    core.event_loop.write_restart_markers(is_suspect)?;
 
     // After a restart, a snapshot from the leader could replace the entries that it contradicts.
     let has_diverged =
         matches!(&*core.phase().borrow(), Phase::Failed(reason) if reason.contains(DIVERGED));
-    core.history.lineage.borrow_mut().has_diverged = has_diverged;
+    core.membership.lineage.borrow_mut().has_diverged = has_diverged;
 
     if is_superseded(core) || has_diverged {
-        let record = core.history.lineage.borrow();
-        core.with_closed_disk(|disk| lineage::write(disk, &record))?;
+        let record = core.membership.lineage.borrow();
+        core.event_loop.with_disk(|disk| lineage::write(disk, &record))?;
     } else if matches!(exit, RunOutcome::StartOver) {
-        core.quarantine_if_unused()?;
+        core.event_loop.quarantine_if_unused()?;
     }
     Ok(())
 }
 
 fn is_superseded(core: &Core) -> bool {
-    core.history.lineage.borrow().successor.is_some()
+    core.membership.lineage.borrow().successor.is_some()
 }
 
 /// Logs a terminal phase and returns its outcome, or `None` if the server keeps running. A removal
@@ -252,7 +252,7 @@ async fn shut_down(core: &Rc<Core>, stop: &watch::Sender<bool>, config: &MemberC
     }
 
     time::sleep(LINGER).await;
-    if let Some(telemetry) = core.telemetry() {
+    if let Some(telemetry) = core.observers.tracer() {
         let _ = time::timeout(LEADER_TRANSFER_TIMEOUT, telemetry.close()).await;
     }
 

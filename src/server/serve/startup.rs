@@ -25,7 +25,7 @@ use crate::config::discovery::Discovery;
 use crate::connections::dialer::Dialer;
 use crate::connections::threads::IoThreadPool;
 use crate::connections::tls;
-use crate::event_loop::{Core, Phase};
+use crate::event_loop::{Core, OpenedNode, Phase};
 use crate::log::{Log, Value};
 use crate::peer_api::version_limit;
 use crate::peers::Transport;
@@ -318,21 +318,19 @@ impl Opening<'_> {
             Some(applicant) => Rc::clone(&applicant.status),
             None => Rc::new(WaitStatus::new(Rc::clone(log), &config.name)),
         };
-        let core = Core::with_status(
-            Host::for_large_reads(node, disk),
-            (wake, *started),
-            Rc::clone(log),
-            Arc::clone(disk_metrics),
-            transport,
-            &config,
-            status,
-        );
+        let opened = OpenedNode {
+            host: Host::for_large_reads(node, disk),
+            wake,
+            started: *started,
+            disk_metrics: Arc::clone(disk_metrics),
+        };
+        let core = Core::with_status(opened, Rc::clone(log), transport, &config, status);
 
-        core.history.lineage.replace(lineage);
-        core.history.initial_state.set(initial_state);
-        core.status.awaits_authentication.set(initial_auth::is_due(&core, &config));
+        core.membership.lineage.replace(lineage);
+        core.membership.initial_state.set(initial_state);
+        core.membership.status.awaits_authentication.set(initial_auth::is_due(&core, &config));
         if let Some(recorder) = recorder {
-            core.start_recording(recorder);
+            core.event_loop.start_recording(recorder);
         }
 
         Ok(OpenedMember { core, config, is_initialized, repair, applicant: applicant.clone() })
@@ -385,9 +383,9 @@ impl OpenedMember {
         let OpenedMember { core, config, .. } = self;
 
         let server = Rc::downgrade(core);
-        core.enable_io_threads(IoThreadPool::new(config.connection_threads, server));
+        core.threads.get_or_init(|| IoThreadPool::new(config.connection_threads, server));
         if let Some(options) = &config.tracing {
-            core.enable_tracing(RequestTracer::start(options, &core.log)?);
+            core.observers.enable_tracing(RequestTracer::start(options, &core.log)?);
             let fields = [("collector", (&options.collector).into())];
             core.log.info("distributed tracing setup enabled", &fields);
         }
@@ -407,7 +405,7 @@ impl OpenedMember {
         let client = has_tls(&client_urls).then_some(&tls.client);
         let peer =
             has_tls(&[&config.listen_peer_urls, &config.advertise_peer_urls]).then_some(&tls.peer);
-        core.tls_monitor.start(client, peer).map_err(ServeError::TlsMonitor)?;
+        core.observers.certificates.files.start(client, peer).map_err(ServeError::TlsMonitor)?;
 
         core.segment_directories.adopt(&core.reader());
         // Refuse snapshots as segments while recording, because a recording keeps each received
@@ -460,7 +458,7 @@ impl OpenedMember {
             _ = phase.wait_for(|phase| matches!(phase, Phase::Removed | Phase::Failed(_))) => {}
         }
 
-        self.core.status.awaits_authentication.set(false);
+        self.core.membership.status.awaits_authentication.set(false);
         Ok(self.core.phase().borrow().clone())
     }
 

@@ -171,7 +171,8 @@ impl AuditLog {
     pub(crate) fn describe_replacement(
         &self,
         index: u64,
-        (id, successor): (u64, u64),
+        id: u64,
+        successor: u64,
         peer_urls: &[String],
     ) -> Record {
         let mut fields = vec![

@@ -12,6 +12,7 @@ mod operations;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -194,17 +195,12 @@ impl RequestTracer {
         }
     }
 
-    /// Finishes a request's trace. `began` is the start of the turn that completed it, `applied` is
-    /// when that turn had applied it, and `code` is the gRPC status.
-    pub(crate) fn finish(
-        &self,
-        call_id: CallId,
-        message: &Bytes,
-        (began, applied): (Instant, Instant),
-        code: u8,
-    ) {
+    /// Finishes a request's trace. `turn` lasts from the start of the turn that completed it until
+    /// that turn had applied it. `code` is the gRPC status.
+    pub(crate) fn finish(&self, call_id: CallId, message: &Bytes, turn: Range<Instant>, code: u8) {
         let Some(traced) = self.traced.borrow_mut().remove(&call_id) else { return };
         let request = traced.request;
+        let Range { start: began, end: applied } = turn;
         let ended = Instant::now();
         let taken = traced.dequeued_at.unwrap_or(began);
         let committed = traced.committed_at.unwrap_or(began);
@@ -226,7 +222,7 @@ impl RequestTracer {
                 from = end;
             }
         }
-        self.emit_operation(&request, (request.began, applied), message);
+        self.emit_operation(&request, request.began..applied, message);
     }
 
     fn emit_call(&self, request: &SampledRequest, ended: Instant, code: u8) {
@@ -248,13 +244,8 @@ impl RequestTracer {
         });
     }
 
-    fn emit_operation(
-        &self,
-        request: &SampledRequest,
-        (from, to): (Instant, Instant),
-        message: &Bytes,
-    ) {
-        let at = request.child(from, to);
+    fn emit_operation(&self, request: &SampledRequest, during: Range<Instant>, message: &Bytes) {
+        let at = request.child(during.start, during.end);
         with_default(&self.spans, || operations::emit_operation(at, request.method, message));
     }
 

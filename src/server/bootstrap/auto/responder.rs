@@ -116,7 +116,7 @@ async fn admit(
     // A join gives the peer access to all keys, so it is audited as a download.
     let download = PeerDownload::new("MemberJoin", &extensions, Some(join.id));
     let is_rejected = false;
-    core.audit_download(&download, result, is_rejected);
+    core.observers.audit.record_download(&download, result, is_rejected);
     core.enqueue(NodeInput::Join(request));
     Ok(())
 }

@@ -58,7 +58,11 @@ pub(crate) async fn authenticate(rpc: &Rpc, message: Bytes) -> Result<Bytes, Sta
     let request: pb::AuthenticateRequest = decode(message)?;
     let issued = issue_token(rpc, &request).await;
     if let Err(status) = &issued {
-        rpc.audit_failed_authentication(&rpc.context.origin, &request.name, &status.message);
+        rpc.observers.audit.record_failed_authentication(
+            &rpc.context.origin,
+            &request.name,
+            &status.message,
+        );
     }
     issued
 }

@@ -250,7 +250,7 @@ impl RecipeClient<'_> {
                 ..watch_request(older.key.clone(), Bytes::new(), since)
             };
             let mut watcher =
-                InternalWatcher::open(self.0, &self.0.client_at(None).account, create);
+                InternalWatcher::open(self.0, &self.0.clients.server().account, create);
             while watcher.next().await?.events.is_empty() {}
         }
     }
@@ -265,7 +265,7 @@ impl RecipeClient<'_> {
         let request = Bytes::from(request.encode_to_vec());
         loop {
             match self.0.call(Method::Range, request.clone()).await {
-                Err(Error::TimeoutWaitAppliedIndex) if !self.0.closes_channels() => {
+                Err(Error::TimeoutWaitAppliedIndex) if !self.0.availability.closes_channels() => {
                     time::sleep(STALL_RETRY).await;
                 }
                 reply => {

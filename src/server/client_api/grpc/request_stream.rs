@@ -53,7 +53,7 @@ impl RequestStream {
             MessageSource::Channel(_) => None,
         };
 
-        own_client.unwrap_or_else(|| self.caller.client_at(self.remote))
+        own_client.unwrap_or_else(|| self.caller.clients.at(self.remote))
     }
 
     /// Lets the client send this much more than the stream's window, once.
@@ -85,7 +85,12 @@ impl RequestStream {
 
         if let Some(Ok(message)) = &next {
             self.caller.core.grpc_metrics.borrow_mut().record_received(self.route, message.len());
-            self.caller.count_request(self.route, &self.origin(), &self.caller.by, message);
+            self.caller.observers.load.count_request(
+                self.route,
+                &self.origin(),
+                &self.caller.by,
+                message,
+            );
         }
         Poll::Ready(next)
     }
@@ -105,8 +110,10 @@ impl RequestStream {
     pub(super) fn attribute_stream(self, open: impl FnOnce(RequestStream) -> Body) -> Reply {
         let Caller { core, by } = self.caller.clone();
         let origin = self.origin();
-        let request = (METHODS[self.route].route, Bytes::new());
-        Reply::Stream(core.count_stream(origin, &by, request, open(self)))
+        let route = METHODS[self.route].route;
+
+        let body = open(self);
+        Reply::Stream(core.observers.load.count_stream(origin, &by, route, Bytes::new(), body))
     }
 
     /// Attributes a reply to the client, if it is a stream. A turn attributes other replies.
@@ -114,7 +121,7 @@ impl RequestStream {
         let Reply::Stream(body) = reply else { return reply };
         let Caller { core, by } = &self.caller;
         let route = METHODS[self.route].route;
-        Reply::Stream(core.count_stream(self.origin(), by, (route, request), body))
+        Reply::Stream(core.observers.load.count_stream(self.origin(), by, route, request, body))
     }
 
     /// Whether the caller's token has expired since the call began.

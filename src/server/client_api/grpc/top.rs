@@ -31,8 +31,11 @@ pub(super) async fn serve(caller: Caller, message: Bytes) -> Result<Bytes, Statu
         return Err(Status::new(Code::InvalidArgument, text));
     }
 
-    let shape = (request.depth as usize, request.limit as usize);
-    let report = caller.measure_load(duration, shape, request.order()).await.ok_or_else(|| {
+    let depth = request.depth as usize;
+    let limit = request.limit as usize;
+    let measurement = caller.observers.load.measure(duration, depth, limit, request.order());
+
+    let report = measurement.await.ok_or_else(|| {
         let text = format!("{MEASUREMENTS_MAX} measurements are running: stop another `top` first");
         Status::new(Code::ResourceExhausted, text)
     })?;

@@ -145,7 +145,7 @@ where
     let (sender, messages) = mpsc::channel(REQUEST_BUFFER);
     let remote = RemoteAddress::of(&head.extensions);
     // This keeps the account of an HTTP/1.1 connection for the whole call.
-    let client = core.client_at(remote);
+    let client = core.clients.at(remote);
     let json_bytes_max = message_bytes_max(core) * JSON_SIZE_FACTOR;
     let requests = JsonRequests::new(core, (&head, body), descriptors.question, json_bytes_max);
     if descriptors.asks_many {

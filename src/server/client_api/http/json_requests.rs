@@ -53,7 +53,7 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
         json_bytes_max: usize,
     ) -> JsonRequests<B> {
         let length = head.headers.get(CONTENT_LENGTH);
-        let client = core.client_at(RemoteAddress::of(&head.extensions));
+        let client = core.clients.at(RemoteAddress::of(&head.extensions));
         let is_admitted = head.extensions.get::<AdmittedByTransport>().is_some();
 
         JsonRequests {

@@ -128,7 +128,7 @@ pub async fn serve_status_endpoints<B>(core: &Rc<Core>, request: &Request<B>) ->
         "/version" | "/health" if !is_get => method_not_allowed(),
         "/version" => page(200, JSON, version(core)),
         "/health" => health(core, &query).await,
-        ADVICE_PATH => page(200, JSON, core.status.advice_json()),
+        ADVICE_PATH => page(200, JSON, core.membership.status.advice_json()),
         INIT_PATH => page(409, PLAIN, "it serves clients\n"),
         "/metrics" => {
             let text = crate::telemetry::metrics::render(&**core);
@@ -308,12 +308,12 @@ async fn serve_probe(
     if kind == "readyz" {
         // What the member waits for does not fail a probe that names a check, but is shown if that
         // check fails.
-        let waiting = core.status.probe_line().filter(|_| has_failed || only.is_none());
-        if waiting.is_some() && core.status.awaits_authentication.get() {
+        let waiting = core.membership.status.probe_line().filter(|_| has_failed || only.is_none());
+        if waiting.is_some() && core.membership.status.awaits_authentication.get() {
             has_failed = true;
         }
 
-        let explanation = waiting.or_else(|| core.status.finding_line());
+        let explanation = waiting.or_else(|| core.membership.status.finding_line());
         if has_failed && let Some(explanation) = explanation {
             lines.push_str(&explanation);
         }

@@ -169,7 +169,7 @@ pub async fn serve<S>(
         .max_message_size(Some(bytes_max))
         .max_frame_size(Some(bytes_max));
 
-    let client = core.client_at(call.remote.map(|remote| remote.0));
+    let client = core.clients.at(call.remote.map(|remote| remote.0));
     let stream = AdmittedStream::new(stream, client, bytes_max);
     let mut socket =
         WebSocketStream::from_partially_read(stream, buffered.to_vec(), Role::Server, Some(config))

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use norn_knobs::Knob;
 use norn_node::{CallId, Method, Time};
 
 use super::EventLoop;
@@ -10,9 +11,23 @@ use crate::admission::fair_queue::Client;
 use crate::event_loop::pending_calls::{self, PendingCalls, Waiter};
 use crate::telemetry::metrics::RequestInfo;
 
+/// Size up to which a response needs no reservation, because the charge for its stream covers it.
+const UNRESERVED_RESPONSE_BYTES: Knob<usize> = Knob::new(4 << 10, 100..=1_000);
+
 impl EventLoop {
+    /// The memory to reserve for a call's response. Returns `None` if the response is small, or is
+    /// read in chunks.
+    pub(crate) fn response_reservation(&self, method: Method, request: &[u8]) -> Option<usize> {
+        if matches!(method, Method::Range | Method::Put | Method::Txn) {
+            return None;
+        }
+
+        let bytes = self.node.read(|node| node.whole_response_bytes(method, request));
+        (bytes > UNRESERVED_RESPONSE_BYTES.get()).then_some(bytes)
+    }
+
     /// The node's time by which a client that waits for `timeout` from now has given up.
-    pub(in crate::event_loop) fn client_deadline(&self, timeout: Duration) -> Time {
+    pub(crate) fn client_deadline(&self, timeout: Duration) -> Time {
         pending_calls::client_deadline(self.started.elapsed(), timeout)
     }
 
@@ -37,7 +52,7 @@ impl EventLoop {
         !self.outputs.borrow().calls.is_empty()
     }
 
-    pub(in crate::event_loop) fn has_call_of(&self, method: Method) -> bool {
+    pub(crate) fn has_call_of(&self, method: Method) -> bool {
         self.outputs.borrow().calls.has_call_of(method)
     }
 

@@ -52,6 +52,6 @@ impl Drop for OpenCall {
 impl Drop for OperationSpan {
     fn drop(&mut self) {
         let OpenCall { tracer, request, .. } = &*self.call.0;
-        tracer.emit_operation(request, (self.began, Instant::now()), &self.message);
+        tracer.emit_operation(request, self.began..Instant::now(), &self.message);
     }
 }

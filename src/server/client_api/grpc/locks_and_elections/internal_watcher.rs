@@ -34,7 +34,7 @@ pub(super) struct InternalWatcher {
 impl InternalWatcher {
     pub(super) fn open(rpc: &Rpc, account: &Arc<Account>, create: pb::WatchCreateRequest) -> Self {
         let (mut requests, parts) =
-            rpc.core.watch(rpc.client_at(None), rpc.context.credentials.clone(), true);
+            rpc.core.event_loop.watch(&rpc.clients.server(), rpc.context.credentials.clone(), true);
         let request = pb::watch_request::RequestUnion::CreateRequest(create);
         requests.submit(pb::WatchRequest { request_union: Some(request) }.encode_to_vec().into());
         InternalWatcher { account: Arc::clone(account), parts, frames: Bytes::new() }

@@ -40,11 +40,11 @@ pub(crate) async fn range(rpc: &Rpc, message: Bytes) -> Result<Body, Status> {
     rpc.call(Method::MayRead, encoded).await?;
 
     let core = Rc::clone(&rpc.core);
-    let account = Arc::clone(&rpc.client_at(rpc.context.origin.address).account);
+    let account = Arc::clone(&rpc.clients.at(rpc.context.origin.address).account);
     let mut reader = ResponseReader::new(rpc.shared_node(), account);
 
     // An error before the first chunk fails the whole call, so no stream is opened until then.
-    let first = core.check_read_result(next_chunk(&mut reader, &mut stream).await)?;
+    let first = core.event_loop.check_read_result(next_chunk(&mut reader, &mut stream).await)?;
 
     let (sender, mut parts) = mpsc::channel(PARTS_MAX.get());
     task::spawn_local(async move {
@@ -54,7 +54,7 @@ pub(crate) async fn range(rpc: &Rpc, message: Bytes) -> Result<Body, Status> {
         }
 
         // `send_chunks` has already reported any error to the client.
-        let _ = core.check_read_result(result);
+        let _ = core.event_loop.check_read_result(result);
     });
 
     let rest = poll_fn(move |cx| parts.poll_recv(cx));
@@ -73,7 +73,7 @@ async fn range_as_one_chunk(rpc: &Rpc, request: Bytes) -> Result<Body, Status> {
     match rpc.call_streamed(rpc.context.clone(), Method::Range, request).await? {
         UnaryResponse::Whole(range) => {
             let chunk = [&chunk_prefix(range.len())[..], &range].concat().into();
-            let client = rpc.client_at(rpc.context.origin.address);
+            let client = rpc.clients.at(rpc.context.origin.address);
             let chunk = client.account.charge_buffer(Use::Responses, chunk);
             Ok(Body::from_stream(iter([BodyPart::Message(chunk), BodyPart::End(Status::OK)])))
         }

@@ -11,7 +11,7 @@ use prost::Message;
 
 use crate::client_api::auth::Rpc;
 use crate::connections::reply::{Body, BodyPart, FRAME_HEAD_BYTES, Status, frame_head};
-use crate::event_loop::Core;
+use crate::event_loop::{Core, exports};
 use crate::peers::export_reader::{ExportError, ExportReader};
 use crate::platform::runtime::sync::mpsc;
 use crate::platform::runtime::time::Instant;
@@ -27,7 +27,7 @@ const NO_SPACE: &str = "etcdserver: the disk is full, and writes need the space 
 
 pub(crate) async fn snapshot(rpc: &Rpc) -> Result<Body, Status> {
     let began = Instant::now();
-    let export = rpc.core.export(rpc.context.clone()).await?;
+    let export = exports::start(&rpc.core, rpc.context.clone()).await?;
     let version = rpc.with_node(|node| node.storage_version()).unwrap_or_default();
 
     let (sender, parts) = mpsc::channel(PARTS_MAX.get());
@@ -39,7 +39,7 @@ pub(crate) async fn snapshot(rpc: &Rpc) -> Result<Body, Status> {
                 Err(ExportError::Node(error)) => error.into(),
                 Err(error) => Status::new(Code::Internal, error.to_string()),
             },
-            () = core.wait_until_space_is_needed(&export) => {
+            () = exports::wait_until_space_is_needed(core.event_loop.node(), &export) => {
                 Status::new(Code::Unavailable, NO_SPACE)
             }
             () = sender.closed() => Status::OK,

@@ -26,7 +26,8 @@ const SLICE_BYTES: Knob<usize> = Knob::new(16 << 10, 30..=1_000);
 /// yields the node's responses.
 pub fn watch(mut requests_in: RequestStream, needs_leader: bool) -> Body {
     let Caller { core, by } = requests_in.caller.clone();
-    let (mut requests, responses) = core.watch(requests_in.client(), by, requests_in.accepts_parts);
+    let (mut requests, responses) =
+        core.event_loop.watch(&requests_in.client(), by, requests_in.accepts_parts);
     let may_slice = requests_in.accepts_parts && !requests_in.needs_previews;
 
     if requests_in.needs_previews {

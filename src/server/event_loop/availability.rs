@@ -7,12 +7,11 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::rc::Rc;
 use std::time::Duration;
 
 use norn_node::{Error, Method, Node, NodeInput, Reader, Time};
 
-use super::Core;
+use super::driver::EventLoop;
 use super::outputs::TurnOutputs;
 use crate::platform::runtime::sync::watch;
 use crate::platform::runtime::time;
@@ -26,9 +25,9 @@ const RETRY_GAP_MS: u64 = 1_000;
 const RETRY_FOR_TIMEOUTS: u64 = 3;
 
 #[derive(Default)]
-pub(super) struct Unavailability {
+pub(crate) struct Availability {
     /// Whether the node could not apply entries at the end of the last turn.
-    is_active: Cell<bool>,
+    is_unavailable: Cell<bool>,
     /// Whether the node cannot apply entries for lack of disk space, and other voters exist.
     closes_channels: watch::Sender<bool>,
     /// The connections whose streams that require a leader were ended recently.
@@ -41,34 +40,38 @@ struct EndedStreams {
     last: Time,
 }
 
-impl Core {
+impl Availability {
     /// Whether a call is refused at the HTTP/2 level. Clients retry a read after `Unavailable`, but
     /// a write only if its stream was refused.
     pub(super) fn must_redirect(&self, method: Method) -> bool {
         use Method::{
             DeleteRange, LeaseGrant, LeaseRevoke, MemberAdd, MemberRemove, MemberUpdate, Put, Txn,
         };
-        self.unavailability.is_active.get()
+        self.is_unavailable.get()
             && (matches!(method, Put | DeleteRange | Txn | LeaseGrant | LeaseRevoke)
                 || matches!(method, MemberAdd | MemberRemove | MemberUpdate))
     }
 
     pub(crate) fn closes_channels(&self) -> bool {
-        *self.unavailability.closes_channels.borrow()
+        *self.closes_channels.borrow()
     }
 
     /// Completes when the connection from `remote` is to be closed. A client that keeps retrying a
     /// watch is first told that there is no leader.
-    pub(crate) async fn wait_until_channel_closes(&self, remote: Option<SocketAddr>) {
-        let Unavailability { closes_channels, ended, .. } = &self.unavailability;
-        let mut changes = closes_channels.subscribe();
+    pub(crate) async fn wait_until_channel_closes(
+        &self,
+        event_loop: &EventLoop,
+        remote: Option<SocketAddr>,
+    ) {
+        let mut changes = self.closes_channels.subscribe();
         while changes.changed().await.is_ok() {
-            let tick_ms = self.with_node(|node| node.config().tick_ms);
-            let election_ms = self.with_node(|node| node.config().election_ms());
+            let tick_ms = event_loop.node().read(|node| node.config().tick_ms);
+            let election_ms = event_loop.node().read(|node| node.config().election_ms());
             let is_retrying = |streams: &EndedStreams| {
-                self.now().since(streams.first) < RETRY_FOR_TIMEOUTS * election_ms + RETRY_GAP_MS
+                event_loop.now().since(streams.first)
+                    < RETRY_FOR_TIMEOUTS * election_ms + RETRY_GAP_MS
             };
-            while ended.borrow().get(&remote).is_some_and(is_retrying) {
+            while self.ended.borrow().get(&remote).is_some_and(is_retrying) {
                 time::sleep(Duration::from_millis(tick_ms)).await;
             }
 
@@ -81,10 +84,14 @@ impl Core {
     /// Updates the availability at the end of a turn. Watch streams would stay silent on an
     /// unavailable member, so they are ended. etcd's client resumes them on its next endpoint after
     /// any `Unavailable` except "no leader".
-    pub(super) fn update_availability<R: Reader>(&self, node: &Node<R>, outputs: &mut TurnOutputs) {
-        let Unavailability { is_active, closes_channels, ended } = &self.unavailability;
+    pub(super) fn update<R: Reader>(
+        &self,
+        event_loop: &EventLoop,
+        node: &Node<R>,
+        outputs: &mut TurnOutputs,
+    ) {
         let is_unavailable = !node.serves_clients();
-        let was_unavailable = is_active.replace(is_unavailable);
+        let was_unavailable = self.is_unavailable.replace(is_unavailable);
         let needs_update = was_unavailable || is_unavailable;
         if !needs_update {
             return;
@@ -92,10 +99,10 @@ impl Core {
 
         let closes =
             is_unavailable && node.lacks_disk_space() && node.members().voters().count() > 1;
-        closes_channels.send_if_modified(|before| std::mem::replace(before, closes) != closes);
+        self.closes_channels.send_if_modified(|before| std::mem::replace(before, closes) != closes);
 
         let now = node.now();
-        let mut ended = ended.borrow_mut();
+        let mut ended = self.ended.borrow_mut();
         if !is_unavailable {
             ended.clear();
             return;
@@ -104,15 +111,14 @@ impl Core {
 
         // The server's own watches serve locks and elections, whose clients cannot resume them. So
         // those watches stay, unless the connections are closed too.
-        let server = self.client_at(None);
         let (own, others) = std::mem::take(&mut outputs.streams)
             .into_iter()
-            .partition(|(_, sender)| !closes && Rc::ptr_eq(&sender.client, &server));
+            .partition(|(_, sender)| !closes && event_loop.is_server(&sender.client));
         outputs.streams = own;
 
         for (stream, sender) in others {
             // The close must follow the stream's requests, so it goes through their queue.
-            self.input_from(&sender.client, NodeInput::WatchClose { stream });
+            event_loop.push(&sender.client, NodeInput::WatchClose { stream });
 
             let mut error = Error::TimeoutWaitAppliedIndex;
             // A client that keeps coming back has found no other member, and a full disk lasts. If
