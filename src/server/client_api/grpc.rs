@@ -141,7 +141,7 @@ pub fn accept(
         Route::Unary(method) if core.event_loop.response_reservation(method, &[]).is_none() => {
             let GrpcMethod { service, name, .. } = METHODS[route_index];
             let telemetry = core.observers.tracer();
-            let span = telemetry.and_then(|tracer| tracer.sample(head, (service, name)));
+            let span = telemetry.and_then(|tracer| tracer.sample(head, service, name));
             serve_unary(method, stream_request, deadline, response, span);
         }
         _ => {
@@ -191,7 +191,7 @@ fn request_stream(
 fn sample_call(core: &Core, route: usize, headers: &impl Metadata) -> Option<CallSpan> {
     let tracer = core.observers.tracer()?;
     let GrpcMethod { service, name, .. } = METHODS[route];
-    let sampled = tracer.sample(headers, (service, name))?;
+    let sampled = tracer.sample(headers, service, name)?;
 
     Some(CallSpan::new(tracer, sampled))
 }
@@ -363,7 +363,8 @@ async fn dispatch(mut stream_request: RequestStream, needs_leader: bool) -> Resu
             _ => None,
         };
         caller.observers.slow_log.log_composite_request(
-            (*at, *remote),
+            *at,
+            *remote,
             began.elapsed(),
             request_bytes,
             response_bytes,
@@ -446,7 +447,7 @@ pub async fn call(
         accepts_parts: false,
         needs_previews: false,
     };
-    call_from(core, (at, caller), messages, headers, deadline, needs_leader).await
+    call_from(core, at, caller, messages, headers, deadline, needs_leader).await
 }
 
 /// The client of a call that did not arrive over gRPC.
@@ -465,7 +466,8 @@ pub(crate) struct InProcessCaller {
 /// Like [`call`], for a known client.
 pub(crate) async fn call_from(
     core: &Rc<Core>,
-    (at, caller): (usize, InProcessCaller),
+    at: usize,
+    caller: InProcessCaller,
     messages: mpsc::Receiver<Bytes>,
     headers: &HeaderMap,
     deadline: Option<Duration>,

@@ -143,7 +143,8 @@ fn split_subcommand<'a>(table: &[Flag], args: &'a [String]) -> (Option<&'a str>,
 
 /// Runs `nornd COMMAND start`. `args` are the arguments after `COMMAND`. Returns the exit code.
 pub(crate) fn run(
-    (command, about): (&str, &str),
+    command: &str,
+    about: &str,
     table: &'static [Flag],
     args: &[String],
     serve: impl FnOnce(CommandFlags) -> Result<(), ProxyError>,

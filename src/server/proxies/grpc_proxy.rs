@@ -64,7 +64,7 @@ struct Proxy {
 /// Runs the `grpc-proxy` command with the arguments that follow it. Returns the exit code.
 pub fn run(args: &[String]) -> i32 {
     let about = "Forwards calls to the members of a cluster, coalescing watches and caching reads";
-    command_flags::run(("grpc-proxy", about), FLAGS, args, |flags| {
+    command_flags::run("grpc-proxy", about, FLAGS, args, |flags| {
         let options = Options::from_flags(&flags)?;
         let log =
             Log::open(if options.is_verbose { "debug" } else { "info" }, "json", "default", None)?;

@@ -187,7 +187,7 @@ async fn retry_inactive_endpoints(endpoints: Rc<[Endpoint]>, log: Rc<Log>, inter
 /// Runs the `gateway` command with the arguments that follow it. Returns the exit code.
 pub fn run(args: &[String]) -> i32 {
     let about = "Forwards TCP connections to the members of a cluster";
-    command_flags::run(("gateway", about), FLAGS, args, |flags| {
+    command_flags::run("gateway", about, FLAGS, args, |flags| {
         let options = Options::from_flags(&flags)?;
         open_files::raise_limit();
         let log = Log::open("info", "json", "default", None)?;

@@ -149,7 +149,8 @@ impl SlowLog {
     /// Authenticate. `route` is its index in [`METHODS`].
     pub(crate) fn log_composite_request(
         &self,
-        (route, remote): (usize, Option<SocketAddr>),
+        route: usize,
+        remote: Option<SocketAddr>,
         took: Duration,
         request_bytes: usize,
         response_bytes: Option<usize>,

@@ -134,7 +134,8 @@ impl RequestTracer {
     pub(crate) fn sample(
         &self,
         headers: &impl Metadata,
-        (service, method): (&'static str, &'static str),
+        service: &'static str,
+        method: &'static str,
     ) -> Option<SampledRequest> {
         let parent = TraceParent::from_headers(headers);
         let is_wanted = match parent {

@@ -122,7 +122,8 @@ impl Archive {
     /// Repeats an idempotent operation while its failures are transient.
     async fn retry<T>(
         &self,
-        (verb, object): (&str, &str),
+        verb: &str,
+        object: &str,
         mut attempt: impl AsyncFnMut() -> io::Result<T>,
     ) -> Result<T, Error> {
         let mut backoff = Backoff::up_to(BACKOFF_MAX);
@@ -157,8 +158,7 @@ impl Archive {
     /// and it must not keep the objects after it from being deleted.
     pub(crate) async fn delete(&self, name: Name) -> Result<(), Error> {
         let text = name.to_string();
-        let Err(error) =
-            self.retry(("delete", &text), async || self.store.delete(&text).await).await
+        let Err(error) = self.retry("delete", &text, async || self.store.delete(&text).await).await
         else {
             self.unreadable.borrow_mut().remove(&name);
             return Ok(());
@@ -189,7 +189,7 @@ impl Archive {
             }
         };
 
-        self.retry(("list", "the backup"), async || self.store.list(&mut visit).await).await?;
+        self.retry("list", "the backup", async || self.store.list(&mut visit).await).await?;
         self.controls.replace(manifests.into_iter().chain(segments).collect());
         Ok(())
     }
@@ -205,7 +205,7 @@ impl Archive {
         }
 
         let text = name.to_string();
-        let error = match self.retry(("read", &text), async || self.store.read(&text).await).await {
+        let error = match self.retry("read", &text, async || self.store.read(&text).await).await {
             Err(error) => error,
             read => return read,
         };
@@ -304,7 +304,8 @@ impl Archive {
     pub(crate) async fn read_chunk(
         &self,
         snapshot: &Snapshot,
-        (index, expected): (u32, &[u8]),
+        index: u32,
+        expected: &[u8],
     ) -> Result<Bytes, Error> {
         let name = Name::Chunk(snapshot.timeline, snapshot.id, index);
         let (payload, digest) = self.read(name, Ok).await?;
@@ -320,8 +321,8 @@ impl Archive {
         &'a self,
         snapshot: &'a Snapshot,
     ) -> impl Stream<Item = Result<Bytes, Error>> + 'a {
-        let reads =
-            stream::iter(snapshot.manifest.chunks()).map(|chunk| self.read_chunk(snapshot, chunk));
+        let reads = stream::iter(snapshot.manifest.chunks())
+            .map(|(index, checksum)| self.read_chunk(snapshot, index, checksum));
         reads.buffered(CHUNK_DOWNLOADS_MAX)
     }
 }

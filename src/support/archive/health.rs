@@ -115,9 +115,10 @@ impl Checker {
         let snapshot = plan.snapshot;
         if self.snapshot == Some(snapshot.name()) {
             let index = self.rereads % snapshot.manifest.chunks().count();
-            let chunk = snapshot.manifest.chunks().nth(index).expect("the index is in range");
+            let (index, checksum) =
+                snapshot.manifest.chunks().nth(index).expect("the index is in range");
             // After a failure, the snapshot counts only when it has been read completely again.
-            let read = archive.read_chunk(snapshot, chunk).await;
+            let read = archive.read_chunk(snapshot, index, checksum).await;
             if matches!(read, Err(Error::Object(_))) {
                 self.snapshot = None;
             }

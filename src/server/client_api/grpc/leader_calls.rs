@@ -44,8 +44,17 @@ async fn renew_at_leader(rpc: &Rpc, message: Bytes) -> Result<Bytes, Status> {
         Bytes::from(reply.encode_to_vec())
     };
 
-    let call = (Method::LeaseKeepAlive, message.clone());
-    call_or_forward(rpc, call, "/leases", message.clone(), from_leader, not_found).await
+    let method = Method::LeaseKeepAlive;
+    call_or_forward(
+        rpc,
+        method,
+        message.clone(),
+        "/leases",
+        message.clone(),
+        from_leader,
+        not_found,
+    )
+    .await
 }
 
 pub(crate) async fn time_to_live(rpc: &Rpc, message: Bytes) -> Result<Bytes, Status> {
@@ -68,9 +77,9 @@ pub(crate) async fn time_to_live(rpc: &Rpc, message: Bytes) -> Result<Bytes, Sta
         Bytes::from(reply.encode_to_vec())
     };
 
-    let call = (Method::LeaseTimeToLive, message);
+    let method = Method::LeaseTimeToLive;
     let body = forwarded.encode_to_vec().into();
-    call_or_forward(rpc, call, "/leases/internal", body, from_leader, not_found).await
+    call_or_forward(rpc, method, message, "/leases/internal", body, from_leader, not_found).await
 }
 
 pub(super) fn header(core: &Core) -> pb::ResponseHeader {
@@ -90,13 +99,13 @@ pub(super) fn header(core: &Core) -> pb::ResponseHeader {
 /// that the leader does not know.
 async fn call_or_forward(
     rpc: &Rpc,
-    local_call: (Method, Bytes),
+    method: Method,
+    message: Bytes,
     path: &str,
     forwarded: Bytes,
     from_leader: impl Fn(Bytes) -> Option<Bytes>,
     not_found: impl Fn() -> Bytes,
 ) -> Result<Bytes, Status> {
-    let (method, message) = local_call;
     let timeout_ms = rpc.with_node(|node| node.config().request_timeout_ms());
 
     let attempts = async {

@@ -147,7 +147,7 @@ where
     // This keeps the account of an HTTP/1.1 connection for the whole call.
     let client = core.clients.at(remote);
     let json_bytes_max = message_bytes_max(core) * JSON_SIZE_FACTOR;
-    let requests = JsonRequests::new(core, (&head, body), descriptors.question, json_bytes_max);
+    let requests = JsonRequests::new(core, &head, body, descriptors.question, json_bytes_max);
     if descriptors.asks_many {
         task::spawn_local(requests.forward_stream(sender));
     } else {
@@ -174,14 +174,14 @@ where
     let needs_previews = framing == Framing::Chunks;
     let caller = grpc::InProcessCaller { remote, certificate, accepts_parts: true, needs_previews };
 
-    match grpc::call_from(core, (route_index, caller), messages, &headers, deadline, needs_leader)
+    match grpc::call_from(core, route_index, caller, messages, &headers, deadline, needs_leader)
         .await
     {
         Ok(Reply::Message(message)) => {
             unary_response(JsonResponses::from_message(message, descriptors.answer, client)).await
         }
         Ok(Reply::Stream(body)) => {
-            let responses = JsonResponses::from_frames(body, (descriptors.answer, framing), client);
+            let responses = JsonResponses::from_frames(body, descriptors.answer, framing, client);
             match framing {
                 Framing::Single => unary_response(responses).await,
                 Framing::Lines | Framing::Chunks => stream_response(responses, framing).await,

@@ -48,7 +48,8 @@ pub(super) struct JsonRequests<B> {
 impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
     pub(super) fn new(
         core: &Rc<Core>,
-        (head, body): (&http::request::Parts, Pin<Box<B>>),
+        head: &http::request::Parts,
+        body: Pin<Box<B>>,
         descriptor: MessageDescriptor,
         json_bytes_max: usize,
     ) -> JsonRequests<B> {

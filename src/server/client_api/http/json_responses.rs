@@ -46,7 +46,8 @@ impl JsonResponses {
     /// that takes several parts must follow its preview.
     pub(super) fn from_frames(
         source: Body,
-        (descriptor, framing): (MessageDescriptor, Framing),
+        descriptor: MessageDescriptor,
+        framing: Framing,
         client: Rc<Client>,
     ) -> JsonResponses {
         JsonResponses {
@@ -68,7 +69,7 @@ impl JsonResponses {
     ) -> JsonResponses {
         let input = client.account.charge_buffer(Use::Responses, message);
         let mut responses =
-            JsonResponses::from_frames(Body::empty(), (descriptor, Framing::Single), client);
+            JsonResponses::from_frames(Body::empty(), descriptor, Framing::Single, client);
         let converter = responses.converter.as_mut().expect("it is new");
         converter.set_only_message(input);
         responses
