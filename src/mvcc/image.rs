@@ -14,7 +14,7 @@
 
 use std::ops::ControlFlow;
 
-use norn_words::put_varint;
+use norn_words::{put_varint, read_varint};
 
 use crate::block::common_prefix;
 use crate::history::{Generation, Generations, KeyHistory};
@@ -228,16 +228,9 @@ fn decode_generation(from: &mut &[u8]) -> Option<Generation> {
 }
 
 fn take_varint(from: &mut &[u8]) -> Option<u64> {
-    let mut value = 0u64;
-    for shift in (0..64).step_by(7) {
-        let (byte, rest) = from.split_first()?;
-        *from = rest;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte & 0x80 == 0 {
-            return Some(value);
-        }
-    }
-    None
+    let (value, len) = read_varint(from).ok()?;
+    *from = &from[len..];
+    Some(value)
 }
 
 fn take_len(from: &mut &[u8]) -> Option<usize> {

@@ -4,7 +4,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use norn_words::put_varint;
+use norn_words::{put_varint, read_varint};
 
 // Protobuf's wire types, which are the lowest three bits of a tag.
 const VARINT: u8 = 0;
@@ -108,17 +108,17 @@ enum Field {
 fn visit_fields(bytes: &[u8], mut each: impl FnMut(u64, Field)) -> Result<(), CodecError> {
     let mut position = 0;
     while position < bytes.len() {
-        let (tag, next) = read_varint(bytes, position)?;
+        let (tag, next) = varint_at(bytes, position)?;
         let field = tag >> 3;
 
         match (tag & 7) as u8 {
             VARINT => {
-                let (value, next) = read_varint(bytes, next)?;
+                let (value, next) = varint_at(bytes, next)?;
                 each(field, Field::Int(value.cast_signed()));
                 position = next;
             }
             LENGTH_DELIMITED => {
-                let (len, next) = read_varint(bytes, next)?;
+                let (len, next) = varint_at(bytes, next)?;
                 let left = (bytes.len() - next) as u64;
                 if len > left {
                     return Err(CodecError { offset: position });
@@ -142,15 +142,9 @@ fn visit_fields(bytes: &[u8], mut each: impl FnMut(u64, Field)) -> Result<(), Co
 }
 
 /// Reads the varint at `start`. Returns its value and the position after it.
-fn read_varint(bytes: &[u8], start: usize) -> Result<(u64, usize), CodecError> {
-    let mut value = 0u64;
-    for (i, byte) in bytes[start..].iter().take(10).enumerate() {
-        value |= u64::from(byte & 0x7f) << (7 * i);
-        if byte & 0x80 == 0 {
-            return Ok((value, start + i + 1));
-        }
-    }
-    Err(CodecError { offset: start })
+fn varint_at(bytes: &[u8], start: usize) -> Result<(u64, usize), CodecError> {
+    let (value, len) = read_varint(&bytes[start..]).map_err(|_| CodecError { offset: start })?;
+    Ok((value, start + len))
 }
 
 /// The tag of a field. All field numbers are below 16, so a tag is one byte.

@@ -19,7 +19,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use norn_words::put_varint;
+use norn_words::{VarintError, put_varint, read_varint, varint_len};
 
 use crate::message::{Message, MessageKind};
 use crate::types::{
@@ -83,13 +83,6 @@ const FIXED_32: u8 = 5;
 const SMALL_FIELD_LEN: usize = 2;
 
 // ---- encoding ----
-
-/// Bytes of `value` as a variable-length integer.
-fn varint_len(value: u64) -> usize {
-    // For up to 64 bits, this equals `bits.div_ceil(7)`, without a division by 7.
-    let bits = 64 - (value | 1).leading_zeros() as usize;
-    (bits * 9 + 64) / 64
-}
 
 /// Writes the tag of a field. Fields have numbers up to 14, so every tag is one byte.
 fn put_tag(out: &mut Vec<u8>, field: u8, wire_type: u8) {
@@ -343,22 +336,14 @@ impl Reader {
 
     /// Consumes a variable-length integer. Fails if it is truncated or exceeds 64 bits.
     fn varint(&mut self) -> Result<u64, CodecError> {
-        let mut value = 0u64;
-        for shift in (0..64).step_by(7) {
-            let byte = *self.bytes.get(self.position).ok_or(CodecError::Truncated)?;
-            self.position += 1;
-
-            // The tenth byte has room for only one bit.
-            if shift == 63 && byte > 1 {
-                return Err(CodecError::Varint);
+        match read_varint(&self.bytes[self.position..]) {
+            Ok((value, len)) => {
+                self.position += len;
+                Ok(value)
             }
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Ok(value);
-            }
+            Err(VarintError::Truncated) => Err(CodecError::Truncated),
+            Err(_) => Err(CodecError::Varint),
         }
-
-        Err(CodecError::Varint)
     }
 
     fn skip(&mut self, len: usize) -> Result<(), CodecError> {

@@ -3,7 +3,8 @@
 //! pass through as bytes.
 
 use bytes::{Buf, BufMut, Bytes};
-pub(crate) use norn_words::put_varint;
+use norn_words::read_varint;
+pub(crate) use norn_words::{put_varint, varint_len};
 
 /// One field of a message. 32- and 64-bit fixed fields are skipped by the reader: no message here
 /// has them.
@@ -66,25 +67,10 @@ impl Fields {
 
     /// Consumes a varint. Fails if it is truncated or exceeds 64 bits.
     fn varint(&mut self) -> Result<u64, Malformed> {
-        let mut value = 0u64;
-        for (at, byte) in self.rest.iter().take(10).enumerate() {
-            // The tenth byte holds the one remaining bit.
-            if at == 9 && *byte > 1 {
-                return Err(Malformed);
-            }
-            value |= u64::from(byte & 0x7f) << (7 * at);
-            if byte & 0x80 == 0 {
-                self.rest.advance(at + 1);
-                return Ok(value);
-            }
-        }
-        Err(Malformed)
+        let (value, len) = read_varint(&self.rest).map_err(|_| Malformed)?;
+        self.rest.advance(len);
+        Ok(value)
     }
-}
-
-pub(crate) fn varint_len(value: u64) -> usize {
-    // One byte per started group of seven bits; zero takes one byte too.
-    (70 - (value | 1).leading_zeros() as usize) / 7
 }
 
 pub(crate) fn put_varint_field(out: &mut impl BufMut, number: u8, value: u64) {
@@ -101,34 +87,4 @@ pub(crate) fn put_bytes_field(out: &mut impl BufMut, number: u8, value: &[u8]) {
 pub(crate) fn put_bytes_head(out: &mut impl BufMut, number: u8, len: usize) {
     out.put_u8(number << 3 | 2);
     put_varint(out, len as u64);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn varint_len_matches_encoding() {
-        for shift in 0..64 {
-            for value in [(1u64 << shift) - 1, 1 << shift, (1 << shift) | 1, u64::MAX] {
-                let mut out = Vec::new();
-                put_varint(&mut out, value);
-                assert_eq!(out.len(), varint_len(value), "{value:#x}");
-                let mut fields = Fields::new(Bytes::from(out));
-                assert_eq!(fields.varint(), Ok(value));
-                assert!(fields.rest.is_empty());
-            }
-        }
-    }
-
-    #[test]
-    fn overlong_and_cut_varints_are_refused() {
-        for bytes in [
-            &[0x80u8; 3][..],
-            &[0xff; 11],
-            &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 2],
-        ] {
-            assert_eq!(Fields::new(Bytes::copy_from_slice(bytes)).varint(), Err(Malformed));
-        }
-    }
 }

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use norn_words::put_varint;
+pub(crate) use norn_words::varint_len;
 
 /// The header of every reply: cluster, member, revision and term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -146,11 +147,6 @@ impl Writer {
     fn varint(&mut self, value: u64) {
         put_varint(&mut self.out, value);
     }
-}
-
-/// Bytes of `value` as a varint, which holds seven bits per byte. Zero takes one byte.
-pub(crate) fn varint_len(value: u64) -> usize {
-    (u64::BITS - (value | 1).leading_zeros()).div_ceil(7) as usize
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Encoding and decoding of one WAL record: frame, protobuf and running checksum.
 
 use bytes::{BufMut, Bytes};
+use norn_words::read_varint;
 
 use crate::gather::{GatherBuffer, SHARED_BYTES_MIN};
 use crate::wire::{self, Field, Fields};
@@ -252,15 +253,8 @@ pub(super) fn self_described_len(start: &Bytes) -> Option<u64> {
         }
         at += 1;
 
-        let mut value = 0u64;
-        for shift in (0..64).step_by(7) {
-            let byte = *start.get(at)?;
-            at += 1;
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                break;
-            }
-        }
+        let (value, len) = read_varint(&start[at..]).ok()?;
+        at += len;
 
         match tag {
             0x08 => kind = value,

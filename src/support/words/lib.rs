@@ -36,7 +36,9 @@ pub use bytes::Bytes;
 pub use norn_derive::Codec;
 
 pub use image::Image;
-pub use primitives::{mix64, put_varint, splitmix64};
+pub use primitives::{
+    VARINT_BYTES_MAX, VarintError, mix64, put_varint, read_varint, splitmix64, varint_len,
+};
 
 #[doc(hidden)]
 pub use compat::*;

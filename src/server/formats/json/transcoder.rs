@@ -8,6 +8,7 @@ use std::io::Write as _;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::{Buf as _, Bytes};
+use norn_words::{VARINT_BYTES_MAX, VarintError, read_varint};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
 use super::escaped_for_html;
@@ -39,10 +40,9 @@ pub(crate) struct Transcoder {
     state: State,
     /// Number of input bytes consumed.
     position: u64,
-    /// The value of an incomplete varint.
-    varint: u64,
-    /// The number of bits of that varint that have been read.
-    varint_bits: u32,
+    /// The bytes of an incomplete varint, and their number.
+    varint: [u8; VARINT_BYTES_MAX],
+    varint_len: usize,
     /// The start of a string, or of a base64 group.
     pending: Vec<u8>,
     escapes_html: bool,
@@ -77,8 +77,8 @@ impl Transcoder {
             open: vec![OpenMessage { descriptor, end: length as u64, last: None }],
             state: State::Key,
             position: 0,
-            varint: 0,
-            varint_bits: 0,
+            varint: [0; VARINT_BYTES_MAX],
+            varint_len: 0,
             pending: Vec::new(),
             escapes_html,
         }
@@ -94,7 +94,7 @@ impl Transcoder {
     ) -> Result<bool, MalformedMessage> {
         loop {
             let Some(message) = self.open.last() else { return Ok(true) };
-            if matches!(self.state, State::Key) && self.varint_bits == 0 {
+            if matches!(self.state, State::Key) && self.varint_len == 0 {
                 if self.position > message.end {
                     return Err(MalformedMessage);
                 }
@@ -113,7 +113,7 @@ impl Transcoder {
                 State::String(end) => self.string(input, end, out)?,
                 State::Bytes(end) => self.bytes(input, end, out, out_max),
                 _ => {
-                    if let Some(value) = self.read_varint(input)? {
+                    if let Some(value) = self.continue_varint(input)? {
                         self.state = self.after_varint(value, out)?;
                     }
                 }
@@ -121,15 +121,20 @@ impl Transcoder {
         }
     }
 
-    fn read_varint(&mut self, input: &mut Bytes) -> Result<Option<u64>, MalformedMessage> {
+    /// Consumes a varint, which may have begun in an earlier input. `None` if it is incomplete.
+    fn continue_varint(&mut self, input: &mut Bytes) -> Result<Option<u64>, MalformedMessage> {
         while let Ok(byte) = input.try_get_u8() {
             self.position += 1;
-            self.varint |=
-                u64::from(byte & 0x7f).checked_shl(self.varint_bits).ok_or(MalformedMessage)?;
-            self.varint_bits += 7;
-            if byte < 0x80 {
-                self.varint_bits = 0;
-                return Ok(Some(std::mem::take(&mut self.varint)));
+            self.varint[self.varint_len] = byte;
+            self.varint_len += 1;
+
+            match read_varint(&self.varint[..self.varint_len]) {
+                Ok((value, _)) => {
+                    self.varint_len = 0;
+                    return Ok(Some(value));
+                }
+                Err(VarintError::Truncated) => {}
+                Err(_) => return Err(MalformedMessage),
             }
         }
         Ok(None)
