@@ -1,13 +1,12 @@
 //! Checkpoints, which make appended revisions durable, and the caller's index images.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use norn_knobs::sometimes;
 
 use crate::disk::{DiskOp, DiskRead, FileName};
 
-use super::gc::GcRun;
+use super::checkpoint_state::{LiveFileWrite, PendingCheckpoint, PendingSegment};
+use super::gc_run::GcRun;
 use super::log::RevisionLog;
 use super::record::{self, SLOT_BYTES};
 use super::segment::{LIVE_MAGIC, NO_VERSION, SegmentName};
@@ -85,52 +84,6 @@ impl Manifest {
         }
         body.is_empty().then_some(manifest)
     }
-}
-
-/// A checkpoint whose operations have not completed.
-#[derive(norn_words::Codec)]
-pub(super) struct PendingCheckpoint {
-    ticket: u64,
-    applied_index: u64,
-    /// The number of the active segment.
-    active: u64,
-    /// The length of the `checkpoint` file.
-    bytes: u64,
-    /// Segments at the time of the checkpoint, by uid.
-    segments: BTreeMap<u64, PendingSegment>,
-    /// Uids of the segments that the checkpoint syncs.
-    synced: BTreeSet<u64>,
-}
-
-#[derive(norn_words::Codec)]
-struct PendingSegment {
-    dead_count: u64,
-    live_version: u32,
-    live_records: u64,
-}
-
-/// A `.live` file that is being written incrementally, ahead of the next checkpoint.
-#[derive(norn_words::Codec)]
-pub(super) struct LiveFileWrite {
-    uid: u64,
-    version: u32,
-    /// The segment state that the file describes: slot count, bytes covered, and dead-record count.
-    slots: usize,
-    covers: u64,
-    dead_count: u64,
-    /// The first slot that is not in the file yet.
-    next: usize,
-    file: sealed::SealedWriter,
-}
-
-/// Index images on the disk.
-#[derive(Default, norn_words::Codec)]
-pub(super) struct IndexImages {
-    /// Oldest first; all but the last are removed with the next checkpoint.
-    pub(super) files: Vec<FileName>,
-    pub(super) bytes: u64,
-    /// The dead-record count at the time of the newest image.
-    pub(super) dead_count: Option<u64>,
 }
 
 pub(super) fn checkpoint_file(dir: &FileName) -> FileName {

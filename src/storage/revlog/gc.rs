@@ -14,8 +14,9 @@ use norn_knobs::sometimes;
 use crate::disk::{DiskOp, DiskRead, FileName};
 
 use super::OnMiss;
+use super::gc_run::{GcRun, GcStage};
 use super::log::RevisionLog;
-use super::record::{SLOT_BYTES, Slot};
+use super::record::SLOT_BYTES;
 use super::segment::{
     self, LIVE_MAGIC, NO_VERSION, ReadAhead, SEGMENT_HEADER_BYTES, Segment, SegmentName,
 };
@@ -27,64 +28,6 @@ const AGGRESSIVE_DEAD_DIVISOR: u64 = 16;
 /// The same with [`RevisionLog::set_eager_gc`]. Under random rewriting, the files are then about a
 /// sixth larger than the live data, and three bytes are copied for each that is freed.
 const EAGER_DEAD_DIVISOR: u64 = 4;
-
-/// A garbage collection run in progress.
-#[derive(norn_words::Codec)]
-pub(super) struct GcRun {
-    /// Uids of the segments being replaced, with their dead-record counts at the start of the run.
-    sources: Vec<(u64, u64)>,
-    target: SegmentName,
-    tmp: FileName,
-    /// Next record to copy: source, and slot in it.
-    source: usize,
-    slot: usize,
-    /// Locations of the copied records in the target.
-    slots: Vec<Slot>,
-    bytes: u64,
-    stage: GcStage,
-    /// The target's `.live` file, and the first slot that is not in it yet.
-    live_file: Option<(sealed::SealedWriter, usize)>,
-    /// Ticket of the step that has not been acknowledged.
-    waiting: Option<u64>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
-enum GcStage {
-    Copying,
-    /// All records are copied. The target's `.live` file is being written.
-    WritingLiveFile,
-    /// The rename is emitted.
-    Finishing,
-    /// There is no target: the step only removes files.
-    Removing,
-}
-
-impl GcRun {
-    pub(super) fn is_finishing(&self) -> bool {
-        self.stage == GcStage::Finishing
-    }
-
-    /// Bytes of the unfinished file.
-    pub(super) fn bytes(&self) -> u64 {
-        self.bytes
-    }
-
-    /// A run without a copy. It holds the ticket of a step that only removes files.
-    fn removing() -> GcRun {
-        GcRun {
-            sources: Vec::new(),
-            target: SegmentName::appended(0),
-            tmp: FileName::new(""),
-            source: 0,
-            slot: 0,
-            slots: Vec::new(),
-            bytes: 0,
-            stage: GcStage::Removing,
-            live_file: None,
-            waiting: None,
-        }
-    }
-}
 
 impl<R: DiskRead> RevisionLog<R> {
     /// Runs one bounded GC step: copies about `budget_bytes` of live records, or removes files. The

@@ -109,7 +109,9 @@
 
 mod cache;
 mod checkpoint;
+mod checkpoint_state;
 mod gc;
+mod gc_run;
 mod log;
 mod record;
 mod recover;
