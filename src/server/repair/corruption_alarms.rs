@@ -13,7 +13,7 @@ use norn_proto::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
 use prost::Message;
 
-use super::data_hash::{self, CallError, DataHash};
+use super::data_hash::{self, CallError, DataHash, HashVerdict};
 use crate::event_loop::Core;
 use crate::log::Value;
 use crate::platform::runtime::time;
@@ -43,17 +43,9 @@ pub(crate) async fn check_before_serving(core: &Rc<Core>) -> Result<(), InitialC
 
     let mut has_conflict = false;
     for (peer, urls) in data_hash::other_members(core) {
-        let peer = hex(peer);
-        let theirs = match data_hash::fetch_from_member(core, &urls, own.revision).await {
-            Ok(theirs) => theirs,
-            Err(error) => {
-                let error = error.to_string();
-                let fields = [("remote-peer-id", (&peer).into()), ("error", (&error).into())];
-                core.log.warn("failed hash kv request", &fields);
-                continue;
-            }
-        };
+        let Some(theirs) = fetch_or_warn(core, peer, &urls, own.revision).await else { continue };
 
+        let peer = hex(peer);
         let fields = [
             ("local-member-id", Value::Text(&id)),
             ("local-member-revision", own.revision.into()),
@@ -62,11 +54,15 @@ pub(crate) async fn check_before_serving(core: &Rc<Core>) -> Result<(), InitialC
             ("remote-peer-revision", theirs.revision.into()),
             ("remote-peer-hash", i64::from(theirs.hash).into()),
         ];
-        if theirs.conflicts_with(&own) {
-            core.log.warn("found different hash values from remote peer", &fields);
-            has_conflict = true;
-        } else if theirs.compacted != own.compacted {
-            core.log.warn("found different compact revision values from remote peer", &fields);
+        match own.compare(&theirs) {
+            HashVerdict::Different => {
+                core.log.warn("found different hash values from remote peer", &fields);
+                has_conflict = true;
+            }
+            HashVerdict::CompactedDifferently => {
+                core.log.warn("found different compact revision values from remote peer", &fields);
+            }
+            HashVerdict::Equal | HashVerdict::Inconclusive => {}
         }
     }
 
@@ -104,14 +100,8 @@ async fn compare_newest(core: &Rc<Core>) -> Result<(), CallError> {
     let first = data_hash::local_hash(core, 0).await?;
     let mut peer_hashes = Vec::new();
     for (id, urls) in data_hash::other_members(core) {
-        match data_hash::fetch_from_member(core, &urls, first.revision).await {
-            Ok(hash) => peer_hashes.push((id, hash)),
-            Err(error) => {
-                let id = hex(id);
-                let error = error.to_string();
-                let fields = [("remote-peer-id", (&id).into()), ("error", (&error).into())];
-                core.log.warn("failed hash kv request", &fields);
-            }
+        if let Some(hash) = fetch_or_warn(core, id, &urls, first.revision).await {
+            peer_hashes.push((id, hash));
         }
     }
 
@@ -142,14 +132,14 @@ fn find_corrupt_member(
     compacted: i64,
     peer_hashes: &[(u64, DataHash)],
 ) -> Option<u64> {
-    if first.conflicts_with(second) {
+    if first.compare(second) == HashVerdict::Different {
         return Some(own);
     }
 
     let is_wrong = |theirs: &DataHash| {
         theirs.newest > second.newest
             || theirs.compacted > compacted
-            || theirs.conflicts_with(first)
+            || theirs.compare(first) == HashVerdict::Different
     };
     peer_hashes.iter().find(|(_, theirs)| is_wrong(theirs)).map(|(id, _)| *id)
 }
@@ -201,61 +191,98 @@ async fn compare_compactions(core: &Rc<Core>, verified: &mut i64) -> Result<(), 
 
     let others = data_hash::other_members(core);
     let mut checked = 0;
-    for own in hashes {
-        let revision = own.hash_revision;
-        let compacted = own.compact_revision;
+    for stored in hashes {
+        let revision = stored.hash_revision;
+        let own = DataHash {
+            hash: stored.hash,
+            revision,
+            compacted: stored.compact_revision,
+            newest: revision,
+            is_ambiguous: data_hash::is_ambiguous(core, revision, stored.compact_revision),
+        };
+        let fields = [("revision", revision.into())];
         checked += 1;
 
-        let mut peer_hashes = BTreeMap::from([(core.transport.id(), own.hash)]);
-        for (id, urls) in &others {
-            match data_hash::fetch_from_member(core, urls, revision).await {
-                Ok(theirs) if theirs.compacted == compacted => {
-                    peer_hashes.insert(*id, theirs.hash);
-                }
-                other => {
-                    let reason = match other {
-                        Ok(_) => "it was compacted differently".to_owned(),
-                        Err(error) => error.to_string(),
-                    };
-                    let id = hex(*id);
-                    let fields = [
-                        ("remote-peer-id", (&id).into()),
-                        ("revision", revision.into()),
-                        ("reason", (&reason).into()),
-                    ];
-                    core.log.warn("Skipped peer's hash", &fields);
-                }
-            }
-        }
-
-        // `peer_hashes` includes this member's own hash.
-        if peer_hashes.len() <= others.len() {
+        let peer_hashes = fetch_comparable(core, &others, &own).await;
+        if peer_hashes.len() < others.len() {
             let text = "skipped revision in compaction hash check; was not able to check all peers";
-            core.log.warn(text, &[("revision", revision.into())]);
+            core.log.warn(text, &fields);
             continue;
         }
 
-        let minority = minority(&peer_hashes);
-        if minority.is_empty() {
+        let verdicts: Vec<_> = peer_hashes.values().map(|theirs| own.compare(theirs)).collect();
+        if verdicts.iter().all(|verdict| *verdict == HashVerdict::Equal) {
             *verified = revision;
-            let text = "successfully checked hash on whole cluster";
-            core.log.info(text, &[("revision", revision.into())]);
+            core.log.info("successfully checked hash on whole cluster", &fields);
             break;
         }
 
-        if data_hash::is_ambiguous(core, revision, compacted) {
-            continue;
+        if verdicts.contains(&HashVerdict::Different) {
+            core.log.error("Detected compaction hash mismatch", &fields);
+
+            let mut all: BTreeMap<_, _> =
+                peer_hashes.iter().map(|(id, theirs)| (*id, theirs.hash)).collect();
+            all.insert(core.transport.id(), own.hash);
+            for id in minority(&all) {
+                raise_corrupt_alarm(core, id).await?;
+            }
+            break;
         }
-        core.log.error("Detected compaction hash mismatch", &[("revision", revision.into())]);
-        for id in minority {
-            raise_corrupt_alarm(core, id).await?;
-        }
-        break;
     }
 
     let count = [("number-of-hashes-checked", Value::Number(checked))];
     core.log.info("finished compaction hash check", &count);
     Ok(())
+}
+
+/// Fetches the peers' hashes of the revisions that `own` covers. It logs each peer that has none.
+async fn fetch_comparable(
+    core: &Rc<Core>,
+    peers: &[(u64, Vec<String>)],
+    own: &DataHash,
+) -> BTreeMap<u64, DataHash> {
+    let mut hashes = BTreeMap::new();
+
+    for (id, urls) in peers {
+        let reason = match data_hash::fetch_from_member(core, urls, own.revision).await {
+            Ok(theirs) if own.compare(&theirs) == HashVerdict::CompactedDifferently => {
+                "it was compacted differently".to_owned()
+            }
+            Ok(theirs) => {
+                hashes.insert(*id, theirs);
+                continue;
+            }
+            Err(error) => error.to_string(),
+        };
+
+        let id = hex(*id);
+        let fields = [
+            ("remote-peer-id", (&id).into()),
+            ("revision", own.revision.into()),
+            ("reason", (&reason).into()),
+        ];
+        core.log.warn("Skipped peer's hash", &fields);
+    }
+    hashes
+}
+
+/// Fetches the hash of the peer `id`, or logs why that has failed.
+async fn fetch_or_warn(
+    core: &Rc<Core>,
+    id: u64,
+    urls: &[String],
+    revision: i64,
+) -> Option<DataHash> {
+    match data_hash::fetch_from_member(core, urls, revision).await {
+        Ok(hash) => Some(hash),
+        Err(error) => {
+            let id = hex(id);
+            let error = error.to_string();
+            let fields = [("remote-peer-id", (&id).into()), ("error", (&error).into())];
+            core.log.warn("failed hash kv request", &fields);
+            None
+        }
+    }
 }
 
 /// The members whose hash differs from the majority's. Without a majority the result is the invalid

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use norn_node::{Method, NodeInput, Time};
 use norn_storage::REMEDY;
 
-use super::data_hash::{self, FetchHashError};
+use super::data_hash::{self, FetchHashError, HashVerdict};
 use crate::event_loop::Core;
 use crate::log::{Level, Value};
 use crate::platform::runtime::time;
@@ -91,11 +91,11 @@ pub(crate) async fn verify_rebuilt_store(core: &Rc<Core>) -> bool {
         let Ok(theirs) = data_hash::fetch_from_member(core, &urls, 0).await else { continue };
         // Under load the peer is ahead. A read barrier brings this member to its revision.
         let _ = core.call(Method::Barrier, Bytes::new()).await;
-        let ours = data_hash::local_hash(core, theirs.revision).await.ok();
+        let Ok(ours) = data_hash::local_hash(core, theirs.revision).await else { continue };
 
-        match ours {
-            Some(ours) if ours.conflicts_with(&theirs) => differing.push(format!("{id:x}")),
-            Some(ours) if ours.hash == theirs.hash => {
+        match ours.compare(&theirs) {
+            HashVerdict::Different => differing.push(format!("{id:x}")),
+            HashVerdict::Equal => {
                 let id = format!("{id:x}");
                 core.log.info(
                     "the rebuilt store matches a peer's",
@@ -103,7 +103,7 @@ pub(crate) async fn verify_rebuilt_store(core: &Rc<Core>) -> bool {
                 );
                 return true;
             }
-            _ => {}
+            HashVerdict::CompactedDifferently | HashVerdict::Inconclusive => {}
         }
     }
 
@@ -168,11 +168,12 @@ async fn compare(core: &Rc<Core>, id: u64, urls: &[String], revision: i64) -> Op
     };
 
     let ours = data_hash::local_hash(core, revision).await.ok()?;
-    if ours.compacted != theirs.compacted {
+    let verdict = ours.compare(&theirs);
+    if verdict == HashVerdict::CompactedDifferently {
         return None;
     }
 
-    let differs = ours.conflicts_with(&theirs);
+    let differs = verdict == HashVerdict::Different;
     if differs {
         let own = format!("{:x}", core.transport.id());
         let remedy = format!(

@@ -23,14 +23,31 @@ pub(crate) struct DataHash {
     pub is_ambiguous: bool,
 }
 
+/// What two hashes say about the data of their members. Every corruption check decides by this.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HashVerdict {
+    Equal,
+    /// The members hold different data, although both hashed the same revisions.
+    Different,
+    /// The hashes begin at different compactions, and so cover different revisions.
+    CompactedDifferently,
+    /// The hashes end at different revisions, or identical data could have given both.
+    Inconclusive,
+}
+
 impl DataHash {
-    /// Whether two members hold different data, although both hashed the same revisions.
-    pub(crate) fn conflicts_with(&self, other: &DataHash) -> bool {
-        self.revision == other.revision
-            && self.compacted == other.compacted
-            && self.hash != other.hash
-            && !self.is_ambiguous
-            && !other.is_ambiguous
+    pub(crate) fn compare(&self, other: &DataHash) -> HashVerdict {
+        if self.compacted != other.compacted {
+            HashVerdict::CompactedDifferently
+        } else if self.revision != other.revision {
+            HashVerdict::Inconclusive
+        } else if self.hash == other.hash {
+            HashVerdict::Equal
+        } else if self.is_ambiguous || other.is_ambiguous {
+            HashVerdict::Inconclusive
+        } else {
+            HashVerdict::Different
+        }
     }
 }
 
@@ -135,4 +152,27 @@ pub(crate) fn other_members(core: &Core) -> Vec<(u64, Vec<String>)> {
         let others = node.members().iter().filter(|member| member.id != node.id());
         others.map(|member| (member.id, member.peer_urls.clone())).collect()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unambiguous_hashes_of_the_same_revisions_differ() {
+        let own = DataHash { hash: 1, revision: 10, compacted: 5, newest: 10, is_ambiguous: false };
+        let other = DataHash { hash: 2, ..own };
+
+        for (theirs, verdict) in [
+            (DataHash { newest: 11, ..own }, HashVerdict::Equal),
+            (DataHash { is_ambiguous: true, ..own }, HashVerdict::Equal),
+            (other, HashVerdict::Different),
+            (DataHash { compacted: 4, ..other }, HashVerdict::CompactedDifferently),
+            (DataHash { revision: 9, ..other }, HashVerdict::Inconclusive),
+            (DataHash { is_ambiguous: true, ..other }, HashVerdict::Inconclusive),
+        ] {
+            assert_eq!(own.compare(&theirs), verdict, "{theirs:?}");
+            assert_eq!(theirs.compare(&own), verdict, "{theirs:?}");
+        }
+    }
 }
