@@ -10,6 +10,8 @@
 //!   prefetch   requests that need values for their outcome wait until the disk has read them
 //! ```
 //!
+//! A turn never reads a large response. For a host that cannot, `Node::poll_ready` does it.
+//!
 //! Large watch responses depend on the state of their stream, and are part of `watch`.
 
 mod at_once;

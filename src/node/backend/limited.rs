@@ -10,19 +10,11 @@ use norn_storage::revlog::ReadOutcome;
 use super::{Backend, BackendError};
 use crate::{Error, Reader};
 
-/// Limits on reading a response in one pass. `usize::MAX` is unlimited.
+/// Limits on reading a response in one pass.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadLimits {
     pub(crate) keys: usize,
     pub(crate) bytes: usize,
-    /// Whether reads may block. If they may, the byte limit does not apply.
-    pub(crate) may_block: bool,
-}
-
-impl ReadLimits {
-    pub(crate) const NON_BLOCKING: ReadLimits =
-        ReadLimits { keys: usize::MAX, bytes: usize::MAX, may_block: false };
-    pub(crate) const NONE: ReadLimits = ReadLimits { may_block: true, ..ReadLimits::NON_BLOCKING };
 }
 
 /// Why values were not read, although nothing is wrong with them.
@@ -58,16 +50,15 @@ impl Unread {
     }
 }
 
-/// The backend's values, read within [`ReadLimits`].
+/// The backend's values, read without blocking and up to a number of bytes.
 pub(crate) struct LimitedValues<'a, R> {
     backend: &'a Backend<R>,
     bytes_left: Cell<usize>,
-    may_block: bool,
 }
 
 impl<'a, R: Reader> LimitedValues<'a, R> {
-    pub(crate) fn new(backend: &'a Backend<R>, limits: ReadLimits) -> LimitedValues<'a, R> {
-        LimitedValues { backend, bytes_left: Cell::new(limits.bytes), may_block: limits.may_block }
+    pub(crate) fn new(backend: &'a Backend<R>, bytes_max: usize) -> LimitedValues<'a, R> {
+        LimitedValues { backend, bytes_left: Cell::new(bytes_max) }
     }
 }
 
@@ -89,10 +80,6 @@ impl<R: Reader> Values for LimitedValues<'_, R> {
     type Error = LimitedError;
 
     fn read(&self, revision: Revision) -> Result<Bytes, LimitedError> {
-        if self.may_block {
-            return self.backend.read(revision).map_err(LimitedError::Backend);
-        }
-
         let mut left = self.bytes_left.get();
         let value = if self.backend.is_unappended(revision) {
             let value = self.backend.read(revision).map_err(LimitedError::Backend)?;
@@ -108,10 +95,6 @@ impl<R: Reader> Values for LimitedValues<'_, R> {
     }
 
     fn read_all(&self, revisions: &[Revision], out: &mut Vec<Bytes>) -> Result<(), LimitedError> {
-        if self.may_block {
-            return self.backend.read_all(revisions, out).map_err(LimitedError::Backend);
-        }
-
         // Read the values one by one if the log's batch read is of no use: it knows only appended
         // revisions, and gains nothing for one value.
         let is_unappended = |revision: &Revision| self.backend.is_unappended(*revision);

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use norn_knobs::Knob;
-use norn_mvcc::{KeyRange, RangeRequest};
+use norn_mvcc::{KeyRange, RangeRequest, RangeScan};
 
 use super::layout::{Layout, PairsKind};
 use crate::backend::{LimitedValues, ReadLimits, ReadView, Unread};
@@ -24,7 +24,7 @@ const FEW_VALUES: Knob<usize> = Knob::new(32, 1..=4);
 
 /// What the host may read in one pass, given its limit on the bytes of values.
 pub(crate) fn at_once_limits(bytes: usize) -> ReadLimits {
-    ReadLimits { keys: AT_ONCE_KEYS.get(), bytes, may_block: false }
+    ReadLimits { keys: AT_ONCE_KEYS.get(), bytes }
 }
 
 /// The result of an attempt to read a response within limits.
@@ -43,7 +43,7 @@ pub(crate) fn read_range<R: Reader>(
     let is_single_key = matches!(request.range, KeyRange::Key(_));
     // A single key, the most common read, is first tried without a scan.
     if is_single_key {
-        let values = LimitedValues::new(view.values, limits);
+        let values = LimitedValues::new(view.values, limits.bytes);
         if let Ok(result) = Unread::split(view.store.range(&values, request))? {
             let header = view.header_at(result.revision);
             return Ok(Read::Complete(convert::range_reply(&header, &result)));
@@ -68,53 +68,83 @@ pub(crate) fn read_layout<R: Reader>(
     }
 }
 
+/// A scan that has run to its end, and the encoded pairs that it has read.
+struct FinishedScan {
+    scan: RangeScan,
+    kvs: Vec<Bytes>,
+}
+
 impl Layout {
-    /// Reads and encodes the whole response, unless that would block or exceed the limits.
+    /// Reads and encodes the whole response, unless that would block or exceed the limits. The
+    /// outer error is a failure, and the inner one says why the response must be read in steps.
     pub(super) fn read_at_once<R: Reader>(
         &self,
         view: &ReadView<'_, R>,
         limits: ReadLimits,
     ) -> Result<Result<Bytes, Unread>, Error> {
-        // A key limit of `usize::MAX` means no limit, here and for `keys_left`.
-        if limits.keys < usize::MAX && self.is_known_to_exceed(view, limits) {
+        if self.is_known_to_exceed(view, limits) {
             return Ok(Err(Unread::TooLarge));
         }
 
-        let values = LimitedValues::new(view.values, limits);
-        let mut read = Vec::new();
-        // A scan visits one extra key to learn whether there are more.
-        let mut keys_left = limits.keys.saturating_add(1);
-        let mut capacity = self.0.len() * ITEM_CAPACITY;
+        // The scans share both limits. A scan visits one extra key to learn whether there are more.
+        let values = LimitedValues::new(view.values, limits.bytes);
+        let mut keys_left = limits.keys + 1;
 
+        // A scan also charges its budget one unit per KiB of values. It gets those units on top,
+        // so that only `values` limits the bytes.
+        let value_units = limits.bytes >> 10;
+
+        let mut finished = Vec::new();
         for pairs in self.pairs() {
             let mut scan = pairs.scan.clone();
             let mut kvs = Vec::new();
-            // A scan charges its budget one unit per KiB of values. Those units are added here, so
-            // that only `values` limits the bytes.
-            let budget = keys_left.saturating_add(limits.bytes >> 10);
-            match Unread::split(scan.read(view.store, &values, budget, &mut kvs))? {
-                Ok(true) => {}
-                Ok(false) => return Ok(Err(Unread::TooLarge)),
+
+            let read = scan.read(view.store, &values, keys_left + value_units, &mut kvs);
+            let is_complete = match Unread::split(read)? {
+                Ok(is_complete) => is_complete,
                 Err(unread) => return Ok(Err(unread)),
+            };
+            if !is_complete {
+                return Ok(Err(Unread::TooLarge));
             }
 
-            if keys_left < usize::MAX {
-                keys_left = keys_left.saturating_sub(kvs.len()).max(1);
-            }
-            capacity += kvs.iter().map(|kv| kv.len() + PAIR_PREFIX_BYTES).sum::<usize>();
-            read.push((scan, kvs));
+            keys_left = keys_left.saturating_sub(kvs.len()).max(1);
+            finished.push(FinishedScan { scan, kvs });
         }
 
-        let mut writer = Writer::with_capacity(capacity);
-        let mut read = read.into_iter();
+        Ok(Ok(self.encode_with(finished)))
+    }
+
+    /// Reads and encodes the whole response without limits, and waits for the disk.
+    pub(super) fn read_blocking<R: Reader>(&self, view: &ReadView<'_, R>) -> Result<Bytes, Error> {
+        let mut finished = Vec::new();
+        for pairs in self.pairs() {
+            let mut scan = pairs.scan.clone();
+            let mut kvs = Vec::new();
+
+            let is_complete = scan.read(view.store, view.values, usize::MAX, &mut kvs)?;
+            assert!(is_complete, "a scan without a limit has stopped");
+            finished.push(FinishedScan { scan, kvs });
+        }
+
+        Ok(self.encode_with(finished))
+    }
+
+    /// Encodes the response. `finished` has the result of each of its scans, in their order.
+    fn encode_with(&self, finished: Vec<FinishedScan>) -> Bytes {
+        let all_kvs = finished.iter().flat_map(|finished| &finished.kvs);
+        let pair_bytes: usize = all_kvs.map(|kv| kv.len() + PAIR_PREFIX_BYTES).sum();
+        let mut writer = Writer::with_capacity(self.0.len() * ITEM_CAPACITY + pair_bytes);
+
+        let mut finished = finished.into_iter();
         self.encode(&mut writer, &mut |writer, pairs| {
-            let (scan, kvs) = read.next().expect("each scan was read");
+            let FinishedScan { scan, kvs } = finished.next().expect("each scan was read");
             for kv in &kvs {
                 writer.message(pairs.kind.field(), kv);
             }
             pairs.kind.write_suffix(writer, &scan);
         });
-        Ok(Ok(writer.finish()))
+        writer.finish()
     }
 
     /// Whether the index shows that the response has too many keys for `limits`, or probably far

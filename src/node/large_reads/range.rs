@@ -125,6 +125,11 @@ impl LargeRange {
         Ok(read.ok())
     }
 
+    /// Reads the whole response instead of its steps, however long that takes.
+    pub(crate) fn read_blocking<R: Reader>(&self, view: &ReadView<'_, R>) -> Result<Bytes, Error> {
+        self.layout.read_blocking(view).map_err(|error| self.client_error(error))
+    }
+
     /// An estimate of the memory that sorting will take until the response is complete.
     pub(crate) fn estimate_sort_bytes<R: Reader>(&self, view: &ReadView<'_, R>) -> usize {
         let sorted = self.layout.pairs().filter(|pairs| pairs.scan.needs_sorting());
@@ -316,8 +321,7 @@ fn within_step<R: Reader>(
     loop {
         // A single record has no byte limit, or a large value could never be read.
         let bytes = if records > 1 { STEP_BYTES_MAX.get() } else { usize::MAX };
-        let values =
-            LimitedValues::new(view.values, ReadLimits { bytes, ..ReadLimits::NON_BLOCKING });
+        let values = LimitedValues::new(view.values, bytes);
         match Unread::split(step(&values, records))? {
             Ok(is_done) => return Ok(Some(is_done)),
             Err(Unread::WouldBlock) => return Ok(None),

@@ -33,8 +33,6 @@ pub type ReaderGuards = BTreeMap<CallId, Arc<()>>;
 /// Large responses that are being read. They hold back compactions.
 #[derive(Debug, Default)]
 pub(crate) struct LargeReads {
-    /// Whether the host reads large responses in chunks. If not, a single turn reads them.
-    is_enabled: bool,
     /// Responses that are being read. Their end is only noticed at the start of a turn: readers can
     /// finish at any moment, and a turn must not depend on that.
     active: Vec<ActiveReader>,
@@ -92,9 +90,9 @@ impl LargeReads {
         self.active.iter().map(|reader| (reader.call, reader.revision, reader.since)).collect()
     }
 
-    /// Restores the readers from an image. Only nodes with large ranges have images.
+    /// Restores the readers from an image.
     pub(crate) fn resume(readers: Vec<(CallId, i64, Time)>) -> (LargeReads, ReaderGuards) {
-        let mut reads = LargeReads { is_enabled: true, ..LargeReads::default() };
+        let mut reads = LargeReads::default();
         let mut guards = ReaderGuards::new();
         for (call, revision, since) in readers {
             guards.insert(call, reads.register_reader(call, revision, since));
@@ -125,11 +123,6 @@ impl LargeReads {
         guard
     }
 
-    /// Enables reading large responses in chunks.
-    pub(crate) fn enable(&mut self) {
-        self.is_enabled = true;
-    }
-
     /// Calls whose reader finished between the last two turns.
     pub(crate) fn finished_calls(&self) -> &[CallId] {
         &self.finished
@@ -137,14 +130,10 @@ impl LargeReads {
 
     /// What this turn may read of one more response. `Config::compact_records` can lower it.
     pub(crate) fn limits(&self, config: &Config) -> ReadLimits {
-        if !self.is_enabled {
-            return ReadLimits::NONE;
-        }
-
         let keys = config.compact_records.min(IN_TURN_KEYS.get());
         let bytes = IN_TURN_BYTES.get() / IN_TURN_KEYS.get() * keys;
         let bytes = bytes.min(TURN_BYTES_MAX.get().saturating_sub(self.turn_bytes));
-        ReadLimits { keys, bytes, may_block: false }
+        ReadLimits { keys, bytes }
     }
 
     /// Counts a response that this turn has read.
@@ -161,8 +150,6 @@ impl LargeReads {
         layout: Layout,
         is_write: bool,
     ) -> LargeRange {
-        assert!(self.is_enabled, "the host would not read the response to {call_id:?}");
-
         let guard = self.register_reader(call_id, layout.oldest_main(), now);
         let records = config.compact_records.min(RECORDS_PER_STEP.get());
         LargeRange::new(layout, records, is_write, guard)

@@ -58,6 +58,7 @@ impl<R: Reader> Node<R> {
             leases,
             reads,
             large_reads,
+            host_reads_ranges: _,
             watchers,
             membership,
             outbox,
@@ -253,6 +254,8 @@ impl<R: Reader> Node<R> {
             leases: Leases { next_scan, waits },
             reads,
             large_reads,
+            // Only such a host takes images.
+            host_reads_ranges: true,
             watchers,
             membership: Membership {
                 changes,

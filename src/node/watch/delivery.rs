@@ -28,8 +28,6 @@ pub(super) struct Delivery<'a, V> {
     touched: Option<Vec<usize>>,
     encoder: EventResponseEncoder,
     source: (&'a Store, &'a V),
-    /// Whether responses may be streamed. If not, they are encoded at once, whatever it takes.
-    may_stream: bool,
     /// Bytes of a response from which no further revision is added to it.
     pub(super) response_bytes_max: usize,
     /// Events for the current watcher. The buffer is reused.
@@ -59,7 +57,6 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
         events: Vec<EncodedEvent>,
         encoder: EventResponseEncoder,
         source: (&'a Store, &'a V),
-        may_stream: bool,
     ) -> Delivery<'a, V> {
         let main = |encoded: &EncodedEvent| encoded.event.revision.main;
         debug_assert!(events.is_sorted_by_key(main), "events are not in order of revision");
@@ -70,7 +67,6 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
             touched: None,
             encoder,
             source,
-            may_stream,
             // There is no limit unless the caller sets one.
             response_bytes_max: usize::MAX,
             encoded: Vec::new(),
@@ -122,7 +118,7 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
         let main_at = |i: usize| self.events[i].event.revision.main;
 
         // The events are one large revision, which is read from history instead.
-        if self.may_stream && found.len() > CATCH_UP_RECORDS_MAX.get() && self.is_one_revision() {
+        if found.len() > CATCH_UP_RECORDS_MAX.get() && self.is_one_revision() {
             self.stream(to, main_at(0));
             return Ok(None);
         }
@@ -164,8 +160,7 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
             let count = rest.iter().take_while(|i| self.main_at(**i) == main).count();
             let before = self.encoded.len();
 
-            let has_too_many_reads =
-                self.may_stream && to.watcher.prev_kv && count > reads_max.max(1);
+            let has_too_many_reads = to.watcher.prev_kv && count > reads_max.max(1);
             obstacle = if has_too_many_reads {
                 Some(Obstacle::TooLarge)
             } else {
@@ -181,9 +176,8 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
         // Start the prefetches of the next previous values too.
         if obstacle == Some(Obstacle::WouldBlock) {
             let prev_kv = true;
-            let may_block = false;
             for i in rest.iter().take(PREFETCHES_MAX.get()) {
-                self.events[*i].encoded(prev_kv, self.source, may_block)?;
+                self.events[*i].encoded(prev_kv, self.source)?;
             }
         }
 
@@ -228,15 +222,14 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
             if !watcher.filter.wants_kind(&event.event) {
                 continue;
             }
-            let Some(encoded) = event.encoded(watcher.prev_kv, self.source, !self.may_stream)?
-            else {
+            let Some(encoded) = event.encoded(watcher.prev_kv, self.source)? else {
                 return Ok(Some(Obstacle::WouldBlock));
             };
 
-            if self.may_stream && encoded.len() > *bytes_left {
+            if encoded.len() > *bytes_left {
                 return Ok(Some(Obstacle::TooLarge));
             }
-            *bytes_left = bytes_left.saturating_sub(encoded.len());
+            *bytes_left -= encoded.len();
             self.encoded.push(encoded);
         }
         Ok(None)

@@ -52,12 +52,11 @@ impl EncodedEvent {
     }
 
     /// The encoded event, with its previous value if `prev_kv` is set. `None` while that value is
-    /// being prefetched, which cannot happen if the read `may_block`.
+    /// being prefetched.
     pub(crate) fn encoded<V: Values<Error: std::fmt::Display>>(
         &mut self,
         prev_kv: bool,
         source: (&Store, &V),
-        may_block: bool,
     ) -> Result<Option<Bytes>, Error> {
         let (store, values) = source;
         let event = &self.event;
@@ -73,10 +72,8 @@ impl EncodedEvent {
         } else {
             None
         };
-        let read = |revision| {
-            if may_block { values.read(revision).map(Some) } else { values.try_read(revision) }
-        };
-        let value = previous.map(read).transpose().map_err(storage_error)?;
+        let read = previous.map(|revision| values.try_read(revision));
+        let value = read.transpose().map_err(storage_error)?;
 
         // `Some(None)` means that there is a previous value, but not in the page cache.
         self.would_block = value == Some(None);
@@ -135,7 +132,6 @@ pub(crate) fn read_history<V: Values<Error: std::fmt::Display>>(
     from: i64,
     current: i64,
     limits: &WatchLimits,
-    may_block: bool,
 ) -> Result<(Vec<EncodedEvent>, i64), Error> {
     let mut events: Vec<EncodedEvent> = Vec::new();
     let mut upto = current;
@@ -172,11 +168,7 @@ pub(crate) fn read_history<V: Values<Error: std::fmt::Display>>(
     };
 
     let start = Revision::new(from, 0);
-    let blocked_at = if may_block {
-        values.scan(start, current, &mut visit).map(|()| None)
-    } else {
-        values.try_scan(start, current, &mut visit)
-    };
+    let blocked_at = values.try_scan(start, current, &mut visit);
     if let Some(blocked_at) = blocked_at.map_err(storage_error)? {
         upto = blocked_at.main - 1;
     }

@@ -13,6 +13,7 @@
 //! - A progress response at revision R comes only after all events up to R.
 
 mod feed;
+mod whole_responses;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,8 +74,8 @@ pub struct Watchers {
     outbox: Outbox,
     split: SplitEvents,
     large_revision: Option<LargeRevision>,
-    /// Whether the host accepts responses in parts.
-    may_stream: bool,
+    /// Whether the host accepts responses in parts. If not, `whole_responses` assembles them.
+    host_accepts_parts: bool,
     /// Whether this turn has fed lagging watchers. A turn may produce several outputs.
     pub(crate) has_stepped: bool,
     /// When the last catch-up step ran.
@@ -99,7 +100,7 @@ impl Watchers {
             outbox: Outbox::new(limits),
             split: SplitEvents::default(),
             large_revision: None,
-            may_stream: false,
+            host_accepts_parts: false,
             has_stepped: false,
             caught_up_at: Time::default(),
             fragment_bytes,
@@ -108,9 +109,9 @@ impl Watchers {
         }
     }
 
-    /// Sends large responses in parts, and never blocks on a read.
+    /// Sends large responses in parts, at the pace of their clients.
     pub(crate) fn enable_parts(&mut self) {
-        self.may_stream = true;
+        self.host_accepts_parts = true;
     }
 
     /// When lagging watchers are to be fed next. `None` if none can be.
@@ -151,10 +152,6 @@ impl Watchers {
     /// Gives a [`Grace`] to the streams that a compaction overtakes although they are not full. The
     /// compacted revision has moved from `before` to `compacted`.
     pub(crate) fn on_compaction(&mut self, before: i64, compacted: i64) {
-        if !self.may_stream {
-            return;
-        }
-
         for (stream, state) in &mut self.streams {
             // `i64::MIN` is the lowest watch id, so the range selects by revision alone.
             let overtaken = (*stream, before, i64::MIN)..(*stream, compacted, i64::MIN);

@@ -207,6 +207,43 @@ fn read_events(
 }
 
 #[test]
+fn host_without_parts_gets_the_same_responses_in_one_piece() {
+    const KEYS: usize = 200;
+
+    let run = |accepts_parts: bool| {
+        let (mut world, id) =
+            filled(KEYS, 10_000, |config| config.watch_limits.bytes_in_flight = 20_000);
+        let RunningNode { host, outputs } = world.nodes.remove(&id).unwrap();
+        drop(host);
+
+        let mut disk = world.disks[&id].clone();
+        let mut config = world.configs[&id].clone();
+        config.seed += 1;
+        let node = Node::open(&mut disk, world.disks[&id].clone(), config, world.now).unwrap();
+        let host =
+            if accepts_parts { Host::for_large_reads(node, disk) } else { Host::new(node, disk) };
+        world.nodes.insert(id, RunningNode { host, outputs });
+        world.run(5_000);
+
+        open_watch(&mut world, id, 1, 0);
+        world.disks[&id].miss_page_cache(3);
+        let deleted: pb::DeleteRangeResponse =
+            world.call(id, Method::DeleteRange, &delete("k", "l", true)).unwrap();
+        world.put(id, "k", "later");
+
+        let responses = read_events(&mut world, id, 1, KEYS + 1);
+        assert_eq!(world.nodes[&id].outputs.watch_parts.is_empty(), !accepts_parts);
+
+        let events: Vec<_> = responses.into_iter().map(|response| response.events).collect();
+        (deleted.prev_kvs, events)
+    };
+
+    let (previous, events) = run(false);
+    assert_eq!(previous.len(), KEYS);
+    assert!((previous, events) == run(true));
+}
+
+#[test]
 fn stalled_streams_share_a_pool_and_delay_no_other() {
     const KEYS: usize = 200;
     const STREAM_BYTES: usize = 100_000;

@@ -49,7 +49,9 @@ impl Watchers {
         V::Error: std::fmt::Display,
     {
         let is_selection = false;
-        self.send_events(events, is_selection, header, (store, values))
+        self.send_events(events.clone(), is_selection, header, (store, values))?;
+
+        self.assemble_backlogs(header, store, values, &events)
     }
 
     /// Like [`notify`](Self::notify). Of a large revision, it builds only the needed events.
@@ -59,7 +61,7 @@ impl Watchers {
         header: &Header,
         source: (&Store, &V),
     ) -> Result<(), Error> {
-        let is_selection = self.may_stream && changes.len() > MATCHES_MAX.get();
+        let is_selection = changes.len() > MATCHES_MAX.get();
         let events = if is_selection {
             let watchers = self.streams.values().flat_map(|state| state.watchers.values());
             let synced = watchers.filter(|watcher| watcher.is_synced);
@@ -192,32 +194,40 @@ impl Watchers {
     where
         V::Error: std::fmt::Display,
     {
+        self.feed_from_history(header, store, values)?;
+        self.assemble_backlogs(header, store, values, &[])?;
+
+        Ok(!self.can_catch_up.is_empty())
+    }
+
+    fn feed_from_history<V: Values<Error: std::fmt::Display>>(
+        &mut self,
+        header: &Header,
+        store: &Store,
+        values: &V,
+    ) -> Result<(), Error> {
         let current = store.current();
-        let Some((first, from)) = self.choose_history(header, store) else {
-            return Ok(!self.can_catch_up.is_empty());
-        };
+        let Some((first, from)) = self.choose_history(header, store) else { return Ok(()) };
 
         let limits = self.step_limits(first);
         let kept = self.large_revision.take_if(|kept| kept.main() == Some(from));
         let ((events, upto), by_key) = match kept {
             Some(kept) => ((kept.events, from), kept.by_key),
-            None => (read_history(values, from, current, &limits, !self.may_stream)?, Vec::new()),
+            None => (read_history(values, from, current, &limits)?, Vec::new()),
         };
         assert!(upto <= current, "history up to {upto}, and {current} is current");
         if upto < from.min(current) {
             // The first revision is being prefetched.
-            return Ok(true);
+            return Ok(());
         }
 
         let mut delivery = self.delivery(events, header, (store, values));
-        let is_replay = self.may_stream && upto < current;
-        if self.may_stream {
-            delivery.keep_if_large(by_key);
+        let is_replay = upto < current;
+        delivery.keep_if_large(by_key);
 
-            // Limit the responses too, since previous values can be much larger than the history
-            // that was read.
-            delivery.response_bytes_max = limits.catch_up_bytes;
-        }
+        // Limit the responses too, since previous values can be much larger than the history that
+        // was read.
+        delivery.response_bytes_max = limits.catch_up_bytes;
 
         let pacer = &mut self.streams.get_mut(&first).expect("a listed stream exists").replay;
         pacer.prefers_newest = is_replay && !pacer.prefers_newest;
@@ -236,7 +246,8 @@ impl Watchers {
             let newest = (stream, i64::MAX, i64::MAX);
             let (in_flight, _) = state.responses.in_flight();
             let sent_before = delivery.sent_bytes;
-            let is_paced = is_replay || (self.may_stream && state.synced_count > 0);
+            // A host without parts may consume nothing until the stream is full.
+            let is_paced = self.host_accepts_parts && (is_replay || state.synced_count > 0);
             visits += 1;
 
             while visits <= CATCH_UP_WATCHERS.get()
@@ -305,13 +316,13 @@ impl Watchers {
         self.large_revision = large_revision.or(self.large_revision.take()).filter(|_| is_needed);
 
         self.unlist_if_idle(first);
-        Ok(!self.can_catch_up.is_empty())
+        Ok(())
     }
 
     /// Pauses a stream after a round. A stream under a grace must not wait, and a host without
     /// parts may not keep time.
     fn end_round_if_complete(&mut self, stream: StreamId) {
-        if !self.may_stream || self.graces.contains_key(&stream) {
+        if !self.host_accepts_parts || self.graces.contains_key(&stream) {
             return;
         }
 
@@ -324,15 +335,14 @@ impl Watchers {
 
     /// The limits of a step for this stream. Reading much more than it can take would be wasted.
     fn step_limits(&self, stream: StreamId) -> WatchLimits {
-        let mut limits = self.outbox.limits;
         let state = &self.streams[&stream];
-        if self.may_stream {
-            let mut capacity = state.responses.capacity(&self.outbox);
-            if state.synced_count > 0 {
-                capacity = capacity.min(state.replay_quantum(&self.outbox));
-            }
-            limits.catch_up_bytes = limits.catch_up_bytes.min(capacity.max(CATCH_UP_BYTES.get()));
+        let mut capacity = state.responses.capacity(&self.outbox);
+        if state.synced_count > 0 {
+            capacity = capacity.min(state.replay_quantum(&self.outbox));
         }
+
+        let mut limits = self.outbox.limits;
+        limits.catch_up_bytes = limits.catch_up_bytes.min(capacity.max(CATCH_UP_BYTES.get()));
         limits
     }
 
@@ -365,34 +375,64 @@ impl Watchers {
         store.compacted()
     }
 
-    /// Returns the next stream that can catch up, and the revision from which it is fed.
-    /// Watchers whose revisions are compacted are notified on the way.
+    /// Chooses the stream that this step feeds, and the revision at which it reads history. `None`
+    /// if this step has nothing to read.
     fn choose_history(&mut self, header: &Header, store: &Store) -> Option<(StreamId, i64)> {
+        let stream = self.next_lagging_stream()?;
+
+        let oldest_readable = self.oldest_readable(stream, store);
+        self.cancel_overtaken(stream, oldest_readable, header, store);
+
+        // An overtaken watcher may be left, because the stream is full or has very many. A later
+        // step cancels it, and only then feeds the others.
+        let (oldest, _) = self.lagging(stream).next()?;
+        if oldest < oldest_readable {
+            return None;
+        }
+
+        // During a long replay, every other step serves the watchers that are nearly synced.
+        if self.streams[&stream].replay.prefers_newest
+            && let Some(newest) = self.newest_group(stream)
+        {
+            return Some((stream, newest));
+        }
+        Some((stream, oldest))
+    }
+
+    /// The next stream in round-robin order that has lagging watchers and capacity. Idle streams
+    /// are unlisted on the way, up to the limit of a step.
+    fn next_lagging_stream(&mut self) -> Option<StreamId> {
         for _ in 0..CATCH_UP_WATCHERS.get() {
             let stream = next_stream(&self.can_catch_up, self.last_caught_up)?;
             self.last_caught_up = stream;
-            if self.unlist_if_idle(stream) {
-                continue;
-            }
 
-            let compacted = self.oldest_readable(stream, store);
-            let is_overtaken = |(next, _): &(i64, i64)| *next < compacted;
-            let overtaken = self.lagging(stream).take(CATCH_UP_WATCHERS.get());
-            let overtaken: Vec<_> = overtaken.take_while(is_overtaken).collect();
-            for id in overtaken.into_iter().map(|(_, id)| (stream, id)) {
-                if self.streams[&stream].responses.has_capacity(&self.outbox) {
-                    sometimes!("a compaction overtakes a watcher");
-                    let last = self.mark_compacted(id, header, store.compacted());
-                    self.send_ordered(id, last);
-                }
+            if !self.unlist_if_idle(stream) {
+                return Some(stream);
             }
-
-            let (oldest, _) = self.lagging(stream).next().filter(|oldest| !is_overtaken(oldest))?;
-            let prefers_newest = self.streams[&stream].replay.prefers_newest;
-            let newest = if prefers_newest { self.newest_group(stream) } else { None };
-            return Some((stream, newest.unwrap_or(oldest)));
         }
         None
+    }
+
+    /// Tells the stream's watchers that need revisions before `oldest_readable` that these are
+    /// compacted, as far as the stream has capacity for the responses.
+    fn cancel_overtaken(
+        &mut self,
+        stream: StreamId,
+        oldest_readable: i64,
+        header: &Header,
+        store: &Store,
+    ) {
+        let lagging = self.lagging(stream).take(CATCH_UP_WATCHERS.get());
+        let overtaken: Vec<_> = lagging.take_while(|(next, _)| *next < oldest_readable).collect();
+
+        for (_, watch_id) in overtaken {
+            let id = (stream, watch_id);
+            if self.streams[&stream].responses.has_capacity(&self.outbox) {
+                sometimes!("a compaction overtakes a watcher");
+                let last = self.mark_compacted(id, header, store.compacted());
+                self.send_ordered(id, last);
+            }
+        }
     }
 
     /// The oldest revision that a stream's newest group of lagging watchers needs. Groups are at
@@ -436,6 +476,16 @@ impl Watchers {
         })
     }
 
+    /// Cancels a watcher whose next streamed response is compacted before it has begun.
+    pub(super) fn cancel_compacted(&mut self, id: WatcherId, header: &Header, store: &Store) {
+        let (stream, _) = id;
+        let last = self.mark_compacted(id, header, store.compacted());
+
+        let state = self.streams.get_mut(&stream).expect("a listed stream exists");
+        state.responses.end_watcher(id, last, &mut self.outbox);
+        self.can_catch_up.insert(stream);
+    }
+
     /// Advances some streamed responses.
     pub(crate) fn step_backlogs<V: Values<Error: std::fmt::Display>>(
         &mut self,
@@ -443,6 +493,8 @@ impl Watchers {
         store: &Store,
         values: &V,
     ) -> Result<(), Error> {
+        self.assemble_backlogs(header, store, values, &[])?;
+
         let mut steps = 0;
         while steps < STREAMED_STEPS.get()
             && let Some(stream) = next_stream(&self.outbox.runnable, self.last_streamed)
@@ -469,10 +521,7 @@ impl Watchers {
                     self.outbox.out.push((stream, WatchOutput::Part(WatchPart::Abort)));
                     self.close(stream);
                 } else {
-                    let last = self.mark_compacted((stream, id), header, store.compacted());
-                    let state = self.streams.get_mut(&stream).expect("a listed stream exists");
-                    state.responses.end_watcher((stream, id), last, &mut self.outbox);
-                    self.can_catch_up.insert(stream);
+                    self.cancel_compacted((stream, id), header, store);
                 }
                 continue;
             }
@@ -509,7 +558,7 @@ impl Watchers {
         source: (&'a Store, &'a V),
     ) -> Delivery<'a, V> {
         let encoder = EventResponseEncoder::new(header, self.fragment_bytes);
-        Delivery::new(events, encoder, source, self.may_stream)
+        Delivery::new(events, encoder, source)
     }
 }
 
