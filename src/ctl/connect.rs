@@ -9,8 +9,8 @@ use norn_client::method::Method;
 use norn_client::{Code, Endpoints, Error, Options, Status};
 use norn_command::exit::{self, CommandError, CommandResult};
 use norn_command::flags::CommandLine;
-use norn_command::secrets::hide_user_info;
 use norn_go as go;
+use norn_text::hide_user_info;
 use prost::Message;
 
 use crate::password_prompt::read_password;
@@ -136,7 +136,14 @@ fn endpoints(line: &CommandLine) -> CommandResult<Vec<String>> {
 /// Many commands print their endpoints, and no connection uses the user information of a URL. In
 /// the name of a Unix socket, `@` has another meaning.
 fn without_password(endpoint: String) -> String {
-    if endpoint.starts_with("http") { hide_user_info(&endpoint) } else { endpoint }
+    match endpoint.split_once(':') {
+        Some(("unix" | "unixs", _)) => endpoint,
+        _ if endpoint.contains("://") => hide_user_info(&endpoint),
+        _ => match endpoint.rsplit_once('@') {
+            Some((_, address)) => format!("***@{address}"),
+            None => endpoint,
+        },
+    }
 }
 
 fn user(line: &CommandLine) -> CommandResult<Option<(String, String)>> {

@@ -13,6 +13,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use norn_text::hide_user_info;
 use tracing::dispatcher::with_default;
 use tracing::{Dispatch, event};
 use tracing_subscriber::Registry;
@@ -259,7 +260,10 @@ impl Log {
         fields: &[(&str, Value<'_>)],
     ) {
         if let Some(line) = self.admit(level, text) {
-            line.write(logger, fields);
+            // A URL in a flag may have a password, and many lines and errors repeat such a URL.
+            let fields = JsonFields(fields).to_string();
+            let text = hide_user_info(text);
+            AdmittedLine { text: &text, ..line }.emit(logger, &hide_user_info(&fields));
         }
     }
 
@@ -284,11 +288,16 @@ pub(crate) struct AdmittedLine<'a> {
 }
 
 impl AdmittedLine<'_> {
+    /// Writes the line as it is. Unlike [`Log::line`], this changes no key that looks like a URL.
     #[track_caller]
     pub(crate) fn write(self, logger: Option<&str>, fields: &[(&str, Value<'_>)]) {
+        self.emit(logger, &JsonFields(fields));
+    }
+
+    #[track_caller]
+    fn emit(self, logger: Option<&str>, fields: &dyn fmt::Display) {
         let AdmittedLine { log, level, text } = self;
         let name = level.name();
-        let fields = JsonFields(fields);
         let caller = caller(Location::caller());
 
         // The macro makes one `event!` for each level, because `tracing` fixes the level of an

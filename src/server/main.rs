@@ -13,6 +13,7 @@ use norn_server::panic_hook;
 use norn_server::platform::open_files;
 use norn_server::proxies::{grpc_proxy, tcp_gateway};
 use norn_server::serve::{self, ProcessExit};
+use norn_text::hide_user_info;
 
 /// Requests make many small allocations of mixed sizes on one thread. glibc's allocator takes an
 /// eighth of the server's time for them, and this one a third of that.
@@ -100,7 +101,7 @@ fn run(args: &[String], variables: Vec<(String, String)>) -> ProcessExit {
                 return log_flags_error(&FlagsError::Verify(error), args);
             }
             Err(ConfigFileError::Line(text)) => {
-                eprintln!("{text}");
+                eprintln!("{}", hide_user_info(&text));
                 return ProcessExit::Code(1);
             }
         },
@@ -224,7 +225,7 @@ fn log_flags_error(flags_error: &FlagsError, args: &[String]) -> ProcessExit {
 }
 
 fn usage_error(message: &str, hint: Option<String>) -> ProcessExit {
-    eprintln!("{message}");
+    eprintln!("{}", hide_user_info(message));
     if let Some(hint) = hint {
         eprintln!("{hint}");
     }

@@ -237,7 +237,7 @@ fn describe(error: &Error) -> io::Error {
 
     // The text may quote a response.
     let text = without_details(&text).replace(char::is_control, " ");
-    io::Error::new(kind, norn_command::secrets::hide_user_info(&text))
+    io::Error::new(kind, norn_text::hide_user_info(&text))
 }
 
 /// Cuts an S3 error after its code and its message. The details repeat the request's headers, and

@@ -98,7 +98,9 @@ impl SlowLog {
                 ("expected-duration", (&expected).into()),
                 ("request", (&request).into()),
             ];
-            self.log.warn("apply request took too long", &fields);
+            if let Some(line) = self.log.admit(Level::Warn, "apply request took too long") {
+                line.write(None, &fields);
+            }
         }
 
         if let Some(took) = disk.take_slow_sync(SLOW_SYNC_THRESHOLD) {

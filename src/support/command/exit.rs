@@ -27,7 +27,7 @@ pub type CommandResult<T = ()> = Result<T, CommandError>;
 
 impl CommandError {
     pub fn new(code: i32, message: impl fmt::Display) -> Self {
-        let message = crate::secrets::hide_user_info(&message.to_string());
+        let message = norn_text::hide_user_info(&message.to_string());
         Self { code, message, after: String::new() }
     }
 }

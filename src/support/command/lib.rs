@@ -11,7 +11,6 @@ pub mod log;
 mod os;
 pub mod program;
 pub mod prompt;
-pub mod secrets;
 pub mod table;
 pub mod temporary;
 

@@ -90,6 +90,12 @@ fn password_in_an_endpoint_is_not_printed() {
     let mut command = Command::new(nornctl_path());
     let stdout = run(command.args(["--endpoints", &endpoint, "scrub"]), TIMEOUT).ok();
     assert!(stdout.contains("***@") && !stdout.contains("secret"), "{stdout}");
+
+    let endpoint = format!("root:secret@{}", server.client_address());
+    let mut command = Command::new(nornctl_path());
+    let output = run(command.args(["--endpoints", &endpoint, "endpoint", "health"]), TIMEOUT);
+    let printed = format!("{}{}", output.stdout, output.stderr);
+    assert!(printed.contains("***@") && !printed.contains("secret"), "{printed}");
 }
 
 #[tokio::test]

@@ -31,6 +31,16 @@ async fn log_tells_whether_a_member_belongs_to_its_cluster() {
 }
 
 #[test]
+fn password_in_a_url_is_not_logged() {
+    let url = "http://root:secret@norn.invalid:2379";
+    let setup = ServerSetup::single_member().flag(format!("--advertise-client-urls={url}"));
+    let log = Server::start_with(setup).lines().join("\n");
+
+    assert!(log.contains("http://***@norn.invalid:2379"), "{log}");
+    assert!(!log.contains("root:secret"), "{log}");
+}
+
+#[test]
 fn caller_is_the_place_that_logs() {
     let mut server = Server::start();
     let line: Value = serde_json::from_str(&server.wait_log("configuring peer listeners")).unwrap();
