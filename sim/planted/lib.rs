@@ -49,6 +49,10 @@ pub const fn is_switchable() -> bool {
 pub fn enable(name: Option<&str>) {
     assert!(is_switchable(), "this build has no mutants: see docs/internals/simulator/mutants.md");
 
+    set_switch(name);
+}
+
+fn set_switch(name: Option<&str>) {
     let switch = name.map(current_name).map_or(NO_SWITCH, switch_of);
     ENABLED.store(switch, Ordering::SeqCst);
 }
@@ -117,17 +121,15 @@ mod tests {
     fn only_the_enabled_mutant_is_on() {
         assert!(!mutant!(SyncIgnored));
 
-        if is_switchable() {
-            enable(Some("SyncIgnored"));
-            assert!(mutant!(SyncIgnored));
-            assert!(!mutant!(VoteTwice));
+        set_switch(Some("SyncIgnored"));
+        assert!(mutant!(SyncIgnored));
+        assert!(!mutant!(VoteTwice));
 
-            enable(Some("MethodFails.Put"));
-            assert!(mutant!(MethodFails, "Put"));
-            assert!(!mutant!(MethodFails, "Range"));
+        set_switch(Some("MethodFails.Put"));
+        assert!(mutant!(MethodFails, "Put"));
+        assert!(!mutant!(MethodFails, "Range"));
 
-            enable(None);
-            assert!(!mutant!(SyncIgnored));
-        }
+        set_switch(None);
+        assert!(!mutant!(SyncIgnored));
     }
 }
