@@ -11,7 +11,7 @@ use norn_tests::skip::require_program;
 use rustix::process::Signal;
 
 use super::operator::{self, commands};
-use super::poll::until;
+use super::poll::{until, within};
 use super::remedies;
 use super::site::{Mode, Site};
 use crate::support::disk_faults::{hang_disk, has_strace, inject};
@@ -138,12 +138,14 @@ fn follow_all(mode: Mode) {
 /// Waits until `diagnose` reports a problem, and checks that it names this runbook.
 #[track_caller]
 fn wait_for_finding(site: &Site, code: &str, runbook: &Runbook) -> serde_json::Value {
-    let finding = until(code, || {
-        let report = site.run("nornctl diagnose -w json --command-timeout=2s").stdout;
-        let report: serde_json::Value = serde_json::from_str(&report).ok()?;
+    let mut last_report = String::new();
+    let finding = within(|| {
+        last_report = site.run("nornctl diagnose -w json --command-timeout=2s").stdout;
+        let report: serde_json::Value = serde_json::from_str(&last_report).ok()?;
 
         report["findings"].as_array()?.iter().find(|finding| finding["code"] == code).cloned()
     });
+    let finding = finding.unwrap_or_else(|| panic!("diagnose does not find {code}: {last_report}"));
 
     let anchor = runbook.title().to_lowercase().replace(' ', "-");
     assert!(finding["runbook"].as_str().unwrap().ends_with(&anchor), "{finding}");
