@@ -72,7 +72,8 @@ impl Dialer {
     }
 
     /// Makes a dialer that gives up sooner on an address at which no host responds. The time
-    /// of a DNS lookup does not count.
+    /// of a DNS lookup does not count. A host that has accepted the connection may be busy, so its
+    /// TLS handshake gets as long as a response.
     pub(crate) fn with_connect_timeout(&self, connect_timeout: Duration) -> Dialer {
         let tls = self.tls.clone();
         let links = Arc::clone(&self.links);
@@ -97,7 +98,11 @@ impl Dialer {
         let connect = async {
             let address = socket_address(url);
             match (self.connect_timeout, self.local) {
-                (Some(timeout), local) => Stream::connect_within(local, &address, timeout).await,
+                (Some(timeout), local) => {
+                    let resolve_and_connect = Stream::connect_within(local, &address, timeout);
+                    let connected = time::timeout(DIAL_TIMEOUT, resolve_and_connect).await;
+                    connected.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))
+                }
                 (None, Some(local)) => Stream::connect_from(local, &address).await,
                 (None, None) => Stream::connect(&address).await,
             }
@@ -115,7 +120,8 @@ impl Dialer {
             Ok(self.tls.connect(&without_zone(host(url)), stream).await?)
         };
 
-        time::timeout(DIAL_TIMEOUT, dialled).await.map_err(timed_out)?
+        let timeout = if self.connect_timeout.is_some() { RESPONSE_TIMEOUT } else { DIAL_TIMEOUT };
+        time::timeout(timeout, dialled).await.map_err(timed_out)?
     }
 
     /// Opens a connection for requests. A task of its own drives it.

@@ -10,17 +10,15 @@ use super::Applicant;
 use crate::bootstrap::protocol::{self, Origin, Report, Sender};
 use crate::bootstrap::survey::{Survey, data_of, own_urls};
 use crate::config::MemberConfig;
-use crate::connections::dialer::Dialer;
+use crate::connections::dialer::{Dialer, RESPONSE_TIMEOUT};
 use crate::platform::runtime::time;
 
 /// Pause between two surveys of a member that waits for its operator.
 const SURVEY_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout for connecting to the member's own URLs, when a restart looks for another server with
-/// its member ID. This and the next timeout delay only a member whose own URL does not lead to it,
-/// as with a stale DNS record.
+/// its member ID. It delays only a member whose own URL does not lead to it, as with a stale DNS
+/// record.
 const DUPLICATE_CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
-/// Timeout for that whole query.
-const DUPLICATE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A cluster that is about to serve for the first time.
 pub(crate) struct NewCluster {
@@ -119,7 +117,7 @@ impl Applicant {
         loop {
             let urls = &member.peer_urls;
             let query = protocol::query(&impatient, &self.config, urls, sender, Some(&origin));
-            let response = time::timeout(DUPLICATE_TIMEOUT, query).await.ok();
+            let response = time::timeout(RESPONSE_TIMEOUT, query).await.ok();
 
             // Once the original has responded, its silence proves nothing. This server is a copy
             // until the URLs are shown to lead to it.
