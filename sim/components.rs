@@ -42,45 +42,77 @@ use crate::rng::Rng;
 /// The error describes how the component differs from its model.
 pub(crate) type Check<T = ()> = Result<T, String>;
 
-/// One episode. It appends a line for each of its steps.
+/// Runs one episode, which is a generated exchange with one component. It appends a line for each
+/// of its steps.
 type Episode = fn(Rng, &mut Vec<String>) -> Check;
 
-/// The invariant of each component, and its episodes per seed.
-const COMPONENTS: [(&str, Episode, u64); 4] = [
-    ("An HTTP/2 connection follows the protocol.", http2::run, 48),
-    ("gRPC messages and headers are decoded as they were sent.", grpc_messages::run, 12),
-    ("The gateway reads JSON by protobuf's mapping.", json::run, 24),
-    ("norn-client reacts to a member as documented.", client::run, 40),
+/// A component under test.
+struct Component {
+    /// The invariant that a failed episode is reported under.
+    invariant: &'static str,
+    episode: Episode,
+    episodes_per_seed: u64,
+}
+
+const COMPONENTS: [Component; 4] = [
+    Component {
+        invariant: "An HTTP/2 connection follows the protocol.",
+        episode: http2::run,
+        episodes_per_seed: 48,
+    },
+    Component {
+        invariant: "gRPC messages and headers are decoded as they were sent.",
+        episode: grpc_messages::run,
+        episodes_per_seed: 12,
+    },
+    Component {
+        invariant: "The gateway reads JSON by protobuf's mapping.",
+        episode: json::run,
+        episodes_per_seed: 24,
+    },
+    Component {
+        invariant: "norn-client reacts to a member as documented.",
+        episode: client::run,
+        episodes_per_seed: 40,
+    },
 ];
-/// Steps before a failure that its report shows.
+
+/// How many of the steps before a failure its report shows.
 const REPORTED_STEPS: usize = 20;
 
 /// Runs the episodes of a seed. They do not depend on its cluster.
 pub(crate) fn check(seed: u64, trace: &mut Trace) -> Result<(), Failure> {
     let mut rng = Rng::new(seed);
-    for (invariant, episode, count) in COMPONENTS {
-        for number in 0..count {
-            run_episode((invariant, number), trace, |steps| episode(rng.fork(number), steps))?;
+    for Component { invariant, episode, episodes_per_seed } in COMPONENTS {
+        for number in 0..episodes_per_seed {
+            run_episode(invariant, number, trace, |steps| episode(rng.fork(number), steps))?;
         }
     }
     Ok(())
 }
 
+/// Runs an episode, and folds its steps into the trace, so that the determinism check covers them.
 pub(crate) fn run_episode(
-    (invariant, number): (&'static str, u64),
+    invariant: &'static str,
+    number: u64,
     trace: &mut Trace,
     episode: impl FnOnce(&mut Vec<String>) -> Check,
 ) -> Result<(), Failure> {
     let mut steps = Vec::new();
-    episode(&mut steps).map_err(|problem| {
-        let last = steps[steps.len().saturating_sub(REPORTED_STEPS)..].join("\n");
-        Failure::new(invariant, format!("{problem}\nin episode {number}, after:\n{last}"))
-    })?;
-    steps.iter().for_each(|step| trace.fold_bytes(step.as_bytes()));
+    if let Err(problem) = episode(&mut steps) {
+        let first_reported = steps.len().saturating_sub(REPORTED_STEPS);
+        let last_steps = steps[first_reported..].join("\n");
+        let details = format!("{problem}\nin episode {number}, after:\n{last_steps}");
+        return Err(Failure::new(invariant, details));
+    }
+
+    for step in &steps {
+        trace.fold_bytes(step.as_bytes());
+    }
     Ok(())
 }
 
-/// A size of at most `limit` that is often at one of its ends.
+/// Draws a size in `0..=limit`. It is often at a boundary, where off-by-one errors show.
 fn draw_size(rng: &mut Rng, limit: usize) -> usize {
     let size = match rng.below(6) {
         0 => limit,
@@ -93,7 +125,7 @@ fn draw_size(rng: &mut Rng, limit: usize) -> usize {
 }
 
 fn draw_bytes(rng: &mut Rng, len: usize) -> Vec<u8> {
-    // A prime period, so that a byte in the wrong place is noticed.
+    // The bytes repeat with a prime period, so that a byte at the wrong offset is noticed.
     let period: Vec<u8> = (0..len.min(61)).map(|_| rng.next() as u8).collect();
     let mut bytes = period.repeat(len.div_ceil(61));
     bytes.truncate(len);

@@ -55,6 +55,7 @@ async fn update_peer_url(host: usize) -> bool {
         PEER_PORT => OTHER_PORT,
         _ => PEER_PORT,
     };
+
     let mut turn = 0;
     while !state.has_failed() && !state.is_over.get() {
         let Some(known) = state.membership.borrow().member_on(host).cloned() else { return false };
@@ -64,6 +65,7 @@ async fn update_peer_url(host: usize) -> bool {
             state.members.borrow_mut()[host].peer_port = port;
             return true;
         }
+
         turn += 1;
         let node = state.pick_member(host + turn);
         state.record_with_detail(EventKind::Operate { node }, || format!("{body:?}"));

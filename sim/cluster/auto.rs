@@ -1,5 +1,5 @@
 //! Members that manage themselves (`--initial-cluster-state=auto` and `join`), in a world of their
-//! own that resembles Kubernetes: pods with volumes and names, and a controller without mercy.
+//! own that resembles Kubernetes: pods with volumes and names, and a controller that disrupts them.
 //!
 //! ```text
 //!   controller ── restarts, wipes, resizes ──> pods <── lookups ── dns
@@ -70,7 +70,9 @@ pub(super) fn check(options: &Options, trace: &mut Trace) -> CheckResult {
 fn check_world(options: &Options, trace: &mut Trace, kind: World, rng: Rng) -> CheckResult {
     let (steps, failure) = standalone::run_world(options, || simulate(kind, rng))
         .map_err(|message| Failure::new("A member never panics.", message))?;
-    steps.iter().for_each(|step| trace.fold_bytes(step.as_bytes()));
+    for step in &steps {
+        trace.fold_bytes(step.as_bytes());
+    }
 
     let Some(Failure { promise, detail, .. }) = failure else { return Ok(()) };
     let last = steps[steps.len().saturating_sub(REPORTED_STEPS)..].join("\n");
@@ -126,6 +128,7 @@ async fn write_keys(tenant: usize, mut rng: Rng) {
         if pods.is_empty() {
             continue;
         }
+
         let host = *rng.pick(&pods);
         let deployment = Rc::clone(&deployment);
         spawn_local(async move {

@@ -37,6 +37,7 @@ pub(super) async fn save(mut rng: Rng) {
         let Ok(channel) = Channel::open(node, SNAPSHOT_TIMEOUT).await else { continue };
         // A member that exits meanwhile breaks the stream, and the next attempt picks another.
         let Ok(Ok(saved)) = timeout(SNAPSHOT_TIMEOUT, channel.snapshot()).await else { continue };
+
         let file = state.folder().join(format!("{}.db", state.timestamp().1));
         fs::write(&file, saved).expect("a file for a snapshot");
         if let Err(failure) = check(&state, node, &file) {
@@ -50,16 +51,20 @@ fn check(state: &State, node: usize, file: &Path) -> CheckResult {
     fn broken(why: impl ToString) -> Failure {
         Failure::new("A saved snapshot is complete.", why.to_string())
     }
+
     let database = Database::from_file(file).map_err(broken)?;
     database.verify_checksum(file).map_err(broken)?;
+
     let hashed = hash_kv(&database, 0).map_err(broken)?;
     let revision = hashed.hash_revision;
     if revision > hashed.compact_revision {
-        let place = (revision, hashed.compact_revision, false);
-        state.hashes.borrow_mut().check_hash(node, place, hashed.hash)?;
+        let point = (revision, hashed.compact_revision, false);
+        state.hashes.borrow_mut().check_hash(node, point, hashed.hash)?;
     }
+
     let saved = fs::read(file).map_err(broken)?;
     let index = check_database(&saved.into(), &state.raft.borrow().model, None)?;
+
     let old = state.backup.replace(Some(Backup { file: file.to_owned(), revision, index }));
     if let Some(old) = old {
         fs::remove_file(old.file).expect("the file of the last snapshot");
@@ -87,6 +92,7 @@ pub(super) fn restore(
         mark_compacted: bump > 0,
     };
     options.restore(&database, &DataDirPaths::new(&folder)).map_err(|error| error.to_string())?;
+
     world::replace_disk(host);
     state.members.borrow_mut()[host].restored_index = Some(backup.index);
     copy_to_disk(&folder, "", &mut world::disk_of(host)).map_err(|error| error.to_string())
@@ -107,6 +113,7 @@ pub(super) fn copy_to_disk(
             copy_to_disk(&path, &name, disk)?;
             continue;
         }
+
         let file = FileName::new(name);
         disk.execute(&DiskOp::Create { file: file.clone() })?;
         let mut data = fs::read(&path)?;
@@ -115,6 +122,7 @@ pub(super) fn copy_to_disk(
             let used = data.chunks(KEPT_ZEROS).rposition(|chunk| chunk != [0; KEPT_ZEROS]);
             data.truncate((used.unwrap_or(0) + 2) * KEPT_ZEROS);
         }
+
         let data = data.into();
         disk.execute(&DiskOp::Write { file: file.clone(), offset: 0, data })?;
         disk.execute(&DiskOp::Sync { file })?;

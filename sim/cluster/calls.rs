@@ -10,7 +10,7 @@ use norn_server::platform::runtime::time::timeout;
 use prost::Message as _;
 
 use super::channel::{CallError, Channel, Rpc, decode};
-use super::channel_pool::{ChannelPool, REQUEST_TIMEOUT};
+use super::channel_pool::{ChannelPool, ChannelUse, REQUEST_TIMEOUT};
 use super::state::{State, state};
 use crate::driver::calls::{Call, Caller, HistoryWatch, create_watch};
 use crate::event_log::history::Failure;
@@ -35,6 +35,7 @@ pub(super) async fn run(pool: Rc<ChannelPool>) {
         if state.is_healed.get() || state.is_over.get() || state.has_failed() {
             return;
         }
+
         let raft = state.raft.borrow();
         let members = state.member_views();
         if let Some(call) = state.calls.borrow_mut().draw(&state.options, &raft.model, &members) {
@@ -46,11 +47,13 @@ pub(super) async fn run(pool: Rc<ChannelPool>) {
 pub(super) async fn send(state: Rc<State>, pool: Rc<ChannelPool>, call: Call) {
     let node = call.target.node;
     state.record_with_detail(EventKind::Log { node }, || format!("{call:?}"));
+
     let within = call.cancel_after_us.map_or(REQUEST_TIMEOUT, Duration::from_micros);
     let needs_grpc = matches!(call.request, Request::RangeStream(_));
     // A WebSocket takes its connection over.
     let is_reusable = !matches!(call.request, Request::Watch(_));
-    let sent = pool.with_channel(&state, node, (needs_grpc, is_reusable), async |channel| {
+    let usage = ChannelUse { needs_grpc, is_reusable };
+    let sent = pool.with_channel(&state, node, usage, async |channel| {
         let result = timeout(within, exchange(channel, &call)).await;
         if let Ok(Err(broken @ (CallError::Silence | CallError::Canceled))) = &result {
             spawn_local(check_member_has_exited(call.clone(), broken.clone()));
@@ -73,10 +76,8 @@ async fn check_member_has_exited(call: Call, broken: CallError) {
     let is_intact =
         member.is_member && !member.may_end && !member.is_rotten && member.place.is_some();
     if is_intact && member.incarnation == call.target.incarnation && !state.is_over.get() {
-        state.fail(Failure::new(
-            "A running member ends every call with a status.",
-            format!("{broken:?}: {call:?}"),
-        ));
+        let invariant = "A running member ends every call with a status.";
+        state.fail(Failure::new(invariant, format!("{broken:?}: {call:?}")));
     }
 }
 
@@ -87,6 +88,7 @@ async fn exchange(channel: &Channel, call: &Call) -> Result<Bytes, CallError> {
         Caller::Anonymous => channel.with_token(None),
         Caller::Certificate(_) => unreachable!("all machines share one certificate"),
     };
+
     match &call.request {
         Request::RangeStream(range) => channel.range_in_chunks(range).await.map(|_| Bytes::new()),
         Request::Snapshot(_) => channel.snapshot().await.map(|_| Bytes::new()),
@@ -105,9 +107,11 @@ async fn watch(
     let state = state();
     let mut stream = channel.watch();
     let mut watch = HistoryWatch::new(node, create, &state.raft.borrow().model);
+
     // A request without a response, so that two arrive together.
     stream.send(&watch_cancel(UNKNOWN_WATCH));
     stream.send(&create_watch(create));
+
     let mut is_late = false;
     let first = async {
         let received = match timeout(WATCH_PROBE_DELAY, stream.recv()).await {
@@ -122,8 +126,9 @@ async fn watch(
         };
         Ok(received?.ok_or(CallError::Silence)?.encode_to_vec().into())
     };
-    let mut response =
-        decode(channel.checked(Some(Request::Watch(create.clone())), None, first).await?);
+    let first = channel.checked(Some(Request::Watch(create.clone())), None, first).await?;
+
+    let mut response = decode(first);
     while !watch.receive(response) && !is_late {
         // A member ends its watches while it cannot apply.
         let Ok(Some(next)) = stream.recv().await else { break };

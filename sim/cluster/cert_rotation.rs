@@ -18,14 +18,17 @@ pub(super) async fn run(mut rng: Rng) {
         if state.is_healed.get() {
             return;
         }
+
         let Some((cert, key)) = state.certificates.borrow_mut().as_mut().map(Certificates::issue)
         else {
             return;
         };
         let write = |name, text| {
-            let certificates = state.certificates.borrow();
-            certificates.iter().for_each(|certificates| certificates.write(name, text));
+            if let Some(certificates) = state.certificates.borrow().as_ref() {
+                certificates.write(name, text);
+            }
         };
+
         let between_us = rng.heavy_tailed(20_000);
         state.misfit_until_us.set(State::now_us() + between_us + STARTUP_US);
         write("node.crt", &cert);

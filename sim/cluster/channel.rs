@@ -126,6 +126,7 @@ impl Channel {
             Entry::Grpc => Transport::Http2(grpc::handshake(wire, &style).await?),
             Entry::Json | Entry::WebSocket => Transport::Http1(gateway::handshake(wire).await?),
         };
+
         let rng = Rc::new(RefCell::new(Rng::new(style.seed)));
         Ok(Channel {
             host,
@@ -151,14 +152,9 @@ impl Channel {
     async fn renew_token(&self) -> Result<(), CallError> {
         self.token.replace(None);
         let request = pb::AuthenticateRequest { name: ROOT.into(), password: PASSWORD.into() };
-        match self
-            .unary(
-                Rpc::of(Method::Auth(AuthCall::Authenticate)),
-                request.encode_to_vec().into(),
-                None,
-            )
-            .await
-        {
+        let rpc = Rpc::of(Method::Auth(AuthCall::Authenticate));
+
+        match self.unary(rpc, request.encode_to_vec().into(), None).await {
             Ok(response) => {
                 self.token.replace(Some(decode::<pb::AuthenticateResponse>(response).token));
                 Ok(())
@@ -233,6 +229,7 @@ impl Channel {
 
         let before = state.member_turns(self.host);
         let result = call.await;
+
         // I/O threads serve reads too, which the node's monitors do not see.
         if let (Request::Range(_) | Request::RangeStream(_) | Request::Txn(_), Ok(_)) =
             (&exchange.request, &result)
@@ -251,6 +248,7 @@ impl Channel {
                 ),
             ));
         }
+
         state.end_exchange(&exchange, &result.clone().map_err(CallError::into_failure));
         result
     }
@@ -296,6 +294,7 @@ impl Channel {
         self.checked(Some(Request::RangeStream(range.clone())), None, read).await.map(decode)
     }
 
+    /// Runs a call in a task of its own. Returns both directions of its stream.
     fn start(
         &self,
         rpc: Rpc,
@@ -307,6 +306,7 @@ impl Channel {
         let token = self.token.borrow().clone();
         let exchange =
             TransportCall { rpc, token, deadline, style, requests, responses: responses.clone() };
+
         let transport = self.transport.clone();
         let is_websocket = self.style.entry == Entry::WebSocket && rpc == Rpc::WATCH;
         spawn_local(async move {
@@ -362,13 +362,12 @@ impl Channel {
                 break;
             }
         }
-        match announced == Some(saved.len()) {
-            true => Ok(saved),
-            false => Err(error::violation(
-                "A saved snapshot is complete.",
-                format!("{} of {announced:?} bytes", saved.len()),
-            )),
+
+        if announced != Some(saved.len()) {
+            let detail = format!("{} of {announced:?} bytes", saved.len());
+            return Err(error::violation("A saved snapshot is complete.", detail));
         }
+        Ok(saved)
     }
 }
 

@@ -12,6 +12,15 @@ use super::state::State;
 /// Longer than a member's own request timeout.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// How a call uses its connection.
+#[derive(Clone, Copy)]
+pub(super) struct ChannelUse {
+    /// Whether the call is impossible through the JSON gateway.
+    pub(super) needs_grpc: bool,
+    /// Whether other calls can use the connection afterwards.
+    pub(super) is_reusable: bool,
+}
+
 /// Connections that a call may use, by machine and incarnation.
 #[derive(Default)]
 pub(super) struct ChannelPool(RefCell<BTreeMap<(usize, u64), Vec<Channel>>>);
@@ -28,24 +37,24 @@ impl ChannelPool {
         &self,
         state: &State,
         node: usize,
-        (needs_grpc, is_reusable): (bool, bool),
+        usage: ChannelUse,
         call: impl AsyncFnOnce(&Channel) -> Result<Bytes, CallError>,
     ) -> Result<Bytes, CallError> {
+        let ChannelUse { needs_grpc, is_reusable } = usage;
         let member = (node, state.members.borrow()[node].incarnation);
+
         let fits = |channel: &mut Channel| channel.is_grpc() || !needs_grpc;
         let idle = self.0.borrow_mut().get_mut(&member).and_then(|idle| idle.pop_if(fits));
         let channel = match idle {
             Some(channel) => channel,
             None => {
                 let style = Style::draw(state, node);
-                Channel::open_in_style(
-                    node,
-                    REQUEST_TIMEOUT,
-                    if needs_grpc { style.over_grpc() } else { style },
-                )
-                .await?
+                let style = if needs_grpc { style.over_grpc() } else { style };
+                Channel::open_in_style(node, REQUEST_TIMEOUT, style).await?
             }
         };
+
+        // A shared connection returns to the pool before the call, so that other calls find it.
         let is_shared = channel.is_grpc()
             && !(state.is_healed.get() || state.uses_tokens())
             && state.options.rng_for("shared connections").below(4) > 0;
@@ -53,6 +62,7 @@ impl ChannelPool {
         if is_shared && is_reusable {
             put_back(channel.clone());
         }
+
         let result = call(&channel).await;
         match result {
             Err(CallError::Silence | CallError::Untouched) if is_shared => {

@@ -51,16 +51,18 @@ impl ClientMachine {
         let state = Rc::clone(&self.state);
         let options = &state.options;
         pause(self.role.first_pause_us(options)).await;
+
         while !state.is_healed.get() && !state.has_failed() {
             let Some(node) = self.role.choose_endpoint(options, &state.endpoints()) else { return };
-            let place = proxy::host_for_client(&state, self.number).unwrap_or(node);
+            let host = proxy::host_for_client(&state, self.number).unwrap_or(node);
             let within = Duration::from_micros(options.deadline_us);
-            if self.library.is_some() || self.connect(place, within).await.is_some() {
+            if self.library.is_some() || self.connect(host, within).await.is_some() {
                 let drawn = self.role.draw(options, &mut state.counts.borrow_mut().drawn);
                 if let Some((ask, timeout_us)) = drawn {
                     self.run_op(node, ask, Duration::from_micros(timeout_us)).await;
                 }
             }
+
             let think_us = self.role.pause_us(options, state.ops.borrow().len());
             if think_us >= NO_THINK_US {
                 pause(think_us).await;
@@ -68,6 +70,8 @@ impl ClientMachine {
         }
     }
 
+    /// The connection to a machine, which is opened if necessary, and the incarnation that it leads
+    /// to.
     async fn connect(&mut self, host: usize, within: Duration) -> Option<(Channel, u64)> {
         if !self.channels.contains_key(&host) {
             let style = Style::draw(&self.state, host);
@@ -85,15 +89,18 @@ impl ClientMachine {
         let at = state.begin_op(client, node, ask.clone());
         state.record_with_detail(EventKind::Ask { op: at, client, node }, || format!("{ask:?}"));
         state.counts.borrow_mut().calls += 1;
+
         // Unless an attempt tells which member responds, per-member invariants cannot be checked.
         state.ops.borrow_mut()[at].incarnation = u64::MAX - at as u64;
         let outcome = match &self.library {
             None => self.make_attempts(at, &ask, within).await,
             Some(library) => library::run_op(library, &ask, within).await,
         };
+
         let op = &mut state.ops.borrow_mut()[at];
         let trace = &mut state.trace.borrow_mut();
-        self.role.complete((at, op), outcome, state.timestamp(), trace);
+        let (now_us, event_number) = state.timestamp();
+        self.role.complete(at, op, outcome, now_us, event_number, trace);
     }
 
     /// Returns the outcome of the last attempt.
@@ -104,10 +111,11 @@ impl ClientMachine {
         let (method, body) = workload::encode(ask);
         let proxy = proxy::host_for_client(&state, self.number);
         let sends_deadline = self.rng.chance_permille(500);
+
         loop {
-            let place = proxy.unwrap_or_else(|| state.ops.borrow()[at].node);
+            let host = proxy.unwrap_or_else(|| state.ops.borrow()[at].node);
             let mut failure = (AttemptEnd::Unreachable, CallError::Silence);
-            if let Some((channel, incarnation)) = self.connect(place, left()).await {
+            if let Some((channel, incarnation)) = self.connect(host, left()).await {
                 if proxy.is_none() {
                     state.ops.borrow_mut()[at].incarnation = incarnation;
                 }
@@ -116,14 +124,18 @@ impl ClientMachine {
                     Err(error) => (error.to_attempt_end(), error),
                 };
             }
+
             let (end, error) = failure;
             if matches!(error, CallError::Silence | CallError::Untouched) {
-                self.channels.remove(&place);
+                self.channels.remove(&host);
             }
-            let retry = (!left().is_zero()).then(|| {
-                self.role.retry(&state.options, (&state.ops.borrow()[at], &end), &state.endpoints())
-            });
-            let Some((node, backoff_us)) = retry.flatten() else {
+
+            let retry = if left().is_zero() {
+                None
+            } else {
+                self.role.retry(&state.options, &state.ops.borrow()[at], &end, &state.endpoints())
+            };
+            let Some((node, backoff_us)) = retry else {
                 return workload::decode_outcome(ask, Err(error.error()));
             };
             state.ops.borrow_mut()[at].node = node;

@@ -34,9 +34,12 @@ pub(super) fn for_member(state: &State, host: usize) -> Vec<String> {
     let options = &state.options;
     let is_founder = host < options.nodes;
     let known = state.membership.borrow();
-    let belongs = |n: &usize| if is_founder { *n < options.nodes } else { known.has_member_on(*n) };
+    let belongs = |other: &usize| {
+        if is_founder { *other < options.nodes } else { known.has_member_on(*other) }
+    };
     let members = (0..options.machines()).filter(belongs);
-    let members = members.map(|n| format!("n{}={}", n + 1, peer_url(n)));
+    let members = members.map(|other| format!("n{}={}", other + 1, peer_url(other)));
+
     let own = MemberFlags::for_member(state, host);
     let tick_ms = if state.is_unhurried.get() { IDLE_TICK_MS } else { options.tick_ms };
     let flags = [
@@ -62,7 +65,17 @@ pub(super) fn for_member(state: &State, host: usize) -> Vec<String> {
         ("feature-gates", own.feature_gates(options.setting.compares_data)),
     ];
     let mut args: Vec<String> =
-        flags.map(|(name, value)| format!("--{name}={value}")).into_iter().collect();
+        flags.iter().map(|(name, value)| format!("--{name}={value}")).collect();
+
+    args.extend(optional_flags(state));
+    args
+}
+
+/// The flags of the features that only some runs use.
+fn optional_flags(state: &State) -> Vec<String> {
+    let options = &state.options;
+    let mut args = Vec::new();
+
     if options.quota_bytes > 0 {
         // Once the faults have ended, the operator lifts the quota.
         let quota = if state.is_healed.get() { -1 } else { options.quota_bytes.cast_signed() };
@@ -75,13 +88,12 @@ pub(super) fn for_member(state: &State, host: usize) -> Vec<String> {
         args.push(format!("--memory-budget={SMALL_BUDGET_BYTES}"));
     }
     if has_short_keepalive(options) {
-        args.extend(
-            ["interval", "timeout"]
-                .map(|name| format!("--grpc-keepalive-{name}={KEEPALIVE_TIME:?}")),
-        );
+        args.push(format!("--grpc-keepalive-interval={KEEPALIVE_TIME:?}"));
+        args.push(format!("--grpc-keepalive-timeout={KEEPALIVE_TIME:?}"));
     }
-    args.extend(state.certificates.borrow().iter().flat_map(Certificates::flags));
+
     let setting = &options.setting;
+    args.extend(state.certificates.borrow().iter().flat_map(Certificates::flags));
     if setting.has_users {
         args.extend(users::flags(state));
     }
@@ -140,6 +152,7 @@ impl MemberFlags {
                 old_files_max: 5,
             };
         }
+
         // As in a rolling reconfiguration, every start gets its own flags.
         let life = state.members.borrow()[host].incarnation;
         let mut rng = Rng::new(options.seed ^ 0x466c_6167_7300 ^ ((host as u64) << 48 | life));

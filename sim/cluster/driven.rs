@@ -255,9 +255,8 @@ impl Cluster for DrivenCluster<'_> {
         node: usize,
         make: impl FnOnce(&mut CallGenerator, &Model, MemberView) -> Call,
     ) {
-        if let Some(target) =
-            self.members().into_iter().find(|member| member.node == node && member.status.is_some())
-        {
+        let is_target = |member: &MemberView| member.node == node && member.status.is_some();
+        if let Some(target) = self.members().into_iter().find(is_target) {
             let call =
                 make(&mut self.state.calls.borrow_mut(), &self.state.raft.borrow().model, target);
             self.state.relay.push(node, Request::Generated(Box::new(call)));
@@ -270,9 +269,8 @@ impl Cluster for DrivenCluster<'_> {
         world::start(self.state.scenario_host.get(), "held range", move || async move {
             if let Ok(channel) = Channel::open(node, REQUEST_TIMEOUT).await {
                 // The channel checks the response.
-                let _ = channel
-                    .call(Method::Range, request.encode_to_vec().into(), REQUEST_TIMEOUT, false)
-                    .await;
+                let body = request.encode_to_vec().into();
+                let _ = channel.call(Method::Range, body, REQUEST_TIMEOUT, false).await;
             }
             state().push_event(Event::ScenarioEnded);
         });

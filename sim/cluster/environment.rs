@@ -18,7 +18,7 @@ use crate::checkers::invariants::state::check_data;
 use crate::core_tier::member::CrashPoint;
 use crate::driver::MemberStatus;
 use crate::driver::operator::MemberReport;
-use crate::event_log::history::Failure;
+use crate::event_log::history::{CheckResult, Failure};
 use crate::event_log::record::{EventKind, NodeStatus};
 use crate::rng::Rng;
 use crate::run_plan::options::{checkpoint_interval_ms, watch_limits};
@@ -38,16 +38,29 @@ pub(super) struct SeededEnvironment {
 /// Maximum number of identical messages in flight.
 const IDENTICAL_IN_FLIGHT_MAX: usize = 4;
 
-/// From, to, kind, term, index, number of entries, context.
+/// The fields by which a message that arrives is matched with one that was sent.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct MessageKey(Host, Host, u8, u64, u64, usize, Bytes);
+struct MessageKey {
+    from: Host,
+    to: Host,
+    kind: u8,
+    term: u64,
+    index: u64,
+    entry_count: usize,
+    context: Bytes,
+}
 
 impl MessageKey {
     fn new(from: Host, to: Host, message: &Message) -> MessageKey {
-        let kind = message.kind as u8;
-        let term = message.term.0;
-        let entries = message.entries.len();
-        MessageKey(from, to, kind, term, message_index(message), entries, message.context.clone())
+        MessageKey {
+            from,
+            to,
+            kind: message.kind as u8,
+            term: message.term.0,
+            index: message_index(message),
+            entry_count: message.entries.len(),
+            context: message.context.clone(),
+        }
     }
 }
 
@@ -69,9 +82,26 @@ impl SeededEnvironment {
         let slow = Rng::new(state.options.seed ^ 0x536c_6f77);
         SeededEnvironment { state, link, disk, seeds, slow, sent: 0, in_flight: BTreeMap::new() }
     }
-}
 
-impl SeededEnvironment {
+    /// Records the arrival of a message under the ID with which it was sent.
+    fn record_arrival(&mut self, to: Host, message: &Message) {
+        let Some(from) = self.state.raft.borrow().host_of(message.from.0) else { return };
+        let key = MessageKey::new(from, to, message);
+        let Some(mut ids) = self.in_flight.remove(&key) else { return };
+
+        // Messages lost with a connection leave their IDs behind: only the last few can match.
+        while ids.len() > IDENTICAL_IN_FLIGHT_MAX {
+            ids.pop_front();
+        }
+
+        if let Some(id) = ids.pop_front() {
+            self.state.record(EventKind::Arrive { id, to });
+        }
+        if !ids.is_empty() {
+            self.in_flight.insert(key, ids);
+        }
+    }
+
     /// The extra latency of a slow link.
     fn extra_delay_us(&mut self, from: Host, to: Host) -> u64 {
         let slow = self.state.slow_links.borrow().get(&(from, to)).copied();
@@ -103,7 +133,8 @@ impl Environment for SeededEnvironment {
     }
 
     fn link_buffer(&mut self, _: Host, to: Host) -> Option<usize> {
-        self.state.scenario_link.get().0.filter(|_| to == self.state.scenario_host.get())
+        let (buffer_bytes, _) = self.state.scenario_link.get();
+        buffer_bytes.filter(|_| to == self.state.scenario_host.get())
     }
 
     fn resend_delay(&mut self) -> Duration {
@@ -116,8 +147,11 @@ impl Environment for SeededEnvironment {
         if self.disk.chance_permille(options.slow_disk_permille) && !self.state.is_healed.get() {
             delay += self.disk.heavy_tailed(300_000);
         }
+
         let mut members = self.state.members.borrow_mut();
         delay += members[host].hung_until_us.saturating_sub(State::now_us());
+
+        // Each batch brings an armed crash closer.
         if let Some(point) = &mut members[host].crash_in {
             point.batches = point.batches.saturating_sub(1);
             if point.batches == 0
@@ -141,16 +175,18 @@ impl Environment for SeededEnvironment {
 
     fn shape(&mut self, config: Config) -> Config {
         let options = &self.state.options;
+        let mut compact_records = options.compact_records;
+        if options.setting.has_recorder {
+            compact_records = compact_records.min(RECORDED_STEP_RECORDS);
+        }
+
         Config {
             wal_segment_bytes: options.wal_segment_bytes,
             wal_spare_pieces: options.wal_spare_pieces,
             revlog_segment_bytes: options.revlog_segment_bytes,
             image_debt_bytes: options.image_debt_bytes,
             image_step_bytes: options.image_step_bytes,
-            compact_records: match options.setting.has_recorder {
-                true => options.compact_records.min(RECORDED_STEP_RECORDS),
-                false => options.compact_records,
-            },
+            compact_records,
             compact_pause_ms: options.compact_pause_ms,
             work_pause_ms: options.work_pause_ms,
             cache_bytes: options.cache_bytes,
@@ -164,63 +200,25 @@ impl Environment for SeededEnvironment {
     }
 
     fn turned(&mut self, host: Host, node: &Node<Reader>) {
-        let place = (node.applied(), node.raft().term().0, node.raft().leader().0);
         let state = &self.state;
-        let restored_index = state
-            .members
-            .borrow_mut()
-            .get_mut(host)
-            .and_then(|member| member.restored_index.take());
-        if let Some(index) = restored_index {
-            check_data(host, node, &state.raft.borrow().model, index)
-                .unwrap_or_else(|failure| state.fail(failure));
-        }
+        check_restored_data(state, host, node);
         if state.is_over.get() {
             return;
         }
+
         if host >= state.options.nodes && node.needs_bootstrap_check() {
             let invariant = "A member that joins is never taken for an initial member.";
-            state.fail(Failure::new(
-                invariant,
-                format!("n{}: {:?}", host + 1, node.raft().status()),
-            ));
+            let detail = format!("n{}: {:?}", host + 1, node.raft().status());
+            state.fail(Failure::new(invariant, detail));
         }
+
         state.counts.borrow_mut().turns += 1;
         state.trace.borrow_mut().record_status(State::now_us(), host, NodeStatus::from_node(node));
-        let mut members = state.members.borrow_mut();
-        if members[host].place.is_none_or(|(applied, ..)| applied != node.applied()) {
-            members[host].report = MemberReport::of(node);
-        }
-        members[host].place = Some(place);
-        members[host].was_open = true;
-        members[host].id = node.id();
-        members[host].last_status = Some(MemberStatus::of(node));
-        if state.is_scenario_running.get() {
-            let held = node
-                .resource_usage()
-                .into_iter()
-                .find(|held| held.what == "responses of a watch stream");
-            members[host].held_responses = held.expect("a member lists them").count;
-        }
-        if let Some((for_us, until)) = members[host].slow_turns
-            && State::now_us() < until
-        {
-            state.in_turns.borrow_mut().push((host, for_us));
-            state.turn_bell.notify_one();
-        }
-        if !state.is_healed.get() {
-            let member = (host, members[host].incarnation);
-            let due_steps = state.rules.borrow_mut().observe(State::now_us(), member, node);
-            due_steps.into_iter().for_each(|due| state.push_event(Event::RuleFired(due)));
-        }
-        drop(members);
+        record_member_status(state, host, node);
+        trigger_faults(state, host, node);
         observe_membership(state, node);
-        let mut raft = state.raft.borrow_mut();
-        raft.set_host(node.id(), host);
-        let seen = raft.observe(node).and_then(|()| state.monitors.borrow_mut().check(host, node));
-        state.times.borrow_mut().observe(State::now_us(), raft.model.applied);
-        drop(raft);
-        if let Err(failure) = seen {
+
+        if let Err(failure) = check_node(state, host, node) {
             state.fail(failure);
         }
     }
@@ -231,6 +229,7 @@ impl Environment for SeededEnvironment {
         if let Err(failure) = recordings::check_line(host, line) {
             self.state.fail(failure);
         }
+
         // These reactions to corruption would hide a bug that merely looks like it.
         const NEED_CORRUPTION: [(&str, &str); 2] = [
             ("raising the alarm CORRUPT", "Only corrupt data raises the CORRUPT alarm."),
@@ -242,6 +241,7 @@ impl Environment for SeededEnvironment {
                 self.state.fail(Failure::new(invariant, format!("n{}: {line}", host + 1)));
             }
         }
+
         self.state.record_with_detail(EventKind::Log { node: host }, || line.to_owned());
         self.state.push_log_line(host, line);
     }
@@ -252,6 +252,7 @@ impl Environment for SeededEnvironment {
         counts.pieces += 1;
         counts.bytes += bytes;
         drop(counts);
+
         // TLS keys are not derived from the seed, so only the lengths are reproducible.
         let is_secret = self.state.options.setting.has_tls;
         let sum = if is_secret { 0 } else { crc32c::crc32c(data).into() };
@@ -265,11 +266,9 @@ impl Environment for SeededEnvironment {
     }
 
     fn swallowed(&mut self, from: Host, to: Host) {
+        let invariant = "A member closes a peer connection that carries invalid data.";
         let detail = format!("n{} keeps reading from n{}", to + 1, from + 1);
-        self.state.fail(Failure::new(
-            "A member closes a peer connection that carries invalid data.",
-            detail,
-        ));
+        self.state.fail(Failure::new(invariant, detail));
     }
 
     fn sends(&mut self, host: Host, messages: &[Message]) {
@@ -278,6 +277,7 @@ impl Environment for SeededEnvironment {
             if message.kind == MessageKind::Snap {
                 self.state.push_event(Event::SendsDatabase { from: host, to });
             }
+
             self.sent += 1;
             let id = self.sent;
             self.in_flight.entry(MessageKey::new(host, to, message)).or_default().push_back(id);
@@ -287,7 +287,10 @@ impl Environment for SeededEnvironment {
 
     fn on_output(&mut self, host: Host, output: &NodeOutput) {
         let mut trace = self.state.trace.borrow_mut();
-        output.replies.iter().for_each(|(_, result)| trace.fold_response(result));
+        for (_, result) in &output.replies {
+            trace.fold_response(result);
+        }
+
         if !self.state.is_over.get() {
             self.state.monitors.borrow_mut().of(host).on_output(output);
         }
@@ -303,31 +306,80 @@ impl Environment for SeededEnvironment {
         if !self.state.is_over.get() {
             self.state.monitors.borrow_mut().of(host).on_inputs(inputs);
         }
+
         for input in inputs {
             let message = match input {
                 NodeInput::Message(message) => message,
                 NodeInput::SnapshotReceived { message, .. } => {
-                    self.state
-                        .record(EventKind::Snapshot { node: host, index: message_index(message) });
+                    let index = message_index(message);
+                    self.state.record(EventKind::Snapshot { node: host, index });
                     message
                 }
                 _ => continue,
             };
-            let Some(from) = self.state.raft.borrow().host_of(message.from.0) else { continue };
-            let mark = MessageKey::new(from, host, message);
-            // Messages lost with a connection leave their IDs behind: only the last few can match.
-            let Some(mut marks) = self.in_flight.remove(&mark) else { continue };
-            while marks.len() > IDENTICAL_IN_FLIGHT_MAX {
-                marks.pop_front();
-            }
-            if let Some(id) = marks.pop_front() {
-                self.state.record(EventKind::Arrive { id, to: host });
-            }
-            if !marks.is_empty() {
-                self.in_flight.insert(mark, marks);
-            }
+            self.record_arrival(host, message);
         }
     }
+}
+
+/// Checks the data of a member in its first turn after a restore.
+fn check_restored_data(state: &State, host: Host, node: &Node<Reader>) {
+    let mut members = state.members.borrow_mut();
+    let restored_index = members.get_mut(host).and_then(|member| member.restored_index.take());
+    drop(members);
+
+    let Some(index) = restored_index else { return };
+    let result = check_data(host, node, &state.raft.borrow().model, index);
+    if let Err(failure) = result {
+        state.fail(failure);
+    }
+}
+
+/// Copies what the drivers need to know about a member out of its node.
+fn record_member_status(state: &State, host: Host, node: &Node<Reader>) {
+    let member = &mut state.members.borrow_mut()[host];
+    if member.place.is_none_or(|(applied, ..)| applied != node.applied()) {
+        member.report = MemberReport::of(node);
+    }
+    member.place = Some((node.applied(), node.raft().term().0, node.raft().leader().0));
+    member.was_open = true;
+    member.id = node.id();
+    member.last_status = Some(MemberStatus::of(node));
+
+    if state.is_scenario_running.get() {
+        let mut usage = node.resource_usage().into_iter();
+        let held = usage.find(|held| held.what == "responses of a watch stream");
+        member.held_responses = held.expect("a member lists them").count;
+    }
+}
+
+/// Queues the faults that follow a turn: the pause of a slow turn, and the steps of rules.
+fn trigger_faults(state: &State, host: Host, node: &Node<Reader>) {
+    let member = &state.members.borrow()[host];
+    if let Some((for_us, until)) = member.slow_turns
+        && State::now_us() < until
+    {
+        state.in_turns.borrow_mut().push((host, for_us));
+        state.turn_bell.notify_one();
+    }
+
+    if !state.is_healed.get() {
+        let due_steps =
+            state.rules.borrow_mut().observe(State::now_us(), host, member.incarnation, node);
+        for due in due_steps {
+            state.push_event(Event::RuleFired(due));
+        }
+    }
+}
+
+/// Checks the invariants on a member's state after its turn.
+fn check_node(state: &State, host: Host, node: &Node<Reader>) -> CheckResult {
+    let mut raft = state.raft.borrow_mut();
+    raft.set_host(node.id(), host);
+    let result = raft.observe(node).and_then(|()| state.monitors.borrow_mut().check(host, node));
+
+    state.times.borrow_mut().observe(State::now_us(), raft.model.applied);
+    result
 }
 
 /// Updates the known membership after a member's turn.
@@ -341,6 +393,7 @@ fn observe_membership(state: &State, node: &Node<Reader>) {
         return;
     }
     known.members = node.members().iter().cloned().collect();
+
     let mut machines = state.members.borrow_mut();
     for (host, machine) in machines.iter_mut().enumerate() {
         let member = known.member_on(host);

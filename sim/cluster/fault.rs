@@ -129,6 +129,7 @@ pub(super) fn draw(
             *b = *b - whole.nodes + options.nodes;
         }
     }
+
     let count = list.len();
     (Reductions::filter_faults(options, list, ClusterFault::node), count)
 }
@@ -138,46 +139,54 @@ fn draw_all(options: &Options, shared: &mut Rng, own: &mut Rng) -> Vec<(u64, Clu
     let drawn = fault::draw(options, shared).into_iter();
     let drawn = drawn.filter(|(_, fault)| fault.kind().occurs_in_tier(true));
     let mut list: Vec<_> = drawn.map(|(at, fault)| (at, ClusterFault::Shared(fault))).collect();
+
     let nodes = options.nodes as u64;
     let clients = options.clients as u64;
     let is_calm = options.partition_every_us == 0 && options.loss_permille == 0;
-    let mut every = |mean: u64, rng: &mut Rng, make: &mut dyn FnMut(&mut Rng) -> ClusterFault| {
-        if mean == 0 {
-            return;
-        }
-        let mut at = 0;
-        loop {
-            at += rng.between(mean / 4, mean * 7 / 4);
-            if at >= options.safety_us {
-                break;
+
+    // Adds a fault from `make` about every `mean_us`, until the fault phase ends. 0 adds none.
+    let mut every =
+        |mean_us: u64, rng: &mut Rng, make: &mut dyn FnMut(&mut Rng) -> ClusterFault| {
+            if mean_us == 0 {
+                return;
             }
-            list.push((at, make(rng)));
-        }
-    };
+            let mut at = 0;
+            loop {
+                at += rng.between(mean_us / 4, mean_us * 7 / 4);
+                if at >= options.safety_us {
+                    break;
+                }
+                list.push((at, make(rng)));
+            }
+        };
+
     // Streams do not lose single messages, so the core tier's loss rate becomes a rate of
     // connection resets.
-    let sever = 200_000_000_u64.checked_div(options.loss_permille).unwrap_or(0);
-    every(sever.min(8_000_000), own, &mut |rng| ClusterFault::Sever {
+    let sever_every_us = 200_000_000_u64.checked_div(options.loss_permille).unwrap_or(0);
+    every(sever_every_us.min(8_000_000), own, &mut |rng| ClusterFault::Sever {
         a: rng.below(nodes) as usize,
         b: rng.below(nodes + clients) as usize,
     });
-    let deaf = if is_calm { 0 } else { 3_000_000 };
-    every(deaf, own, &mut |rng| ClusterFault::Deaf {
+
+    let deaf_every_us = if is_calm { 0 } else { 3_000_000 };
+    every(deaf_every_us, own, &mut |rng| ClusterFault::Deaf {
         client: rng.below(clients) as usize,
         draw: rng.next(),
         for_us: rng.heavy_tailed(700_000),
     });
-    let off = if options.drift_ppm == 0 { 0 } else { 4_000_000 };
+
+    let drift_every_us = if options.drift_ppm == 0 { 0 } else { 4_000_000 };
     // A jump of the leader's clock may expire a lease early, which no client can detect.
-    let jump = if options.profile == Profile::Client { 0 } else { off };
-    every(jump, own, &mut |rng| ClusterFault::Jump {
+    let jump_every_us = if options.profile == Profile::Client { 0 } else { drift_every_us };
+    every(jump_every_us, own, &mut |rng| ClusterFault::Jump {
         node: rng.below(nodes) as usize,
         by_us: rng.heavy_tailed(500_000),
     });
-    every(off, own, &mut |rng| ClusterFault::Drift {
+    every(drift_every_us, own, &mut |rng| ClusterFault::Drift {
         node: rng.below(nodes) as usize,
         ppm: rng.below(2 * options.drift_ppm + 1).cast_signed() - options.drift_ppm.cast_signed(),
     });
+
     draw_extra_faults(options, &mut every);
     list.sort_by_key(|(at, _)| *at);
     list
@@ -190,6 +199,7 @@ fn draw_extra_faults(options: &Options, every: Scheduler<'_>) {
     let hardships = &options.hardships;
     let nodes = options.nodes as u64;
     let mut rng = Rng::new(options.seed ^ 0x4e6f_6e73_656e);
+
     every(hardships.nonsense_every_us, &mut rng, &mut |rng| {
         let from = rng.below(nodes);
         let to = (from + rng.between(1, nodes.max(2) - 1)) % nodes;

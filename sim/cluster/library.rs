@@ -40,10 +40,12 @@ const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) fn new_client(state: &State, rng: &mut Rng) -> Client {
     let machines = 0..state.options.machines();
     let endpoints = machines.map(|host| format!("http://{}:{CLIENT_PORT}", address(host)));
-    let options = Options::new(endpoints.collect::<Vec<_>>());
-    let options = options.runtime(Arc::new(LocalClientRuntime::new(rng.next()))).timeout(None);
-    let options =
-        if state.options.setting.has_users { options.user(ROOT, PASSWORD) } else { options };
+    let runtime = Arc::new(LocalClientRuntime::new(rng.next()));
+
+    let mut options = Options::new(endpoints.collect::<Vec<_>>()).runtime(runtime).timeout(None);
+    if state.options.setting.has_users {
+        options = options.user(ROOT, PASSWORD);
+    }
     options.client().expect("there are endpoints")
 }
 
@@ -54,6 +56,8 @@ pub(super) async fn run_op(client: &Client, ask: &OpRequest, within: Duration) -
     let state = state();
     let request = Request::decode(method, &body).expect("a request of the API");
     let exchange = state.begin_exchange(None, request, None, Some(within));
+
+    // The typed API is used where it can express the operation.
     let response = match (typed::run(&client, ask).await, method) {
         (Some(response), _) => response,
         (_, Asked::Range) if ask.is_serializable() => {
@@ -114,12 +118,12 @@ pub(super) async fn keep_session(state: &State, ttl: Duration, number: u64) {
 /// Checks that the lease exists whenever its client is certain of that.
 async fn check_session(state: &State, session: &Session) {
     while session.is_alive() {
-        state.check_with_model(|model| match model.leases.contains_key(&session.lease()) {
-            true => Ok(()),
-            false => Err(Failure::new(
-                "A session that is reported alive has its lease.",
-                format!("{session:?}"),
-            )),
+        state.check_with_model(|model| {
+            if model.leases.contains_key(&session.lease()) {
+                return Ok(());
+            }
+            let invariant = "A session that is reported alive has its lease.";
+            Err(Failure::new(invariant, format!("{session:?}")))
         });
         madsim::time::sleep(SESSION_POLL_INTERVAL).await;
     }
@@ -138,11 +142,13 @@ async fn run(host: usize, mut rng: Rng) {
         let Ok(session) = client.with_timeout(SESSION_TTL).session(SESSION_TTL).await else {
             continue;
         };
+
         let work = async {
-            while session.is_alive()
-                && !state.is_healed.get()
-                && acquire_and_release(&state, host, &session, &mut rng).await.is_ok()
-            {}
+            while session.is_alive() && !state.is_healed.get() {
+                if acquire_and_release(&state, host, &session, &mut rng).await.is_err() {
+                    break;
+                }
+            }
         };
 
         let checked = async {
@@ -158,6 +164,18 @@ async fn run(host: usize, mut rng: Rng) {
     }
 }
 
+/// One attempt of a machine to take a lock or win an election, and to hold it for a while.
+struct Attempt<'a> {
+    state: &'a State,
+    session: &'a Session,
+    host: usize,
+    lock: u64,
+    name: String,
+    /// How long it waits in the queue.
+    timeout: Duration,
+    hold_time: Duration,
+}
+
 async fn acquire_and_release(
     state: &State,
     host: usize,
@@ -167,57 +185,81 @@ async fn acquire_and_release(
     let lock = rng.below(2 * LOCKS);
     let name = format!("{CLIENT_LOCK_PREFIX}{lock}");
     let timeout = Duration::from_micros(rng.between(200_000, 8_000_000));
-    let time = Duration::from_micros(rng.between(1_000, 3_000_000));
-    let taken = |fence: i64| {
-        if let Err(failure) = state.holders.borrow_mut().acquire(lock, host, fence) {
-            state.fail(failure);
-        }
-    };
-    let left = || state.holders.borrow_mut().release(lock, host);
+    let hold_time = Duration::from_micros(rng.between(1_000, 3_000_000));
+    let attempt = Attempt { state, session, host, lock, name, timeout, hold_time };
+
     // Half of them are elections, which use the same queue.
-    if lock < LOCKS {
-        let Ok(held) = madsim::time::timeout(timeout, session.lock(&name)).await else {
-            return Ok(());
-        };
+    if lock < LOCKS { attempt.hold_lock(rng).await } else { attempt.lead_election().await }
+}
+
+impl Attempt<'_> {
+    async fn hold_lock(&self, rng: &mut Rng) -> Result<(), Error> {
+        let locked = madsim::time::timeout(self.timeout, self.session.lock(&self.name));
+        let Ok(held) = locked.await else { return Ok(()) };
         let held = held?;
-        taken(held.fencing_token());
-        state.check_with_model(|model| {
-            queues::check_first(model, name.as_bytes(), held.revision(), held.key())
+        self.record_acquisition(held.fencing_token());
+        self.state.check_with_model(|model| {
+            queues::check_first(model, self.name.as_bytes(), held.revision(), held.key())
         });
+
         tokio::select! {
             biased;
             () = held.lost() => {}
-            () = madsim::time::sleep(time) => {}
+            () = madsim::time::sleep(self.hold_time) => {}
         }
-        left();
+        self.record_release();
+
         // Dropping a lock releases it too.
-        return if rng.chance_permille(500) { held.unlock().await } else { Ok(()) };
+        if rng.chance_permille(500) { held.unlock().await } else { Ok(()) }
     }
-    let campaign = session.campaign(&name, host.to_string());
-    let Ok(won) = madsim::time::timeout(timeout, campaign).await else { return Ok(()) };
-    let won = won?;
-    taken(won.fencing_token());
-    tokio::select! {
-        biased;
-        () = won.lost() => {}
-        () = madsim::time::sleep(time) => {}
-    }
-    left();
-    let value = Bytes::from(format!("{host} at {}", won.fencing_token()));
-    won.proclaim(&value).await?;
-    state.check_with_model(|model| {
-        queues::check_elected(model, name.as_bytes(), (won.key(), won.fencing_token()), &value)
-    });
-    let mut leaders = session.client().observe(&name);
-    let mut last = None;
-    let resigned = won.resign();
-    let observed = async {
-        while let Ok(kv) = leaders.next().await.map(typed::key_value) {
-            state.check_with_model(|model| {
-                queues::check_observed(model, name.as_bytes(), last.as_ref(), &kv)
-            });
-            last = Some(kv);
+
+    async fn lead_election(&self) -> Result<(), Error> {
+        let name = self.name.as_bytes();
+        let campaign = self.session.campaign(&self.name, self.host.to_string());
+        let Ok(won) = madsim::time::timeout(self.timeout, campaign).await else { return Ok(()) };
+        let won = won?;
+        self.record_acquisition(won.fencing_token());
+
+        tokio::select! {
+            biased;
+            () = won.lost() => {}
+            () = madsim::time::sleep(self.hold_time) => {}
         }
-    };
-    tokio::join!(biased; madsim::time::timeout(time / 4, observed), resigned).1
+        self.record_release();
+
+        let value = Bytes::from(format!("{} at {}", self.host, won.fencing_token()));
+        won.proclaim(&value).await?;
+        self.state.check_with_model(|model| {
+            queues::check_elected(model, name, won.key(), won.fencing_token(), &value)
+        });
+
+        // An observer runs during the resignation, so that it sees the leader change.
+        let mut leaders = self.session.client().observe(&self.name);
+        let mut last = None;
+        let resigned = won.resign();
+        let observed = async {
+            while let Ok(kv) = leaders.next().await.map(typed::key_value) {
+                self.state.check_with_model(|model| {
+                    queues::check_observed(model, name, last.as_ref(), &kv)
+                });
+                last = Some(kv);
+            }
+        };
+        let observed = madsim::time::timeout(self.hold_time / 4, observed);
+        let (_, result) = tokio::join!(biased; observed, resigned);
+        result
+    }
+
+    /// Records that this machine believes that it holds the lock, and checks that against the
+    /// others.
+    fn record_acquisition(&self, fencing_token: i64) {
+        let result = self.state.holders.borrow_mut().acquire(self.lock, self.host, fencing_token);
+        if let Err(failure) = result {
+            self.state.fail(failure);
+        }
+    }
+
+    fn record_release(&self) {
+        self.state.holders.borrow_mut().release(self.lock, self.host);
+    }
 }

@@ -49,6 +49,7 @@ fn configure(args: &[String]) -> Result<(Rc<MemberConfig>, Rc<Log>), String> {
     Ok((Rc::new(config), Rc::new(log)))
 }
 
+/// Starts `nornd` on a machine, unless it runs already or is no longer part of the cluster.
 pub(super) fn start(state: &State, host: usize) {
     let mut members = state.members.borrow_mut();
     let member = &mut members[host];
@@ -57,6 +58,7 @@ pub(super) fn start(state: &State, host: usize) {
     if world::is_running(host) || is_over || !belongs || member.is_replaced {
         return;
     }
+
     member.incarnation += 1;
     member.place = None;
     let incarnation = member.incarnation;
@@ -66,9 +68,11 @@ pub(super) fn start(state: &State, host: usize) {
         member.may_end = true;
     }
     drop(members);
+
     state.raft.borrow_mut().on_host_restart(host);
     state.monitors.borrow_mut().on_start(host);
     state.record(EventKind::Start { node: host, life: incarnation });
+
     let args = command_line::for_member(state, host);
     world::start(host, &format!("n{}", host + 1), move || async move {
         let how = match run_nornd(args).await {
@@ -95,6 +99,7 @@ pub(super) fn crash(state: &Rc<State>, rng: &mut Rng, host: usize, death: CrashK
     members[host].may_end = false;
     members[host].place = None;
     drop(members);
+
     state.counts.borrow_mut().crashes += 1;
     state.monitors.borrow_mut().overlaps.on_exit(host);
     world::kill(host, death, rng.next());
@@ -104,23 +109,23 @@ pub(super) fn crash(state: &Rc<State>, rng: &mut Rng, host: usize, death: CrashK
 /// Handles a process that exited by itself.
 pub(super) fn on_exit(state: &Rc<State>, rng: &mut Rng, host: usize, how: ProcessExit) {
     let is_frozen = world::disk_of(host).is_frozen();
-    let what = match is_frozen {
-        true => EventKind::StartCut { node: host },
-        false => EventKind::End { node: host },
-    };
+    let what =
+        if is_frozen { EventKind::StartCut { node: host } } else { EventKind::End { node: host } };
     state.record_with_detail(what, || format!("{how:?}"));
+
     let mut counts = state.counts.borrow_mut();
     counts.ends += 1;
     counts.boot_crashes += u64::from(is_frozen);
     drop(counts);
+
+    // A removed member exits for good.
     let mut members = state.members.borrow_mut();
-    // A removed member exits for good. A joining one exits when it cannot reach the others, and is
-    // restarted.
     if members[host].is_leaving {
         members[host].is_leaving = false;
         drop(members);
         return world::kill(host, CrashKind::Power, rng.next());
     }
+
     // A member with a corrupt WAL is replaced. It repairs other corruption at its next start.
     if members[host].has_damaged_wal {
         members[host].is_replaced = true;
@@ -130,6 +135,8 @@ pub(super) fn on_exit(state: &Rc<State>, rng: &mut Rng, host: usize, how: Proces
         state.counts.borrow_mut().replaced += 1;
         return state.push_event(Event::Operator(Task::Replace { node: host }));
     }
+
+    // Any other exit needs a cause. A joining member exits when it cannot reach the others.
     let is_joining = host >= state.options.nodes && !members[host].was_open;
     let is_disk_full = world::disk_of(host).is_limited();
     let has_misfit = State::now_us() < state.misfit_until_us.get();
@@ -139,19 +146,19 @@ pub(super) fn on_exit(state: &Rc<State>, rng: &mut Rng, host: usize, how: Proces
         || is_joining
         || is_disk_full
         || has_misfit;
-    let last = members[host].log.iter().rev().take(5).rev().cloned().collect::<Vec<_>>();
+    let last_lines: Vec<_> = members[host].log.iter().rev().take(5).rev().cloned().collect();
     drop(members);
+
     if may_end {
         // After a failed sync only the process restarts, and finds data in the page cache that is
         // not on disk.
         let death = if is_frozen || is_disk_full { CrashKind::Power } else { CrashKind::Process };
         return crash(state, rng, host, death, 100_000);
     }
-    let detail = format!("n{}: {how:?}\n{}", host + 1, last.join("\n"));
-    state.fail(Failure::new(
-        "A member restarts after every crash, and never exits unexpectedly.",
-        detail,
-    ));
+
+    let invariant = "A member restarts after every crash, and never exits unexpectedly.";
+    let detail = format!("n{}: {how:?}\n{}", host + 1, last_lines.join("\n"));
+    state.fail(Failure::new(invariant, detail));
 }
 
 /// Cuts links, and heals them after `for_us` unless another partition has started since.
@@ -161,6 +168,7 @@ pub(super) fn partition(state: &Rc<State>, links: Vec<(usize, usize)>, for_us: u
     }
     world::cut(links);
     state.counts.borrow_mut().partitions += 1;
+
     let count = state.counts.borrow().partitions;
     let state = Rc::clone(state);
     spawn_local(async move {
@@ -172,11 +180,12 @@ pub(super) fn partition(state: &Rc<State>, links: Vec<(usize, usize)>, for_us: u
     });
 }
 
-pub(super) fn inject(state: &Rc<State>, rng: &mut Rng, strike: ClusterFault) {
-    let what = EventKind::Fault { kind: strike.kind(), node: strike.node() };
-    state.record_with_detail(what, || format!("{strike:?}"));
+pub(super) fn inject(state: &Rc<State>, rng: &mut Rng, fault: ClusterFault) {
+    let what = EventKind::Fault { kind: fault.kind(), node: fault.node() };
+    state.record_with_detail(what, || format!("{fault:?}"));
+
     let nodes = state.options.machines();
-    match strike {
+    match fault {
         ClusterFault::Shared(fault) => inject_shared(state, rng, fault),
         ClusterFault::Sever { a, b } => {
             state.counts.borrow_mut().severed += 1;
@@ -185,8 +194,8 @@ pub(super) fn inject(state: &Rc<State>, rng: &mut Rng, strike: ClusterFault) {
         ClusterFault::Deaf { client, draw, for_us } => {
             let mut rng = Rng::new(draw);
             let client = state.options.machines() + client;
-            let both = (0..nodes).flat_map(|node| [(client, node), (node, client)]);
-            let links = both.filter(|_| rng.chance_permille(600)).collect();
+            let both_directions = (0..nodes).flat_map(|node| [(client, node), (node, client)]);
+            let links = both_directions.filter(|_| rng.chance_permille(600)).collect();
             partition(state, links, for_us);
         }
         ClusterFault::Jump { node, by_us } => {
@@ -197,11 +206,9 @@ pub(super) fn inject(state: &Rc<State>, rng: &mut Rng, strike: ClusterFault) {
         }
         ClusterFault::Drift { node, ppm } => world::set_clock_rate(state.pick_member(node), ppm),
         ClusterFault::Nonsense { from, to, draw } => {
-            world::corrupt_next(
-                state.pick_member(from),
-                state.pick_member(to),
-                Some(Corruption::new(draw)),
-            );
+            let from = state.pick_member(from);
+            let to = state.pick_member(to);
+            world::corrupt_next(from, to, Some(Corruption::new(draw)));
         }
         ClusterFault::Rolling { rest_us } => {
             spawn_local(rolling_restart(Rc::clone(state), rest_us));
@@ -211,11 +218,11 @@ pub(super) fn inject(state: &Rc<State>, rng: &mut Rng, strike: ClusterFault) {
         }
         ClusterFault::SlowLinks { draw, by_us, for_us } => {
             state.log_cluster_fault(fault_log::ClusterFault::BadLinks, for_us);
-            state.slow_links.borrow_mut().extend(random_links(state, draw, (by_us, for_us)));
+            state.slow_links.borrow_mut().extend(random_links(state, draw, by_us, for_us));
         }
         ClusterFault::NarrowLinks { draw, rate, for_us } => {
             state.log_cluster_fault(fault_log::ClusterFault::BadLinks, for_us);
-            state.narrow_links.borrow_mut().extend(random_links(state, draw, (rate, for_us)));
+            state.narrow_links.borrow_mut().extend(random_links(state, draw, rate, for_us));
         }
         ClusterFault::SetBack { node, by_us } => {
             let node = state.pick_member(node);
@@ -234,12 +241,13 @@ pub(super) fn inject(state: &Rc<State>, rng: &mut Rng, strike: ClusterFault) {
 fn random_links(
     state: &State,
     draw: u64,
-    (number, for_us): (u64, u64),
+    parameter: u64,
+    for_us: u64,
 ) -> impl Iterator<Item = ((usize, usize), (u64, u64))> {
     let nodes = state.options.machines();
     let links = Network::draw_partition(&mut Rng::new(draw), nodes, state.leader());
     let until = State::now_us() + for_us;
-    links.into_iter().map(move |link| (link, (number, until)))
+    links.into_iter().map(move |link| (link, (parameter, until)))
 }
 
 /// Pauses members for the duration of their slow turns.
@@ -263,6 +271,7 @@ pub(super) fn pause(state: &Rc<State>, host: usize, for_us: u64) {
     }
     members[host].still_until_us = until;
     drop(members);
+
     world::pause(host);
     let state = Rc::clone(state);
     spawn_local(async move {
@@ -279,12 +288,14 @@ pub(super) fn limit_disk(host: usize, bytes: u64, for_us: u64) {
     world::disk_of(host).limit_bytes(Some(bytes));
     state().log_fault(host, MachineFault::FullDisk, for_us);
     state().counts.borrow_mut().full_disks += 1;
+
     spawn_local(async move {
         madsim::time::sleep(Duration::from_micros(for_us)).await;
         world::disk_of(host).limit_bytes(None);
     });
 }
 
+/// Sends SIGTERM to a member, which then shuts down gracefully.
 fn terminate(state: &State, host: usize) {
     let member = &mut state.members.borrow_mut()[host];
     member.may_end = true;
@@ -297,6 +308,7 @@ pub(super) fn crash_kind(power: bool) -> CrashKind {
     if power { CrashKind::Power } else { CrashKind::Process }
 }
 
+/// Injects a fault of a kind that the core tier has too.
 fn inject_shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
     match fault {
         Fault::Crash { node, power, in_batches, sends, down_us, boot_syncs } => {
@@ -362,10 +374,15 @@ fn inject_shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
 fn inject_partition(state: &Rc<State>, draw: u64, for_us: u64) {
     let leader = state.leader();
     let links = Network::draw_partition(&mut Rng::new(draw), state.options.machines(), leader);
+
     // A firewall that rejects gives members false evidence that their peers are down.
     match crate::rng::mix(draw) % PARTITION_STYLES {
         0 | 1 => world::reject(links.iter().copied()),
-        2 => links.iter().for_each(|(a, b)| world::silence_connections(*a, *b)),
+        2 => {
+            for &(from, to) in &links {
+                world::silence_connections(from, to);
+            }
+        }
         _ => {}
     }
     partition(state, links, for_us);
@@ -375,14 +392,18 @@ fn inject_partition(state: &Rc<State>, draw: u64, for_us: u64) {
 /// it is to be lost. The connections are reset, or go silent.
 pub(super) fn maybe_break_snapshot(state: &Rc<State>, from: usize, to: usize) {
     let mut rng = Rng::new(state.options.seed ^ State::now_us());
-    if !state.loses_next_snapshot.take() && (state.is_healed.get() || !rng.chance_permille(300)) {
+    let must_break = state.loses_next_snapshot.take();
+    let breaks = must_break || (!state.is_healed.get() && rng.chance_permille(300));
+    if !breaks {
         return;
     }
+
     let after = Duration::from_micros(rng.heavy_tailed(8 * state.options.latency_us));
     let is_silent = rng.chance_permille(400);
     state.log_fault(to, MachineFault::Stalled, if is_silent { SILENT_TRANSFER_US } else { 0 });
     state.log_cluster_fault(fault_log::ClusterFault::BadLinks, after.as_micros() as u64);
     state.counts.borrow_mut().severed += 1;
+
     spawn_local(async move {
         madsim::time::sleep(after).await;
         if is_silent {
@@ -407,15 +428,17 @@ async fn rolling_restart(state: Rc<State>, rest_us: u64) {
         if !world::is_running(host) || !state.members.borrow()[host].is_member {
             continue;
         }
-        let life = state.members.borrow()[host].incarnation;
+
+        let old_incarnation = state.members.borrow()[host].incarnation;
         terminate(&state, host);
         for _ in 0..POLLS_MAX {
             madsim::time::sleep(POLL_INTERVAL).await;
             let member = &state.members.borrow()[host];
-            if member.incarnation > life && member.place.is_some() {
+            if member.incarnation > old_incarnation && member.place.is_some() {
                 break;
             }
         }
+
         madsim::time::sleep(Duration::from_micros(rest_us)).await;
     }
 }
@@ -432,18 +455,22 @@ pub(super) fn heal(state: &Rc<State>, rng: &mut Rng) {
     state.record(EventKind::Heal);
     state.record(EventKind::Mend);
     world::heal_links();
+
     for host in 0..state.options.machines() {
         world::disk_of(host).limit_bytes(None);
         world::disk_of(host).clear_media_faults();
+
         let mut members = state.members.borrow_mut();
         members[host].crash_in = None;
         members[host].slow_turns = None;
         members[host].still_until_us = 0;
         drop(members);
         world::resume(host);
+
         for other in 0..state.options.machines() {
             world::corrupt_next(host, other, None);
         }
+
         start(state, host);
         // A larger quota needs a restart.
         if state.options.quota_bytes > 0 && world::is_running(host) {

@@ -32,6 +32,7 @@ pub(super) fn start(host: usize) {
         spawn_local(cert_rotation::run(Rng::new(state.options.seed ^ 0x0052_656e_6577)));
         spawn_local(address_changes::run(Rng::new(state.options.seed ^ 0x004d_6f76_6573)));
         spawn_local(relay::run(pool));
+
         for node in 0..state.options.machines() {
             spawn_local(probe_loop(node));
         }
@@ -44,20 +45,23 @@ async fn probe_loop(node: usize) {
     while !state.has_failed() {
         madsim::time::sleep(PROBE_INTERVAL).await;
         let Ok(channel) = Channel::open(node, REQUEST_TIMEOUT).await else { continue };
+
         let mut checked = None;
         loop {
             // The data changes only with an entry. A member that starts gets a new connection.
             let applied = state.applied(node);
             let incarnation = state.members.borrow()[node].incarnation;
             let is_new = checked.replace((applied, incarnation)) != Some((applied, incarnation));
-            if is_new && check_member_data(&state, &channel, node).await.is_err()
-                || state.has_failed()
-            {
+            if is_new && check_member_data(&state, &channel, node).await.is_err() {
                 break;
             }
-            let is_unhurried = state.is_unhurried.get();
-            madsim::time::sleep(if is_unhurried { IDLE_PROBE_INTERVAL } else { PROBE_INTERVAL })
-                .await;
+            if state.has_failed() {
+                break;
+            }
+
+            let interval =
+                if state.is_unhurried.get() { IDLE_PROBE_INTERVAL } else { PROBE_INTERVAL };
+            madsim::time::sleep(interval).await;
         }
     }
 }
@@ -66,16 +70,19 @@ async fn probe_loop(node: usize) {
 async fn check_member_data(state: &State, channel: &Channel, node: usize) -> Result<(), CallError> {
     let body = pb::HashKvRequest { revision: 0 }.encode_to_vec().into();
     let hashed = channel.call(Method::HashKv, body, REQUEST_TIMEOUT, false).await?;
-    let r = pb::HashKvResponse::decode(hashed).expect("a hash");
-    state.record_with_detail(EventKind::Hash { node, hash: r.hash }, || format!("{r:?}"));
+    let response = pb::HashKvResponse::decode(hashed).expect("a hash");
+    let pb::HashKvResponse { hash, hash_revision, compact_revision, .. } = response;
+    state.record_with_detail(EventKind::Hash { node, hash }, || format!("{response:?}"));
+
     // At a compaction's revision, etcd's hash depends on whether that compaction cached one.
-    if r.hash_revision > r.compact_revision {
-        let hashed = (r.hash_revision, r.compact_revision, false);
-        let verdict = state.hashes.borrow_mut().check_hash(node, hashed, r.hash);
+    if hash_revision > compact_revision {
+        let point = (hash_revision, compact_revision, false);
+        let verdict = state.hashes.borrow_mut().check_hash(node, point, hash);
         if let Err(failure) = verdict {
             state.fail(failure);
         }
     }
+
     let (method, body) = workload::encode(&OpRequest::Range { revision: 0, serializable: true });
     // The channel checks the response.
     channel.call(method, body, REQUEST_TIMEOUT, false).await.map(drop)

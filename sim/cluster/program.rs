@@ -25,30 +25,43 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Returns the case, the file for its recording, and whether to print what it covers.
-fn read_flags(mut line: CommandLine) -> Result<(Experiment, Option<String>, bool), UsageError> {
-    let flags = (read_experiment(&mut line)?, line.value("--recording")?, line.flag("--coverage"));
-    line.check_empty().map(|()| flags)
+struct Flags {
+    experiment: Experiment,
+    /// The file to write the run's recording to.
+    recording: Option<String>,
+    prints_coverage: bool,
+}
+
+fn read_flags(mut line: CommandLine) -> Result<Flags, UsageError> {
+    let experiment = read_experiment(&mut line)?;
+    let recording = line.value("--recording")?;
+    let prints_coverage = line.flag("--coverage");
+    line.check_empty()?;
+    Ok(Flags { experiment, recording, prints_coverage })
 }
 
 fn run_case() -> Result<RunStatus, String> {
-    let (Experiment { case, mutant }, file, prints_coverage) = read_flags(CommandLine::from_env())
+    let Flags { experiment, recording, prints_coverage } = read_flags(CommandLine::from_env())
         .map_err(|error| format!("{error}; this program is run by `cargo sim --tier cluster`"))?;
+    let Experiment { case, mutant } = experiment;
     crate::cli::mutant_list::enable(mutant.as_deref())?;
     crate::cli::launch::limit_cpu_time()?;
+
     if prints_coverage {
         return Ok(print_result(&with_facts(|| summarize(&run(case.options(), false)))));
     }
-    let report = run(case.options(), file.is_some());
-    let ran = summarize(&report);
+
+    let report = run(case.options(), recording.is_some());
+    let result = summarize(&report);
+
     let state = &report.state;
     let records = state.trace.borrow_mut().records.take();
-    if let (Some(file), Some(records)) = (file, records) {
+    if let (Some(file), Some(records)) = (recording, records) {
         let failure = state.failure.borrow();
-        let hash = ran.stats.hash;
+        let hash = result.stats.hash;
         Recording::new(&state.options, hash, failure.as_ref(), records).write(file.as_ref())?;
     }
-    Ok(print_result(&ran))
+    Ok(print_result(&result))
 }
 
 fn summarize(report: &Report) -> CaseResult {
@@ -62,6 +75,7 @@ fn summarize(report: &Report) -> CaseResult {
     let counts = *state.counts.borrow();
     let unsearched = report.effort.given_up;
     let unfollowed = raft.lost_at.is_some();
+
     let mut text = format!(
         "seed {seed}: trace {:016x}, {} members, {:.1} s simulated, {} operations ({unknown} unknown), \
          {} watches, revision {}, {} terms, {counts:?}, {} hashes compared, {unsearched} keys given up, log {}\n",
@@ -77,6 +91,7 @@ fn summarize(report: &Report) -> CaseResult {
     );
     let failure = state.failure.borrow();
     let exit = describe_failure(seed, failure.as_ref(), &mut text);
+
     let stats = Stats {
         hash: trace.hash,
         simulated_us: report.simulated_us,

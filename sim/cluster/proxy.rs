@@ -21,13 +21,16 @@ pub(super) async fn run(state: Rc<State>, host: usize) {
     state.proxy.set(Some(host));
     let options = &state.options;
     let mut rng = state.options.rng_for("proxy restarts");
+
     loop {
         let hosts =
             if state.counts.borrow().joins > 0 { options.machines() } else { options.nodes };
         start(&state, host, hosts);
         state.log_cluster_fault(ClusterFault::ProxyRestart, 0);
-        madsim::time::sleep(Duration::from_micros(rng.below(2 * options.unreduced().safety_us)))
-            .await;
+
+        let uptime_us = rng.below(2 * options.unreduced().safety_us);
+        madsim::time::sleep(Duration::from_micros(uptime_us)).await;
+
         // It would refuse to start with a certificate and a key that do not match.
         while State::now_us() < state.misfit_until_us.get() {
             madsim::time::sleep(Duration::from_millis(10)).await;
@@ -35,6 +38,7 @@ pub(super) async fn run(state: Rc<State>, host: usize) {
         if state.is_healed.get() || options.profile.is_fault_free() {
             return;
         }
+
         state.record_with_detail(EventKind::Log { node: host }, || {
             "rule: the proxy restarts".into()
         });
@@ -53,6 +57,7 @@ fn start(state: &State, host: usize, members: usize) {
         "--dial-keepalive-timeout=1s".to_owned(),
     ];
     flags.extend(state.certificates.borrow().iter().flat_map(Certificates::proxy_flags));
+
     world::start(host, "proxy", move || async move {
         let log = Log::open("info", "json", "default", None).expect("a level that there is");
         let ended = grpc_proxy::serve_with_flags(&flags, Rc::new(log)).await;

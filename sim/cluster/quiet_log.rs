@@ -30,19 +30,22 @@ pub(super) async fn check_log(state: &Rc<State>, rng: &mut Rng) {
     if !has_default_limits(&state.options) || state.options.quota_bytes > 0 {
         return;
     }
+
     let mut warnings = Vec::new();
     for _ in 0..WINDOWS_MAX {
-        state.members.borrow_mut().iter_mut().for_each(|member| member.log.clear());
+        for member in state.members.borrow_mut().iter_mut() {
+            member.log.clear();
+        }
         run_until(state, rng, State::now_us() + WINDOW_US).await;
+
         let members = state.members.borrow();
         let lines = voters.iter().flat_map(|host| &members[*host].log);
-        warnings = lines
-            .filter(|line| !EXPECTED.iter().any(|part| line.contains(part)))
-            .cloned()
-            .collect();
+        let is_expected = |line: &str| EXPECTED.iter().any(|part| line.contains(part));
+        warnings = lines.filter(|line| !is_expected(line)).cloned().collect();
         if warnings.is_empty() || state.has_failed() {
             return;
         }
     }
+
     state.fail(Failure::new("A healthy, idle cluster logs no warnings.", warnings.join("\n")));
 }

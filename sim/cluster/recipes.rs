@@ -42,11 +42,13 @@ async fn run(mut rng: Rng) {
     let state = state();
     while !state.is_healed.get() && !state.is_over.get() && !state.has_failed() {
         madsim::time::sleep(Duration::from_micros(rng.heavy_tailed(PAUSE_US))).await;
+
         let member = state.pick_member(rng.next() as usize);
         let host = state.proxy.get().filter(|_| rng.chance_permille(300)).unwrap_or(member);
         let style = Style::draw(&state, host);
         let within = Duration::from_micros(rng.heavy_tailed(TIMEOUT_US));
         let Ok(channel) = Channel::open_in_style(host, within, style).await else { continue };
+
         // Any call may fail during the faults.
         let _ = match rng.below(5) {
             0 | 1 => {
@@ -121,6 +123,7 @@ async fn take_lock(
         });
         key = taken.key;
     }
+
     madsim::time::sleep(Duration::from_micros(rng.heavy_tailed(PAUSE_US))).await;
     let released: lock::UnlockResponse =
         channel.request(Rpc::UNLOCK, &lock::UnlockRequest { key: key.clone() }).await?;
@@ -128,6 +131,7 @@ async fn take_lock(
     Ok(())
 }
 
+/// Wins an election, proclaims a value, reads the leader and resigns. It checks each response.
 async fn campaign(
     state: &State,
     channel: &Channel,
@@ -146,9 +150,10 @@ async fn campaign(
         won = channel.request(Rpc::CAMPAIGN, &request).await?;
         let leader = won.leader.clone().unwrap_or_default();
         state.check_with_model(|model| {
-            queues::check_elected(model, &name, (&leader.key, leader.rev), &request.value)
+            queues::check_elected(model, &name, &leader.key, leader.rev, &request.value)
         });
     }
+
     let key = won.leader.clone().unwrap_or_default().key;
     let value = Bytes::from(format!("{lease}-proclaimed"));
     let request = election::ProclaimRequest { leader: won.leader.clone(), value };
@@ -160,14 +165,17 @@ async fn campaign(
         ..Default::default()
     };
     state.check_with_model(|model| queues::check_leader(model, &name, kv.mod_revision, Some(&kv)));
+
     let found: election::LeaderResponse =
         channel.request(Rpc::LEADER, &election::LeaderRequest { name: name.clone() }).await?;
     state.check_with_model(|model| {
         queues::check_leader(model, &name, revision(found.header), found.kv.as_ref())
     });
+
     let resigned: election::ResignResponse =
         channel.request(Rpc::RESIGN, &election::ResignRequest { leader: won.leader }).await?;
     state.check_with_model(|model| queues::check_absent(model, revision(resigned.header), &key));
+
     if let Ok(late) = channel.request::<election::ProclaimResponse>(Rpc::PROCLAIM, &request).await {
         state.check_with_model(|_| {
             queues::violation(format!("a proclamation after the resignation: {late:?}"))

@@ -29,10 +29,10 @@ pub(super) fn flags(state: &State) -> [String; 2] {
 
 /// Checks a member's log line. Nothing in a run may make the recorder give up.
 pub(super) fn check_line(host: usize, line: &str) -> CheckResult {
-    match line.contains("the flight recorder has stopped") {
-        true => Err(Failure::new(INVARIANT, format!("n{}: {line}", host + 1))),
-        false => Ok(()),
+    if line.contains("the flight recorder has stopped") {
+        return Err(Failure::new(INVARIANT, format!("n{}: {line}", host + 1)));
     }
+    Ok(())
 }
 
 /// Replays each member from its first start. Then removes every second part and replays again, so

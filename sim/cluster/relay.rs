@@ -8,7 +8,7 @@ use madsim::task::spawn_local;
 use norn_node::Method;
 
 use super::channel::CallError;
-use super::channel_pool::{ChannelPool, REQUEST_TIMEOUT};
+use super::channel_pool::{ChannelPool, ChannelUse, REQUEST_TIMEOUT};
 use super::relay_queue::Request;
 use super::state::{State, state};
 use super::{address_changes, calls, library};
@@ -57,7 +57,8 @@ async fn call(
     method: Method,
     body: Bytes,
 ) -> Result<Bytes, CallError> {
-    pool.with_channel(state, node, (false, true), async |channel| {
+    let usage = ChannelUse { needs_grpc: false, is_reusable: true };
+    pool.with_channel(state, node, usage, async |channel| {
         channel.call(method, body, REQUEST_TIMEOUT, false).await
     })
     .await

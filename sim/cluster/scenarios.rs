@@ -117,6 +117,7 @@ pub(super) async fn run_alone(state: &Rc<State>, cluster: &mut impl Cluster) -> 
         if outage::converge(cluster).await?.is_none() {
             break;
         }
+
         start(state, scenario, *rng.pick(&state.running_voters()), rng.fork(0), true);
         wait_until_none_runs(state, cluster).await;
     }
@@ -137,17 +138,21 @@ pub(super) async fn wait_until_none_runs(state: &State, cluster: &mut impl Clust
     }
 }
 
+/// Runs a scenario on its own machine. A wrong result always fails the run. A missing one does so
+/// only if the scenario runs alone, without faults.
 fn start(state: &State, scenario: &'static Scenario, member: usize, rng: Rng, is_alone: bool) {
     state.record_with_detail(EventKind::Log { node: member }, || {
         format!("scenario: {}", scenario.invariant)
     });
     state.is_scenario_running.set(true);
-    let id = state.timestamp().1;
+
+    let (_, id) = state.timestamp();
     let exits = state.counts.borrow().ends;
     world::start(state.scenario_host.get(), "scenario", move || async move {
         let context = Context { member, rng, id, is_alone };
         let result = timeout(scenario.timeout, (scenario.run)(context)).await;
         let late = || Err(Stop::Failed(format!("no result within {:?}", scenario.timeout)));
+
         let state = self::state();
         let must_succeed = is_alone && !has_member_exited(&state, exits);
         match result.unwrap_or_else(|_| late()) {

@@ -80,7 +80,8 @@ pub(super) fn check(options: &Options, trace: &mut Trace) -> CheckResult {
     let mut rng = options.rng_for("service");
     let noted = Arc::default();
     let (invariant, service) = *rng.pick(&SERVICES);
-    run_episode((invariant, 0), trace, |steps| {
+
+    run_episode(invariant, 0, trace, |steps| {
         let result = standalone::run_world(options, || simulate(service, rng, Arc::clone(&noted)));
         steps.append(&mut noted.lock().expect("no panic while it is locked"));
         result?
@@ -91,20 +92,28 @@ async fn simulate(service: Service, mut rng: Rng, steps: Arc<Mutex<Vec<String>>>
     let observations = Rc::<RefCell<Observations>>::default();
     world::begin(Box::new(SeededEnvironment::new(rng.fork(1), Rc::clone(&observations))));
     madsim::task::spawn_local(delay_turns(Rc::clone(&observations.borrow().turned), rng.fork(2)));
-    (0..=CLIENT).for_each(|_| _ = add_exact_machine());
+
+    for _ in 0..=CLIENT {
+        add_exact_machine();
+    }
+
     let has_several = matches!(service, Service::Proxy) && rng.chance_permille(500);
     let members = MEMBER..if has_several { TWIN } else { MEMBER + 1 };
-    members.clone().for_each(|member| standalone::start_member(member, members.clone()));
+    for member in members.clone() {
+        standalone::start_member(member, members.clone());
+    }
     let namespace = *rng.pick(&["", "tenant/"]);
     let (sender, result) = tokio::sync::oneshot::channel();
     if let Service::Proxy = service {
         standalone::start_member(TWIN, TWIN..TWIN + 1);
     }
+
     world::start(CLIENT, "client", move || async move {
         let episode = async {
             let member = connect(MEMBER).await;
             start_proxy(namespace, members.clone());
             let proxy = connect(PROXY).await;
+
             let setup = Setup { rng, steps, namespace, members, member, proxy };
             setup.note(format!("namespace {namespace:?}, {} members", setup.members.len()));
             match service {
@@ -114,6 +123,7 @@ async fn simulate(service: Service, mut rng: Rng, steps: Arc<Mutex<Vec<String>>>
         };
         let _ = sender.send(episode.await);
     });
+
     match timeout(EPISODE_TIMEOUT, result).await {
         Ok(result) => result.expect("the client is never killed"),
         Err(_) => Err("a call never completes".into()),
@@ -132,12 +142,14 @@ async fn delay_turns(turned: Rc<Notify>, mut rng: Rng) {
 }
 
 fn start_proxy(namespace: &str, members: Range<usize>) {
-    let endpoints = members.map(|member| format!("http://{}:{CLIENT_PORT}", address(member)));
+    let endpoints: Vec<_> =
+        members.map(|member| format!("http://{}:{CLIENT_PORT}", address(member))).collect();
     let flags = [
         format!("--listen-addr={}:{CLIENT_PORT}", address(PROXY)),
-        format!("--endpoints={}", endpoints.into_iter().collect::<Vec<_>>().join(",")),
+        format!("--endpoints={}", endpoints.join(",")),
         format!("--namespace={namespace}"),
     ];
+
     world::start(PROXY, "proxy", move || async move {
         let log = Log::open("info", "json", "default", None).expect("a valid level");
         panic!("the proxy exited: {:?}", grpc_proxy::serve_with_flags(&flags, Rc::new(log)).await);

@@ -255,6 +255,7 @@ impl State {
                 ..Member::default()
             })
             .collect();
+
         // Members, their clients, and a few auxiliary machines.
         let machines = options.machines() + options.clients + options.watchers + EXTRA_MACHINES_MAX;
         // A proxy must not use a certificate with a common name: all its clients would be that
@@ -263,6 +264,7 @@ impl State {
         let files = TempDir::new().expect("a directory for temporary files");
         let certificates =
             options.setting.has_tls.then(|| Certificates::new(files.path(), machines, user));
+
         let state = Rc::new(State {
             dialling: certificates.as_ref().map(Certificates::client_tls),
             certificates: RefCell::new(certificates),
@@ -311,10 +313,12 @@ impl State {
             sequence: Cell::new(0),
             options,
         });
+
         state.raft.borrow_mut().configure(&state.options);
         if state.options.has_noise() {
             state.trace.borrow_mut().faults.add_to_cluster(ClusterFault::Noise, 0, OPEN_ENDED);
         }
+
         STATE.set(Some(Rc::clone(&state)));
         state
     }
@@ -575,7 +579,8 @@ impl State {
     /// The leader of the highest term in which any member has one.
     pub(crate) fn leader(&self) -> Option<usize> {
         let members = self.members.borrow();
-        let led = members.iter().filter_map(|m| m.place).filter(|(.., leader)| *leader != 0);
+        let led =
+            members.iter().filter_map(|member| member.place).filter(|(.., leader)| *leader != 0);
         self.raft.borrow().leader_of(led.map(|(_, term, _)| term).max()?)
     }
 }

@@ -42,8 +42,10 @@ impl WatcherMachine {
         let state = Rc::clone(&self.state);
         let number = self.number;
         sleep(Duration::from_micros(self.role.first_pause_us(&state.options))).await;
+
         let is_library = state.options.profile == Profile::Client;
         let library = is_library.then(|| library::new_client(&state, &mut self.rng));
+
         while !state.has_failed() {
             match &library {
                 // Why a stream ended does not matter, only what it delivered.
@@ -56,6 +58,7 @@ impl WatcherMachine {
                     )),
                 },
             }
+
             if state.open.borrow_mut()[number].take().is_some() {
                 state.record(EventKind::Unwatch { watcher: number });
             }
@@ -65,21 +68,32 @@ impl WatcherMachine {
 
     /// Returns the request for the next watch. `is_direct`: it is known that this member responds.
     fn open(&mut self, node: usize, is_direct: bool) -> Bytes {
-        let incarnation = match is_direct {
-            true => self.state.members.borrow()[node].incarnation,
-            false => u64::MAX - self.state.spans.borrow().len() as u64,
+        // Otherwise the watch gets an incarnation of its own, so that no per-member invariant
+        // applies.
+        let incarnation = if is_direct {
+            self.state.members.borrow()[node].incarnation
+        } else {
+            u64::MAX - self.state.spans.borrow().len() as u64
         };
-        let request =
-            self.state.in_watch_context(|run| self.role.open(run, (node, incarnation), 0));
+
+        let request = self.state.in_watch_context(|run| self.role.open(run, node, incarnation, 0));
         self.state.open.borrow_mut()[self.number] = self.role.span;
         request
     }
 
+    /// Passes a response to the watcher, which may be slow to read the next one.
     async fn consume(&mut self, response: pb::WatchResponse) -> Reaction {
         let state = &self.state;
         let reaction = state.in_watch_context(|run| self.role.receive(run, response));
         let delay_us = watcher::draw_delay_us(&state.options, state.is_healed.get(), &mut self.rng);
-        let reaction = reaction.map_err(|failure| state.fail(failure)).unwrap_or(Reaction::Reopen);
+        let reaction = match reaction {
+            Ok(reaction) => reaction,
+            Err(failure) => {
+                state.fail(failure);
+                Reaction::Reopen
+            }
+        };
+
         if let Some(delay_us) = delay_us {
             sleep(Duration::from_micros(delay_us)).await;
         }
@@ -90,10 +104,11 @@ impl WatcherMachine {
     async fn watch_member(&mut self) -> Result<(), CallError> {
         let node = *self.rng.pick(&self.state.endpoints());
         let proxy = proxy::host_for_client(&self.state, self.number);
-        let place = proxy.unwrap_or(node);
-        let style = Style::draw(&self.state, place);
-        let mut stream = Channel::open_in_style(place, REQUEST_TIMEOUT, style).await?.watch();
+        let host = proxy.unwrap_or(node);
+        let style = Style::draw(&self.state, host);
+        let mut stream = Channel::open_in_style(host, REQUEST_TIMEOUT, style).await?.watch();
         stream.send(&self.open(node, proxy.is_none()));
+
         let mut is_response_due = true;
         loop {
             let quiet = Duration::from_micros(self.rng.between(1_000_000, 4_000_000));
@@ -108,11 +123,14 @@ impl WatcherMachine {
                     continue;
                 }
             };
+
             let watch_id = response.watch_id;
             match self.consume(response).await {
                 Reaction::Reopen => return Ok(()),
                 reaction => {
-                    reaction.request(watch_id).iter().for_each(|request| stream.send(request));
+                    if let Some(request) = reaction.request(watch_id) {
+                        stream.send(&request);
+                    }
                 }
             }
             is_response_due = self.role.has_partial_response();
@@ -125,6 +143,7 @@ impl WatcherMachine {
         let request = decode::<pb::WatchRequest>(self.open(0, false)).request_union;
         let Some(CreateRequest(request)) = request else { unreachable!("it creates a watch") };
         let mut watch = ResumedWatch::open(client, request).await?;
+
         let mut next = Ok(watch.last_message().clone());
         loop {
             let response = next.as_ref().unwrap_or(watch.last_message()).clone();

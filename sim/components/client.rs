@@ -22,10 +22,10 @@ use crate::rng::Rng;
 /// How long background tasks may outlive the client's last handle.
 const CLEANUP_TIME: Duration = Duration::from_secs(30);
 
-type Part = fn(&mut Members<'_>) -> Check;
+type Scenario = fn(&mut Members<'_>) -> Check;
 
-/// Each creates a client, and drops it. Repetitions are weights.
-const PARTS: [Part; 16] = [
+/// Each scenario creates a client, and drops it. One that is listed more often is drawn more often.
+const SCENARIOS: [Scenario; 16] = [
     calls::run,
     calls::run,
     calls::run,
@@ -45,9 +45,11 @@ const PARTS: [Part; 16] = [
 ];
 
 pub(super) fn run(mut rng: Rng, steps: &mut Vec<String>) -> Check {
-    let part = *rng.pick(&PARTS);
+    let scenario = *rng.pick(&SCENARIOS);
     let mut members = Members::new(rng, steps);
-    part(&mut members)?;
+    scenario(&mut members)?;
+
+    // The client has been dropped, so it must send nothing more and release its resources.
     members.expect_silence(CLEANUP_TIME)?;
     members.check_released()
 }

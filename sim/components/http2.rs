@@ -70,6 +70,7 @@ struct Stream {
     awaits_writable: bool,
 }
 
+/// The real connection (`server`), the generated client, and the model of the connection's state.
 struct Episode<'a> {
     rng: Rng,
     steps: &'a mut Vec<String>,
@@ -105,8 +106,33 @@ struct Episode<'a> {
     has_timed_out: bool,
 }
 
+/// Runs a handshake and up to `STEPS` random actions. If the connection survives them, the episode
+/// ends with a protocol violation.
 pub(super) fn run(mut rng: Rng, steps: &mut Vec<String>) -> Check {
-    let limits = Limits {
+    let limits = draw_limits(&mut rng);
+    steps.push(format!("{limits:?}"));
+    let mut episode = Episode::new(rng, steps, limits);
+    episode.handshake()?;
+
+    // Each episode favours other steps, so that some fill the windows and others keep them empty.
+    let weights = ACTIONS.map(|(weight, _)| weight * episode.rng.pick(&[0, 1, 1, 1, 4]));
+    for _ in 0..STEPS {
+        if episode.is_over() {
+            return Ok(());
+        }
+
+        let index = draw_weighted_index(&mut episode.rng, &weights);
+        let (_, action) = ACTIONS[index];
+        action(&mut episode)?;
+        episode.observe()?;
+    }
+
+    if episode.is_over() { Ok(()) } else { episode.violate_protocol() }
+}
+
+/// Draws the server's limits. Most are small, so that a short episode reaches them.
+fn draw_limits(rng: &mut Rng) -> Limits {
+    Limits {
         streams_max: *rng.pick(&[1, 3, 8, 100, u32::MAX]),
         stream_window: *rng.pick(&[10, 300, 20_000, 40_000, 1 << 20]),
         connection_window: *rng.pick(&[65_536, 70_000, 1 << 20]),
@@ -116,49 +142,44 @@ pub(super) fn run(mut rng: Rng, steps: &mut Vec<String>) -> Check {
             interval: Duration::from_secs(*rng.pick(&[3, 7_200])),
             timeout: Duration::from_secs(20),
         },
-    };
-    steps.push(format!("{limits:?}"));
-    let mut episode = Episode::new(rng, steps, limits);
-    episode.handshake()?;
-    // Each episode favours other steps, so that some fill the windows and others keep them empty.
-    let weights = ACTIONS.map(|(weight, _)| weight * episode.rng.pick(&[0, 1, 1, 1, 4]));
-    for _ in 0..STEPS {
-        if episode.is_over() {
-            return Ok(());
-        }
-        let mut drawn = episode.rng.below(weights.iter().sum::<u64>() + 1);
-        let at = weights.iter().position(|weight| {
-            let is_drawn = drawn < *weight;
-            drawn = drawn.saturating_sub(*weight);
-            is_drawn
-        });
-        ACTIONS[at.unwrap_or(0)].1(&mut episode)?;
-        episode.observe()?;
     }
-    if episode.is_over() { Ok(()) } else { episode.violate_protocol() }
+}
+
+/// Draws an index in proportion to its weight. Index 0 has one extra unit of weight, so there is a
+/// result even if all weights are zero.
+fn draw_weighted_index(rng: &mut Rng, weights: &[u64]) -> usize {
+    let total: u64 = weights.iter().sum();
+    let mut drawn = rng.below(total + 1);
+    for (index, &weight) in weights.iter().enumerate() {
+        if drawn < weight {
+            return index;
+        }
+        drawn -= weight;
+    }
+    0
 }
 
 type Action = fn(&mut Episode<'_>) -> Check;
 
 /// The steps, with their weights.
 const ACTIONS: [(u64, Action); 17] = [
-    (40, |e| e.open_stream()),
-    (60, |e| e.send_request_data()),
-    (6, |e| e.send_trailers()),
-    (6, |e| e.cancel_stream()),
-    (30, |e| e.grant_window()),
-    (10, |e| e.change_settings()),
-    (10, |e| e.acknowledge_settings()),
-    (10, |e| e.send_ignored_frame()),
-    (6, |e| e.violate_stream()),
-    (40, |e| e.dispatch()),
-    (40, |e| e.read_request()),
-    (60, |e| e.respond()),
-    (8, |e| e.change_backpressure()),
-    (50, |e| e.write_output()),
-    (6, |e| e.ping()),
-    (12, |e| e.pass_time()),
-    (1, |e| e.shut_down()),
+    (40, |episode| episode.open_stream()),
+    (60, |episode| episode.send_request_data()),
+    (6, |episode| episode.send_trailers()),
+    (6, |episode| episode.cancel_stream()),
+    (30, |episode| episode.grant_window()),
+    (10, |episode| episode.change_settings()),
+    (10, |episode| episode.acknowledge_settings()),
+    (10, |episode| episode.send_ignored_frame()),
+    (6, |episode| episode.violate_stream()),
+    (40, |episode| episode.dispatch()),
+    (40, |episode| episode.read_request()),
+    (60, |episode| episode.respond()),
+    (8, |episode| episode.change_backpressure()),
+    (50, |episode| episode.write_output()),
+    (6, |episode| episode.ping()),
+    (12, |episode| episode.pass_time()),
+    (1, |episode| episode.shut_down()),
 ];
 
 impl<'a> Episode<'a> {
@@ -207,19 +228,23 @@ impl<'a> Episode<'a> {
         self.backpressure != Backpressure::Off && self.unacknowledged.is_empty()
     }
 
+    /// Picks an open stream that passes the filter.
     fn pick_open(&mut self, filter: fn(&Stream) -> bool) -> Option<u32> {
         let open = self.streams.iter().filter(|(_, stream)| filter(stream));
         let ids: Vec<u32> = open.map(|(id, _)| *id).collect();
-        (!ids.is_empty()).then(|| *self.rng.pick(&ids))
+        if ids.is_empty() {
+            return None;
+        }
+        Some(*self.rng.pick(&ids))
     }
 
-    /// Mostly a stream that passes the filter, and otherwise any that was ever opened.
+    /// Mostly picks an open stream that passes the filter, and otherwise any that was ever opened.
     fn pick_stream(&mut self, filter: fn(&Stream) -> bool) -> Option<u32> {
         let ids: Vec<u32> = self.streams.keys().chain(self.closed.keys()).copied().collect();
-        match self.rng.chance_permille(100) && !ids.is_empty() {
-            true => Some(*self.rng.pick(&ids)),
-            false => self.pick_open(filter),
+        if self.rng.chance_permille(100) && !ids.is_empty() {
+            return Some(*self.rng.pick(&ids));
         }
+        self.pick_open(filter)
     }
 
     /// Expects a stream error.

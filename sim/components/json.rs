@@ -72,30 +72,52 @@ const STRING_PARTS: [(&str, Option<&str>); 9] = [
     (r"\ud83d------", None),
 ];
 
+/// A request as JSON, and the protobuf encoding that it stands for.
+struct Request {
+    service: &'static str,
+    method: &'static str,
+    text: String,
+    /// `None` if the request must be rejected.
+    protobuf: Option<Vec<u8>>,
+}
+
 pub(super) fn run(mut rng: Rng, steps: &mut Vec<String>) -> Check {
     let mut splitter = JsonSplitter::default();
     for _ in 0..4 {
-        let (method, text, expected) = draw_request(&mut rng);
-        steps.push(text.clone());
-        let padded = format!("{}{text}", space(&mut rng));
-        let mut rest = padded.as_bytes();
-        while !rest.is_empty() {
-            require_eq!(splitter.next_json(), Ok(None));
-            let len = draw_size(&mut rng, rest.len());
-            splitter.push(&rest[..len]);
-            rest = &rest[len..];
-        }
-        let value = splitter.next_json().map_err(|error| error.to_string())?;
-        let value = value.ok_or("the request is not complete")?;
-        require_eq!((value.as_bytes(), splitter.buffered_len()), (text.as_bytes(), 0));
-        let types = MethodTypes::lookup(method.0, method.1).ok_or("an unknown method")?;
-        require_eq!(json::to_protobuf(&types.question, &value).ok().map(Vec::from), expected);
+        check_request(&mut rng, steps, &mut splitter)?;
     }
     require_eq!(splitter.last_json(), Ok(None));
-    (0..4).try_for_each(|_| check_syntax(&mut rng, steps))
+
+    for _ in 0..4 {
+        check_syntax(&mut rng, steps)?;
+    }
+    Ok(())
 }
 
-/// Changes one byte of a value, or cuts it off.
+/// Pushes a request into the splitter in chunks, and converts the value that comes out.
+fn check_request(rng: &mut Rng, steps: &mut Vec<String>, splitter: &mut JsonSplitter) -> Check {
+    let Request { service, method, text, protobuf } = draw_request(rng);
+    steps.push(text.clone());
+
+    let padded = format!("{}{text}", space(rng));
+    let mut rest = padded.as_bytes();
+    while !rest.is_empty() {
+        require_eq!(splitter.next_json(), Ok(None));
+        let len = draw_size(rng, rest.len());
+        splitter.push(&rest[..len]);
+        rest = &rest[len..];
+    }
+
+    let value = splitter.next_json().map_err(|error| error.to_string())?;
+    let value = value.ok_or("the request is not complete")?;
+    require_eq!((value.as_bytes(), splitter.buffered_len()), (text.as_bytes(), 0));
+
+    let types = MethodTypes::lookup(service, method).ok_or("an unknown method")?;
+    require_eq!(json::to_protobuf(&types.question, &value).ok().map(Vec::from), protobuf);
+    Ok(())
+}
+
+/// Changes one byte of a value, or truncates it. The splitter must then agree with `serde_json`.
 fn check_syntax(rng: &mut Rng, steps: &mut Vec<String>) -> Check {
     let mut text = format!("[{}]", draw_value(rng, 3)).into_bytes();
     let at = rng.between(1, text.len() as u64 - 1) as usize;
@@ -105,8 +127,10 @@ fn check_syntax(rng: &mut Rng, steps: &mut Vec<String>) -> Check {
         _ => text.insert(at, *rng.pick(b"{}[],:\"\\-+.0e \x1fux")),
     }
     steps.push(text.escape_ascii().to_string());
+
     let mut reference = serde_json::Deserializer::from_slice(&text).into_iter::<IgnoredAny>();
     let expected = reference.next().and_then(Result::ok).map(|_| &text[..reference.byte_offset()]);
+
     let mut splitter = JsonSplitter::default();
     splitter.push(&text);
     let value = splitter.last_json().ok().flatten();
@@ -118,7 +142,8 @@ fn space(rng: &mut Rng) -> &'static str {
     rng.pick::<&str>(&["", "", "", " ", "\r\n\t"])
 }
 
-fn join(rng: &mut Rng, (open, close): (char, char), items: &[String]) -> String {
+/// Joins items with commas between two brackets, with random whitespace.
+fn join(rng: &mut Rng, open: char, close: char, items: &[String]) -> String {
     let items: Vec<_> =
         items.iter().map(|item| format!("{}{item}{}", space(rng), space(rng))).collect();
     format!("{open}{}{}{close}", items.join(","), space(rng))
@@ -128,28 +153,32 @@ fn member(rng: &mut Rng, name: &str, value: &str) -> String {
     format!("\"{name}\"{}:{}{value}", space(rng), space(rng))
 }
 
+/// Spells an object. Its members are rotated, and may include one that the reader must ignore.
 fn object(rng: &mut Rng, mut members: Vec<String>) -> String {
     if rng.chance_permille(400) {
         let unknown = draw_value(rng, 2);
         members.push(member(rng, "unknown", &unknown));
     }
+
     let first = rng.below(members.len() as u64 + 1) as usize;
     members.rotate_left(first);
-    join(rng, ('{', '}'), &members)
+    join(rng, '{', '}', &members)
 }
 
+/// Draws a well-formed value that is nested at most `depth` levels deep.
 fn draw_value(rng: &mut Rng, depth: u64) -> String {
     let kind = rng.below(if depth == 0 { 3 } else { 5 });
     let count = if kind < 3 { 0 } else { rng.below(3) };
     let items: Vec<String> = (0..count).map(|_| draw_value(rng, depth - 1)).collect();
+
     match kind {
         0 => rng.pick(&NUMBERS).0.to_owned(),
         1 => rng.pick(&BOOLEANS).0.to_owned(),
         2 => format!("\"{}\"", rng.pick(&STRING_PARTS[..6]).0),
-        3 => join(rng, ('[', ']'), &items),
+        3 => join(rng, '[', ']', &items),
         _ => {
             let members: Vec<String> = items.iter().map(|item| member(rng, "k", item)).collect();
-            join(rng, ('{', '}'), &members)
+            join(rng, '{', '}', &members)
         }
     }
 }
@@ -164,55 +193,81 @@ fn spelling<T: Copy>(
     if first.1.is_some() { first } else { second }
 }
 
-/// Returns the service and method, the text, and the message that it stands for.
-fn draw_request(rng: &mut Rng) -> ((&'static str, &'static str), String, Option<Vec<u8>>) {
-    if rng.chance_permille(300) {
-        let parts = [spelling(rng, &STRING_PARTS), spelling(rng, &STRING_PARTS)];
-        let name = member(rng, "name", &format!("\"{}{}\"", parts[0].0, parts[1].0));
-        let expected = parts.iter().map(|part| part.1).collect::<Option<String>>();
-        let expected = expected.map(|name| pb::AuthRoleAddRequest { name }.encode_to_vec());
-        return (("etcdserverpb.Auth", "RoleAdd"), object(rng, vec![name]), expected);
-    }
-    let mut texts = Vec::new();
-    let mut success = Vec::new();
-    for _ in 0..rng.below(3) {
-        let (text, range) = draw_range(rng);
-        let name = *rng.pick(&["request_range", "requestRange"]);
-        let mut members = vec![member(rng, name, &text)];
-        let has_both = rng.chance_permille(50);
-        members.extend(has_both.then(|| member(rng, "request_put", "{}")));
-        texts.push(object(rng, members));
-        let request = range.filter(|_| !has_both).map(pb::request_op::Request::RequestRange);
-        success.push(request.map(|request| pb::RequestOp { request: Some(request) }));
-    }
-    let list = join(rng, ('[', ']'), &texts);
-    let members = vec![member(rng, "success", &list)];
-    let expected = success.into_iter().collect::<Option<Vec<_>>>();
-    let expected = expected.map(|success| pb::TxnRequest { success, ..Default::default() });
-    (("etcdserverpb.KV", "Txn"), object(rng, members), expected.map(|txn| txn.encode_to_vec()))
+fn draw_request(rng: &mut Rng) -> Request {
+    if rng.chance_permille(300) { draw_role_add(rng) } else { draw_txn(rng) }
 }
 
+/// Draws a request with a string field, which covers escape sequences.
+fn draw_role_add(rng: &mut Rng) -> Request {
+    let (first_text, first) = spelling(rng, &STRING_PARTS);
+    let (second_text, second) = spelling(rng, &STRING_PARTS);
+    let name_member = member(rng, "name", &format!("\"{first_text}{second_text}\""));
+    let text = object(rng, vec![name_member]);
+
+    let name: Option<String> = [first, second].into_iter().collect();
+    let protobuf = name.map(|name| pb::AuthRoleAddRequest { name }.encode_to_vec());
+    Request { service: "etcdserverpb.Auth", method: "RoleAdd", text, protobuf }
+}
+
+/// Draws a transaction of ranges, which covers lists, nested messages and a `oneof`.
+fn draw_txn(rng: &mut Rng) -> Request {
+    let mut op_texts = Vec::new();
+    let mut ops = Vec::new();
+    for _ in 0..rng.below(3) {
+        let (range_text, range) = draw_range(rng);
+        let name = *rng.pick(&["request_range", "requestRange"]);
+        let mut members = vec![member(rng, name, &range_text)];
+
+        // Two members of one `oneof` are a defect.
+        let has_both = rng.chance_permille(50);
+        if has_both {
+            members.push(member(rng, "request_put", "{}"));
+        }
+        op_texts.push(object(rng, members));
+
+        let request = range.filter(|_| !has_both).map(pb::request_op::Request::RequestRange);
+        ops.push(request.map(|request| pb::RequestOp { request: Some(request) }));
+    }
+
+    let list = join(rng, '[', ']', &op_texts);
+    let members = vec![member(rng, "success", &list)];
+    let text = object(rng, members);
+
+    let success: Option<Vec<_>> = ops.into_iter().collect();
+    let txn = success.map(|success| pb::TxnRequest { success, ..Default::default() });
+    let protobuf = txn.map(|txn| txn.encode_to_vec());
+    Request { service: "etcdserverpb.KV", method: "Txn", text, protobuf }
+}
+
+/// Returns a range request as JSON, and its value unless it has a defect.
 fn draw_range(rng: &mut Rng) -> (String, Option<pb::RangeRequest>) {
-    let key = spelling(rng, &BYTES);
-    let limit = spelling(rng, &NUMBERS);
-    let order = spelling(rng, &SORT_ORDERS);
-    let keys_only = spelling(rng, &BOOLEANS);
-    let is_number = limit.0.starts_with(|first: char| first == '-' || first.is_ascii_digit());
+    let (key_text, key) = spelling(rng, &BYTES);
+    let (limit_text, limit) = spelling(rng, &NUMBERS);
+    let (sort_order_text, sort_order) = spelling(rng, &SORT_ORDERS);
+    let (keys_only_text, keys_only) = spelling(rng, &BOOLEANS);
+
+    // The mapping also allows a number in quotes.
+    let is_number = limit_text.starts_with(|first: char| first == '-' || first.is_ascii_digit());
     let quote = if is_number && rng.chance_permille(500) { "\"" } else { "" };
     let mut members = vec![
-        member(rng, "key", key.0),
-        member(rng, "limit", &format!("{quote}{}{quote}", limit.0)),
-        member(rng, "sortOrder", order.0),
-        member(rng, "keys_only", keys_only.0),
+        member(rng, "key", key_text),
+        member(rng, "limit", &format!("{quote}{limit_text}{quote}")),
+        member(rng, "sortOrder", sort_order_text),
+        member(rng, "keys_only", keys_only_text),
     ];
+
+    // A field under both of its names is a defect.
     let is_duplicate = rng.chance_permille(50);
-    members.extend(is_duplicate.then(|| member(rng, "keysOnly", "true")));
-    let range = || {
-        let key = key.1?.into();
-        let limit = limit.1?;
-        let sort_order = order.1?;
-        let keys_only = keys_only.1?;
-        Some(pb::RangeRequest { key, limit, sort_order, keys_only, ..Default::default() })
+    if is_duplicate {
+        members.push(member(rng, "keysOnly", "true"));
+    }
+
+    let range = match (key, limit, sort_order, keys_only) {
+        (Some(key), Some(limit), Some(sort_order), Some(keys_only)) if !is_duplicate => {
+            let key = key.into();
+            Some(pb::RangeRequest { key, limit, sort_order, keys_only, ..Default::default() })
+        }
+        _ => None,
     };
-    (object(rng, members), range().filter(|_| !is_duplicate))
+    (object(rng, members), range)
 }

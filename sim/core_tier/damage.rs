@@ -34,12 +34,14 @@ pub(crate) fn inflict(disk: &MemDisk, draw: u64) -> Option<InjectedDamage> {
     if kind == 2 {
         return remove_store(disk);
     }
+
     let files = sealed_files(disk);
     let file = files.get(rng.below(files.len().max(1) as u64) as usize)?.clone();
     let len = disk.len(&file).ok()?.filter(|len| *len > 0)?;
     let offset = rng.below(len);
     let bit = rng.below(8) as u8;
     let is_in_wal = file.parent().as_str() == WAL;
+
     let text = match kind {
         3 => {
             execute(disk, [DiskOp::Remove { file: file.clone() }])?;
@@ -49,12 +51,18 @@ pub(crate) fn inflict(disk: &MemDisk, draw: u64) -> Option<InjectedDamage> {
             execute(disk, [DiskOp::SetLen { file: file.clone(), len: offset }])?;
             format!("cut {file} at byte {offset}")
         }
-        5 | 6 => disk
-            .zero_sector(&file, offset)
-            .then(|| format!("zeroed the sector with byte {offset} of {file}"))?,
-        _ => disk
-            .flip_bit(&file, offset, bit)
-            .then(|| format!("flipped bit {bit} of byte {offset} of {file}"))?,
+        5 | 6 => {
+            if !disk.zero_sector(&file, offset) {
+                return None;
+            }
+            format!("zeroed the sector with byte {offset} of {file}")
+        }
+        _ => {
+            if !disk.flip_bit(&file, offset, bit) {
+                return None;
+            }
+            format!("flipped bit {bit} of byte {offset} of {file}")
+        }
     };
     Some(InjectedDamage { text, is_in_wal })
 }
@@ -99,13 +107,17 @@ fn zero_synced_wal_sector(disk: &MemDisk, rng: &mut Rng) -> Option<InjectedDamag
         Ok(())
     })
     .ok()?;
+
     // The first record after a hole only provides the checksum for the next one.
     let (file, end) = writes.iter().nth_back(3)?;
     let sectors = end / SECTOR_BYTES;
     let offset = rng.below(sectors.max(1)) * SECTOR_BYTES;
+    if sectors == 0 || !disk.zero_sector(file, offset) {
+        return None;
+    }
+
     let text = format!("zeroed the sector at byte {offset} of {file}");
-    (sectors > 0 && disk.zero_sector(file, offset))
-        .then_some(InjectedDamage { text, is_in_wal: true })
+    Some(InjectedDamage { text, is_in_wal: true })
 }
 
 /// Starts a member on a copy of its disk without the WAL, as after a wrong `--wal-dir`.
@@ -114,6 +126,7 @@ pub(crate) fn check_start_without_wal(disk: &MemDisk, config: &Config) -> CheckR
     if copy.len(&FileName::new(STORE).join(identity::FILE)).ok().flatten().is_none() {
         return Ok(());
     }
+
     let config = Config { wal_dir: FileName::new("elsewhere"), ..config.clone() };
     let reader = copy.clone();
     let before = copy.ops();
@@ -121,8 +134,20 @@ pub(crate) fn check_start_without_wal(disk: &MemDisk, config: &Config) -> CheckR
     if is_refused && copy.ops() == before {
         return Ok(());
     }
+
     let detail = format!("refused: {is_refused}; {} disk operations", copy.ops() - before);
     Err(Failure::new("A start without the WAL is refused, and leaves the disk unchanged.", detail))
+}
+
+/// The file that a quarantined copy was made of, and the offset at which the copy begins in it.
+fn original_of(copy: &FileName) -> Option<(FileName, u64)> {
+    if let Some((prefixed_name, offset)) = copy.base().split_once(".from-byte-") {
+        let (_, name) = prefixed_name.split_once('-')?;
+        return Some((FileName::new(STORE).join(name), offset.parse().unwrap_or(0)));
+    }
+
+    let name = copy.as_str().strip_suffix(".broken")?;
+    Some((FileName::new(name), 0))
 }
 
 /// Checks that the copies which a start has made of torn files have their original content.
@@ -138,20 +163,13 @@ pub(crate) fn check_quarantine(before: &MemDisk, after: &MemDisk) -> CheckResult
         let names = new.unwrap_or_default().into_iter().filter(|name| !old.contains(name));
         names.map(|name| dir.join(&name)).collect::<Vec<_>>()
     };
+
     for copy in [new_files(QUARANTINE), new_files(WAL)].concat() {
-        let original = match copy.base().split_once(".from-byte-") {
-            Some((name, offset)) => name
-                .split_once('-')
-                .map(|(_, name)| (FileName::new(STORE).join(name), offset.parse().unwrap_or(0))),
-            None => copy.as_str().strip_suffix(".broken").map(|name| (FileName::new(name), 0)),
-        };
+        let Some((file, offset)) = original_of(&copy) else { continue };
+
         // The start may have made the original itself, or only renamed an earlier copy.
-        let Some((file, offset)) =
-            original.filter(|(file, _)| before.len(file).is_ok_and(|len| len.is_some()))
-        else {
-            continue;
-        };
-        if read(after, &copy, 0) != read(before, &file, offset) {
+        let existed = before.len(&file).is_ok_and(|len| len.is_some());
+        if existed && read(after, &copy, 0) != read(before, &file, offset) {
             let detail = format!("{copy} differs from {file}");
             return Err(Failure::new("A quarantined file has its original content.", detail));
         }

@@ -32,30 +32,33 @@ struct Survivor {
 /// Runs the drill with one of these members, which the seed selects.
 pub fn drill(seed: u64, now_us: u64, members: &[Member], raft: &RaftCheck) -> CheckResult {
     let mut rng = Rng::new(seed ^ 0x5265_7363_7565);
-    let fit = |member: &Member| {
+    let can_survive = |member: &Member| {
         member.was_open && member.is_member && !member.is_rotten && !member.disk.ignores_sync
     };
-    let fit: Vec<usize> = (0..members.len()).filter(|place| fit(&members[*place])).collect();
-    if fit.is_empty() || raft.lost_at.is_some() {
+    let candidates: Vec<usize> =
+        (0..members.len()).filter(|machine| can_survive(&members[*machine])).collect();
+    if candidates.is_empty() || raft.lost_at.is_some() {
         return Ok(());
     }
-    let place = *rng.pick(&fit);
-    let member = &members[place];
+
+    let machine = *rng.pick(&candidates);
+    let member = &members[machine];
     let mut disk = SimDisk::wrapping(member.disk.inner.snapshot_image());
     disk.inner.crash(rng.next());
 
-    force_new_cluster(&mut rng, now_us, (place, member), disk, raft)
+    force_new_cluster(&mut rng, now_us, machine, member, disk, raft)
 }
 
 /// Starts a member on `disk` while it reaches no peer, and with a checkpoint after every entry.
 /// Each index that the start has inferred is then written back at once.
 pub(crate) fn run_isolated(
     now_us: u64,
-    (place, member): (usize, &Member),
+    machine: usize,
+    member: &Member,
     disk: SimDisk,
 ) -> CheckResult {
     let config = Config { snapshot_count: 1, checkpoint_interval_ms: 0, ..member.config.clone() };
-    let mut isolated = Survivor::start(place, disk, config, member.clock.time_at(now_us).ms)?;
+    let mut isolated = Survivor::start(machine, disk, config, member.clock.time_at(now_us).ms)?;
 
     let until_ms = isolated.now_ms + 3 * member.config.tick_ms;
     isolated.run_until("time", vec![], |node, _| (node.now().ms >= until_ms).then_some(()))
@@ -65,14 +68,15 @@ pub(crate) fn run_isolated(
 pub(crate) fn force_new_cluster(
     rng: &mut Rng,
     now_us: u64,
-    (place, member): (usize, &Member),
+    machine: usize,
+    member: &Member,
     disk: SimDisk,
     raft: &RaftCheck,
 ) -> CheckResult {
     let now_ms = member.clock.time_at(now_us).ms;
 
     let copy = SimDisk::wrapping(disk.inner.snapshot_image());
-    let mut before = Survivor::start(place, copy, member.config.clone(), now_ms)?;
+    let mut before = Survivor::start(machine, copy, member.config.clone(), now_ms)?;
     // All entries must survive up to where the member's log agrees with the cluster's. Later ones
     // may be the member's own, and may compact the revision.
     let index = raft.common_prefix_with(before.host.node());
@@ -82,31 +86,36 @@ pub(crate) fn force_new_cluster(
     }
 
     let alone = Config { force_new_cluster: true, ..member.config.clone() };
-    let mut survivor = Survivor::start(place, disk, alone, now_ms)?;
+    let mut survivor = Survivor::start(machine, disk, alone, now_ms)?;
+
     // The flag is needed for one start only, even if the power fails right after it.
     let mut torn = SimDisk::wrapping(survivor.disk.inner.snapshot_image());
     torn.inner.crash(rng.next());
-    Survivor::start(place, torn, member.config.clone(), now_ms)?.wait_for_leadership()?;
+    Survivor::start(machine, torn, member.config.clone(), now_ms)?.wait_for_leadership()?;
+
     survivor.wait_for_leadership()?;
     let count = survivor.host.node().members().iter().count();
     if count != 1 {
-        return Err(violation(place, &format!("it has {count} members")));
+        return Err(violation(machine, &format!("it has {count} members")));
     }
+
+    // The survivor must have the cluster's keys as of the last common entry.
     let compacted = survivor.host.node().store().compacted();
     if let Some((revision, _)) = raft.model.at_index.get(&index)
         && !(has_own_entries && *revision < compacted)
     {
-        let all = Bytes::from_static(&[0]);
-        let key = all.clone();
-        let range_end = all;
         let revision = *revision;
-        let r = pb::RangeRequest { key, range_end, revision, ..Default::default() };
-        let r: pb::RangeResponse = survivor.call(Method::Range, &r)?;
-        HashCheck::check_content(place, revision, &r.kvs, &raft.model)?;
+        let all = Bytes::from_static(&[0]);
+        let request =
+            pb::RangeRequest { key: all.clone(), range_end: all, revision, ..Default::default() };
+        let response: pb::RangeResponse = survivor.call(Method::Range, &request)?;
+        HashCheck::check_content(machine, revision, &response.kvs, &raft.model)?;
         if !has_own_entries {
-            state::check_data(place, survivor.host.node(), &raft.model, index)?;
+            state::check_data(machine, survivor.host.node(), &raft.model, index)?;
         }
     }
+
+    // A write must succeed, and survive a power loss and a restart without the flag.
     survivor.disarm_alarms()?;
     let put = pb::PutRequest { key: Bytes::from_static(KEY), ..Default::default() };
     let _: pb::PutResponse = survivor.call(Method::Put, &put)?;
@@ -114,32 +123,33 @@ pub(crate) fn force_new_cluster(
     let Survivor { mut disk, host, now_ms, .. } = survivor;
     drop(host);
     disk.inner.crash(rng.next());
-    let mut survivor = Survivor::start(place, disk, member.config.clone(), now_ms)?;
+    let mut survivor = Survivor::start(machine, disk, member.config.clone(), now_ms)?;
     survivor.wait_for_leadership()?;
+
     let get = pb::RangeRequest { key: Bytes::from_static(KEY), ..Default::default() };
     let found: pb::RangeResponse = survivor.call(Method::Range, &get)?;
     match found.count {
         1 => Ok(()),
-        _ => Err(violation(place, "what it has acknowledged is gone after a restart")),
+        _ => Err(violation(machine, "what it has acknowledged is gone after a restart")),
     }
 }
 
-fn violation(place: usize, why: &str) -> Failure {
+fn violation(machine: usize, why: &str) -> Failure {
     Failure::new(
         "Forcing a new cluster preserves the survivor's data.",
-        format!("n{}: {why}", place + 1),
+        format!("n{}: {why}", machine + 1),
     )
 }
 
-fn catch_panic<T>(place: usize, run: impl FnOnce() -> T) -> Result<T, Failure> {
+fn catch_panic<T>(machine: usize, run: impl FnOnce() -> T) -> Result<T, Failure> {
     panics::catch(run).map_err(|message| {
-        Failure::new("A node never panics.", format!("a copy of n{}: {message}", place + 1))
+        Failure::new("A node never panics.", format!("a copy of n{}: {message}", machine + 1))
     })
 }
 
 impl Survivor {
     fn start(
-        place: usize,
+        machine: usize,
         mut disk: SimDisk,
         mut config: Config,
         now_ms: u64,
@@ -147,12 +157,13 @@ impl Survivor {
         // The operator has also made space on the disk.
         config.quota_bytes = 0;
         config.auto_compaction = norn_node::AutoCompaction::Off;
+
         let reader = disk.clone();
         let now = norn_node::Time::from_ms(now_ms);
-        let node = catch_panic(place, || Node::open(&mut disk, reader, config, now))?;
-        let node = node.map_err(|error| violation(place, &error.to_string()))?;
+        let node = catch_panic(machine, || Node::open(&mut disk, reader, config, now))?;
+        let node = node.map_err(|error| violation(machine, &error.to_string()))?;
         let host = Host::for_large_reads(node, disk.clone());
-        Ok(Survivor { host, disk, index: place, now_ms, call_ids: 0 })
+        Ok(Survivor { host, disk, index: machine, now_ms, call_ids: 0 })
     }
 
     /// Runs the member until the closure returns a value.
@@ -165,15 +176,17 @@ impl Survivor {
         let until = self.now_ms + STEP_TIMEOUT_MS;
         while self.now_ms < until {
             self.now_ms += STEP_MS;
-            let mut seen = TurnOutputs::default();
+            let mut outputs = TurnOutputs::default();
             let now = norn_node::Time::from_ms(self.now_ms);
             let inputs = std::mem::take(&mut inputs);
-            catch_panic(self.index, || self.host.run_turn(now, inputs, &mut seen))?;
-            seen.read_ranges(self.host.node());
-            if let Some(found) = check(self.host.node(), seen) {
+            catch_panic(self.index, || self.host.run_turn(now, inputs, &mut outputs))?;
+
+            outputs.read_ranges(self.host.node());
+            if let Some(found) = check(self.host.node(), outputs) {
                 return Ok(found);
             }
         }
+
         let node = self.host.node();
         let raft = node.raft();
         let members = node.members();
@@ -210,8 +223,8 @@ impl Survivor {
         let alarms: pb::AlarmResponse = self.call(Method::Alarm, &pb::AlarmRequest::default())?;
         for pb::AlarmMember { member_id, alarm } in alarms.alarms {
             let action = pb::alarm_request::AlarmAction::Deactivate.into();
-            let over = pb::AlarmRequest { action, member_id, alarm };
-            let _: pb::AlarmResponse = self.call(Method::Alarm, &over)?;
+            let disarm = pb::AlarmRequest { action, member_id, alarm };
+            let _: pb::AlarmResponse = self.call(Method::Alarm, &disarm)?;
         }
         Ok(())
     }
@@ -225,9 +238,10 @@ impl Survivor {
         let call_id = CallId(self.call_ids);
         let body = request.encode_to_vec().into();
         let call = NodeInput::Call { id: call_id, method, body, credentials: Credentials::Server };
-        let response = self.run_until("response", vec![call], |_, seen| {
-            let mut replies = seen.replies.into_iter();
-            replies.find(|(of, _)| *of == call_id).map(|(_, result)| result)
+
+        let response = self.run_until("response", vec![call], |_, outputs| {
+            let mut replies = outputs.replies.into_iter();
+            replies.find(|(id, _)| *id == call_id).map(|(_, result)| result)
         })?;
         let body = response.map_err(|error: Error| violation(self.index, &error.to_string()))?;
         Ok(M::decode(body).expect("a node's reply is the message it should be"))

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use norn_raft::{Message, MessageKind};
 
 use crate::rng::Rng;
-use crate::run_plan::options::Options;
+use crate::run_plan::options::{HarnessMutant, Options};
 
 pub struct Network {
     /// Links that are cut, as (from, to).
@@ -34,8 +34,7 @@ impl Network {
             tail_permille: options.tail_permille,
             late_reply_permille: options.late_reply_permille,
             election_us: options.election_us(),
-            duplicates_proposals: options.bug
-                == Some(crate::run_plan::options::HarnessMutant::ProposalTwice),
+            duplicates_proposals: options.bug == Some(HarnessMutant::ProposalTwice),
         }
     }
 
@@ -72,12 +71,14 @@ impl Network {
         if !self.rng.chance_permille(self.loss_permille) {
             delays.push(self.delay());
         }
+
         // A proposal that arrives twice would be two proposals. The streams between members never
         // duplicate messages, and etcd relies on that.
         let is_proposal = message.kind == MessageKind::Prop;
         if self.rng.chance_permille(self.duplicate_permille) && !is_proposal {
             delays.push(self.rng.between(0, 2_000_000));
         }
+
         if self.late_reply_permille > 0
             && message.kind.is_response()
             && self.rng.chance_permille(self.late_reply_permille)
@@ -89,6 +90,7 @@ impl Network {
             let late_us = if is_vote { 2_000_000 } else { self.election_us / 2 };
             delays.push(self.rng.between(0, late_us));
         }
+
         if is_proposal && self.duplicates_proposals {
             delays.push(self.delay());
         }
@@ -97,8 +99,14 @@ impl Network {
 
     /// Without long delays, a link keeps appends in order, as their TCP stream does. A leader sends
     /// its whole window again after each reordering, so catching up would take quadratic time.
-    pub(crate) fn keep_in_order(&mut self, link: (usize, usize), now_us: u64, delay_us: &mut u64) {
-        let last_us = self.last_append_us.entry(link).or_default();
+    pub(crate) fn keep_in_order(
+        &mut self,
+        from: usize,
+        to: usize,
+        now_us: u64,
+        delay_us: &mut u64,
+    ) {
+        let last_us = self.last_append_us.entry((from, to)).or_default();
         if self.tail_permille == 0 {
             *last_us = (now_us + *delay_us).max(*last_us + 1);
             *delay_us = *last_us - now_us;
@@ -122,23 +130,27 @@ impl Network {
     ) -> Vec<(usize, usize)> {
         let one = rng.below(nodes as u64) as usize;
         let victim = leader.unwrap_or(one);
-        let all = || (0..nodes).flat_map(move |a| (0..nodes).map(move |b| (a, b)));
+        let all = || (0..nodes).flat_map(move |from| (0..nodes).map(move |to| (from, to)));
+
         match rng.below(7) {
-            0 => all().filter(|(a, b)| (*a == victim) != (*b == victim)).collect(),
-            1 => all().filter(|(a, b)| (*a == one) != (*b == one)).collect(),
+            // One member is isolated: the victim, or any.
+            0 => all().filter(|(from, to)| (*from == victim) != (*to == victim)).collect(),
+            1 => all().filter(|(from, to)| (*from == one) != (*to == one)).collect(),
             // One direction only: the victim's messages are lost, or those to the victim.
-            2 => all().filter(|(a, b)| *a == victim && *b != victim).collect(),
-            3 => all().filter(|(a, b)| *b == victim && *a != victim).collect(),
+            2 => all().filter(|(from, to)| *from == victim && *to != victim).collect(),
+            3 => all().filter(|(from, to)| *to == victim && *from != victim).collect(),
             4 => {
                 let side: Vec<bool> = (0..nodes).map(|_| rng.chance_permille(500)).collect();
-                all().filter(|(a, b)| side[*a] != side[*b]).collect()
+                all().filter(|(from, to)| side[*from] != side[*to]).collect()
             }
             // A bridge: two sides, and one member that reaches both.
             5 => {
                 let side: Vec<bool> = (0..nodes).map(|_| rng.chance_permille(500)).collect();
-                all().filter(|(a, b)| side[*a] != side[*b] && *a != one && *b != one).collect()
+                all()
+                    .filter(|(from, to)| side[*from] != side[*to] && *from != one && *to != one)
+                    .collect()
             }
-            _ => all().filter(|(a, b)| a != b && rng.chance_permille(300)).collect(),
+            _ => all().filter(|(from, to)| from != to && rng.chance_permille(300)).collect(),
         }
     }
 }

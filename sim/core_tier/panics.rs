@@ -23,6 +23,7 @@ pub fn capture<T>(run: impl FnOnce() -> T) -> T {
             }
         }));
     });
+
     IS_CAPTURING.set(true);
     let result = run();
     IS_CAPTURING.set(false);

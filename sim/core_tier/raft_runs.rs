@@ -162,11 +162,15 @@ impl Group {
 
     fn run(&mut self, steps: usize) -> CheckResult {
         let mut weights = WEIGHTS.map(|(_, weight)| weight);
-        weights[3..].iter_mut().for_each(|weight| *weight *= *self.rng.pick(&[0, 1, 1, 1, 3]));
+        for weight in &mut weights[3..] {
+            *weight *= *self.rng.pick(&[0, 1, 1, 1, 3]);
+        }
 
         // The first replica may know of commits that rest on the disks of the others.
         self.disks.misses_some = true;
-        (0..self.replicas.len()).try_for_each(|at| self.turn(at, |_| {}))?;
+        for at in 0..self.replicas.len() {
+            self.turn(at, |_| {})?;
+        }
         self.disks.misses_some = false;
 
         for _ in 0..steps {
@@ -174,11 +178,9 @@ impl Group {
             // A silent group waits for nothing but its timers.
             if self.network.is_empty() && matches!(step, Step::Deliver) {
                 step = *self.rng.pick(&[Step::Write, Step::Write, Step::Propose, Step::Tick]);
-                step = if self.leader().is_none() && self.rng.below(3) == 0 {
-                    Step::TimeOut
-                } else {
-                    step
-                };
+                if self.leader().is_none() && self.rng.below(3) == 0 {
+                    step = Step::TimeOut;
+                }
             }
             self.step(step)?;
         }
@@ -194,65 +196,83 @@ impl Group {
         leaders.max_by_key(|at| self.raft(*at).term())
     }
 
+    /// The replica that takes a step: preferably one that the step has an effect on, and otherwise
+    /// `any`.
+    fn choose_replica(&mut self, step: Step, any: usize) -> usize {
+        let count = self.replicas.len();
+        let first_that = |qualifies: fn(&Replica) -> bool| {
+            (any..count).chain(0..any).find(|at| qualifies(&self.replicas[*at].0))
+        };
+
+        let preferred = match step {
+            Step::Write => first_that(Replica::is_writing),
+            Step::Apply => first_that(Replica::can_apply),
+            Step::TimeOut | Step::Report => None,
+            _ => {
+                let leader = first_that(|replica| replica.raft.is_leader());
+                leader.filter(|_| self.rng.chance_permille(600))
+            }
+        };
+        preferred.unwrap_or(any)
+    }
+
     fn step(&mut self, step: Step) -> CheckResult {
         let count = self.replicas.len();
         let any = self.rng.below(count as u64) as usize;
-        let peer = self.rng.between(1, count as u64);
-        let has = |work: fn(&Replica) -> bool| {
-            (any..count).chain(0..any).find(|at| work(&self.replicas[*at].0))
-        };
-        let preferred = match step {
-            Step::Write => has(Replica::is_writing),
-            Step::Apply => has(Replica::can_apply),
-            Step::TimeOut | Step::Report => None,
-            _ => has(|replica| replica.raft.is_leader()).filter(|_| self.rng.chance_permille(600)),
-        };
-        let at = preferred.unwrap_or(any);
-        let peer = NodeId(peer);
-        let draw = self.rng.next();
+        let peer = NodeId(self.rng.between(1, count as u64));
+        let at = self.choose_replica(step, any);
         self.steps.push((step, at + 1));
+
+        let draw = self.rng.next();
         let position = draw as usize % self.network.len().max(1);
         let unique = Bytes::copy_from_slice(&draw.to_le_bytes());
+
         match step {
-            Step::Deliver => return self.deliver(0),
-            Step::Reorder => return self.deliver(position),
+            Step::Deliver => self.deliver(0)?,
+            Step::Reorder => self.deliver(position)?,
             Step::Lose => drop(self.network.remove(position)),
             Step::Duplicate => self.network.extend(self.network.get(position).cloned()),
-            Step::Write => return self.turn(at, Replica::complete_write),
-            Step::Apply => return self.turn(at, Replica::apply),
-            Step::Tick => return self.turn(at, Replica::tick),
-            Step::TimeOut => {
-                let before = (self.raft(at).role(), self.raft(at).term());
-                for _ in 0..2 * self.raft(at).config().election_ticks {
-                    if before == (self.raft(at).role(), self.raft(at).term()) {
-                        self.turn(at, Replica::tick)?;
-                    }
-                }
-            }
-            Step::Propose => return self.turn(at, |replica| _ = replica.raft.propose(unique)),
+            Step::Write => self.turn(at, Replica::complete_write)?,
+            Step::Apply => self.turn(at, Replica::apply)?,
+            Step::Tick => self.turn(at, Replica::tick)?,
+            Step::TimeOut => self.time_out(at)?,
+            Step::Propose => self.turn(at, |replica| _ = replica.raft.propose(unique))?,
             Step::Read => {
                 // A turn of its own, so that earlier heartbeats are known to be earlier.
                 self.turn(at, |_| {})?;
                 self.reads.insert((at, unique.clone()), self.replicas[at].1.last_turn());
-                return self.turn(at, |replica| replica.raft.read_index(unique));
+                self.turn(at, |replica| replica.raft.read_index(unique))?;
             }
-            Step::Compact => return self.turn(at, |replica| replica.compact(draw % 3)),
-            Step::Crash => return self.crash(at, draw),
+            Step::Compact => self.turn(at, |replica| replica.compact(draw % 3))?,
+            Step::Crash => self.crash(at, draw)?,
             Step::Partition => self.cut = Network::draw_partition(&mut self.rng, count, Some(at)),
             Step::Heal => self.cut.clear(),
-            Step::Transfer => return self.turn(at, |replica| replica.raft.transfer_leader(peer)),
+            Step::Transfer => self.turn(at, |replica| replica.raft.transfer_leader(peer))?,
             Step::ChangeMembership => {
                 let change = self.draw_change();
-                return self.turn(at, |replica| _ = replica.raft.propose_conf_change(change));
+                self.turn(at, |replica| _ = replica.raft.propose_conf_change(change))?;
             }
             Step::Report => {
                 self.replicas[at].1.traffic.may_campaign_early = draw.is_multiple_of(4);
-                return self.turn(at, |replica| match draw % 4 {
+                self.turn(at, |replica| match draw % 4 {
                     0 => replica.raft.forget_leader(),
                     1 => replica.raft.report_unreachable(peer),
-                    ok => replica.raft.report_snapshot(peer, ok == 2),
-                });
+                    outcome => replica.raft.report_snapshot(peer, outcome == 2),
+                })?;
             }
+        }
+        Ok(())
+    }
+
+    /// Ticks a replica until its role or term changes, for at most the longest election timeout.
+    fn time_out(&mut self, at: usize) -> CheckResult {
+        let role = self.raft(at).role();
+        let term = self.raft(at).term();
+        for _ in 0..2 * self.raft(at).config().election_ticks {
+            if self.raft(at).role() != role || self.raft(at).term() != term {
+                break;
+            }
+            self.turn(at, Replica::tick)?;
         }
         Ok(())
     }
@@ -280,6 +300,7 @@ impl Group {
         let Some(message) = self.network.remove(position) else { return Ok(()) };
         let at = message.to.0 as usize - 1;
         self.replicas[at].1.traffic.received.push(message.clone());
+
         let mut result = Ok(());
         self.turn(at, |replica| result = replica.raft.step(message))?;
         match result {
@@ -292,9 +313,10 @@ impl Group {
 
     fn crash(&mut self, at: usize, seed: u64) -> CheckResult {
         let (replica, monitors) = &mut self.replicas[at];
-        (replica.crash(seed)).map_err(|error| {
-            Failure::new("A member restarts after every crash.", error.to_string())
-        })?;
+        if let Err(error) = replica.crash(seed) {
+            return Err(Failure::new("A member restarts after every crash.", error.to_string()));
+        }
+
         *monitors = RaftMonitors::default();
         self.disks.on_restart(replica.raft.id().0);
         self.reads.retain(|(of, _), _| *of != at);
@@ -307,22 +329,25 @@ impl Group {
         act(replica);
         let output = replica.take_output();
         let raft = &replica.raft;
+
         for message in &output.sent {
-            self.hash = mix(self.hash
-                ^ message.index.0
-                ^ message.term.0 << 32
-                ^ (message.kind as u64) << 56);
+            let summary = message.index.0 ^ message.term.0 << 32 ^ (message.kind as u64) << 56;
+            self.hash = mix(self.hash ^ summary);
             if !self.cut.contains(&(at, message.to.0 as usize - 1)) {
                 self.network.push_back(message.clone());
             }
         }
+
         monitors.traffic.sent = output.sent;
-        monitors.check(raft, (replica.ticks, 1), &mut self.committed)?;
+        monitors.check(raft, replica.ticks, 1, &mut self.committed)?;
         for read in output.reads {
             if let Some(arrived) = self.reads.get(&(at, read.context)) {
                 monitors.check_read(*arrived, read.index)?;
             }
         }
+
+        // These are Raft's safety properties: one leader per term, and the same entries applied
+        // everywhere.
         let is_elected = raft.is_leader() && !self.leaders.contains_key(&raft.term());
         if raft.is_leader() && *self.leaders.entry(raft.term()).or_insert(raft.id()) != raft.id() {
             return Err(Failure::new("A term has at most one leader.", raft.term().to_string()));
@@ -334,10 +359,13 @@ impl Group {
                 return Err(Failure::new("An applied entry is the same on every member.", detail));
             }
         }
-        match self.is_fast[at] {
-            true if replica.is_writing() => self.turn(at, Replica::complete_write),
-            true if replica.can_apply() => self.turn(at, Replica::apply),
-            _ => Ok(()),
+
+        if self.is_fast[at] && replica.is_writing() {
+            self.turn(at, Replica::complete_write)
+        } else if self.is_fast[at] && replica.can_apply() {
+            self.turn(at, Replica::apply)
+        } else {
+            Ok(())
         }
     }
 
@@ -347,38 +375,44 @@ impl Group {
         let goal = self.committed.next();
         self.cut.clear();
         self.is_fast.fill(true);
+
         for _ in 0..RECOVERY_TICKS {
             for at in 0..count {
                 // A server stops when it is removed. A leader would keep leading (thesis 4.2.2).
-                if self.raft(at).is_leader()
-                    && !self.raft(at).membership().voters.contains(self.raft(at).id())
-                {
+                let raft = self.raft(at);
+                if raft.is_leader() && !raft.membership().voters.contains(raft.id()) {
                     self.crash(at, 0)?;
                 }
                 self.turn(at, Replica::tick)?;
             }
+
             let leader = self.leader();
             if let Some(leader) = leader {
                 self.turn(leader, |replica| {
                     // A transport reports every lost snapshot in the end.
-                    (1..=count as u64)
-                        .for_each(|id| replica.raft.report_snapshot(NodeId(id), false));
+                    for id in 1..=count as u64 {
+                        replica.raft.report_snapshot(NodeId(id), false);
+                    }
                     _ = replica.raft.propose(Bytes::from_static(b"healed"));
                 })?;
             }
+
             for _ in 0..SETTLING_STEPS {
                 if self.network.is_empty() {
                     break;
                 }
                 self.deliver(0)?;
             }
+
             let has_applied = |(id, _): (NodeId, _)| self.raft(id.0 as usize - 1).applied() >= goal;
-            if leader.is_some_and(|at| {
-                self.raft(at).is_leader() && self.raft(at).progress().all(has_applied)
-            }) {
+            if let Some(leader) = leader
+                && self.raft(leader).is_leader()
+                && self.raft(leader).progress().all(has_applied)
+            {
                 return Ok(());
             }
         }
+
         let status = |at| format!("\n{:?} {}", self.raft(at).status(), self.raft(at).membership());
         let detail: String = (0..count).map(status).collect();
         Err(Failure::new("A healed cluster serves through every member and converges.", detail))

@@ -72,6 +72,7 @@ impl RestoredCluster {
         // A sole voter elects itself also offline, and appends an entry.
         let file = expect_io(std::fs::read(&source.path)).into();
         let index = check_forked_database(&file, model, None, last_index)?;
+
         let url = |name: &str| format!("http://{name}:2380");
         let cluster = NAMES.map(|name| (name.to_owned(), vec![url(name)])).into();
         let mut hosts = BTreeMap::new();
@@ -83,9 +84,10 @@ impl RestoredCluster {
                 bump_revision: gap.unsigned_abs(),
                 mark_compacted: gap > 0,
             };
-            let place = DataDirPaths::new(&saved.join(name));
-            let restored = options.restore(&database, &place).map_err(violation)?;
-            let mut disk = LayeredDisk::plain(place);
+            let paths = DataDirPaths::new(&saved.join(name));
+            let restored = options.restore(&database, &paths).map_err(violation)?;
+
+            let mut disk = LayeredDisk::plain(paths);
             let members = restored.members;
             let token = "new".to_owned();
             let config =
@@ -93,33 +95,47 @@ impl RestoredCluster {
             let reader = disk.reader();
             let node = Node::open(&mut disk, reader, config, Time::from_ms(1));
             let node = node.map_err(|error| violation(format!("{name}: {error}")))?;
+
             state::check_data(hosts.len(), &node, model, index)?;
             hosts.insert(node.id(), Host::for_large_reads(node, disk));
         }
-        let on_their_way = Vec::new();
-        let replies = BTreeMap::new();
-        Ok(RestoredCluster { hosts, in_flight: on_their_way, replies, now_ms: 1, call_ids: 0 })
-    }
 
-    fn turn(&mut self, id: u64, inputs: Vec<NodeInput>) -> Result<(), Failure> {
-        let mut seen = TurnOutputs::default();
-        let host = self.hosts.get_mut(&id).expect("a message to a member");
-        host.run_turn(Time::from_ms(self.now_ms), inputs, &mut seen);
-        seen.read_ranges(host.node());
-        self.in_flight.append(&mut seen.sent);
-        self.replies.extend(seen.replies);
-        seen.events.into_iter().try_for_each(|event| match event {
-            NodeEvent::Failed { reason } => Err(violation(format!("{id:x} failed: {reason}"))),
-            _ => Ok(()),
+        Ok(RestoredCluster {
+            hosts,
+            in_flight: Vec::new(),
+            replies: BTreeMap::new(),
+            now_ms: 1,
+            call_ids: 0,
         })
     }
 
+    fn member_ids(&self) -> Vec<u64> {
+        self.hosts.keys().copied().collect()
+    }
+
+    fn turn(&mut self, id: u64, inputs: Vec<NodeInput>) -> Result<(), Failure> {
+        let mut outputs = TurnOutputs::default();
+        let host = self.hosts.get_mut(&id).expect("a message to a member");
+        host.run_turn(Time::from_ms(self.now_ms), inputs, &mut outputs);
+        outputs.read_ranges(host.node());
+
+        self.in_flight.append(&mut outputs.sent);
+        self.replies.extend(outputs.replies);
+        for event in outputs.events {
+            if let NodeEvent::Failed { reason } = event {
+                return Err(violation(format!("{id:x} failed: {reason}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Advances the time, delivers all messages, and gives every member a turn.
     fn step(&mut self) -> Result<(), Failure> {
         self.now_ms += STEP_MS;
         for message in std::mem::take(&mut self.in_flight) {
             self.turn(message.to.0, vec![NodeInput::Message(message)])?;
         }
-        for id in self.hosts.keys().copied().collect::<Vec<_>>() {
+        for id in self.member_ids() {
             self.turn(id, vec![])?;
         }
         Ok(())
@@ -130,33 +146,28 @@ impl RestoredCluster {
         &mut self,
         id: u64,
         method: Method,
-        r: &impl prost::Message,
+        request: &impl prost::Message,
     ) -> Result<M, Failure> {
         let until = self.now_ms + REQUEST_TIMEOUT_MS;
-        let mut last = None;
+        let mut last_error = None;
         while self.now_ms < until {
             self.call_ids += 1;
             let call_id = CallId(self.call_ids);
-            let body = r.encode_to_vec().into();
-            self.turn(
-                id,
-                vec![NodeInput::Call {
-                    id: call_id,
-                    method,
-                    body,
-                    credentials: Credentials::Server,
-                }],
-            )?;
+            let body = request.encode_to_vec().into();
+            let credentials = Credentials::Server;
+            self.turn(id, vec![NodeInput::Call { id: call_id, method, body, credentials }])?;
+
             while self.now_ms < until && !self.replies.contains_key(&call_id) {
                 self.step()?;
             }
             match self.replies.remove(&call_id) {
                 Some(Ok(body)) => return Ok(M::decode(body).expect("a response of this method")),
-                Some(Err(error)) => last = Some(error.to_string()),
+                Some(Err(error)) => last_error = Some(error.to_string()),
                 None => {}
             }
         }
-        let last = last.unwrap_or_default();
+
+        let last = last_error.unwrap_or_default();
         Err(violation(format!(
             "{method:?} of {id:x}: no response within {REQUEST_TIMEOUT_MS} ms; {last}"
         )))
@@ -170,44 +181,60 @@ impl RestoredCluster {
         least: i64,
         gap: i64,
     ) -> Result<usize, Failure> {
+        let restored_revision = self.check_restored_keys(&world.raft.model, least, gap)?;
+        self.check_first_write(restored_revision)?;
+        Ok(world.raft.model.at(restored_revision - gap).len())
+    }
+
+    /// Checks that all members begin at the same revision, with the keys that the lost cluster had
+    /// at it. Returns that revision.
+    fn check_restored_keys(&mut self, model: &Model, least: i64, gap: i64) -> Result<i64, Failure> {
         let mut found = None;
-        for (place, id) in self.hosts.keys().copied().collect::<Vec<_>>().into_iter().enumerate() {
+        for (node, id) in self.member_ids().into_iter().enumerate() {
             let read: pb::RangeResponse =
                 self.call_with_retries(id, Method::Range, &range_all())?;
             let revision = read.header.map_or(0, |header| header.revision);
             if revision < gap + least {
                 return Err(violation(format!("{id:x} begins at {revision}, not {gap} + {least}")));
             }
-            HashCheck::check_content(place, revision - gap, &read.kvs, &world.raft.model)?;
+
+            HashCheck::check_content(node, revision - gap, &read.kvs, model)?;
             if *found.get_or_insert(revision) != revision {
                 return Err(violation(format!("revisions {found:?} and {revision}")));
             }
         }
+        Ok(found.unwrap_or(0))
+    }
+
+    /// Checks that a write gets the revision after `last`, and reaches all members.
+    fn check_first_write(&mut self, last: i64) -> Result<(), Failure> {
         let first = *self.hosts.keys().next().expect("three");
-        let last = found.unwrap_or(0);
+
         // The lost cluster may have been full, and its alarms must be disarmed before writes are
         // accepted.
         let raised: pb::AlarmResponse =
             self.call_with_retries(first, Method::Alarm, &pb::AlarmRequest::default())?;
         for pb::AlarmMember { member_id, alarm } in raised.alarms {
             let action = pb::alarm_request::AlarmAction::Deactivate.into();
-            let over = pb::AlarmRequest { action, member_id, alarm };
-            let _: pb::AlarmResponse = self.call_with_retries(first, Method::Alarm, &over)?;
+            let disarm = pb::AlarmRequest { action, member_id, alarm };
+            let _: pb::AlarmResponse = self.call_with_retries(first, Method::Alarm, &disarm)?;
         }
+
         let put = pb::PutRequest { key: Bytes::from_static(b"new"), ..Default::default() };
         let response: pb::PutResponse = self.call_with_retries(first, Method::Put, &put)?;
         let revision = response.header.map_or(0, |header| header.revision);
         if revision != last + 1 {
             return Err(violation(format!("the first write after {last} is revision {revision}")));
         }
-        for id in self.hosts.keys().copied().collect::<Vec<_>>() {
+
+        for id in self.member_ids() {
             let read: pb::RangeResponse =
                 self.call_with_retries(id, Method::Range, &range_all())?;
             if !read.kvs.iter().any(|kv| kv.key == put.key) {
                 return Err(violation(format!("{id:x} lacks what was written since")));
             }
         }
-        Ok(world.raft.model.at(last - gap).len())
+        Ok(())
     }
 }
 
@@ -229,6 +256,7 @@ pub fn restore(seed: u64) -> Result<usize, Failure> {
     if let Some(failure) = world.failure.take() {
         return Err(failure);
     }
+
     let member = &world.members[seed as usize % world.members.len()];
     let is_fit = member.was_open && member.is_member && !member.disk.ignores_sync;
     if !is_fit || world.raft.lost_at.is_some() {
@@ -237,6 +265,7 @@ pub fn restore(seed: u64) -> Result<usize, Failure> {
     let config = member.config.clone();
     let mut disk = member.disk.inner.snapshot_image();
     disk.crash(seed);
+
     // The disk may have committed entries that no member had applied yet. The cluster runs until
     // they are applied.
     world.heal();
@@ -244,9 +273,12 @@ pub fn restore(seed: u64) -> Result<usize, Failure> {
     if let Some(failure) = world.failure.take() {
         return Err(failure);
     }
+
     let dir = expect_io(tempfile::tempdir());
     let lost = dir.path().join("lost");
     expect_io(norn_files::copy_to_dir(&disk, &lost));
+
+    // A start on the lost disk shows how far its log reaches, and how much of it is committed.
     let mut disk = SimDisk::wrapping(disk);
     let reader = disk.clone();
     let node = Node::open(&mut disk, reader, config, Time::default());
@@ -254,7 +286,9 @@ pub fn restore(seed: u64) -> Result<usize, Failure> {
     let commit = node.raft().committed();
     let last_index = node.raft().last_index().0;
     let least = world.raft.model.at_index.get(&commit.0).map_or(1, |(revision, _)| *revision);
+
     let gap = if seed.is_multiple_of(2) { 0 } else { REVISION_BUMP };
-    RestoredCluster::restore(&lost, &dir.path().join("saved"), gap, last_index, &world.raft.model)?
-        .check_against_model(&world, least, gap)
+    let saved = dir.path().join("saved");
+    let mut cluster = RestoredCluster::restore(&lost, &saved, gap, last_index, &world.raft.model)?;
+    cluster.check_against_model(&world, least, gap)
 }

@@ -5,7 +5,7 @@ use crate::checkers::verdict::{self, RunHistory};
 use crate::core_tier::world::{Counts, World};
 use crate::core_tier::{raft_runs, store_runs, subsystems};
 use crate::driver::recovery;
-use crate::event_log::history::{Failure, Outcome};
+use crate::event_log::history::{CheckResult, Failure, Outcome};
 use crate::event_log::tally::EventCounts;
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;
@@ -36,10 +36,12 @@ pub struct Report {
     pub counts: Counts,
 }
 
+/// Runs the simulation that the options describe. The same options always give the same report.
 pub fn run(options: Options, keeps_records: bool) -> Report {
     let _knobs = options.randomize_knobs();
     let mut world = World::new(options, keeps_records);
     let mut effort = SearchStats::default();
+
     if world.options.has_components() {
         for component in [raft_runs::run_all, store_runs::run_all, subsystems::run_all] {
             match component(world.options.seed) {
@@ -48,9 +50,11 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
             }
         }
     }
+
     if !world.options.less.off.contains(&CLUSTER) {
         run_cluster(&mut world, &mut effort);
     }
+
     let unknown = world.ops.iter().filter(|op| matches!(op.outcome, Outcome::Unknown)).count();
     Report {
         trace_hash: world.trace.hash,
@@ -78,29 +82,39 @@ fn run_cluster(world: &mut World, effort: &mut SearchStats) {
     {
         world.fail(failure);
     }
+
     let recovers = world.options.profile != Profile::Ruin;
     if world.failure.is_none() && recovers {
         recover(world);
     }
-    if world.failure.is_none() {
-        let mut open = world.open_watches();
-        open.retain(|span| *span < world.quiet_spans);
-        let record = RunHistory {
-            ops: &world.ops,
-            spans: &world.spans,
-            visits: &[],
-            open: &open,
-            raft: &world.raft,
-            times: &world.times,
-            drift_ppm: Some(world.options.drift_ppm),
-            quiet_revision: recovers.then_some(world.quiet_revision),
-        };
-        if let Err(failure) = verdict::check_run(&record, &world.without_previous, effort) {
-            world.fail(failure);
-        }
+
+    if world.failure.is_none()
+        && let Err(failure) = check_history(world, recovers, effort)
+    {
+        world.fail(failure);
     }
 }
 
+/// Checks everything that clients and watchers have seen in the run.
+fn check_history(world: &World, has_recovered: bool, effort: &mut SearchStats) -> CheckResult {
+    // Only the watches that began before the cluster converged have had time to catch up.
+    let mut open = world.open_watches();
+    open.retain(|span| *span < world.quiet_spans);
+
+    let history = RunHistory {
+        ops: &world.ops,
+        spans: &world.spans,
+        visits: &[],
+        open: &open,
+        raft: &world.raft,
+        times: &world.times,
+        drift_ppm: Some(world.options.drift_ppm),
+        quiet_revision: has_recovered.then_some(world.quiet_revision),
+    };
+    verdict::check_run(&history, &world.without_previous, effort)
+}
+
+/// Ends all faults, and checks liveness: the cluster serves, converges and responds to every call.
 fn recover(world: &mut World) {
     world.heal();
     world.wait_until_served();
@@ -114,28 +128,22 @@ fn recover(world: &mut World) {
     if world.failure.is_some() {
         return;
     }
+
     if world.options.waits_for_expiry() {
         world.wait_for_leases_to_expire();
     }
     world.check_version_recovers();
     world.check_every_call();
     world.check_leftover_files();
+
     world.quiet_revision = world.raft.model.revision;
     world.quiet_spans = world.spans.len();
     world.compare_members();
+
     let last_token = world.last_token();
     let from = world.now;
-    // A slow watcher needs up to a second for each response.
-    let is_slow = world.options.slow_watcher_permille > 0 && world.options.watchers > 0;
-    let wait_us = if is_slow { 3_000_000 } else { 1_000_000 };
-    // Thousands of watchers on one stream take as long as their backlog is.
-    loop {
-        let began = world.now;
-        world.run_until(began + wait_us);
-        if world.failure.is_some() || !world.has_delivered_backlog_since(began) {
-            break;
-        }
-    }
+    wait_for_watchers(world);
+
     // Some members do background work in tiny steps with pauses, and need more time.
     while let Err(failure) = world.check_all_responded(last_token) {
         if world.now - from > RESPONSE_TIMEOUT_US {
@@ -146,8 +154,25 @@ fn recover(world: &mut World) {
             return;
         }
     }
+
     world.compare_members();
     check_disks(world);
+}
+
+/// Runs until the watchers receive no more events from before the cluster converged.
+fn wait_for_watchers(world: &mut World) {
+    // A slow watcher needs up to a second for each response.
+    let is_slow = world.options.slow_watcher_permille > 0 && world.options.watchers > 0;
+    let wait_us = if is_slow { 3_000_000 } else { 1_000_000 };
+
+    // Thousands of watchers on one stream take as long as their backlog is.
+    loop {
+        let began = world.now;
+        world.run_until(began + wait_us);
+        if world.failure.is_some() || !world.has_delivered_backlog_since(began) {
+            break;
+        }
+    }
 }
 
 fn check_disks(world: &mut World) {

@@ -31,7 +31,11 @@ type Revision = (i64, i64);
 
 /// Runs the stores of a seed. Returns a hash of what they did.
 pub(crate) fn run_all(seed: u64) -> Result<u64, Failure> {
-    (0..RUNS).try_fold(0, |hash, nth| Ok(mix(hash ^ run(mix(seed) ^ nth)?)))
+    let mut hash = 0;
+    for nth in 0..RUNS {
+        hash = mix(hash ^ run(mix(seed) ^ nth)?);
+    }
+    Ok(hash)
 }
 
 fn run(seed: u64) -> Result<u64, Failure> {
@@ -54,14 +58,13 @@ fn run(seed: u64) -> Result<u64, Failure> {
         }
         store.assert_matches_model();
     });
-    result.map(|()| hash).map_err(|problem| {
-        let runs = steps.chunk_by(|a, b| a == b).map(|run| format!("{} x {}", run.len(), run[0]));
-        let detail = format!(
-            "{problem}\nin the store-only run, after {}",
-            runs.into_iter().collect::<Vec<_>>().join(", ")
-        );
-        Failure::new("The store returns what was written, or names the damaged file.", detail)
-    })
+
+    let Err(problem) = result else { return Ok(hash) };
+
+    let repeats = steps.chunk_by(|one, next| one == next);
+    let summary: Vec<_> = repeats.map(|same| format!("{} x {}", same.len(), same[0])).collect();
+    let detail = format!("{problem}\nin the store-only run, after {}", summary.join(", "));
+    Err(Failure::new("The store returns what was written, or names the damaged file.", detail))
 }
 
 fn restart(store: &mut Workload) {
@@ -80,6 +83,7 @@ fn cold_copy(store: &mut Workload) -> (MemDisk, RevisionLog<MemDisk>) {
     let acknowledges_late = std::mem::take(&mut store.acknowledges_late);
     store.checkpoint().expect("the disk is intact");
     store.acknowledges_late = acknowledges_late;
+
     let mut disk = store.disk.snapshot_image();
     let (log, _) = open(&mut disk).expect("the disk is intact");
     (disk, log)
@@ -106,22 +110,27 @@ fn scan_pinned(store: &mut Workload) {
 fn locate(
     disk: &MemDisk,
     log: &RevisionLog<MemDisk>,
-    (main, sub): Revision,
+    main: i64,
+    sub: i64,
     value: &[u8],
 ) -> Option<(FileName, usize)> {
     let record = [&main.to_le_bytes()[..], &sub.to_le_bytes(), value].concat();
-    let mut places = Vec::new();
-    for target in
-        ScrubTarget::for_revision_log(log).filter(|target| target.file().base().ends_with(".seg"))
-    {
+    let is_segment = |target: &ScrubTarget| target.file().base().ends_with(".seg");
+
+    let mut matches = Vec::new();
+    for target in ScrubTarget::for_revision_log(log).filter(is_segment) {
         let len = disk.len(target.file()).ok()??;
         let bytes = disk.read_at(target.file(), 0, len as usize).ok()?;
-        let found = bytes.windows(record.len()).enumerate().filter(|(_, window)| *window == record);
-        places.extend(found.map(|(at, _)| (target.file().clone(), at)));
+        for (offset, window) in bytes.windows(record.len()).enumerate() {
+            if window == record {
+                matches.push((target.file().clone(), offset));
+            }
+        }
     }
-    // Other numbers may look the same.
-    let [(file, at)] = <[_; 1]>::try_from(places).ok()?;
-    Some((file, at.checked_sub(RECORD_HEADER_BYTES - 16)?))
+
+    // Other numbers may look the same, so only a single match identifies the record.
+    let [(file, offset)] = <[_; 1]>::try_from(matches).ok()?;
+    Some((file, offset.checked_sub(RECORD_HEADER_BYTES - 16)?))
 }
 
 /// Flips a bit of a live record, and reads it in two of all the ways.
@@ -129,11 +138,11 @@ fn damage_record(store: &mut Workload) {
     let (mut disk, mut log) = cold_copy(store);
     let live = store.model.live(store.model.applied, &store.model.dead);
     let rng = &mut store.rng;
-    let Some((&revision, (_, value))) = live.iter().nth(rng.below(live.len() as u64 + 1) as usize)
-    else {
-        return;
-    };
-    let Some((file, start)) = locate(&disk, &log, revision, value) else { return };
+    let index = rng.below(live.len() as u64 + 1) as usize;
+    let Some((&revision, (_, value))) = live.iter().nth(index) else { return };
+    let (main, sub) = revision;
+    let Some((file, start)) = locate(&disk, &log, main, sub, value) else { return };
+
     let offset = start as u64 + rng.below((RECORD_HEADER_BYTES + value.len()) as u64);
     assert!(disk.flip_bit(&file, offset, rng.below(8) as u8));
     let target = ScrubTarget::for_revision_log(&log).find(|target| *target.file() == file);
@@ -145,17 +154,16 @@ fn damage_record(store: &mut Workload) {
         let mut bytes_left = usize::MAX;
         let mut visit = |_, _, _, _: &Bytes| ControlFlow::Continue(());
         let result = match way {
-            0 => log.read(revision.0, revision.1).map(drop),
+            0 => log.read(main, sub).map(drop),
             1 => log.try_read(revision, &mut bytes_left).map(drop),
             2 => log.read_all(all, &mut Vec::new()).map(drop),
             3 => log.try_read_all(all, &mut Vec::new(), &mut bytes_left).map(drop),
-            4 => log.scan(revision, revision.0, &mut visit),
+            4 => log.scan(revision, main, &mut visit),
             5 => log.try_scan((0, 0), i64::MAX, &mut visit).map(drop),
             // The collector does not touch the active segment.
-            _ => {
-                rewrite(&mut disk, &mut log, &file).and(log.read(revision.0, revision.1).map(drop))
-            }
+            _ => rewrite(&mut disk, &mut log, &file).and(log.read(main, sub).map(drop)),
         };
+
         let at = format!("way {way} to {revision:?}, with damage at byte {offset} of {file}");
         let error = result.expect_err(&at);
         assert_names(&error, &file, offset);
@@ -170,12 +178,14 @@ fn damage_file(store: &mut Workload) {
     let targets: Vec<_> = ScrubTarget::for_revision_log(&log).collect();
     let rng = &mut store.rng;
     assert!(targets.iter().all(|target| target.verify(&disk).is_ok()));
+
     let target = &targets[rng.below(targets.len() as u64) as usize];
     let file = target.file();
     let len = disk.len(target.file()).ok().flatten().expect("it is verified");
     // Half of the flips hit the file's header.
     let offset = if rng.one_in(2) { rng.below(len.min(36)) } else { rng.below(len) };
     assert!(disk.flip_bit(file, offset, rng.below(8) as u8));
+
     let at = format!("byte {offset} of {file}");
     assert!(target.verify(&disk).is_err_and(|error| error.is_damage()), "a scrub missed {at}");
 
@@ -187,6 +197,7 @@ fn damage_file(store: &mut Workload) {
             ScrubTarget::for_revision_log(&log).all(|target| target.verify(&disk).is_ok());
         assert_eq!(is_intact, is_repaired, "after the rewrite of {at}");
     }
+
     let model = &store.model;
     match open(&mut disk).and_then(|(log, _)| Ok((scan(&log, (0, 0), i64::MAX)?, tables(&log)))) {
         Ok((revisions, tables)) => {
@@ -211,6 +222,7 @@ fn rewrite(
     let ticket = log.checkpoint(&mut ops).expect("nothing is in flight");
     execute_ops(disk, &std::mem::take(&mut ops))?;
     log.complete_checkpoint(ticket, true);
+
     while let GcProgress::Step(ticket) = log.collect_garbage(500, &mut ops)? {
         execute_ops(disk, &std::mem::take(&mut ops))?;
         log.complete_gc_step(ticket, true);
@@ -220,6 +232,9 @@ fn rewrite(
 
 #[track_caller]
 fn assert_names(error: &RevLogError, damaged: &FileName, at: u64) {
-    let is_right = matches!(error, RevLogError::Corrupt { file, offset, .. } if file == damaged && *offset <= at);
+    let is_right = match error {
+        RevLogError::Corrupt { file, offset, .. } => file == damaged && *offset <= at,
+        _ => false,
+    };
     assert!(is_right, "{error}, but the damage is at byte {at} of {damaged}");
 }

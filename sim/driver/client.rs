@@ -75,7 +75,8 @@ impl Client {
     pub(crate) fn retry(
         &mut self,
         options: &Options,
-        (op, end): (&Op, &AttemptEnd),
+        op: &Op,
+        end: &AttemptEnd,
         endpoints: &[usize],
     ) -> Option<(usize, u64)> {
         let backoff_us = match end {
@@ -94,18 +95,20 @@ impl Client {
     /// Ends the operation that has the index `at` with the outcome of its last attempt.
     pub(crate) fn complete(
         &mut self,
-        (at, op): (usize, &mut Op),
+        at: usize,
+        op: &mut Op,
         outcome: Outcome,
-        moment: (u64, u64),
+        now_us: u64,
+        event_number: u64,
         trace: &mut Trace,
     ) {
         let outcome = retries::final_outcome(self.attempts + 1, &op.ask, outcome);
         let (end, revision) = outcome.end();
         let response = EventKind::Answer { op: at, client: op.client, end, revision };
-        trace.record_with_detail(moment.0, response, || format!("{outcome:?}"));
+        trace.record_with_detail(now_us, response, || format!("{outcome:?}"));
         self.workload.observe(&op.ask, &outcome);
         op.outcome = outcome;
-        op.returned = Some(moment);
+        op.returned = Some((now_us, event_number));
     }
 
     /// The highest revision in any of its responses.

@@ -54,7 +54,8 @@ impl ArmedRules {
     pub(crate) fn observe<R: Reader>(
         &mut self,
         now_us: u64,
-        (machine, incarnation): (usize, u64),
+        machine: usize,
+        incarnation: u64,
         node: &Node<R>,
     ) -> Vec<DueStep> {
         let mut due = Vec::new();

@@ -81,11 +81,12 @@ impl Watcher {
     pub(crate) fn open(
         &mut self,
         run: WatchContext<'_>,
-        (node, incarnation): (usize, u64),
+        node: usize,
+        incarnation: u64,
         watch_id: i64,
     ) -> Bytes {
         let before = self.span.replace(run.spans.len()).map(|span| &run.spans[span]);
-        let watch = draw((run.options, run.model), before, &mut self.rng);
+        let watch = draw(run.options, run.model, before, &mut self.rng);
         let options = WatchOptions {
             watch_id,
             prev_kv: self.rng.chance_permille(PREVIOUS_PERMILLE),
@@ -154,7 +155,8 @@ pub(crate) fn draw_delay_us(options: &Options, is_healed: bool, rng: &mut Rng) -
 
 /// A watcher's next watch, which mostly continues the one `before`.
 fn draw(
-    (options, model): (&Options, &Model),
+    options: &Options,
+    model: &Model,
     before: Option<&WatchHistory>,
     rng: &mut Rng,
 ) -> WatchHistory {

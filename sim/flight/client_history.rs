@@ -104,11 +104,12 @@ impl HistoryRecorder {
         self.watchers.count
     }
 
-    /// Records an input of a member. `node`: the member and its incarnation.
+    /// Records an input of a member.
     pub(super) fn on_input(
         &mut self,
         at: Timestamp,
-        node: (usize, u64),
+        node: usize,
+        incarnation: u64,
         input: &NodeInput,
         trace: &mut Trace,
     ) {
@@ -122,7 +123,6 @@ impl HistoryRecorder {
                 }
                 let client = self.clients.allocate();
                 let op = self.history.ops.len();
-                let (node, incarnation) = node;
                 trace.record_with_detail(at.0, EventKind::Ask { op, client, node }, || {
                     format!("{ask:?}")
                 });
@@ -141,13 +141,13 @@ impl HistoryRecorder {
             }
             NodeInput::WatchOpen { stream, .. } => {
                 let lane = self.watchers.allocate();
-                self.streams.insert((node.0, *stream), Stream { lane, ..Stream::default() });
+                self.streams.insert((node, *stream), Stream { lane, ..Stream::default() });
             }
             NodeInput::WatchRequest { stream, body } => {
-                self.on_watch_request(at, node, *stream, body, trace);
+                self.on_watch_request(at, node, incarnation, *stream, body, trace);
             }
             NodeInput::WatchClose { stream } => {
-                if let Some(stream) = self.streams.remove(&(node.0, *stream)) {
+                if let Some(stream) = self.streams.remove(&(node, *stream)) {
                     trace.record(at.0, EventKind::Unwatch { watcher: stream.lane });
                     self.watchers.free.insert(stream.lane);
                 }
@@ -159,7 +159,8 @@ impl HistoryRecorder {
     fn on_watch_request(
         &mut self,
         at: Timestamp,
-        (node, incarnation): (usize, u64),
+        node: usize,
+        incarnation: u64,
         stream: StreamId,
         body: &Bytes,
         trace: &mut Trace,

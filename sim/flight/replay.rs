@@ -262,7 +262,7 @@ impl Replay {
                 // A member that joins with an empty directory continues the history of the others.
                 let is_alone = self.members.iter().filter_map(RecordedMember::node).count() == 1;
                 let goes_on = goes_on || (joins && !is_alone);
-                self.on_start((unix_us.saturating_sub(self.zero_us), self.number), node, goes_on)?;
+                self.on_start(unix_us.saturating_sub(self.zero_us), node, goes_on)?;
             }
             ReplayStep::Refused(why) => {
                 self.trace.record_with_detail(now.0, EventKind::Failed { node }, || why);
@@ -299,12 +299,7 @@ impl Replay {
         Ok(())
     }
 
-    fn on_start(
-        &mut self,
-        (at_us, _): Timestamp,
-        node: usize,
-        goes_on: bool,
-    ) -> Result<(), String> {
+    fn on_start(&mut self, at_us: u64, node: usize, goes_on: bool) -> Result<(), String> {
         let life = self.members[node].life;
         self.trace.record(at_us, EventKind::Start { node, life });
         self.summaries[node].lives = life;
@@ -365,13 +360,13 @@ impl Replay {
 
     /// Records the inputs of a member, for the page.
     fn record_inputs(&mut self, now: Timestamp, node: usize, given: &RecordedTurn) {
-        let at = (node, self.members[node].life);
+        let incarnation = self.members[node].life;
         for input in &given.inputs {
             match input {
                 NodeInput::Message(message) | NodeInput::SnapshotReceived { message, .. } => {
                     self.record_arrival(now.0, node, message);
                 }
-                _ => self.history.on_input(now, at, input, &mut self.trace),
+                _ => self.history.on_input(now, node, incarnation, input, &mut self.trace),
             }
         }
     }

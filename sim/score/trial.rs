@@ -15,18 +15,30 @@ use anyhow::{Context as _, anyhow, bail};
 use crate::sample::Mutant;
 
 /// A tier and a profile.
-type Lane = (&'static str, &'static str);
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Lane {
+    tier: &'static str,
+    profile: &'static str,
+}
+
+impl Lane {
+    const fn new(tier: &'static str, profile: &'static str) -> Lane {
+        Lane { tier, profile }
+    }
+}
 
 /// Lanes that can reach the sans-IO crates, with their shares of the CPU time.
 const CORE_LANES: &[(Lane, u64)] = &[
-    (("core", "storm"), 4),
-    (("core", "swarm"), 3),
-    (("core", "ruin"), 1),
-    (("cluster", "swarm"), 2),
+    (Lane::new("core", "storm"), 4),
+    (Lane::new("core", "swarm"), 3),
+    (Lane::new("core", "ruin"), 1),
+    (Lane::new("cluster", "swarm"), 2),
 ];
-const SERVER_LANES: &[(Lane, u64)] = &[(("cluster", "swarm"), 1), (("cluster", "storm"), 1)];
+const SERVER_LANES: &[(Lane, u64)] =
+    &[(Lane::new("cluster", "swarm"), 1), (Lane::new("cluster", "storm"), 1)];
 /// The gRPC proxy uses the client, too.
-const CLIENT_LANES: &[(Lane, u64)] = &[(("cluster", "client"), 3), (("cluster", "swarm"), 1)];
+const CLIENT_LANES: &[(Lane, u64)] =
+    &[(Lane::new("cluster", "client"), 3), (Lane::new("cluster", "swarm"), 1)];
 /// A run hangs if it takes this many times as long as without the mutant, plus the margin.
 const HANG_FACTOR: u64 = 5;
 const HANG_MARGIN_S: u64 = 8;
@@ -147,7 +159,7 @@ impl Trials {
         );
         let mut command = Command::new("sh");
         command.args(["-c", &limits, "sh"]);
-        match lane.0 {
+        match lane.tier {
             "core" => command.arg(self.programs.join("norn-sim")).arg("one"),
             _ => command.arg(self.programs.join("norn-sim-cluster")),
         };
@@ -184,6 +196,7 @@ impl Trials {
     }
 }
 
-fn flags((tier, profile): Lane, seed: u64) -> [String; 6] {
+fn flags(lane: Lane, seed: u64) -> [String; 6] {
+    let Lane { tier, profile } = lane;
     ["--tier", tier, "--profile", profile, "--seed", &seed.to_string()].map(str::to_owned)
 }

@@ -35,7 +35,8 @@ pub(crate) fn check_absent(model: &Model, revision: i64, key: &Bytes) -> CheckRe
 pub(crate) fn check_elected(
     model: &Model,
     name: &[u8],
-    (key, created): (&Bytes, i64),
+    key: &Bytes,
+    created: i64,
     value: &Bytes,
 ) -> CheckResult {
     let was_created = model.get_at(key, created).is_some_and(|kv| kv.create_revision == created);

@@ -145,9 +145,10 @@ impl Monitors {
         self.has_lease_checkpoints |= node.config().lease_checkpoint;
         let member = self.members.entry(machine).or_default();
         let has_applied = member.applied != Some(node.applied());
-        let time = (node.now().ms, node.config().tick_ms);
-        let checked = (member.raft.check(node.raft(), time, &mut self.committed))
-            .and_then(|()| member.check(node, self.has_lease_checkpoints));
+        let now_ms = node.now().ms;
+        let tick_ms = node.config().tick_ms;
+        let raft_checked = member.raft.check(node.raft(), now_ms, tick_ms, &mut self.committed);
+        let checked = raft_checked.and_then(|()| member.check(node, self.has_lease_checkpoints));
 
         self.overlaps.observe(
             machine,

@@ -122,7 +122,8 @@ impl RaftMonitors {
     pub(crate) fn check(
         &mut self,
         raft: &RawNode,
-        (now_ms, tick_ms): (u64, u64),
+        now_ms: u64,
+        tick_ms: u64,
         committed: &mut Index,
     ) -> CheckResult {
         let awake_ms = self.at.awake_ms + now_ms.saturating_sub(self.at.now_ms).min(tick_ms);

@@ -78,14 +78,18 @@ pub(super) async fn install(deployment: &Deployment, rng: &mut Rng) {
         let spec = Spec { list: Vec::new(), state };
         let records = Default::default();
         deployment.tenants.borrow_mut().push(Tenant { spec, records, has_left_processes: false });
+
         let sizes: &[usize] = if tenant == 0 { &[1, 2, 3, 3, 3, 3, 5] } else { &[1, 3] };
         grow(deployment, tenant, *rng.pick(sizes), rng);
     }
+
     let has_data = |host: &Host| deployment.volume(&deployment.pod(*host)).is_used;
     while state == "new" && !deployment.hosts(|_| true).iter().all(has_data) {
         sleep(Duration::from_millis(100)).await;
     }
-    deployment.tenants.borrow_mut().iter_mut().for_each(|tenant| tenant.spec.state = "auto");
+    for tenant in deployment.tenants.borrow_mut().iter_mut() {
+        tenant.spec.state = "auto";
+    }
 }
 
 /// Lengthens the list, and starts the new pods. The others keep their flags.
@@ -98,8 +102,10 @@ fn grow(deployment: &Deployment, tenant: usize, count: usize, rng: &mut Rng) {
         }
         spec.list.extend(added.iter().cloned());
     }
+
     for entry in added {
-        deployment.start_after(deployment.create(tenant, entry), down_time(rng));
+        let host = deployment.create(tenant, entry);
+        deployment.start_after(host, down_time(rng));
     }
 }
 
@@ -113,7 +119,9 @@ pub(super) async fn run(deployment: &Rc<Deployment>, rng: &mut Rng) {
     let mut actions: Vec<_> = ACTIONS.into_iter().filter(|_| rng.chance_permille(500)).collect();
     actions.push(Action::Wipe);
     let burst_permille = *rng.pick(&[100, 500, 800]);
+
     for _ in 0..rng.between(1, ACTIONS_MAX) {
+        // In a burst, the action follows soon after a pod has made progress.
         let pause = Duration::from_micros(rng.heavy_tailed(ACTION_PAUSE_US));
         if rng.chance_permille(burst_permille) {
             let _ = timeout(pause, deployment.progressed.notified()).await;
@@ -122,6 +130,8 @@ pub(super) async fn run(deployment: &Rc<Deployment>, rng: &mut Rng) {
         } else {
             sleep(pause).await;
         }
+
+        // Some actions are aimed at the pod that has made progress last.
         let tenants = deployment.tenants.borrow().len();
         let listed: Vec<_> = (0..tenants).flat_map(|tenant| deployment.listed(tenant)).collect();
         let last = deployment.last_progress.get().host;
@@ -129,12 +139,14 @@ pub(super) async fn run(deployment: &Rc<Deployment>, rng: &mut Rng) {
         let host = if is_aimed { last } else { *rng.pick(&listed) };
         act(deployment, *rng.pick(&actions), host, rng);
     }
+
     sleep(Duration::from_micros(rng.heavy_tailed(2 * ACTION_PAUSE_US))).await;
     heal(deployment);
 }
 
 fn act(deployment: &Rc<Deployment>, action: Action, host: Host, rng: &mut Rng) {
     deployment.note(host, format!("{action:?}"));
+
     let pod = deployment.pod(host);
     let kind = *rng.pick(&[CrashKind::Process, CrashKind::Power]);
     let tenant = pod.tenant;
@@ -142,6 +154,7 @@ fn act(deployment: &Rc<Deployment>, action: Action, host: Host, rng: &mut Rng) {
     let edit = |change: &dyn Fn(&mut Tenant)| change(&mut deployment.tenants.borrow_mut()[tenant]);
     let outage = Duration::from_micros(rng.below(OUTAGE_US_MAX));
     let mut start = |host| deployment.start_after(host, down_time(rng));
+
     match action {
         Action::Crash => {
             deployment.kill(host, kind);
@@ -170,7 +183,9 @@ fn act(deployment: &Rc<Deployment>, action: Action, host: Host, rng: &mut Rng) {
         Action::Shrink | Action::Unlist if listed.len() == 1 => {}
         Action::Shrink | Action::Unlist => {
             edit(&|tenant| tenant.spec.list.retain(|entry| *entry != pod.entry));
-            if let (Action::Shrink, Some(status)) = (action, pod.status) {
+            if matches!(action, Action::Shrink)
+                && let Some(status) = pod.status
+            {
                 spawn_local(operator::remove(*rng.pick(&listed), status.id));
             }
         }
@@ -179,8 +194,11 @@ fn act(deployment: &Rc<Deployment>, action: Action, host: Host, rng: &mut Rng) {
             let host_name = format!("h{}", deployment.tenants.borrow()[tenant].records.len());
             let moved = Entry { host_name, ..pod.entry.clone() };
             edit(&|tenant| {
-                let old = tenant.spec.list.iter_mut().filter(|entry| **entry == pod.entry);
-                old.for_each(|entry| *entry = moved.clone());
+                for entry in &mut tenant.spec.list {
+                    if *entry == pod.entry {
+                        *entry = moved.clone();
+                    }
+                }
             });
             start(deployment.create(tenant, moved));
         }
@@ -236,6 +254,7 @@ fn heal(deployment: &Deployment) {
     for host in deployment.hosts(|pod| !pod.is_current) {
         deployment.delete(host, CrashKind::Process);
     }
+
     let tenants = deployment.tenants.borrow().len();
     for host in (0..tenants).flat_map(|tenant| deployment.listed(tenant)) {
         let pod = deployment.pod(host);
@@ -243,11 +262,13 @@ fn heal(deployment: &Deployment) {
             deployment.recreate(host, CrashKind::Process, true);
         }
     }
+
     // An unlisted member may lead, and then has to admit the listed ones.
     for host in deployment.hosts(|pod| pod.spec.state == "new") {
         deployment.kill(host, CrashKind::Process);
         deployment.pods.borrow_mut()[host].spec.state = "join";
     }
+
     for host in deployment.hosts(|_| true) {
         world::resume(host);
         deployment.start(host);

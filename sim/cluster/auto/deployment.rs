@@ -123,7 +123,11 @@ pub(super) struct Progress {
 }
 
 /// The end of a process, with its pod's incarnation.
-type Exit = (Host, u64, ProcessExit);
+struct Exit {
+    host: Host,
+    incarnation: u64,
+    exit: ProcessExit,
+}
 
 pub(super) struct Deployment {
     pub(super) tenants: RefCell<Vec<Tenant>>,
@@ -149,7 +153,9 @@ pub(super) struct Deployment {
     pub(super) steps: RefCell<Vec<String>>,
     pub(super) failure: RefCell<Option<Failure>>,
     pub(super) failed: Notify,
-    exits: (RefCell<Vec<Exit>>, Notify),
+    /// The exits that `supervise` has yet to handle.
+    exits: RefCell<Vec<Exit>>,
+    exited: Notify,
     /// Flags of all pods, which the seed varies.
     flags: Vec<String>,
     rng: RefCell<Rng>,
@@ -169,6 +175,7 @@ impl Deployment {
         if rng.chance_permille(400) {
             flags.extend(["--snapshot-count=20", "--snapshot-catchup-entries=10"].map(Into::into));
         }
+
         let deployment = Rc::new(Deployment {
             tenants: RefCell::default(),
             pods: RefCell::default(),
@@ -186,7 +193,8 @@ impl Deployment {
             steps: RefCell::default(),
             failure: RefCell::default(),
             failed: Notify::new(),
-            exits: Default::default(),
+            exits: RefCell::default(),
+            exited: Notify::new(),
             flags,
             rng: RefCell::new(rng),
         });
@@ -243,6 +251,7 @@ impl Deployment {
         let spec = self.spec(tenant);
         let records = &mut self.tenants.borrow_mut()[tenant].records;
         records.entry(entry.host_name.clone()).or_default().push(host);
+
         let mut volumes = self.volumes.borrow_mut();
         volumes.push(Volume::default());
         self.pods.borrow_mut().push(Pod {
@@ -282,6 +291,7 @@ impl Deployment {
             self.pods.borrow_mut()[new].volume = old.volume;
             self.pods.borrow_mut()[new].is_superseded = old.is_superseded;
         }
+
         let volume = if keeps_volume { "its" } else { "an empty" };
         self.note(host, format!("recreated @{new} with {volume} volume, after {kind:?}"));
         new
@@ -291,6 +301,7 @@ impl Deployment {
         let seed = self.rng.borrow_mut().next();
         // A frozen disk is one that has lost power.
         let kind = if world::disk_of(host).is_frozen() { CrashKind::Power } else { kind };
+
         let pod = &mut self.pods.borrow_mut()[host];
         if world::is_running(host) {
             pod.killed_at = world::now();
@@ -308,6 +319,7 @@ impl Deployment {
         });
     }
 
+    /// Starts `nornd` in a pod, unless it runs already or is meant to stay down.
     pub(super) fn start(&self, host: Host) {
         let pod = self.pod(host);
         // With `new`, a member that was removed exits for good.
@@ -315,59 +327,67 @@ impl Deployment {
         if world::is_running(host) || !pod.is_wanted || pod.is_stopped || has_ended {
             return;
         }
+
         self.note(host, format!("start, {} of {}", pod.spec.state, pod.spec.list.len()));
-        let list = pod.spec.list.iter().map(|entry| format!("{}={}", entry.name, entry.url()));
+        let args = self.command_line(&pod);
+
+        let incarnation = pod.incarnation + 1;
+        let was_removed = pod.was_removed;
+        self.pods.borrow_mut()[host] = Pod { incarnation, forces_new_cluster: false, ..pod };
+        world::start(host, "pod", move || async move {
+            let exit =
+                if was_removed { run_removed_nornd(args).await } else { run_nornd(args).await };
+            deployment().on_exit(host, incarnation, exit.expect("the harness' own command line"));
+        });
+    }
+
+    fn command_line(&self, pod: &Pod) -> Vec<String> {
+        let entries = pod.spec.list.iter();
+        let initial_cluster: Vec<_> =
+            entries.map(|entry| format!("{}={}", entry.name, entry.url())).collect();
         let mut args = vec![
             format!("--name={}", pod.entry.name),
             "--data-dir=/data".to_owned(),
             "--listen-client-urls=http://0.0.0.0:2379".to_owned(),
-            format!("--initial-cluster={}", list.into_iter().collect::<Vec<_>>().join(",")),
+            format!("--initial-cluster={}", initial_cluster.join(",")),
             format!("--initial-cluster-state={}", pod.spec.state),
             format!("--initial-cluster-token=t{}", pod.tenant),
             format!("--force-new-cluster={}", pod.forces_new_cluster),
         ];
         args.extend(self.flags.iter().chain(&pod.extra_flags).cloned());
+
         if pod.spec.state == "new" {
             args.push("--listen-peer-urls=http://0.0.0.0:2380".to_owned());
             args.push(format!("--initial-advertise-peer-urls={}", pod.entry.url()));
             args.push(format!("--advertise-client-urls=http://{}:2379", pod.entry.host_name));
         }
-        let incarnation = pod.incarnation + 1;
-        let was_removed = pod.was_removed;
-        self.pods.borrow_mut()[host] = Pod { incarnation, forces_new_cluster: false, ..pod };
-        world::start(host, "pod", move || async move {
-            let exit = match was_removed {
-                true => run_removed_nornd(args).await,
-                false => run_nornd(args).await,
-            };
-            deployment().on_exit(host, incarnation, exit.expect("the harness' own command line"));
-        });
+        args
     }
 
     pub(super) fn on_exit(&self, host: Host, incarnation: u64, exit: ProcessExit) {
-        self.exits.0.borrow_mut().push((host, incarnation, exit));
-        self.exits.1.notify_one();
+        self.exits.borrow_mut().push(Exit { host, incarnation, exit });
+        self.exited.notify_one();
     }
 
     /// Restarts processes that exit. A real server starts over, or stays idle after its removal,
     /// within its process.
     pub(super) async fn supervise(self: Rc<Self>) {
         loop {
-            self.exits.1.notified().await;
-            for (host, incarnation, exit) in self.exits.0.take() {
+            self.exited.notified().await;
+            for Exit { host, incarnation, exit } in self.exits.take() {
                 let pod = self.pod(host);
                 if pod.incarnation != incarnation {
                     continue;
                 }
+
                 self.note(host, format!("exit: {exit:?}"));
                 let may_fail =
                     pod.may_fail || pod.is_expected_to_exit || world::disk_of(host).is_frozen();
                 if exit == ProcessExit::Code(1) && !may_fail {
-                    self.fail(
-                        "A member that manages itself waits, and never exits.",
-                        format!("@{host}"),
-                    );
+                    let invariant = "A member that manages itself waits, and never exits.";
+                    self.fail(invariant, format!("@{host}"));
                 }
+
                 self.kill(host, CrashKind::Process);
                 self.pods.borrow_mut()[host].was_removed = exit == ProcessExit::Code(0);
                 self.pods.borrow_mut()[host].is_stopped = pod.is_expected_to_exit;

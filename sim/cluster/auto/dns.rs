@@ -32,6 +32,7 @@ impl Dns {
         }
     }
 
+    /// Returns how long a lookup takes, and the machine that it finds.
     pub(super) fn resolve(
         &mut self,
         deployment: &Deployment,
@@ -43,10 +44,12 @@ impl Dns {
         let tenants = deployment.tenants.borrow();
         let history = tenants[pods[from].tenant].records.get(name).map_or(&[][..], Vec::as_slice);
         let current = history.last().copied();
-        let quick = rng.heavy_tailed(LOOKUP_US);
+
+        let quick_us = rng.heavy_tailed(LOOKUP_US);
         if deployment.is_healed.get() {
-            return (Duration::from_micros(quick), current);
+            return (Duration::from_micros(quick_us), current);
         }
+
         let (record, expiry) = self.cache.entry((from, name.to_owned())).or_default();
         if *expiry <= world::now() {
             *expiry = world::now() + Duration::from_micros(rng.below(self.ttl_us_max));
@@ -61,7 +64,9 @@ impl Dns {
                 Some(_) => Some(rng.below(pods.len() as u64) as Host),
             };
         }
+
         let is_late = rng.chance_permille(self.late_permille);
-        (Duration::from_micros(if is_late { rng.below(LATE_US_MAX) } else { quick }), *record)
+        let delay_us = if is_late { rng.below(LATE_US_MAX) } else { quick_us };
+        (Duration::from_micros(delay_us), *record)
     }
 }

@@ -7,7 +7,6 @@ use norn_node::{Config, Node, NodeInput};
 use norn_raft::{EntryKind, Index, Message};
 use norn_server::platform::runtime::disk::Reader;
 use norn_server::platform::runtime::simulated::{Environment, Host};
-
 use norn_server::serve::ProcessExit;
 
 use super::deployment::{Deployment, Progress, Status};
@@ -116,7 +115,9 @@ impl Environment for SeededEnvironment {
 
     fn on_inputs(&mut self, host: Host, inputs: &[NodeInput]) {
         if let Some(monitors) = &mut self.monitors {
-            inputs.iter().for_each(|input| monitors.on_input(host, input));
+            for input in inputs {
+                monitors.on_input(host, input);
+            }
         }
     }
 
@@ -140,6 +141,7 @@ impl Environment for SeededEnvironment {
             has_pending_change: unapplied.any(|entry| entry.kind != EntryKind::Normal),
             members: node.members().clone(),
         });
+
         let mut newest = self.deployment.newest_members.borrow_mut();
         let (applied, members) = newest.entry(node.cluster_id()).or_default();
         if node.applied() > *applied {
@@ -151,6 +153,7 @@ impl Environment for SeededEnvironment {
     fn said(&mut self, host: Host, line: &str) {
         let fields: serde_json::Value = serde_json::from_str(line).expect("the log is JSON");
         let field = |name: &str| fields[name].as_str().unwrap_or_default();
+
         let step = PROGRESS.into_iter().find(|step| field("msg").contains(step));
         if step.is_some() || field("msg") == "waiting to serve" || field("level") == "fatal" {
             let details = ["msg", "local-member-id", "member-id", "reason", "error"].map(field);
@@ -160,6 +163,7 @@ impl Environment for SeededEnvironment {
             self.deployment.last_progress.set(Progress { host, step });
             self.deployment.progressed.notify_waiters();
         }
+
         // With `new`, a member cannot tell a stranger that awaits its URL from its own cluster.
         let has_strangers = self.deployment.pods.borrow().iter().any(|pod| pod.tenant != 0);
         let is_misled = has_strangers && field("error").contains("it must join that cluster");
@@ -169,6 +173,7 @@ impl Environment for SeededEnvironment {
         if field("msg").contains("is superseded") {
             self.deployment.pods.borrow_mut()[host].is_superseded = true;
         }
+
         if let Some(monitors) = &mut self.monitors
             && field("msg").contains("generated a member ID")
         {

@@ -99,8 +99,8 @@ impl Monitors {
         let pod = self.deployment.pod(host);
         let from = now();
         let until = now();
-        self.ids
-            .insert(id, GeneratedId { host, pod, from, until, is_current: true, initial_in: None });
+        let generated = GeneratedId { host, pod, from, until, is_current: true, initial_in: None };
+        self.ids.insert(id, generated);
     }
 
     pub(super) fn on_lookup(&mut self, from: Host, name: &str, to: Host) {
@@ -130,18 +130,24 @@ impl Monitors {
     }
 
     fn check_turn(&mut self, host: Host, node: &Node<Reader>) -> CheckResult {
-        if !std::mem::replace(&mut self.process(host).has_turned, true) {
+        if !self.process(host).has_turned {
+            self.process(host).has_turned = true;
             self.update_ids(host);
             self.check_start(host, node)?;
         }
+
         let raft = node.raft();
         let last = raft.last_index().0;
         let process = self.process(host);
         process.commits.entry(raft.committed().0).or_insert_with(now);
         let joins = std::mem::take(&mut process.joins);
         let checked = std::mem::replace(&mut process.checked_index, last);
-        let appended = (checked + 1..=last).filter(|_| node.is_leader());
-        for entry in appended.filter_map(|index| raft.entry(Index(index))) {
+        if !node.is_leader() {
+            return Ok(());
+        }
+
+        // Only the changes of its own term are this leader's decisions.
+        for entry in (checked + 1..=last).filter_map(|index| raft.entry(Index(index))) {
             if entry.kind == EntryKind::ConfChange && entry.term == raft.term() {
                 let change = codec::decode_conf_change(entry.data.clone()).expect("a change");
                 self.check_change(host, node, &change, &joins)?;
@@ -150,6 +156,7 @@ impl Monitors {
         Ok(())
     }
 
+    /// Checks the identity with which a process has started, if its volume did not have it before.
     fn check_start(&mut self, host: Host, node: &Node<Reader>) -> CheckResult {
         let pod = self.deployment.pod(host);
         let cluster = node.cluster_id();
@@ -159,33 +166,41 @@ impl Monitors {
         if volume.identity == Some((cluster, id)) || pod.spec.state == "new" {
             return Ok(());
         }
+
         require(!volume.is_used, NEVER_REUSED, || format!("{volume:x?} is now {id:x}"))?;
         let is_own = self.ids.get(&id).is_some_and(|generated| generated.pod.volume == pod.volume);
         require(is_own, ONE_DIRECTORY, || format!("it has not generated {id:x}"))?;
+
         if is_new_cluster { self.check_bootstrap(&pod, node) } else { Ok(()) }
     }
 
+    /// Checks that all initial members agree on the list, and were empty at one common moment.
     fn check_bootstrap(&mut self, own: &Pod, node: &Node<Reader>) -> CheckResult {
         let cluster = node.cluster_id();
         let mut names = BTreeSet::new();
         let mut from = Duration::ZERO;
         let mut until = now();
+
         for voter in node.raft().conf_state().voters {
             let unknown = || Failure::new(ONE_CLUSTER, format!("no server has generated {voter}"));
             let id = self.ids.get_mut(&voter.0).ok_or_else(unknown)?;
             let Pod { tenant, spec, entry, .. } = &id.pod;
             let agrees = *tenant == own.tenant && *spec == own.spec && spec.state == "auto";
             require(agrees, ONE_CLUSTER, || format!("{voter} has {spec:?} of tenant {tenant}"))?;
+
             let is_free = id.initial_in.replace(cluster).is_none_or(|other| other == cluster);
             require(is_free, ONE_CLUSTER, || format!("{voter} is in two clusters"))?;
+
             from = from.max(id.from);
             until = until.min(id.until);
             names.insert(entry.name.clone());
         }
+
         require(names.len() == own.spec.list.len(), ONE_CLUSTER, || format!("only {names:?}"))?;
         require(from <= until, ONE_CLUSTER, || {
             format!("one ID ends {until:?}, one begins {from:?}")
         })?;
+
         // A process that was left running can stand in for its successor: a documented limit.
         let may_be_stale = self.deployment.tenants.borrow()[own.tenant].has_left_processes;
         let with_data = self.deployment.hosts(|pod| {
@@ -213,18 +228,21 @@ impl Monitors {
             let is_wanted = self.deployment.removals.borrow().contains(&id);
             return require(is_wanted, ONLY_ON_REQUEST, describe);
         }
+
+        // The change must have been caused by a request to join in this turn.
         let context: ChangeContext = serde_json::from_slice(&change.context).expect("a context");
         let has_url = |join: &JoinRequest| join.peer_urls.starts_with(&context.member.peer_urls);
         let is_cause = |join: &&JoinRequest| join.id == id || (is_removal && has_url(join));
         let join = joins.iter().find(is_cause);
         let sender = join.and_then(|join| Some((join, self.ids.get(&join.id)?.pod.clone())));
         let (join, sender) = sender.ok_or_else(|| Failure::new(ONLY_ON_REQUEST, describe()))?;
+
         let leader = self.deployment.pod(host);
         let volume = self.deployment.volume(&sender);
         let is_invited = sender.tenant == leader.tenant && leader.spec.state != "new";
         let is_free = volume
             .identity
-            .is_none_or(|identity| identity.1 != join.id || identity.0 == node.cluster_id());
+            .is_none_or(|(cluster, member)| member != join.id || cluster == node.cluster_id());
         require(is_invited && (is_free || !context.is_promote), ONLY_ON_REQUEST, describe)?;
 
         let process = self.process(host);
@@ -237,14 +255,20 @@ impl Monitors {
             let is_joining = context.is_promote && **voter == id;
             **voter == node.id() || is_joining || process.heard.get(voter) >= Some(&since)
         };
+
         // A sole voter has already applied the change.
         let mut before: BTreeSet<_> = node.members().voters().map(|member| member.id).collect();
         before.retain(|voter| !context.is_promote || *voter != id);
         let mut after = before.clone();
-        after.extend(context.is_promote.then_some(id));
-        after.retain(|voter| !is_removal || *voter != id);
+        if context.is_promote {
+            after.insert(id);
+        }
+        if is_removal {
+            after.remove(&id);
+        }
+
         let has_quorum =
-            |all: &BTreeSet<u64>| all.iter().filter(responds).count() >= quorum(all.len());
+            |voters: &BTreeSet<u64>| voters.iter().filter(responds).count() >= quorum(voters.len());
         require(has_quorum(&before) && has_quorum(&after), QUORUM_KEPT, describe)?;
         require(after.len() <= VOTERS_MAX, QUORUM_KEPT, describe)?;
 
@@ -256,6 +280,7 @@ impl Monitors {
             let is_predecessor = node.members().member(id).is_none_or(has_url) && id != join.id;
             require(is_predecessor && !is_connected, PREDECESSOR_ONLY, describe)?;
         }
+
         // The request has arrived at the earliest when the commit index became what it names.
         let next = process.commits.range(join.commit + 1..).next();
         let is_fresh = next.is_none_or(|(_, at)| is_recent(&at));

@@ -25,7 +25,7 @@ const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(90);
 const ALL_VOTE: &str = "Once faults end and a quorum has data, every listed member votes.";
 const NOTHING_LOST: &str = "Every member has every write that its cluster has acknowledged.";
 
-/// `None` if the call fails.
+/// Makes one call on a new connection. Returns `None` if it fails or times out.
 pub(super) async fn call<R: Message + Default>(
     host: Host,
     method: Method,
@@ -33,10 +33,9 @@ pub(super) async fn call<R: Message + Default>(
 ) -> Option<R> {
     let call =
         async { Channel::open(host, CALL_TIMEOUT).await?.request(Rpc::of(method), request).await };
-    timeout(if method == Method::Range { RANGE_TIMEOUT } else { CALL_TIMEOUT }, call)
-        .await
-        .ok()?
-        .ok()
+    let time_allowed = if method == Method::Range { RANGE_TIMEOUT } else { CALL_TIMEOUT };
+    let result = timeout(time_allowed, call).await.ok()?;
+    result.ok()
 }
 
 /// `nornctl member remove`.
@@ -46,11 +45,13 @@ pub(super) async fn remove(through: Host, id: u64) {
     call::<()>(through, Method::MemberRemove, &pb::MemberRemoveRequest { id }).await;
 }
 
+/// Polls a tenant until all its listed members vote, and intervenes as a person would.
 pub(super) async fn converge(deployment: &Deployment, tenant: usize) {
     let began = world::now();
     let mut led_at = world::now();
     while world::now() - began < CONVERGENCE_TIMEOUT {
         sleep(POLL_INTERVAL).await;
+
         let listed = deployment.listed(tenant);
         let statuses: Vec<_> =
             listed.iter().filter_map(|host| deployment.pod(*host).status).collect();
@@ -75,8 +76,9 @@ fn fail_to_converge(deployment: &Deployment, tenant: usize) {
         let Pod { entry, status, was_removed, .. } = deployment.pod(host);
         format!("@{host} {} removed: {was_removed} {status:x?}", entry.host_name)
     };
-    let pods = deployment.hosts(|pod| pod.tenant == tenant).into_iter().map(describe);
-    deployment.fail(ALL_VOTE, pods.into_iter().collect::<Vec<_>>().join("\n"));
+    let hosts = deployment.hosts(|pod| pod.tenant == tenant);
+    let pods: Vec<_> = hosts.into_iter().map(describe).collect();
+    deployment.fail(ALL_VOTE, pods.join("\n"));
 }
 
 /// Whether all listed pods vote in the cluster, and serve its acknowledged writes.
@@ -87,6 +89,7 @@ async fn has_converged(deployment: &Deployment, listed: &[Host], cluster: u64) -
     if !listed.iter().all(|host| deployment.pod(*host).status.is_some_and(votes)) {
         return false;
     }
+
     let acknowledged = deployment.acknowledged.borrow().clone();
     let key = Bytes::from_static(b"k");
     let range_end = Bytes::from_static(b"l");
@@ -98,6 +101,7 @@ async fn has_converged(deployment: &Deployment, listed: &[Host], cluster: u64) -
             deployment.note(*host, "votes, but serves no read");
             return false;
         };
+
         let keys: BTreeSet<_> = kvs.iter().map(|pair| &pair.key).collect();
         let lost = acknowledged
             .iter()
@@ -105,6 +109,8 @@ async fn has_converged(deployment: &Deployment, listed: &[Host], cluster: u64) -
         if lost.is_some() || *first.get_or_insert_with(|| kvs.clone()) != kvs {
             deployment.fail(NOTHING_LOST, format!("@{host} differs, or lacks {lost:x?}"));
         }
+
+        // The other members are read at the first one's revision, so that their keys must be equal.
         if all.revision == 0 {
             all.revision = header.unwrap_or_default().revision;
         }
@@ -122,11 +128,13 @@ async fn clear_leftovers(deployment: &Deployment, tenant: usize, cluster: u64) {
             deployment.start(deployment.recreate(host, CrashKind::Process, false));
         }
     }
+
     let leads = |pod: &Pod| {
         pod.status.as_ref().is_some_and(|status| status.cluster == cluster && status.is_leader)
     };
     let Some(&leader) = deployment.hosts(leads).first() else { return };
     let members = deployment.pod(leader).status.expect("it leads").members;
+
     let is_full = members.len() >= VOTERS_MAX;
     for member in members.iter().filter(|member| !is_listed(deployment, tenant, member)) {
         if is_full || member.is_learner || !is_running(deployment, cluster, member.id) {
@@ -157,12 +165,15 @@ fn recover(deployment: &Deployment, tenant: usize) {
             || pod.is_superseded
             || pod.status.is_some_and(|status| status.has_leaders_entries || !knows_all(&status))
     };
+
     let is_join_only = deployment.spec(tenant).state == "join";
     let statuses = || listed.iter().filter_map(|host| Some((*host, deployment.pod(*host).status?)));
     let has_quorum = statuses().any(|(_, status)| can_be_elected(deployment, &status));
     if has_quorum || !(is_join_only || listed.iter().any(needs_person)) {
         return fail_to_converge(deployment, tenant);
     }
+
+    // One member that can continue forces a new cluster. Without one, the tenant bootstraps again.
     let can_continue = |(host, status): &(Host, Status)| {
         let is_voter = status.members.voters().any(|member| member.id == status.id);
         is_voter && !status.has_pending_change && deployment.volume(&deployment.pod(*host)).is_used
@@ -175,8 +186,9 @@ fn recover(deployment: &Deployment, tenant: usize) {
     } else {
         deployment.tenants.borrow_mut()[tenant].spec.state = "auto";
     }
+
     for host in deployment.hosts(|pod| pod.tenant == tenant) {
-        let is_survivor = survivor.as_ref().is_some_and(|survivor| survivor.0 == host);
+        let is_survivor = survivor.as_ref().is_some_and(|(survivor, _)| *survivor == host);
         if !listed.contains(&host) {
             deployment.delete(host, CrashKind::Process);
         } else if is_survivor || needs_person(&host) || is_join_only {
@@ -193,6 +205,7 @@ fn can_be_elected(deployment: &Deployment, own: &Status) -> bool {
     let voters: Vec<_> = newest.voters().map(|member| member.id).collect();
     let running = voters.iter().filter(|id| is_running(deployment, own.cluster, **id));
     let is_changing = |other: &Status| other.cluster == own.cluster && other.has_pending_change;
+
     own.members.conf_state() == newest.conf_state()
         && voters.contains(&own.id)
         && running.count() >= quorum(voters.len())

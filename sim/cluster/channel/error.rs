@@ -74,13 +74,11 @@ impl CallError {
                     || message.starts_with("grpc: "))
             }
         };
-        match is_valid {
-            true => CallError::Status(message),
-            false => violation(
-                "A well-formed request gets one of etcd's errors.",
-                format!("code {code}: {message}"),
-            ),
+        if !is_valid {
+            let detail = format!("code {code}: {message}");
+            return violation("A well-formed request gets one of etcd's errors.", detail);
         }
+        CallError::Status(message)
     }
 
     /// The node's error, if the status carries one. Otherwise a timeout.

@@ -22,7 +22,6 @@ use tokio::sync::{Mutex, mpsc};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
-
 use tokio_tungstenite::tungstenite::protocol::Role;
 
 use super::error::{CallError, violation};
@@ -48,9 +47,11 @@ fn broken(error: hyper::Error) -> CallError {
     if error.is_parse() { violation(INVARIANT, error.to_string()) } else { CallError::Silence }
 }
 
+/// Makes a call as a POST, whose request and response bodies are both streamed.
 pub(super) async fn run(connection: Connection, exchange: TransportCall) -> Result<(), CallError> {
     let TransportCall { rpc, token, deadline, style, mut requests, responses } = exchange;
     let method = descriptor(rpc);
+
     let prefix = if style.variant % 5 == 1 { "v3beta" } else { "v3" };
     let mut head = Request::post(format!("/{prefix}/{}", rpc.path)).header("host", "norn");
     let optional = [
@@ -59,13 +60,18 @@ pub(super) async fn run(connection: Connection, exchange: TransportCall) -> Resu
         ("grpc-metadata-hasleader", style.requires_leader.then(|| "true".to_owned())),
         ("grpc-metadata-x-trace", style.metadata()),
     ];
-    for (name, value) in optional.into_iter().filter_map(|(name, value)| Some((name, value?))) {
-        head = head.header(name, value);
+    for (name, value) in optional {
+        if let Some(value) = value {
+            head = head.header(name, value);
+        }
     }
+
     let (parts, body) = mpsc::unbounded_channel();
     let request = head
         .body(StreamBody::new(UnboundedReceiverStream::new(body)))
         .expect("the headers are valid");
+
+    // The upload never completes, so that only the response ends the call.
     let upload = async {
         while let Some(message) = requests.recv().await {
             // Requests that are ready share a chunk.
@@ -81,15 +87,20 @@ pub(super) async fn run(connection: Connection, exchange: TransportCall) -> Resu
         drop(parts);
         std::future::pending::<()>().await;
     };
+
     let mut sender = connection.lock().await;
     sender.ready().await.map_err(|_| CallError::Untouched)?;
     tokio::select! {
         biased;
         () = upload => unreachable!(),
-        ended = async { download(&method, sender.send_request(request).await.map_err(broken)?, &responses).await } => ended,
+        ended = async {
+            let response = sender.send_request(request).await.map_err(broken)?;
+            download(&method, response, &responses).await
+        } => ended,
     }
 }
 
+/// Delivers the responses in a body: one per line for a stream, and otherwise the whole body.
 async fn download(
     method: &MethodDescriptor,
     response: Response<Incoming>,
@@ -106,22 +117,29 @@ async fn download(
             }
         }
     }
-    match head.status.is_success() {
-        true if !method.is_server_streaming() => {
-            TransportCall::deliver(responses, from_json(method, parse(&buffer)?)?).await
-        }
-        true if buffer.is_empty() => Ok(()),
-        true => Err(violation(INVARIANT, format!("an incomplete line: {buffer:?}"))),
-        false => parse(&buffer).and_then(|body| Err(status(body.get("error").unwrap_or(&body)))),
+
+    if !head.status.is_success() {
+        let body = parse(&buffer)?;
+        return Err(status(body.get("error").unwrap_or(&body)));
     }
+    if !method.is_server_streaming() {
+        let response = from_json(method, parse(&buffer)?)?;
+        return TransportCall::deliver(responses, response).await;
+    }
+    if !buffer.is_empty() {
+        return Err(violation(INVARIANT, format!("an incomplete line: {buffer:?}")));
+    }
+    Ok(())
 }
 
+/// Makes a streaming call over a WebSocket, with one message per request or response.
 pub(super) async fn run_websocket(
     connection: Connection,
     exchange: TransportCall,
 ) -> Result<(), CallError> {
     let TransportCall { rpc, token, style, mut requests, responses, .. } = exchange;
     let method = descriptor(rpc);
+
     let mut head = Request::get(format!("/v3/{}", rpc.path))
         .header("host", "norn")
         .header("connection", "Upgrade")
@@ -136,20 +154,15 @@ pub(super) async fn run_websocket(
         None => head,
     };
     let empty = UnboundedReceiverStream::new(mpsc::unbounded_channel().1);
+
     let mut sender = connection.lock().await;
     sender.ready().await.map_err(|_| CallError::Untouched)?;
-    let response = sender
-        .send_request(head.body(StreamBody::new(empty)).expect("the headers are valid"))
-        .await
-        .map_err(broken)?;
-    let header =
-        |name| response.headers().get(name).map(|value| value.as_bytes().to_ascii_lowercase());
-    let accept = WEBSOCKET_ACCEPT.to_ascii_lowercase();
-    let is_upgraded = ["connection", "upgrade", "sec-websocket-accept"].map(header)
-        == ["upgrade", "websocket", &accept].map(|value| Some(value.into()));
-    if response.status() != StatusCode::SWITCHING_PROTOCOLS || !is_upgraded {
+    let request = head.body(StreamBody::new(empty)).expect("the headers are valid");
+    let response = sender.send_request(request).await.map_err(broken)?;
+    if !accepts_websocket(&response) {
         return Err(violation(INVARIANT, format!("{response:?}")));
     }
+
     let upgraded = TokioIo::new(hyper::upgrade::on(response).await.map_err(broken)?);
     let mut socket = WebSocketStream::from_raw_socket(upgraded, Role::Client, None).await;
     loop {
@@ -163,13 +176,31 @@ pub(super) async fn run_websocket(
                 socket.send(text).await.map_err(|_| CallError::Silence)?;
             }
             received = socket.next() => match received {
-                Some(Ok(Message::Text(line))) => TransportCall::deliver(&responses, from_line(&method, line.as_bytes())?).await?,
+                Some(Ok(Message::Text(line))) => {
+                    let response = from_line(&method, line.as_bytes())?;
+                    TransportCall::deliver(&responses, response).await?;
+                }
                 Some(Ok(Message::Pong(_))) => {}
-                Some(Ok(Message::Close(Some(reason)))) => return Err(violation(INVARIANT, format!("{reason:?}"))),
+                Some(Ok(Message::Close(Some(reason)))) => {
+                    return Err(violation(INVARIANT, format!("{reason:?}")));
+                }
                 _ => return Err(CallError::Silence),
             },
         }
     }
+}
+
+/// Whether a response completes the opening handshake (RFC 6455, section 4.2.2).
+fn accepts_websocket(response: &Response<Incoming>) -> bool {
+    let has_header = |name: &str, expected: &str| {
+        let value = response.headers().get(name);
+        value.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(expected.as_bytes()))
+    };
+
+    response.status() == StatusCode::SWITCHING_PROTOCOLS
+        && has_header("connection", "upgrade")
+        && has_header("upgrade", "websocket")
+        && has_header("sec-websocket-accept", WEBSOCKET_ACCEPT)
 }
 
 fn descriptor(rpc: Rpc) -> MethodDescriptor {
@@ -189,10 +220,12 @@ fn to_json(method: &MethodDescriptor, message: Bytes, variant: u64) -> String {
         .stringify_64_bit_integers(!bit(9))
         .use_enum_numbers(bit(10))
         .skip_default_fields(!bit(11));
+
     let message = DynamicMessage::decode(method.input(), message).expect("a valid request");
     let value = message
         .serialize_with_options(serde_json::value::Serializer, &options)
         .expect("it has a JSON form");
+
     let text = if bit(12) { format!("{value:#}") } else { value.to_string() };
     if bit(13) { text.replace('/', "\\/").replace('A', "\\u0041") } else { text }
 }
@@ -204,11 +237,10 @@ fn parse(text: &[u8]) -> Result<Value, CallError> {
 }
 
 fn from_json(method: &MethodDescriptor, value: Value) -> Result<Bytes, CallError> {
-    let message = DynamicMessage::deserialize(method.output(), &value);
-    Ok(message
-        .map_err(|error| violation(INVARIANT, format!("{error}: {value}")))?
-        .encode_to_vec()
-        .into())
+    match DynamicMessage::deserialize(method.output(), &value) {
+        Ok(message) => Ok(message.encode_to_vec().into()),
+        Err(error) => Err(violation(INVARIANT, format!("{error}: {value}"))),
+    }
 }
 
 /// A line of a stream has a response or the final status.

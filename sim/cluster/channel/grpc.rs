@@ -45,6 +45,7 @@ pub(super) async fn run(
     exchange: TransportCall,
 ) -> Result<(), CallError> {
     let TransportCall { rpc, token, deadline, style, requests, responses } = exchange;
+
     let mut head =
         Request::post(format!("http://norn/{}.{}/{}", rpc.package, rpc.service, rpc.method))
             .header("content-type", "application/grpc")
@@ -60,15 +61,21 @@ pub(super) async fn run(
         ("hasleader", style.requires_leader.then(|| "true".to_owned())),
         ("x-trace", style.metadata()),
     ];
-    for (name, value) in optional.into_iter().filter_map(|(name, value)| Some((name, value?))) {
-        head = head.header(name, value);
+    for (name, value) in optional {
+        if let Some(value) = value {
+            head = head.header(name, value);
+        }
     }
     let head = head.body(()).expect("the headers are valid");
+
     let (response, body) = connection.ready().await?.send_request(head, false)?;
     tokio::select! {
         biased;
         // A broken connection is reported by the other half.
-        () = async { let _ = upload(body, requests, style).await; std::future::pending().await } => unreachable!(),
+        () = async {
+            let _ = upload(body, requests, style).await;
+            std::future::pending::<()>().await;
+        } => unreachable!(),
         ended = download(response, &responses) => ended,
     }
 }
@@ -82,12 +89,14 @@ async fn upload(
         // Requests that are ready share a frame.
         let ready = [message].into_iter().chain(std::iter::from_fn(|| requests.try_recv().ok()));
         let frames: Vec<_> = ready.map(|message| frame(&message, style.is_compressed)).collect();
+
         let mut parts = style.split(frames.concat().into());
         let last = parts.pop().expect("a message has a prefix");
         for part in parts {
             body.send_data(part, false)?;
             style.pause_between_parts().await;
         }
+
         // Some clients end the stream with an empty frame of its own.
         let is_end = requests.is_closed() && requests.is_empty() && style.variant % 3 != 1;
         body.send_data(last, is_end)?;
@@ -104,6 +113,7 @@ fn frame(message: &[u8], is_compressed: bool) -> Bytes {
         encoder.write_all(message).and_then(|()| encoder.finish()).expect("memory takes it")
     });
     let payload = compressed.as_deref().unwrap_or(message);
+
     let mut framed = BytesMut::with_capacity(PREFIX_BYTES + payload.len());
     framed.put_u8(is_compressed.into());
     framed.put_u32(payload.len() as u32);
@@ -120,6 +130,7 @@ async fn download(
     if head.status != http::StatusCode::OK || !is_grpc {
         return Err(violation(FRAMING, format!("{head:?}")));
     }
+
     let mut buffer = BytesMut::new();
     while let Some(data) = body.data().await {
         let data = data?;
@@ -129,14 +140,13 @@ async fn download(
         }
         body.flow_control().release_capacity(data.len())?;
     }
+
     // A response without messages has its status in its only header block.
     check_status(&body.trailers().await?.unwrap_or(head.headers))?;
-    match buffer.is_empty() {
-        true => Ok(()),
-        false => {
-            Err(violation(FRAMING, format!("{} bytes of an incomplete message", buffer.len())))
-        }
+    if !buffer.is_empty() {
+        return Err(violation(FRAMING, format!("{} bytes of an incomplete message", buffer.len())));
     }
+    Ok(())
 }
 
 fn take_message(buffer: &mut BytesMut) -> Result<Option<Bytes>, CallError> {
@@ -150,11 +160,13 @@ fn take_message(buffer: &mut BytesMut) -> Result<Option<Bytes>, CallError> {
     if buffer.len() < PREFIX_BYTES + length {
         return Ok(None);
     }
+
     buffer.advance(PREFIX_BYTES);
     let message = buffer.split_to(length).freeze();
     if flag == 0 {
         return Ok(Some(message));
     }
+
     let mut plain = Vec::new();
     let read = flate2::read::GzDecoder::new(&message[..]).read_to_end(&mut plain);
     read.map(|_| Some(plain.into())).map_err(|error| violation(FRAMING, error.to_string()))

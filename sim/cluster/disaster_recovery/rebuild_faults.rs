@@ -47,10 +47,10 @@ pub(super) struct RebuildFaults {
 
 impl RebuildFaults {
     pub(super) fn begin(rng: &mut Rng) -> Rc<RebuildFaults> {
-        let troubles = Rc::<RebuildFaults>::default();
-        spawn_local(Rc::clone(&troubles).supervise(rng.fork(1)));
-        spawn_local(Rc::clone(&troubles).write(rng.fork(2)));
-        troubles
+        let faults = Rc::<RebuildFaults>::default();
+        spawn_local(Rc::clone(&faults).supervise(rng.fork(1)));
+        spawn_local(Rc::clone(&faults).write(rng.fork(2)));
+        faults
     }
 
     /// Keeps a member running with this command line from now on.
@@ -77,12 +77,10 @@ impl RebuildFaults {
             for (key, revision) in acknowledged {
                 let found = all.iter().find(|kv| kv.key == key);
                 if found.is_none_or(|kv| (kv.mod_revision, kv.version) != (revision, 1)) {
+                    let invariant = "A new cluster keeps its acknowledged writes.";
                     let detail =
                         format!("n{}: {key:?} of revision {revision}: {found:?}", host + 1);
-                    return Err(Failure::new(
-                        "A new cluster keeps its acknowledged writes.",
-                        detail,
-                    ));
+                    return Err(Failure::new(invariant, detail));
                 }
             }
         }
@@ -93,10 +91,15 @@ impl RebuildFaults {
         self.members.borrow().keys().copied().collect()
     }
 
+    /// Draws whether a fault occurs now, and counts it against those of this step.
     fn should_inject(&self, rng: &mut Rng, permille: u64) -> bool {
-        let strikes = self.faults_left.get() > 0 && rng.chance_permille(permille);
-        self.faults_left.set(self.faults_left.get() - u32::from(strikes));
-        strikes
+        let faults_left = self.faults_left.get();
+        if faults_left == 0 || !rng.chance_permille(permille) {
+            return false;
+        }
+
+        self.faults_left.set(faults_left - 1);
+        true
     }
 
     /// Causes the faults, and starts members again, as systemd does.
@@ -104,6 +107,7 @@ impl RebuildFaults {
         let state = state();
         loop {
             madsim::time::sleep(POLL_INTERVAL).await;
+
             for event in state.events.take() {
                 let Event::Ended { host, incarnation: NEW_INCARNATION, how } = event else {
                     continue;
@@ -116,26 +120,36 @@ impl RebuildFaults {
                 }
                 crash(host, CrashKind::Power, &mut rng);
             }
+
             for (&host, args) in &*self.members.borrow() {
                 if !world::is_running(host) {
-                    if let Some((_, sync)) = self.interrupted.get().filter(|(of, _)| *of == host) {
-                        world::disk_of(host).freeze_at_sync(sync);
-                        let next = sync + rng.between(1, 2);
-                        self.interrupted.set((next <= START_SYNCS_MAX).then_some((host, next)));
-                    } else if self.should_inject(&mut rng, 400) {
-                        world::disk_of(host).freeze_at_sync(rng.between(1, START_SYNCS_MAX));
-                    }
+                    self.arm_power_loss_at_start(host, &mut rng);
                     start_member(host, args.clone());
                 } else if world::disk_of(host).is_frozen() {
                     crash(host, CrashKind::Power, &mut rng);
                 } else if self.should_inject(&mut rng, 100) {
-                    crash(host, members::crash_kind(rng.chance_permille(700)), &mut rng);
+                    let kind = members::crash_kind(rng.chance_permille(700));
+                    crash(host, kind, &mut rng);
                 } else if self.should_inject(&mut rng, 30) {
                     let machines = state.options.machines();
                     let links = Network::draw_partition(&mut rng, machines, Some(host));
                     members::partition(&state, links, rng.between(100_000, 2_000_000));
                 }
             }
+        }
+    }
+
+    /// Lets the power fail at a sync of the next start: always on the interrupted machine, and
+    /// sometimes on the others.
+    fn arm_power_loss_at_start(&self, host: usize, rng: &mut Rng) {
+        if let Some((interrupted, sync)) = self.interrupted.get()
+            && interrupted == host
+        {
+            world::disk_of(host).freeze_at_sync(sync);
+            let next = sync + rng.between(1, 2);
+            self.interrupted.set((next <= START_SYNCS_MAX).then_some((host, next)));
+        } else if self.should_inject(rng, 400) {
+            world::disk_of(host).freeze_at_sync(rng.between(1, START_SYNCS_MAX));
         }
     }
 

@@ -24,8 +24,13 @@ pub(super) async fn replace_in_place(state: &Rc<State>, rng: &mut Rng, client_ho
     if !state.options.has_part("replaced", 4, &[Focus::Membership]) || state.options.nodes != 3 {
         return;
     }
+
     abandon_old_cluster(state, rng, client_host);
-    (0..state.options.machines()).for_each(|host| world::kill(host, CrashKind::Process, 0));
+    for host in 0..state.options.machines() {
+        world::kill(host, CrashKind::Process, 0);
+    }
+
+    // A member that has exited explains a failure better than the failed write does.
     let replaced = replace().await;
     for event in state.events.take() {
         if let Event::Ended { host, incarnation: NEW_INCARNATION, how } = event {
@@ -44,12 +49,14 @@ async fn replace() -> CheckResult {
             world::replace_disk(host);
             start_member(host, InitialCluster::three_members(token).command_line(host));
         }
+
         // An initial member that has never served would look like one that was added but has not
         // started.
         for host in 0..members {
             check_writable(host, token).await?;
         }
     }
+
     madsim::time::sleep(CORRUPTION_CHECK_PERIOD).await;
     let invariant = "A cluster counts only responses from its own members.";
     check_writable(0, "more").await.map_err(|failure| Failure { promise: invariant, ..failure })

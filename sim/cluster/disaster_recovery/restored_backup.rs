@@ -35,6 +35,7 @@ pub(super) async fn restore_backup(state: &Rc<State>, rng: &mut Rng, client_host
     if !is_followed || state.options.machines() < backups::MEMBERS {
         return;
     }
+
     abandon_old_cluster(state, rng, client_host);
     if let Err(failure) = restore(state, rng, &backup).await {
         state.fail(failure);
@@ -48,22 +49,24 @@ async fn restore(state: &State, rng: &mut Rng, backup: &Backup) -> CheckResult {
     faults.interrupt_starts(rng.below(backups::MEMBERS as u64) as usize);
     let bump = *rng.pick(&[0, REVISION_BUMP]);
     let has_kubeadm_flags = rng.chance_permille(750);
+
     for host in 0..backups::MEMBERS {
         crash(host, CrashKind::Process, rng);
         backups::restore(state, backup, host, bump.unsigned_abs())
             .map_err(|error| Failure::new("A saved snapshot can be restored.", error))?;
+
         let all = InitialCluster::three_members(backups::TOKEN);
         // kubeadm lists only the members that have joined before.
         let joined = InitialCluster { hosts: &all.hosts[..=host], is_joined: host > 0, ..all };
-        faults.run(host, if has_kubeadm_flags { joined } else { all }.command_line(host));
+        let cluster = if has_kubeadm_flags { joined } else { all };
+        faults.run(host, cluster.command_line(host));
         madsim::time::sleep(Duration::from_millis(rng.below(2_000))).await;
     }
+
     for host in 0..backups::MEMBERS {
-        check_matches_old_cluster(
-            host,
-            saved,
-            &read_all(host, saved + bump).await?.unwrap_or_default(),
-        )?;
+        let restored = read_all(host, saved + bump).await?.unwrap_or_default();
+        check_matches_old_cluster(host, saved, &restored)?;
+
         if bump > 0
             && (read_all(host, saved).await?.is_some() || watch_delivers_events(host, saved).await)
         {

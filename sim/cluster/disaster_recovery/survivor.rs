@@ -31,22 +31,26 @@ pub(super) async fn force_new_cluster(state: &Rc<State>, rng: &mut Rng, client_h
     {
         return;
     }
+
+    // The survivor is a healthy voter, whose revision the model knows.
     let with_revision = |host: usize| {
         let member = &state.members.borrow()[host];
         let (applied, ..) = member.place.filter(|_| !member.may_end && !member.is_rotten)?;
         Some((host, state.raft.borrow().model.at_index.get(&applied)?.0))
     };
-    let fit: Vec<_> = state.running_voters().into_iter().filter_map(with_revision).collect();
-    if fit.is_empty() {
+    let candidates: Vec<_> = state.running_voters().into_iter().filter_map(with_revision).collect();
+    if candidates.is_empty() {
         return;
     }
-    let (survivor, revision) = *rng.pick(&fit);
+    let (survivor, revision) = *rng.pick(&candidates);
+
     abandon_old_cluster(state, rng, client_host);
     let lost: Vec<usize> = (0..state.options.machines()).filter(|host| *host != survivor).collect();
     for host in &lost {
         crash(*host, CrashKind::Power, rng);
         world::replace_disk(*host);
     }
+
     madsim::time::sleep(OPERATOR_DELAY).await;
     if let Err(failure) = rebuild(rng, [survivor, lost[0], lost[1]], revision).await {
         state.fail(failure);
@@ -62,15 +66,21 @@ async fn rebuild(rng: &mut Rng, hosts: [usize; 3], revision: i64) -> CheckResult
             InitialCluster { token: "sim", hosts: &hosts[..count], is_joined: count > 1 };
         bootstrap.command_line(hosts[count - 1])
     };
+
+    // 1. The survivor forces a new cluster.
     crash(survivor, CrashKind::Power, rng);
     faults.interrupt_starts(survivor);
     faults.run(survivor, [command_line(1), vec!["--force-new-cluster".to_owned()]].concat());
     check_writable(survivor, "forced").await?;
+
+    // 2. It must also work after a restart without the flag.
     crash(survivor, CrashKind::Power, rng);
     faults.run(survivor, command_line(1));
     check_writable(survivor, "alone").await?;
-    // A second voter would be needed for the quorum before it runs, so it begins as a learner.
-    let promote = pb::MemberPromoteRequest { id: add_member(survivor, second, true).await? };
+
+    // 3. A second voter would be needed for the quorum before it runs, so it begins as a learner.
+    let learner_id = add_member(survivor, second, true).await?;
+    let promote = pb::MemberPromoteRequest { id: learner_id };
     faults.run(second, command_line(2));
     let promote_at = |host| {
         let expected = Some(Error::MemberNotLearner);
@@ -84,8 +94,11 @@ async fn rebuild(rng: &mut Rng, hosts: [usize; 3], revision: i64) -> CheckResult
         }
         result => result?,
     };
+
+    // 4. The third member joins as a voter.
     add_member(survivor, third, false).await?;
     faults.run(third, command_line(3));
+
     for host in hosts {
         // The last entries of the old cluster may have compacted this revision.
         if let Some(all) = read_all(host, revision).await? {
@@ -102,6 +115,7 @@ async fn add_member(survivor: usize, host: usize, is_learner: bool) -> Result<u6
     let result =
         call_with_retries::<()>(survivor, Method::MemberAdd, &add, Some(Error::PeerUrlExists))
             .await;
+
     let list = pb::MemberListRequest { linearizable: true };
     let list: pb::MemberListResponse =
         call_with_retries(survivor, Method::MemberList, &list, None).await?.unwrap_or_default();

@@ -30,18 +30,22 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 async fn run(Context { mut rng, .. }: Context) -> Result<(), Stop> {
     let client = new_client(&state(), &mut rng);
-    let results = tokio::join!(
+    let (locked, leased, watched, inspected) = tokio::join!(
         biased;
         hand_over_lock(&client),
         keep_lease(&client),
         watch(&client, rng.below(3)),
         inspect(&client),
     );
-    let results = [results.0, results.1, results.2, results.3, manage_users(&client).await];
-    results
-        .into_iter()
-        .find(|result| !matches!(result, Ok(()) | Err(Stop::Inconclusive)))
-        .unwrap_or(Ok(()))
+    let managed = manage_users(&client).await;
+
+    // An inconclusive part must not hide the failure of another.
+    for result in [locked, leased, watched, inspected, managed] {
+        if !matches!(result, Ok(()) | Err(Stop::Inconclusive)) {
+            return result;
+        }
+    }
+    Ok(())
 }
 
 async fn hand_over_lock(client: &Client) -> Result<(), Stop> {
@@ -49,24 +53,32 @@ async fn hand_over_lock(client: &Client) -> Result<(), Stop> {
     // Sessions that outlast the scenario, so that only a release can hand the lock over.
     let a = client.session(SCENARIO.timeout).await?;
     let b = client.session(SCENARIO.timeout).await?;
+
     let first = a.lock(&name).await?;
     require!(first.is_held());
     let token = first.fencing_token();
+
     // A waiter that gives up must leave the queue.
     require!(timeout(ENQUEUE_TIME, b.lock(&name)).await.is_err());
+
+    // Dropping the lock hands it to the next waiter, with a higher fencing token.
     let release = async move {
         madsim::time::sleep(ENQUEUE_TIME).await;
         drop(first);
     };
     let second = tokio::join!(biased; b.lock(&name), release).0?;
     require!(second.is_held() && second.fencing_token() > token);
+
+    // A holder notices that its key was deleted.
     client.delete(second.key()).await?;
     second.lost().await;
     require!(!second.is_held());
+
     let won = a.campaign(&name, "a").await?;
     require!(won.is_held() && client.leader(&name).await?.is_some_and(|kv| kv.value == "a"));
     won.resign().await?;
     require!(client.leader(&name).await?.is_none());
+
     let leases = [a.lease(), b.lease()];
     a.close().await?;
     b.close().await?;
@@ -78,13 +90,17 @@ async fn keep_lease(client: &Client) -> Result<(), Stop> {
     let lease = client.grant(TTL).await?;
     let mut kept = client.keep_alive(lease);
     require!(kept.renewed().await? == TTL && kept.is_alive());
+
+    // The next renewal must not come at once.
     let first_us = State::now_us();
     client.put("library/leased", "library-leased").lease(lease).await?;
     require!(kept.renewed().await? == TTL);
     require!(Duration::from_micros(State::now_us() - first_us) >= TTL / 10);
+
     let info = client.lease_info(lease).await?;
     require!(info.is_some_and(|info| info.granted == TTL && info.keys == ["library/leased"]));
     require!(client.renew(lease).await? == Some(TTL) && client.leases().await?.contains(&lease));
+
     client.revoke(lease).await?;
     require!(!kept.is_alive());
     kept.lost().await;
@@ -102,8 +118,10 @@ async fn watch(client: &Client, filter: u64) -> Result<(), Stop> {
         _ => (all.without_puts(), &[EventKind::Delete]),
     };
     let mut watch = request.await?;
+
     let put = client.put(key, "value").await?.revision;
     let deleted = client.delete(key).await?.revision;
+
     let mut events = Vec::new();
     while events.len() < kinds.len() {
         match watch.next().await {
@@ -111,6 +129,7 @@ async fn watch(client: &Client, filter: u64) -> Result<(), Stop> {
             next => events.extend(next.ok_or(Stop::failed("the watch has ended"))??.events),
         }
     }
+
     let may_be_compacted = state().raft.borrow().model.compacted >= put;
     require!(events.iter().map(|event| &event.kind).eq(kinds));
     require!(events.iter().all(|event| match event.kind {
@@ -128,10 +147,12 @@ async fn inspect(client: &Client) -> Result<(), Stop> {
     require!(urls.len() == state().running_voters().len());
     let client = client.with_all_members().await?;
     require!(client.endpoints() == urls);
+
     let status = client.status().await?;
     require!(members.iter().any(|member| member.id == status.member_id));
     require!(client.http_get("/version").await.is_ok_and(|body| body.contains("etcdserver")));
     require!(client.http_get("/nothing").await.is_err());
+
     let mut snapshot = client.snapshot().await?;
     let mut bytes = 0;
     while let Some(chunk) = snapshot.next().await? {
@@ -149,24 +170,21 @@ async fn manage_users(client: &Client) -> Result<(), Stop> {
     client.add_user(name, "password").await?;
     client.grant_role(name, name).await?;
     require!(client.user_roles(name).await? == [name]);
+
     for access in [Access::Read, Access::Write, Access::ReadWrite] {
         client.grant_permission(name, access, keys.clone()).await?;
         require!(client.permissions(name).await? == [Permission { access, keys: keys.clone() }]);
     }
+
     client.revoke_permission(name, keys).await?;
     client.revoke_role(name, name).await?;
-    require!(
-        client.permissions(name).await?.is_empty() && client.user_roles(name).await?.is_empty()
-    );
+    require!(client.permissions(name).await?.is_empty());
+    require!(client.user_roles(name).await?.is_empty());
+
     client.delete_user(name).await?;
     client.delete_role(name).await?;
-    require!(
-        !client
-            .users()
-            .await?
-            .into_iter()
-            .chain(client.roles().await?)
-            .any(|listed| listed == name)
-    );
+    let users = client.users().await?;
+    let roles = client.roles().await?;
+    require!(!users.iter().chain(&roles).any(|listed| listed == name));
     Ok(())
 }

@@ -9,7 +9,7 @@ use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
 use super::{REQUEST_TIMEOUT, Scenario, Stop, put_probe};
-use crate::cluster::channel::{Channel, Rpc};
+use crate::cluster::channel::{Channel, Rpc, WatchStream};
 use crate::cluster::state::{State, state};
 
 /// Network and disk latency up to which a request takes much less than a heartbeat interval.
@@ -32,38 +32,43 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run: |context| Box::pin(measure(context.member)),
 };
 
+/// Receives the next response. A watch that has ended makes the scenario inconclusive, because its
+/// token may have expired.
+async fn receive(watch: &mut WatchStream) -> Result<pb::WatchResponse, Stop> {
+    match watch.recv().await? {
+        Some(response) if !response.canceled => Ok(response),
+        _ => Err(Stop::Inconclusive),
+    }
+}
+
 async fn measure(member: usize) -> Result<(), Stop> {
     let limit = Duration::from_millis(state().options.tick_ms / 2);
     let channel = Channel::open(member, REQUEST_TIMEOUT).await?;
     let key = Bytes::from_static(b"probe");
+
     let mut watch = channel.watch();
     let create = pb::WatchCreateRequest { key: key.clone(), ..Default::default() };
     let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
     watch.send(&pb::WatchRequest { request_union }.encode_to_vec().into());
-    // Its token may have expired.
-    watch.recv().await?.filter(|response| !response.canceled).ok_or(Stop::Inconclusive)?;
-    let mut rounds = Vec::new();
+    receive(&mut watch).await?;
+
+    let mut fast_writes = 0;
+    let mut fast_reads = 0;
     for _ in 0..ROUNDS {
+        // A write counts as complete when its event has arrived.
         let start_us = State::now_us();
         put_probe(&channel, &format!("timed at {start_us}")).await?;
-        while watch
-            .recv()
-            .await?
-            .filter(|response| !response.canceled)
-            .ok_or(Stop::Inconclusive)?
-            .events
-            .is_empty()
-        {}
+        while receive(&mut watch).await?.events.is_empty() {}
         let written_us = State::now_us();
+
         let read = pb::RangeRequest { key: key.clone(), ..Default::default() };
         channel.request::<()>(Rpc::of(Method::Range), &read).await?;
-        rounds.push([written_us - start_us, State::now_us() - written_us]);
+        let read_us = State::now_us();
+
+        fast_writes += usize::from(Duration::from_micros(written_us - start_us) < limit);
+        fast_reads += usize::from(Duration::from_micros(read_us - written_us) < limit);
     }
-    let fast_rounds = |step: usize| {
-        rounds.iter().filter(|round| Duration::from_micros(round[step]) < limit).count()
-    };
-    let fast_writes = fast_rounds(0);
-    let fast_reads = fast_rounds(1);
+
     require!(fast_writes >= ROUNDS / 2);
     require!(fast_reads >= ROUNDS / 2);
     Ok(())

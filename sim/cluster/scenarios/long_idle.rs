@@ -50,17 +50,22 @@ pub(super) const SCENARIO: Scenario = Scenario {
 async fn run(member: usize) -> Result<(), Stop> {
     let state = state();
     let other = state.running_voters().into_iter().find(|host| *host != member);
+
+    // The members restart with a longer heartbeat interval, which leaves less to simulate.
     state.is_unhurried.set(true);
     for host in 0..state.options.machines() {
         crash(host, false, DOWN_US).await;
     }
     madsim::time::sleep(RECOVERY_TIME).await;
+
     // The gateway rejects certificates that name a user.
-    let paused = match state.options.setting.has_tls {
-        true => None,
-        false => Some(pause_json_watch(member).await.map_err(Stop::failed)?),
+    let paused = if state.options.setting.has_tls {
+        None
+    } else {
+        Some(pause_json_watch(member).await.map_err(Stop::failed)?)
     };
     check_long_leases(member, other.unwrap_or(member)).await.map_err(Stop::Failed)?;
+
     let Some(paused) = paused else { return Ok(()) };
     let invariant = "A paused watcher keeps its connection while memory is free.";
     resume(paused).await.map_err(|error| Stop::Wrong(Failure::new(invariant, format!("{error:?}"))))
@@ -74,6 +79,7 @@ async fn pause_json_watch(member: usize) -> Result<WatchStream, CallError> {
     let span = WatchHistory { key: Some(key.clone()), ..WatchHistory::default() };
     stream.send(&workload::watch(&span, WatchOptions::WITH_PREVIOUS));
     stream.recv().await?;
+
     let channel = Channel::open(member, REQUEST_TIMEOUT).await?;
     for number in 0..PAUSED_EVENTS {
         // The checkers tell writes apart by their values.
@@ -96,56 +102,74 @@ async fn resume(mut paused: WatchStream) -> Result<(), CallError> {
     Ok(())
 }
 
+fn describe(error: CallError) -> String {
+    format!("{error:?}")
+}
+
+/// Renews one lease at the member `first` for minutes, and lets another expire. The connection to
+/// `last` is idle for most of that time.
 async fn check_long_leases(first: usize, last: usize) -> Result<(), String> {
-    let describe = |broken: CallError| format!("{broken:?}");
     let channel = Channel::open(first, REQUEST_TIMEOUT).await.map_err(describe)?;
     let kept = grant(&channel, KEPT_TTL_S, "kept").await.map_err(describe)?;
+
     let idle = Channel::open(last, REQUEST_TIMEOUT).await.map_err(describe)?;
     let mut stream = idle.watch();
-    let forgotten =
-        WatchHistory { key: Some(Bytes::from_static(b"forgotten")), ..WatchHistory::default() };
-    stream.send(&workload::watch(&forgotten, WatchOptions::WITH_PREVIOUS));
-    stream.recv().await.map_err(describe)?;
-    grant(&channel, UNRENEWED_TTL_S, "forgotten").await.map_err(describe)?;
-    let from = State::now_us();
-    let gone = wait_for_delete_event(&mut stream);
-    let late = Duration::from_secs((2 * UNRENEWED_TTL_S).unsigned_abs());
-    timeout(late, gone).await.map_err(|_| "no event for the other lease's expiry")??;
-    let lasted_s = (State::now_us() - from) as f64 / 1e6;
-    // Members measure time by their own clocks.
-    let wrong = UNRENEWED_TTL_S as f64 * state().options.drift_ppm as f64 / 1e6 + 1.0;
-    let least = UNRENEWED_TTL_S as f64 - wrong;
-    let most = (UNRENEWED_TTL_S + EXPIRY_SLACK_S) as f64 + wrong;
-    if !(least..=most).contains(&lasted_s) {
-        return Err(format!("a lease of {UNRENEWED_TTL_S} s ended after {lasted_s} s"));
-    }
-    // Hours of work every second would take minutes to simulate.
-    let Deployment { compares_data, has_recorder, has_proxy, has_tls, compacts_after_s, .. } =
-        state().options.setting;
-    let is_idle = !(compares_data || has_recorder || has_proxy || has_tls) && compacts_after_s == 0;
-    let renewals = if is_idle && state().options.rng_for("hours").below(16) == 0 {
-        RENEWALS_FOR_HOURS
-    } else {
-        RENEWALS
-    };
-    for _ in 0..renewals {
+    check_expiry(&channel, &mut stream).await?;
+
+    for _ in 0..draw_renewal_count() {
         madsim::time::sleep(RENEW_INTERVAL).await;
         let renew = pb::LeaseKeepAliveRequest { id: kept };
-        let renewed = call(&channel, Method::LeaseKeepAlive, renew).await;
-        let renewed =
-            pb::LeaseKeepAliveResponse::decode(renewed.map_err(describe)?).expect("a renewal");
+        let body = call(&channel, Method::LeaseKeepAlive, renew).await.map_err(describe)?;
+        let renewed = pb::LeaseKeepAliveResponse::decode(body).expect("a renewal");
         if renewed.ttl != KEPT_TTL_S {
             return Err(format!("renewed in time: {renewed:?}"));
         }
     }
+
     let get = pb::RangeRequest { key: Bytes::from_static(b"kept"), ..Default::default() };
-    let got = call(&idle, Method::Range, get).await;
-    let got = pb::RangeResponse::decode(got.map_err(describe)?).expect("a range");
+    let body = call(&idle, Method::Range, get).await.map_err(describe)?;
+    let got = pb::RangeResponse::decode(body).expect("a range");
     if got.kvs.len() != 1 {
         return Err(format!("a key with a lease that was renewed: {got:?}"));
     }
+
     let revoke = pb::LeaseRevokeRequest { id: kept };
-    call(&channel, Method::LeaseRevoke, revoke).await.map(drop).map_err(describe)
+    call(&channel, Method::LeaseRevoke, revoke).await.map_err(describe)?;
+    Ok(())
+}
+
+/// Checks that a lease without renewals expires on time, and that a watch reports it.
+async fn check_expiry(channel: &Channel, stream: &mut WatchStream) -> Result<(), String> {
+    let forgotten =
+        WatchHistory { key: Some(Bytes::from_static(b"forgotten")), ..WatchHistory::default() };
+    stream.send(&workload::watch(&forgotten, WatchOptions::WITH_PREVIOUS));
+    stream.recv().await.map_err(describe)?;
+    grant(channel, UNRENEWED_TTL_S, "forgotten").await.map_err(describe)?;
+
+    let granted_us = State::now_us();
+    let deleted = wait_for_delete_event(stream);
+    let too_late = Duration::from_secs((2 * UNRENEWED_TTL_S).unsigned_abs());
+    timeout(too_late, deleted).await.map_err(|_| "no event for the other lease's expiry")??;
+    let lasted_s = (State::now_us() - granted_us) as f64 / 1e6;
+
+    // Members measure time by their own clocks.
+    let tolerance_s = UNRENEWED_TTL_S as f64 * state().options.drift_ppm as f64 / 1e6 + 1.0;
+    let least = UNRENEWED_TTL_S as f64 - tolerance_s;
+    let most = (UNRENEWED_TTL_S + EXPIRY_SLACK_S) as f64 + tolerance_s;
+    if !(least..=most).contains(&lasted_s) {
+        return Err(format!("a lease of {UNRENEWED_TTL_S} s ended after {lasted_s} s"));
+    }
+    Ok(())
+}
+
+fn draw_renewal_count() -> usize {
+    // Hours of work every second would take minutes to simulate.
+    let Deployment { compares_data, has_recorder, has_proxy, has_tls, compacts_after_s, .. } =
+        state().options.setting;
+    let is_idle = !(compares_data || has_recorder || has_proxy || has_tls) && compacts_after_s == 0;
+
+    let lasts_hours = is_idle && state().options.rng_for("hours").below(16) == 0;
+    if lasts_hours { RENEWALS_FOR_HOURS } else { RENEWALS }
 }
 
 /// Grants a lease and attaches a key to it.
@@ -159,7 +183,7 @@ async fn grant(channel: &Channel, ttl: i64, key: &'static str) -> Result<i64, Ca
 
 async fn wait_for_delete_event(stream: &mut WatchStream) -> Result<(), String> {
     loop {
-        let received = stream.recv().await.map_err(|broken| format!("{broken:?}"))?;
+        let received = stream.recv().await.map_err(describe)?;
         let response = received.ok_or("the watch ended")?;
         let is_end = |event: &norn_proto::mvccpb::Event| {
             event.r#type == i32::from(norn_proto::mvccpb::event::EventType::Delete)

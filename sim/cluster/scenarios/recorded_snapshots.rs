@@ -37,15 +37,22 @@ async fn run(member: usize) -> Result<(), Stop> {
     let voters = state.running_voters();
     let away = find_follower(&state, member)?;
     let leader = state.leader().filter(|_| voters.len() > 2).ok_or(Stop::Inconclusive)?;
+
     for _ in 0..2 {
         sleep(LOG_RETENTION).await;
         write_many(leader, PART_WRITES, PART_VALUE_BYTES).await;
+
+        // The follower misses more writes than the leader retains, so it needs a snapshot.
         state.log_cluster_fault(ClusterFault::Partition, OPEN_ENDED);
         world::cut(voters.iter().map(|other| (*other, away)));
         write_many(leader, MISSED_WRITES, 0).await;
-        voters.iter().for_each(|other| world::reset_connections(*other, away));
+
+        for &other in &voters {
+            world::reset_connections(other, away);
+        }
         world::heal_links();
         state.record(EventKind::Mend);
+
         let wanted = state.raft.borrow().model.applied;
         while state.applied(away) < wanted {
             sleep(POLL_INTERVAL).await;

@@ -44,6 +44,7 @@ async fn run(Context { member, mut rng, .. }: Context) -> Result<(), Stop> {
     if !rot::may_rot(&state, host) {
         return Ok(());
     }
+
     if rng.chance_permille(400) {
         crash(host, true, DOWN_US).await;
     }
@@ -51,18 +52,19 @@ async fn run(Context { member, mut rng, .. }: Context) -> Result<(), Stop> {
     if state.members.borrow().iter().any(|member| member.is_rotten) {
         return Ok(());
     }
+
     // Only a running member still has its log in memory.
     let is_repairable = |draw: &u64| {
-        let damage = damage::inflict(&world::disk_of(host).snapshot_image(), *draw);
-        damage.is_some_and(|damage| match world::is_running(host) {
-            true => damage::keeps_files(*draw),
-            false => !damage.is_in_wal,
-        })
+        let copy = world::disk_of(host).snapshot_image();
+        let Some(damage) = damage::inflict(&copy, *draw) else { return false };
+        if world::is_running(host) { damage::keeps_files(*draw) } else { !damage.is_in_wal }
     };
     if let Some(draw) = (0..DRAWS_MAX).map(|_| rng.next()).find(is_repairable) {
         rot::damage_disk(&state, host, draw);
     }
     wait_until_intact(&state, host).await?;
+
+    // The repair must survive a power loss.
     state.members.borrow_mut()[host].has_damaged_wal = false;
     crash(host, true, DOWN_US).await;
     wait_until_intact(&state, host).await
@@ -73,6 +75,7 @@ async fn wait_until_intact(state: &State, host: usize) -> Result<(), Stop> {
     let wanted = state.raft.borrow().model.applied;
     let mut report = None;
     let is_intact = |report: &ScrubResponse| report.damaged.is_empty() && report.files > 0;
+
     let repaired = timeout(REPAIR_TIMEOUT, async {
         while state.applied(host) < wanted || !report.as_ref().is_some_and(is_intact) {
             // It has exited before it had rewritten its WAL.
@@ -84,6 +87,7 @@ async fn wait_until_intact(state: &State, host: usize) -> Result<(), Stop> {
         }
         Ok(())
     });
+
     repaired.await.unwrap_or_else(|_| {
         let detail = format!("n{} has {} of {wanted}: {report:?}", host + 1, state.applied(host));
         Err(Stop::Wrong(Failure::new(SCENARIO.invariant, detail)))

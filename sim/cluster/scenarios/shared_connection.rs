@@ -64,12 +64,16 @@ async fn run(Context { member, mut rng, id, .. }: Context) -> Result<(), Stop> {
     let all = WatchHistory { key: Some(prefix.clone().into()), end, ..WatchHistory::default() };
     let (channel, stream) = open(member, &all).await.map_err(classify)?;
     let watcher = spawn_local(receive_all_events(stream));
-    let clients = (0..CLIENTS).map(|number| {
-        spawn_local(write_and_read_back(channel.clone(), format!("{prefix}{number}"), rng.fork(0)))
-    });
-    for client in clients.collect::<Vec<_>>() {
+
+    let mut clients = Vec::new();
+    for number in 0..CLIENTS {
+        let client = write_and_read_back(channel.clone(), format!("{prefix}{number}"), rng.fork(0));
+        clients.push(spawn_local(client));
+    }
+    for client in clients {
         client.await.map_err(Stop::failed)??;
     }
+
     let options = &state().options;
     let soon = match options.watch_responses {
         ..DEFAULT_WATCH_RESPONSES => REQUEST_TIMEOUT,
@@ -83,6 +87,8 @@ async fn run(Context { member, mut rng, id, .. }: Context) -> Result<(), Stop> {
         _ => unmet("A watch delivers an event promptly."),
     })?;
     let stream = delivered.map_err(Stop::failed)??;
+
+    // The client has read everything, so the member must hold no response for it.
     let emptied = timeout(REQUEST_TIMEOUT / 2, async {
         while state().members.borrow()[member].held_responses > 0 {
             madsim::time::sleep(POLL_INTERVAL).await;
@@ -90,6 +96,7 @@ async fn run(Context { member, mut rng, id, .. }: Context) -> Result<(), Stop> {
     });
     emptied.await.map_err(|_| unmet("Reading a response frees capacity for the next."))?;
     drop(stream);
+
     // This leaves less data for the final comparison of members.
     let delete = pb::DeleteRangeRequest { key: prefix.into(), range_end: all.end, prev_kv: false };
     call(&channel, Method::DeleteRange, delete).await.map(drop).map_err(classify)
@@ -119,17 +126,20 @@ async fn write_and_read_back(channel: Channel, name: String, mut rng: Rng) -> Re
     let long_key = Bytes::from(vec![b'~'; LONG_KEY_BYTES]);
     let never_true = compare_equal(&long_key, TargetUnion::Version(1));
     let read_own = txn(vec![never_true], vec![], vec![Request::RequestRange(own)]);
+
     let options = &state().options;
     let response_us = 4 * (options.latency_us + options.disk_us);
     for change in 1..=CHANGES {
         let value = Bytes::from(format!("{name}, change {change}"));
         call(&channel, Method::Put, workload::put(&key, &value, 0)).await.map_err(classify)?;
+
         if rng.chance_permille(700) {
             let cancel_after = Duration::from_micros(rng.below(response_us));
             let value = format!("{name}, cancelled change {change}").into();
             let put = workload::put(&Bytes::from_static(CANCELED_KEY), &value, 0).encode_to_vec();
             let _ = channel.call(Method::Put, put.into(), cancel_after, false).await;
         }
+
         // The channel checks the response.
         call(&channel, Method::Txn, read_own.clone()).await.map_err(classify)?;
     }
@@ -149,15 +159,14 @@ async fn receive_all_events(mut stream: WatchStream) -> Result<WatchStream, Stop
         {
             return Err(Stop::Inconclusive);
         }
+
         for kv in response.events.into_iter().map(|event| event.kv.unwrap_or_default()) {
             let version = versions.entry((response.watch_id, kv.key.clone())).or_default();
             *version += 1;
             if *version != kv.version {
                 let detail = format!("expected version {version}: {kv:?}");
-                return Err(Stop::Wrong(Failure::new(
-                    "A watch delivers every event once and in order.",
-                    detail,
-                )));
+                let invariant = "A watch delivers every event once and in order.";
+                return Err(Stop::Wrong(Failure::new(invariant, detail)));
             }
         }
     }

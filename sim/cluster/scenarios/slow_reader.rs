@@ -49,10 +49,13 @@ async fn run(Context { member, mut rng, id, .. }: Context) -> Result<(), Stop> {
     let holds_much =
         options.limits == Limits::default() && options.watch_responses >= DEFAULT_WATCH_RESPONSES;
     let factor = if holds_much && rng.below(4) > 0 { LARGE_FACTOR } else { 1 };
+
     // The reads then take longer than a client may stall. A ping would wait behind them.
     let is_slow = rng.chance_permille(700) && !has_short_keepalive(options);
     let rate = is_slow.then_some(SLOW_BYTES_PER_S * factor as u64);
-    state.scenario_link.set((Some(rng.between(300, 1_500) as usize * factor), rate));
+    let buffer_bytes = rng.between(300, 1_500) as usize * factor;
+    state.scenario_link.set((Some(buffer_bytes), rate));
+
     // A leader with a small uncommitted limit drops proposals, and forwarded ones silently.
     let may_drop = options.limits.uncommitted_bytes < Limits::default().uncommitted_bytes;
     match write_and_read_back(member, id, factor * STEP_BYTES).await {
@@ -80,12 +83,14 @@ async fn write_and_read_back(member: usize, id: u64, step_bytes: usize) -> Resul
     let key = Bytes::from(format!("slow/{id}/"));
     let range_end = Bytes::from(format!("slow/{id}0"));
     let channel = open_when_serving(member).await?;
+
     // The watch has its own connection, so that other responses do not flush its events.
     let mut stream = Channel::open(member, REQUEST_TIMEOUT).await?.watch();
     let span =
         WatchHistory { key: Some(key.clone()), end: range_end.clone(), ..WatchHistory::default() };
     stream.send(&workload::watch(&span, WatchOptions::WITH_PREVIOUS));
     stream.recv().await?;
+
     let mut values = Vec::new();
     for number in 1..=VALUES {
         let pattern = (0..=number).cycle().take(usize::from(number) * step_bytes);
@@ -94,15 +99,19 @@ async fn write_and_read_back(member: usize, id: u64, step_bytes: usize) -> Resul
         call(&channel, Method::Put, put).await?;
         values.push(value);
     }
+
     let mut received = Vec::new();
     while received.len() < values.len() {
         let response = stream.recv().await?.ok_or(CallError::Silence)?;
         if response.compact_revision > 0 {
             break;
         }
-        received
-            .extend(response.events.into_iter().map(|event| event.kv.unwrap_or_default().value));
+        for event in response.events {
+            received.push(event.kv.unwrap_or_default().value);
+        }
     }
+
+    // Several ranges are in flight at once, and a streamed one follows them.
     let all =
         pb::RangeRequest { key: key.clone(), range_end: range_end.clone(), ..Default::default() };
     let mut reads = Vec::new();
@@ -114,6 +123,7 @@ async fn write_and_read_back(member: usize, id: u64, step_bytes: usize) -> Resul
         // The next response is queued while this one is half written.
         madsim::time::sleep(Duration::from_micros(2 * state().options.latency_us)).await;
     }
+
     match channel.range_in_chunks(&all).await {
         // The chunks are separate reads, and a stream is not retried with a new token.
         Err(error) if error.error() != Error::Compacted && !error.needs_new_token() => {
@@ -124,6 +134,7 @@ async fn write_and_read_back(member: usize, id: u64, step_bytes: usize) -> Resul
     for read in reads {
         read.await.map_err(|_| CallError::Silence)??;
     }
+
     let delete = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
     call(&channel, Method::DeleteRange, delete).await?;
     Ok(values.starts_with(&received))

@@ -48,8 +48,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 async fn run(member: usize) -> Result<(), Stop> {
     let is_upload = has_small_budget(&state().options);
-    if is_upload { stall_uploads(member).await } else { stay_silent(member).await }
-        .map_err(Stop::Failed)
+    let result = if is_upload { stall_uploads(member).await } else { stay_silent(member).await };
+    result.map_err(Stop::Failed)
 }
 
 /// Begins a large put on a new connection. The task returns for how long the member has kept it.
@@ -61,7 +61,9 @@ async fn begin_upload(
     let head = http::Request::post("http://norn/etcdserverpb.KV/Put");
     let head = head.header("content-type", "application/grpc").body(()).expect("it is valid");
     let (response, mut upload) = connection.send_request(head, false)?;
-    upload.send_data([&message::prefix(bytes)[..], &vec![0; SENT_BYTES]].concat().into(), false)?;
+    let first_bytes = [&message::prefix(bytes)[..], &vec![0; SENT_BYTES]].concat();
+    upload.send_data(first_bytes.into(), false)?;
+
     let start_us = State::now_us();
     let kept = spawn_local(async move {
         let _ = response.await;
@@ -70,10 +72,12 @@ async fn begin_upload(
     Ok((upload, kept))
 }
 
+/// Stalls more uploads than the memory budget admits, next to one that is slow but makes progress.
 async fn stall_uploads(member: usize) -> Result<(), String> {
     open_when_serving(member).await.map_err(|error| format!("{error:?}"))?;
     let begin =
         async |bytes| begin_upload(member, bytes).await.map_err(|error| format!("{error:?}"));
+
     let mut slow = begin(SLOW_UPLOAD_BYTES).await?.0;
     let mut stalled = Vec::new();
     for count in 0..STALLED_UPLOADS {
@@ -83,10 +87,12 @@ async fn stall_uploads(member: usize) -> Result<(), String> {
         }
         stalled.push(begin(UPLOAD_BYTES).await?);
     }
+
     let held = Metrics::scrape(member).await?.budget_used("");
     if !(UPLOAD_BYTES..SMALL_BUDGET_BYTES).contains(&held) {
         return Err(format!("it counts {held} bytes for the uploads"));
     }
+
     for _ in 0..SLOW_CHUNKS {
         sleep(SLOW_INTERVAL).await;
         let sent = slow.send_data(vec![0; SLOW_CHUNK_BYTES].into(), false);
@@ -94,6 +100,7 @@ async fn stall_uploads(member: usize) -> Result<(), String> {
         // A trickle is no progress.
         let _ = stalled[0].0.send_data(Bytes::from_static(b"."), false);
     }
+
     let mut closed_after = Vec::new();
     for (upload, kept) in &mut stalled {
         closed_after.push(kept.now_or_never().and_then(Result::ok));
@@ -104,6 +111,7 @@ async fn stall_uploads(member: usize) -> Result<(), String> {
     if !is_first_closed || !closed_after.iter().any(|kept| *kept > Some(EVICTION_TIME.end)) {
         return Err(format!("the stalled uploads were closed after {closed_after:?}"));
     }
+
     slow.send_reset(h2::Reason::CANCEL);
     sleep(DELIVERY_TIME).await;
     match Metrics::scrape(member).await?.budget_used("uploads") {
@@ -119,8 +127,10 @@ async fn stay_silent(member: usize) -> Result<(), String> {
     let handshake = [norn_grpc::frame::PREFACE, &empty_settings].concat();
     let sent = async { wire.write_all(&handshake).await.and(wire.flush().await) };
     sent.await.map_err(|error| error.to_string())?;
+
     // The member may still be starting.
     let _ = timeout(REQUEST_TIMEOUT, wire.read_u8()).await;
+
     // The interval before the ping, and then its timeout.
     let start_us = State::now_us();
     let expected = 2 * KEEPALIVE_TIME;

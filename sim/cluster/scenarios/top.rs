@@ -31,6 +31,8 @@ async fn measure(member: usize) -> Result<(), Stop> {
     let channel = open_when_serving(member).await?;
     let duration_ms = DURATION.as_millis() as u32;
     let request = TopRequest { duration_ms, depth: 1, limit: 100, order: 0 };
+
+    // The reads return the number of requests, and the bytes that the member has received and sent.
     let reads = async {
         madsim::time::sleep(DURATION / 4).await;
         let key = format!("{PREFIX}key").into();
@@ -39,6 +41,7 @@ async fn measure(member: usize) -> Result<(), Stop> {
         let op =
             pb::RequestOp { request: Some(pb::request_op::Request::RequestRange(read.clone())) };
         let txn = pb::TxnRequest { success: vec![op], ..Default::default() };
+
         let mut received = 0;
         let mut sent = 0;
         for (method, body) in
@@ -49,6 +52,7 @@ async fn measure(member: usize) -> Result<(), Stop> {
         }
         Ok::<_, Stop>((2, received, sent))
     };
+
     let (report, expected) =
         tokio::join!(biased; channel.request::<TopResponse>(Rpc::TOP, &request), reads);
     let row = report?.prefixes.into_iter().find(|row| row.name == PREFIX.as_bytes());

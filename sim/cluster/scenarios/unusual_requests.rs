@@ -54,22 +54,27 @@ async fn run(Context { member, mut rng, is_alone, .. }: Context) -> Result<(), S
     let has_gateway = !state().options.setting.has_tls;
     let requests: Vec<_> = (0..REQUESTS).map(|_| requests::draw(&mut rng, has_gateway)).collect();
     let connection = connect_http2(member, REQUEST_TIMEOUT).await.or(Err(Stop::Inconclusive))?;
+
     let unmet =
         |problem| Stop::Unmet(Failure::new(ACCOUNTING, format!("n{}: {problem}", member + 1)));
     let scrape = async || Metrics::scrape(member).await.map_err(unmet);
     let before = scrape().await?;
+
     let responses = join_all(requests.iter().map(|request| send(&connection, request))).await;
     for (request, response) in requests.iter().zip(responses) {
         if !response.as_ref().is_ok_and(|response| request.accepts(response)) {
             return Err(Stop::failed((request, response)));
         }
     }
+
     // Another client may have a call in flight, but not every time.
-    for scrapes in (1..SCRAPES_MAX).filter(|_| is_alone) {
-        if accounting::check(&before, &scrape().await?, &requests).is_ok() {
-            return Ok(());
+    if is_alone {
+        for scrapes in 1..SCRAPES_MAX {
+            if accounting::check(&before, &scrape().await?, &requests).is_ok() {
+                return Ok(());
+            }
+            madsim::time::sleep(RESCRAPE_DELAY * scrapes).await;
         }
-        madsim::time::sleep(RESCRAPE_DELAY * scrapes).await;
     }
     accounting::check(&before, &scrape().await?, &requests).map_err(unmet)
 }
@@ -80,6 +85,7 @@ async fn send(connection: &SendRequest<Bytes>, request: &Request) -> Result<Resp
         let mut connection = connection.clone().ready().await?;
         let (response, mut upload) = connection.send_request(request.head(), false)?;
         upload.send_data(Bytes::from_static(request.body), !request.stays_open)?;
+
         let (head, mut download) = response.await?.into_parts();
         let mut headers = head.headers;
         let mut body = Vec::new();
@@ -88,10 +94,12 @@ async fn send(connection: &SendRequest<Bytes>, request: &Request) -> Result<Resp
             body.extend(data);
         }
         headers.extend(download.trailers().await?.unwrap_or_default());
+
         let body = String::from_utf8_lossy(&body).into_owned();
         let took = Duration::from_micros(State::now_us() - start_us);
         Ok::<_, h2::Error>(Response { status: head.status.as_u16(), headers, body, took })
     };
+
     let response = timeout(REQUEST_TIMEOUT, exchange).await;
     response.map_err(|_| "no response".to_owned())?.map_err(|error| error.to_string())
 }

@@ -40,6 +40,13 @@ struct Session {
     lease: Cell<i64>,
 }
 
+/// A stream of `Observe`.
+struct Observer {
+    responses: Responses,
+    /// The revision and the value of the last leader that it has reported.
+    last: Option<(i64, Bytes)>,
+}
+
 impl Session {
     fn holds(&self) -> bool {
         self.queue.holder.borrow().as_ref().is_some_and(|(lease, _)| *lease == self.lease.get())
@@ -48,9 +55,12 @@ impl Session {
     /// A new lease for each acquisition, so that a waiter that misses the deletion of one key is
     /// not woken by that of the next.
     async fn grant(&self) -> Check<i64> {
-        let id = self.queue.leases.replace(self.queue.leases.get() + 1) + 1;
+        let id = self.queue.leases.get() + 1;
+        self.queue.leases.set(id);
+
         let request = pb::LeaseGrantRequest { id, ttl: TTL_S };
-        call::<()>(&self.channel, Method::LeaseGrant, &request).await.map(|()| id)
+        call::<()>(&self.channel, Method::LeaseGrant, &request).await?;
+        Ok(id)
     }
 
     async fn acquire(&self, lease: i64) -> Check {
@@ -65,9 +75,13 @@ impl Session {
             let taken = channel.request::<lock::LockResponse>(Rpc::LOCK, &request);
             election::LeaderKey { name, key: taken.await.map_err(describe)?.key, rev: 0, lease }
         };
+
         require_eq!((&key.name, lease), (&self.name, self.lease.get()));
         require_eq!(key.key, [&self.name[..], format!("/{lease:x}").as_bytes()].concat());
-        require_eq!(self.queue.holder.replace(Some((lease, key))), None);
+
+        // This is mutual exclusion: no other session may believe that it holds the lock.
+        let previous_holder = self.queue.holder.replace(Some((lease, key)));
+        require_eq!(previous_holder, None);
         Ok(())
     }
 
@@ -75,6 +89,7 @@ impl Session {
         let (id, leader) = self.queue.holder.take().ok_or("nothing to release")?;
         self.lease.set(0);
         self.queue.has_released.set(true);
+
         if by_revoking {
             call(&self.channel, Method::LeaseRevoke, &pb::LeaseRevokeRequest { id }).await
         } else if self.queue.is_election {
@@ -92,19 +107,23 @@ impl Session {
         for _ in 0..rounds {
             leases.push(self.grant().await?);
         }
+
         for lease in leases {
             if self.holds() {
                 self.release(rng.chance_permille(200)).await?;
             }
+
             sleep(Duration::from_micros(rng.below(1_000))).await;
             self.lease.set(lease);
             self.acquire(lease).await?;
+
             if self.queue.is_election && rng.chance_permille(500) {
                 let leader = self.queue.holder.borrow().clone().map(|(_, key)| key);
                 let request = election::ProclaimRequest { leader, value: "proclaimed".into() };
                 self.channel.request::<()>(Rpc::PROCLAIM, &request).await.map_err(describe)?;
             }
         }
+
         if self.holds() && (rounds == 0 || rng.chance_permille(600)) {
             self.release(rng.chance_permille(200)).await?;
         }
@@ -115,15 +134,17 @@ impl Session {
 pub(super) async fn run(mut setup: Setup) -> Check {
     let queue = Rc::new(Queue { is_election: setup.rng.chance_permille(500), ..Queue::default() });
     let sessions: [_; SESSIONS] = std::array::from_fn(|_| {
-        let (channel, name) = match setup.rng.chance_permille(300) {
-            true => (setup.proxy.clone(), "q".into()),
-            false => (setup.member.clone(), setup.stored_key("q")),
+        let (channel, name) = if setup.rng.chance_permille(300) {
+            (setup.proxy.clone(), "q".into())
+        } else {
+            (setup.member.clone(), setup.stored_key("q"))
         };
         Rc::new(Session { queue: Rc::clone(&queue), channel, name, lease: Cell::new(0) })
     });
     let mut tasks: [Option<JoinHandle<Check>>; SESSIONS] = Default::default();
     let mut observer = None;
     let mut expired = Vec::new();
+
     for _ in 0..STEPS {
         let at = setup.rng.below(SESSIONS as u64) as usize;
         let session = &sessions[at];
@@ -131,11 +152,14 @@ pub(super) async fn run(mut setup: Setup) -> Check {
         let note = |setup: &Setup, step| {
             setup.note(format!("session {at}, lease {}: {step}", session.lease.get()));
         };
+
         match draw {
             // A waiter that cancels its call leaves the queue.
             0 | 1 if tasks[at].is_some() => {
                 note(&setup, "cancels its call");
-                tasks[at].take().inspect(|task| task.abort());
+                if let Some(task) = tasks[at].take() {
+                    task.abort();
+                }
                 session.lease.set(0);
             }
             // So does one whose lease is revoked, although its call stays in flight. A campaign
@@ -151,8 +175,10 @@ pub(super) async fn run(mut setup: Setup) -> Check {
                 if queue.is_election && (observer.is_none() || draw == 9) {
                     let request = election::LeaderRequest { name: session.name.clone() };
                     let request = request.encode_to_vec().into();
-                    observer = Some((session.channel.stream(Rpc::OBSERVE, request, None), None));
+                    let responses = session.channel.stream(Rpc::OBSERVE, request, None);
+                    observer = Some(Observer { responses, last: None });
                 }
+
                 for (session, task) in sessions.iter().zip(&mut tasks) {
                     if task.is_none() && setup.rng.chance_permille(700) {
                         let rounds = setup.rng.below(5);
@@ -162,10 +188,13 @@ pub(super) async fn run(mut setup: Setup) -> Check {
                 }
             }
         }
+
+        // Each release lets another session proceed, which may release in turn.
         sleep(SETTLING_TIME).await;
         while queue.has_released.take() {
             sleep(SETTLING_TIME).await;
         }
+
         for task in &mut tasks {
             if let Some(task) = task.take_if(|task| task.is_finished()) {
                 task.await.expect("it was not aborted")?;
@@ -175,23 +204,26 @@ pub(super) async fn run(mut setup: Setup) -> Check {
             let failure = task.await.expect("it was not aborted").err();
             require_eq!(failure.as_deref(), Some(r#"Status("mutex: session is expired")"#));
         }
+
         require!(expired.is_empty() || queue.holder.borrow().is_some());
         check_queue(&setup, &sessions, observer.as_mut()).await?;
     }
     Ok(())
 }
 
-/// `observer` is a stream of `Observe`, with its last value and that value's revision.
+/// Checks that the queue has one key for each session that waits or holds, and that the holder,
+/// `Leader` and the observer all agree on its oldest key.
 async fn check_queue(
     setup: &Setup,
     sessions: &[Rc<Session>],
-    observer: Option<&mut (Responses, Option<(i64, Bytes)>)>,
+    observer: Option<&mut Observer>,
 ) -> Check {
     let key = setup.stored_key("q/");
     let range_end = setup.stored_key("q0");
     let request = pb::RangeRequest { key, range_end, ..Default::default() };
     let mut keys = call::<pb::RangeResponse>(&setup.member, Method::Range, &request).await?.kvs;
     keys.sort_by_key(|kv| kv.lease);
+
     let mut leases: Vec<i64> = sessions.iter().map(|session| session.lease.get()).collect();
     leases.retain(|lease| *lease != 0);
     leases.sort_unstable();
@@ -201,14 +233,18 @@ async fn check_queue(
     let session = &sessions[0];
     let holder = session.queue.holder.borrow().as_ref().map(|(lease, _)| *lease);
     require_eq!(holder, first.map(|kv| kv.lease));
+
     let first = first.map(|kv| (kv.mod_revision, kv.value.clone()));
-    let essence =
+    let revision_and_value =
         |response: election::LeaderResponse| response.kv.map(|kv| (kv.mod_revision, kv.value));
     let request = election::LeaderRequest { name: session.name.clone() };
-    require_eq!(session.channel.request(Rpc::LEADER, &request).await.ok().and_then(essence), first);
-    if let Some((responses, last)) = observer {
+    let leader = session.channel.request(Rpc::LEADER, &request).await.ok();
+    require_eq!(leader.and_then(revision_and_value), first);
+
+    if let Some(Observer { responses, last }) = observer {
         while let Ok(response) = timeout(SETTLING_TIME, responses.recv()).await {
-            *last = essence(decode(response.map_err(describe)?.ok_or("Observe has ended")?));
+            let body = response.map_err(describe)?.ok_or("Observe has ended")?;
+            *last = revision_and_value(decode(body));
         }
         require!(first.is_none() || *last == first);
     }

@@ -36,11 +36,25 @@ enum Received {
     Canceled { compact_revision: i64 },
 }
 
+/// A watch stream to the proxy and one to the twin, which get the same requests.
+struct StreamPair {
+    proxied: WatchStream,
+    twin: WatchStream,
+    /// How many watchers were created on each.
+    watchers: i64,
+}
+
+impl StreamPair {
+    fn send(&self, request: &Bytes) {
+        self.proxied.send(request);
+        self.twin.send(request);
+    }
+}
+
 struct Episode {
     setup: Setup,
     twin: Channel,
-    /// Streams to the proxy and to the twin, with their numbers of watchers.
-    streams: Vec<([WatchStream; 2], i64)>,
+    streams: Vec<StreamPair>,
     revision: i64,
     /// Whether a write has bypassed the proxy, so that its cache may be stale.
     is_bypassed: bool,
@@ -52,18 +66,13 @@ pub(super) async fn run(setup: Setup) -> Check {
     let open = async |host| connect(host).await.watch();
     let mut streams = Vec::new();
     for _ in 0..2 {
-        streams.push(([open(PROXY).await, open(TWIN).await], 0));
+        let proxied = open(PROXY).await;
+        let twin = open(TWIN).await;
+        streams.push(StreamPair { proxied, twin, watchers: 0 });
     }
     let twin = connect(TWIN).await;
-    for key in if setup.namespace.is_empty() { &[][..] } else { &NEIGHBOURS } {
-        call::<()>(&setup.member, Method::Put, &put(&(*key).into(), &Bytes::new(), 0)).await?;
-    }
-    // The same number of revisions, where there are no neighbours.
-    for channel in [&twin].into_iter().chain(setup.namespace.is_empty().then_some(&setup.member)) {
-        call::<()>(channel, Method::Put, &put(&"a".into(), &Bytes::new(), 0)).await?;
-        let delete = pb::DeleteRangeRequest { key: "a".into(), ..Default::default() };
-        call::<()>(channel, Method::DeleteRange, &delete).await?;
-    }
+    write_initial_keys(&setup, &twin).await?;
+
     let mut episode =
         Episode { setup, twin, streams, revision: FIRST_REVISION, is_bypassed: false };
     let grant = pb::LeaseGrantRequest { id: LEASE, ttl: 10_000 };
@@ -72,17 +81,43 @@ pub(super) async fn run(setup: Setup) -> Check {
             response.header.take()
         })
         .await?;
+
     for _ in 0..STEPS {
         episode.step().await?;
     }
     episode.settle().await?;
+
+    // The proxy must not have touched the keys outside its namespace.
     let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
-    let count = async |of| {
-        call::<pb::RangeResponse>(of, Method::Range, &all).await.map(|response| response.count)
+    let count = async |channel| {
+        call::<pb::RangeResponse>(channel, Method::Range, &all).await.map(|response| response.count)
     };
     let neighbours = if episode.setup.namespace.is_empty() { 0 } else { NEIGHBOURS.len() as i64 };
     require_eq!(count(&episode.setup.member).await?, count(&episode.twin).await? + neighbours);
     Ok(())
+}
+
+/// Brings both sides to `FIRST_REVISION`, with no key that clients can see.
+async fn write_initial_keys(setup: &Setup, twin: &Channel) -> Check {
+    let has_namespace = !setup.namespace.is_empty();
+    if has_namespace {
+        for key in NEIGHBOURS {
+            call::<()>(&setup.member, Method::Put, &put(&key.into(), &Bytes::new(), 0)).await?;
+        }
+    }
+
+    // A side without neighbours needs the same number of revisions.
+    put_and_delete(twin).await?;
+    if !has_namespace {
+        put_and_delete(&setup.member).await?;
+    }
+    Ok(())
+}
+
+async fn put_and_delete(channel: &Channel) -> Check {
+    call::<()>(channel, Method::Put, &put(&"a".into(), &Bytes::new(), 0)).await?;
+    let delete = pb::DeleteRangeRequest { key: "a".into(), ..Default::default() };
+    call::<()>(channel, Method::DeleteRange, &delete).await
 }
 
 impl Episode {
@@ -90,59 +125,64 @@ impl Episode {
         let at = self.setup.rng.below(self.streams.len() as u64) as usize;
         match self.setup.rng.below(30) {
             0..=5 => self.create_watcher(at).await,
-            6 if self.streams[at].1 > 0 => {
-                self.settle().await?;
-                let id = self.setup.rng.below(self.streams[at].1 as u64) as i64;
-                self.setup.note(format!("cancel watcher {id} of stream {at}"));
-                self.streams[at].0.iter().for_each(|stream| stream.send(&watch_cancel(id)));
-                self.settle().await
-            }
-            7 => {
-                self.settle().await?;
-                let request =
-                    pb::CompactionRequest { revision: self.draw_revision(), physical: true };
-                self.compare(Method::Compact, request, |response: &mut pb::CompactionResponse| {
-                    response.header.take()
-                })
-                .await
-            }
+            6 if self.streams[at].watchers > 0 => self.cancel_watcher(at).await,
+            7 => self.compact().await,
             8 => self.write_while_disconnected().await,
+            9 => self.list_leased_keys().await,
             10..=12 => self.race().await,
-            9 => {
-                let request = pb::LeaseTimeToLiveRequest { id: LEASE, keys: true };
-                let normalize = |response: &mut pb::LeaseTimeToLiveResponse| {
-                    response.ttl = 0;
-                    response.keys.sort();
-                    response.header.take()
-                };
-                self.compare(Method::LeaseTimeToLive, request, normalize).await
+            _ => self.make_key_request().await,
+        }
+    }
+
+    async fn cancel_watcher(&mut self, at: usize) -> Check {
+        self.settle().await?;
+
+        let id = self.setup.rng.below(self.streams[at].watchers as u64) as i64;
+        self.setup.note(format!("cancel watcher {id} of stream {at}"));
+        self.streams[at].send(&watch_cancel(id));
+        self.settle().await
+    }
+
+    async fn compact(&mut self) -> Check {
+        self.settle().await?;
+
+        let request = pb::CompactionRequest { revision: self.draw_revision(), physical: true };
+        let take_header = |response: &mut pb::CompactionResponse| response.header.take();
+        self.compare(Method::Compact, request, take_header).await
+    }
+
+    async fn list_leased_keys(&mut self) -> Check {
+        let request = pb::LeaseTimeToLiveRequest { id: LEASE, keys: true };
+        let normalize = |response: &mut pb::LeaseTimeToLiveResponse| {
+            response.ttl = 0;
+            response.keys.sort();
+            response.header.take()
+        };
+        self.compare(Method::LeaseTimeToLive, request, normalize).await
+    }
+
+    /// Makes a random range, put, delete or transaction.
+    async fn make_key_request(&mut self) -> Check {
+        match self.draw_request(0) {
+            Request::RequestRange(request) => {
+                // A cached response has an old header.
+                let is_fresh = !request.serializable;
+                let take_header =
+                    |response: &mut pb::RangeResponse| response.header.take().filter(|_| is_fresh);
+                self.compare(Method::Range, request, take_header).await
             }
-            _ => match self.draw_request(0) {
-                Request::RequestRange(request) => {
-                    // A cached response has an old header.
-                    let is_fresh = !request.serializable;
-                    let header = |response: &mut pb::RangeResponse| {
-                        response.header.take().filter(|_| is_fresh)
-                    };
-                    self.compare(Method::Range, request, header).await
-                }
-                Request::RequestPut(request) => {
-                    self.compare(Method::Put, request, |response: &mut pb::PutResponse| {
-                        response.header.take()
-                    })
-                    .await
-                }
-                Request::RequestDeleteRange(request) => {
-                    let header = |response: &mut pb::DeleteRangeResponse| response.header.take();
-                    self.compare(Method::DeleteRange, request, header).await
-                }
-                Request::RequestTxn(request) => {
-                    self.compare(Method::Txn, request, |response: &mut pb::TxnResponse| {
-                        response.header.take()
-                    })
-                    .await
-                }
-            },
+            Request::RequestPut(request) => {
+                let take_header = |response: &mut pb::PutResponse| response.header.take();
+                self.compare(Method::Put, request, take_header).await
+            }
+            Request::RequestDeleteRange(request) => {
+                let take_header = |response: &mut pb::DeleteRangeResponse| response.header.take();
+                self.compare(Method::DeleteRange, request, take_header).await
+            }
+            Request::RequestTxn(request) => {
+                let take_header = |response: &mut pb::TxnResponse| response.header.take();
+                self.compare(Method::Txn, request, take_header).await
+            }
         }
     }
 
@@ -154,11 +194,18 @@ impl Episode {
         take_header: impl Fn(&mut R) -> Option<pb::ResponseHeader>,
     ) -> Check {
         self.setup.note(format!("{request:?}").split_whitespace().collect::<Vec<_>>().join(" "));
-        let essence =
-            |mut response: R| (take_header(&mut response).map(|header| header.revision), response);
-        let expected = call(&self.twin, method, &request).await.map(essence);
-        require_eq!(call(&self.setup.proxy, method, &request).await.map(essence), expected);
-        self.revision = expected.ok().and_then(|(revision, _)| revision).unwrap_or(self.revision);
+
+        let normalize = |mut response: R| {
+            let revision = take_header(&mut response).map(|header| header.revision);
+            (revision, response)
+        };
+        let expected = call(&self.twin, method, &request).await.map(normalize);
+        let actual = call(&self.setup.proxy, method, &request).await.map(normalize);
+        require_eq!(actual, expected);
+
+        if let Ok((Some(revision), _)) = expected {
+            self.revision = revision;
+        }
         Ok(())
     }
 
@@ -166,7 +213,7 @@ impl Episode {
         (self.revision - self.setup.rng.below(6) as i64).max(FIRST_REVISION + 1)
     }
 
-    /// There are few, so that reads are cached and watches are shared.
+    /// Draws a key range. There are few of them, so that reads are cached and watches are shared.
     fn draw_range(&mut self) -> (Bytes, Bytes) {
         let ranges = [("a", ""), ("b", ""), ("a", "c"), ("b", "\0"), ("\0", "\0")];
         let (key, end) = *self.setup.rng.pick(&ranges);
@@ -178,6 +225,7 @@ impl Episode {
         let revision = self.draw_revision();
         let rng = &mut self.setup.rng;
         let prev_kv = rng.chance_permille(500);
+
         match rng.below(if depth < 2 { 10 } else { 8 }) {
             0..=3 => Request::RequestRange(pb::RangeRequest {
                 key,
@@ -226,12 +274,12 @@ impl Episode {
             ..Default::default()
         };
         self.setup.note(format!("stream {at}: {create:?}"));
+
         // Only a watcher with a start revision may race with the next writes.
         let begins_now = create.start_revision == 0;
         let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        let (streams, watchers) = &mut self.streams[at];
-        streams.iter().for_each(|stream| stream.send(&request.encode_to_vec().into()));
-        *watchers += 1;
+        self.streams[at].send(&request.encode_to_vec().into());
+        self.streams[at].watchers += 1;
         if begins_now { self.settle().await } else { Ok(()) }
     }
 
@@ -240,24 +288,32 @@ impl Episode {
         let (key, range_end) = self.draw_range();
         let serializable = !self.is_bypassed;
         let read = pb::RangeRequest { key, range_end, serializable, ..Default::default() };
+
         let Setup { rng, proxy, .. } = &mut self.setup;
         let twin = &self.twin;
-        let write = put(&(*rng.pick(&KEYS)).into(), &rng.below(1_000).to_string().into(), 0);
+        let written_key = Bytes::from(*rng.pick(&KEYS));
+        let value = Bytes::from(rng.below(1_000).to_string());
+        let write = put(&written_key, &value, 0);
         let [first, second, third] = [(); 3].map(|()| Duration::from_micros(rng.below(4_000)));
         let rejected = pb::PutRequest { lease: LEASE + 1, ..write.clone() };
+
         let (read_result, written, _) = tokio::join!(
             biased;
             sleep(first).then(|()| call::<()>(proxy, Method::Range, &read)),
             sleep(second).then(|()| call::<()>(proxy, Method::Put, &write)),
             sleep(third).then(|()| call::<()>(proxy, Method::Put, &rejected)),
         );
-        read_result.and(written).and(call::<()>(twin, Method::Put, &write).await)?;
+        let twin_result = call::<()>(twin, Method::Put, &write).await;
+        read_result.and(written).and(twin_result)?;
         self.revision += 1;
         self.setup.note(format!("a race with {write:?}"));
-        self.compare(Method::Range, read, |response: &mut pb::RangeResponse| {
-            response.header.take().and(None)
-        })
-        .await
+
+        // A cached response has an old header.
+        let ignore_header = |response: &mut pb::RangeResponse| {
+            response.header = None;
+            None
+        };
+        self.compare(Method::Range, read, ignore_header).await
     }
 
     /// The proxy must resume its watches without a gap, and on a member that lags without a repeat.
@@ -267,6 +323,8 @@ impl Episode {
         let links = |from: usize, to: &[usize]| {
             to.iter().flat_map(|to| [(from, *to), (*to, from)]).collect::<Vec<_>>()
         };
+
+        // Only a follower can be made to lag.
         let chosen = self.setup.rng.below(members.end as u64) as usize;
         let status: pb::StatusResponse = call(&connect(chosen).await, Method::Status, &()).await?;
         let lags = chosen != MEMBER
@@ -281,10 +339,12 @@ impl Episode {
             world::heal_links();
             world::reject(links(chosen, &others));
         }
+
         self.setup.note("the proxy loses its member".into());
         world::reject(links(PROXY, &others));
         self.write_directly().await?;
         sleep(if lags { RECONNECTION_TIME } else { Duration::ZERO }).await;
+
         world::heal_links();
         sleep(RECONNECTION_TIME * if lags { 3 } else { 1 }).await;
         self.settle().await
@@ -305,23 +365,30 @@ impl Episode {
 
     /// Reads the streams until they are silent. Between two calls their client is a slow one.
     async fn settle(&mut self) -> Check {
-        for ([proxied, twin], _) in &mut self.streams {
+        for StreamPair { proxied, twin, .. } in &mut self.streams {
             require_eq!(drain(proxied).await?, drain(twin).await?);
         }
         Ok(())
     }
 }
 
+/// Reads a stream until it is silent. Returns what each watcher has received, by watch ID.
 async fn drain(stream: &mut WatchStream) -> Check<BTreeMap<i64, Vec<Received>>> {
     let mut watchers = BTreeMap::<i64, Vec<Received>>::new();
     while let Ok(response) = timeout(SETTLING_TIME, stream.recv()).await {
         let response = response.map_err(describe)?.ok_or("the stream has ended")?;
         let pb::WatchResponse { watch_id, created, canceled, compact_revision, events, .. } =
             response;
-        let events = events.into_iter().map(|event| Received::Event(Box::new(event)));
-        let end = canceled.then_some(Received::Canceled { compact_revision });
-        for item in created.then_some(Received::Created).into_iter().chain(events).chain(end) {
-            watchers.entry(watch_id).or_default().push(item);
+
+        let mut receive = |item| watchers.entry(watch_id).or_default().push(item);
+        if created {
+            receive(Received::Created);
+        }
+        for event in events {
+            receive(Received::Event(Box::new(event)));
+        }
+        if canceled {
+            receive(Received::Canceled { compact_revision });
         }
     }
     Ok(watchers)

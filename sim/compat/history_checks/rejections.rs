@@ -15,7 +15,7 @@ pub fn check(ops: &[Op], model: &Model, times: &ApplyTimes) -> CheckResult {
 
         let from = times.applied_index_at(op.called.0);
         let until = times.applied_index_at(returned.0);
-        if !reason_held(&op.ask, reason, model, (from, until)) {
+        if !reason_held(&op.ask, reason, model, from, until) {
             let detail = format!("{op:?}\nbetween the entries {from} and {until} of the log");
             return Err(Failure::new("Every rejection has a valid cause.", detail).with_ops(&[op]));
         }
@@ -25,7 +25,7 @@ pub fn check(ops: &[Op], model: &Model, times: &ApplyTimes) -> CheckResult {
 
 /// Whether the reason applied at some moment between two entries of the log. Reasons of whole
 /// transactions are not checked.
-fn reason_held(ask: &OpRequest, reason: &str, model: &Model, (from, until): (u64, u64)) -> bool {
+fn reason_held(ask: &OpRequest, reason: &str, model: &Model, from: u64, until: u64) -> bool {
     let is = |error: Error| reason == error.to_string();
     let at = |index: u64| model.at_index.get(&index).copied().unwrap_or((1, -1));
     // A lease counts as existing only if it did at all of these indexes. Leases that were granted

@@ -27,7 +27,15 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(6);
 const UPLOAD_RATE_MIN: usize = 16 << 10;
 /// Longer than any failure takes to be detected.
 const LONG_TIME: Duration = Duration::from_secs(25);
+
+/// gRPC status codes.
+const CANCELLED: u8 = 1;
+const UNKNOWN: u8 = 2;
+const INVALID_ARGUMENT: u8 = 3;
 const DEADLINE_EXCEEDED: u8 = 4;
+const RESOURCE_EXHAUSTED: u8 = 8;
+const FAILED_PRECONDITION: u8 = 9;
+const INTERNAL: u8 = 13;
 
 /// What a member does with an attempt.
 #[derive(Clone, Copy, Debug)]
@@ -115,17 +123,25 @@ struct Retries {
     is_indeterminate: bool,
 }
 
+/// Makes six calls with one client, whose credentials and options are drawn.
 pub(super) fn run(members: &mut Members<'_>) -> Check {
     let has_password = members.rng.chance_permille(500);
     let token = (!has_password && members.rng.chance_permille(300)).then(|| "fixed".to_owned());
     let wait_for_ready = *members.rng.pick(&[None, None, Some(backoff(0)), Some(backoff(9))]);
+
     let client = members.client(|mut options| {
-        options = if has_password { options.user(USER, PASSWORD) } else { options };
-        options = token.iter().fold(options, |options, token| options.token(token));
-        options =
-            wait_for_ready.into_iter().fold(options, |o, time| o.wait_for_ready_timeout(time));
+        if has_password {
+            options = options.user(USER, PASSWORD);
+        }
+        if let Some(token) = &token {
+            options = options.token(token);
+        }
+        if let Some(timeout) = wait_for_ready {
+            options = options.wait_for_ready_timeout(timeout);
+        }
         options.message_limits(REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX)
     })?;
+
     let mut caller =
         Caller { has_password, needs_token: has_password, token, wait_for_ready, link: None };
     for _ in 0..6 {
@@ -139,41 +155,53 @@ pub(super) fn run(members: &mut Members<'_>) -> Check {
 }
 
 impl Caller {
+    /// Starts a random call, and follows its attempts until it ends.
     fn call(&mut self, members: &mut Members<'_>, client: &Client) -> Check {
-        // No multiple of a backoff, so that no retry is due exactly at the deadline.
-        let timeout = *members.rng.pick(&[None, Some(61), Some(1_234), Some(200_001)]);
-        let timeout = timeout.map(Duration::from_millis);
+        // No timeout is a multiple of a backoff, so that no retry is due exactly at the deadline.
+        let timeout_ms = *members.rng.pick(&[None, Some(61), Some(1_234), Some(200_001)]);
+        let timeout = timeout_ms.map(Duration::from_millis);
         let client = timeout.map_or(client.without_timeout(), |time| client.with_timeout(time));
         let mut op = operations::draw(&mut members.rng, client);
         members.steps.push(format!("{} is {:?}, timeout {timeout:?}", op.method, op.idempotency));
-        let mut retries = match op.method {
-            "Maintenance/Defragment" => Retries { retry_timeout: timeout, ..Retries::default() },
-            _ => {
-                Retries { deadline: timeout.map(|time| members.now() + time), ..Retries::default() }
-            }
-        };
+
+        // A defragmentation has no deadline. Its timeout only limits the retries.
+        let mut retries = Retries::default();
+        if op.method == "Maintenance/Defragment" {
+            retries.retry_timeout = timeout;
+        } else {
+            retries.deadline = timeout.map(|timeout| members.now() + timeout);
+        }
+
+        // Sometimes the member has closed the idle connection, so the first attempt is not sent.
+        let is_too_large = op.request.len() > REQUEST_BYTES_MAX;
         let mut failed = None;
-        if op.request.len() <= REQUEST_BYTES_MAX
-            && let Some(link) = self.link.filter(|_| members.rng.chance_permille(150))
+        if !is_too_large
+            && let Some(link) = self.link
+            && members.rng.chance_permille(150)
         {
             members.close(link);
             members.settle()?;
             failed = Some(transport(Effect::NotSent));
         }
-        let task =
-            members.executor.spawn(std::mem::replace(&mut op.call, Box::pin(async { Ok(()) })));
-        if op.request.len() > REQUEST_BYTES_MAX {
+
+        let future = std::mem::replace(&mut op.call, Box::pin(async { Ok(()) }));
+        let task = members.executor.spawn(future);
+        if is_too_large {
             let result = members.expect_result(&task, Duration::ZERO)?;
-            return check_error(result, Effect::Rejected, &unknown(8, ""));
+            return check_error(result, Effect::Rejected, &unknown(RESOURCE_EXHAUSTED, ""));
         }
+
+        // Some calls meet the same reaction many times in a row, to reach the limits on retries.
         let mut reaction = draw_reaction(&mut members.rng);
-        let mut delay = Duration::ZERO;
         let repeat_permille = *members.rng.pick(&[0, 0, 0, 0, 0, 800, 990]);
+        let mut delay = Duration::ZERO;
         loop {
             if failed.is_none() {
-                failed = self.attempt(members, (&op, &task), &retries, reaction, delay)?;
+                failed = self.attempt(members, &op, &task, &retries, reaction, delay)?;
             }
             let Some(failure) = failed.take() else { return Ok(()) };
+
+            // Once an attempt may have been applied, no error may claim otherwise.
             let status = failure.status;
             let retry_delay = self.on_failure(members, &op, &mut retries, &failure);
             let effect =
@@ -182,49 +210,58 @@ impl Caller {
                 let result = members.expect_result(&task, failure.delay)?;
                 return check_error(result, effect(status.effect), &status);
             };
+
+            // If the deadline comes before the retry, the error must name the last failure.
             delay = failure.delay + retry_delay;
-            if let Some(left) = retries.left(members).filter(|left| *left < delay) {
-                let result = members.expect_result(&task, left)?;
+            if let Some(time_left) = retries.time_left(members)
+                && time_left < delay
+            {
+                let result = members.expect_result(&task, time_left)?;
                 let last = format!("context deadline exceeded, last: {}", status.text);
                 require!(result.as_ref().is_err_and(|error| error.to_string().contains(&last)));
-                return check_error(
-                    result,
-                    effect(Effect::NotSent),
-                    &unknown(DEADLINE_EXCEEDED, ""),
-                );
+
+                let expected = unknown(DEADLINE_EXCEEDED, "");
+                return check_error(result, effect(Effect::NotSent), &expected);
             }
+
             if !members.rng.chance_permille(repeat_permille) {
                 reaction = draw_reaction(&mut members.rng);
             }
         }
     }
 
-    /// Expects an attempt after `delay`, and reacts to it. `None`: the call has ended.
+    /// Expects an attempt after `delay`, and reacts to it. Returns `None` if the call has ended.
     fn attempt(
         &mut self,
         members: &mut Members<'_>,
-        (op, task): (&Operation, &Task<Result<(), Error>>),
+        op: &Operation,
+        task: &Task<Result<(), Error>>,
         retries: &Retries,
         reaction: Reaction,
         mut delay: Duration,
     ) -> Check<Option<Failed>> {
-        if self.needs_token
-            && let Some(failed) = self.authenticate(members, std::mem::take(&mut delay))?
-        {
-            return Ok(Some(failed));
+        // The request for a token comes first, and the call follows it without a further delay.
+        if self.needs_token {
+            if let Some(failed) = self.authenticate(members, delay)? {
+                return Ok(Some(failed));
+            }
+            delay = Duration::ZERO;
         }
+
         let mut call = members.expect_call(op.method, delay)?;
         self.check_request(members, &mut call, op, retries)?;
-        let left = retries.left(members);
+
+        let left = retries.time_left(members);
         let has_time = left.is_none_or(|left| left > 2 * LONG_TIME);
         if has_time && !matches!(reaction, Reaction::Vanishes) && members.rng.chance_permille(40) {
             // A member that is slow, but acknowledges pings, keeps the call.
             members.expect_silence(LONG_TIME)?;
         }
+
         members.steps.push(format!("{reaction:?}"));
         let server = &mut members.links[call.link].server;
         let undecodable = |code| Failed { status: unknown(code, ""), ..transport(Effect::Unknown) };
-        Ok(Some(match reaction {
+        let failed = match reaction {
             Reaction::Fails(status) => {
                 members.finish(&call, status.code, status.text);
                 responded(status)
@@ -247,7 +284,7 @@ impl Caller {
             }
             Reaction::Vanishes if has_time => vanish(members, &call, op, retries)?,
             Reaction::NeverResponds if left.is_some() => {
-                let left = retries.left(members).unwrap_or_default();
+                let left = retries.time_left(members).unwrap_or_default();
                 let result = members.expect_result(task, left)?;
                 self.abandon(members);
                 check_error(result, Effect::Unknown, &unknown(DEADLINE_EXCEEDED, ""))?;
@@ -255,36 +292,39 @@ impl Caller {
             }
             Reaction::SendsTooMuch => {
                 members.respond(&mut call, &UnknownField::of_size(RESPONSE_BYTES_MAX + 1));
-                undecodable(8)
+                undecodable(RESOURCE_EXHAUSTED)
             }
             Reaction::SendsCompressed => {
                 members.send_bytes(&mut call, vec![1, 0, 0, 0, 0].into());
-                undecodable(13)
+                undecodable(INTERNAL)
             }
             Reaction::SendsGarbage if !op.is_relayed => {
                 members.send_bytes(&mut call, message::framed(&[0xff]));
                 members.finish(&call, 0, "");
                 let result = members.expect_result(task, Duration::ZERO)?;
-                return check_error(result, Effect::Unknown, &unknown(13, "")).map(|()| None);
+                check_error(result, Effect::Unknown, &unknown(INTERNAL, ""))?;
+                return Ok(None);
             }
             Reaction::SendsNoMessage => {
                 members.finish(&call, 0, "");
-                responded(unknown(13, ""))
+                responded(unknown(INTERNAL, ""))
             }
             Reaction::SendsNoTrailers => {
                 members.send(&mut call, &());
                 members.links[call.link].server.finish(call.stream, &[]);
-                responded(unknown(13, ""))
+                responded(unknown(INTERNAL, ""))
             }
             _ => {
                 members.respond(&mut call, &UnknownField::of_size(RESPONSE_BYTES_MAX));
                 require_eq!(members.expect_result(task, Duration::ZERO)?, Ok(()));
                 return Ok(None);
             }
-        }))
+        };
+        Ok(Some(failed))
     }
 
-    /// A failure to fetch a token never affects the call itself.
+    /// Expects a request for a token after `delay`, and sometimes fails it. Such a failure never
+    /// means that the call itself was applied.
     fn authenticate(
         &mut self,
         members: &mut Members<'_>,
@@ -292,6 +332,7 @@ impl Caller {
     ) -> Check<Option<Failed>> {
         let mut call = members.expect_call("Auth/Authenticate", delay)?;
         self.link = Some(call.link);
+
         match members.rng.below(30) {
             0 => {
                 members.close(call.link);
@@ -302,29 +343,35 @@ impl Caller {
                 return Ok(Some(transport(Effect::NotSent)));
             }
             2 => {
-                let status = unknown(3, "etcdserver: authentication failed");
+                let status = unknown(INVALID_ARGUMENT, "etcdserver: authentication failed");
                 members.finish(&call, status.code, status.text);
                 return Ok(Some(responded(ErrorStatus { effect: Effect::Rejected, ..status })));
             }
             3 => {
-                members.finish(&call, 2, "etcdserver: too many requests");
+                members.finish(&call, UNKNOWN, "etcdserver: too many requests");
                 let status = ErrorStatus {
                     effect: Effect::NotSent,
                     known_as: Some(EtcdError::TooManyRequests),
-                    ..unknown(2, "")
+                    ..unknown(UNKNOWN, "")
                 };
                 return Ok(Some(Failed { status, ..transport(Effect::NotSent) }));
             }
             4..7 => {
-                members.finish(&call, 9, "etcdserver: authentication is not enabled");
+                members.finish(
+                    &call,
+                    FAILED_PRECONDITION,
+                    "etcdserver: authentication is not enabled",
+                );
                 self.token = None;
             }
             _ => self.token = Some(members.issue_token(&mut call)?),
         }
+
         self.needs_token = false;
         Ok(None)
     }
 
+    /// Checks the connection, the message and the metadata of an attempt.
     fn check_request(
         &mut self,
         members: &mut Members<'_>,
@@ -332,16 +379,20 @@ impl Caller {
         op: &Operation,
         retries: &Retries,
     ) -> Check {
-        require!(self.link.replace(call.link).is_none_or(|link| link == call.link));
+        require!(self.link.is_none_or(|link| link == call.link));
+        self.link = Some(call.link);
+
         require!(members.read_bytes(call)?.is_some_and(|bytes| bytes == op.request));
         require!(call.is_request_complete);
+
         require_eq!(call.header("hasleader"), op.needs_leader.then_some("true"));
         let token = if op.forwards_token { Some(FORWARDED_TOKEN) } else { self.token.as_deref() };
         require_eq!(call.header("token"), token);
+
         let sent =
             call.header("grpc-timeout").and_then(|text| timeout::parse(text.as_bytes()).ok());
         // The header has at most eight digits.
-        let left = retries.left(members).map(|left| match left.as_secs() {
+        let left = retries.time_left(members).map(|left| match left.as_secs() {
             ..100 => left,
             seconds => Duration::from_secs(seconds),
         });
@@ -349,6 +400,7 @@ impl Caller {
         Ok(())
     }
 
+    /// Expects the client to give up its connection, and to fail over to the next member.
     fn abandon(&mut self, members: &mut Members<'_>) {
         self.link = None;
         members.expect_failover();
@@ -368,23 +420,29 @@ impl Caller {
         if failed.is_transport || status.code == UNAVAILABLE || is_learner {
             self.abandon(members);
         }
+
         retries.attempts += 1;
         retries.is_indeterminate |=
             status.effect == Effect::Unknown && op.idempotency != Idempotency::Read;
         let failing_for = now - *retries.first_failure.get_or_insert(now);
         let has_time = retries.retry_timeout.is_none_or(|timeout| failing_for < timeout);
+
         // Without a token, the caller is authenticated by its certificate.
         let has_raced = status.known_as == Some(EtcdError::AuthOldRevision) && self.token.is_none();
         if status.is_token_rejection() && !op.forwards_token && (self.has_password || has_raced) {
             self.needs_token = self.has_password;
             retries.auth_retries += 1;
+
+            // The first retry with a new token has no backoff.
             let delay = retries.auth_retries.checked_sub(2).map_or(Duration::ZERO, backoff);
             return (has_time && retries.auth_retries < AUTH_RETRIES_MAX).then_some(delay);
         }
+
         let count = members.order.len() as u32;
-        let is_transient = matches!(status.code, 1 | DEADLINE_EXCEEDED | UNAVAILABLE);
+        let is_transient = matches!(status.code, CANCELLED | DEADLINE_EXCEEDED | UNAVAILABLE);
         let is_stalled = status.known_as == Some(EtcdError::NotApplied) && op.method == "KV/Range";
         retries.stalled = if is_stalled { retries.stalled + 1 } else { 0 };
+
         let is_retried = match status.effect {
             _ if retries.stalled >= STALLED_ROUNDS_MAX * count => false,
             Effect::NotSent => {
@@ -402,6 +460,8 @@ impl Caller {
             Effect::Rejected => is_transient,
             Effect::Unknown => is_transient && op.idempotency != Idempotency::Never,
         };
+
+        // The client backs off only after a whole round through the members.
         let delay = match retries.attempts % count {
             0 => backoff(retries.attempts / count - 1),
             _ => Duration::ZERO,
@@ -411,7 +471,7 @@ impl Caller {
 }
 
 impl Retries {
-    fn left(&self, members: &Members<'_>) -> Option<Duration> {
+    fn time_left(&self, members: &Members<'_>) -> Option<Duration> {
         self.deadline.map(|deadline| deadline - members.now())
     }
 }
@@ -426,19 +486,26 @@ fn vanish(
     let start = members.now();
     let link = &mut members.links[call.link];
     link.is_silent = true;
+
     let is_recent = link.pings[1..].last().is_some_and(|at| start - *at < LONG_TIME);
     let latest = Duration::from_secs(if is_recent { 6 } else { 2 });
     members.expect_ping(call.link, Duration::ZERO, latest)?;
+
+    // A call that may be retried fails over early. Any other waits until the connection is closed.
     let upload = Duration::from_secs(((op.request.len() + 5) / UPLOAD_RATE_MIN) as u64);
-    let delay = match op.idempotency != Idempotency::Never && members.order.len() > 1 {
-        true if retries.attempts == 0 => UNRESPONSIVE_AFTER,
-        true => UNRESPONSIVE_AFTER.max(upload.saturating_sub(members.now() - start)),
-        false => KEEPALIVE_TIMEOUT + upload,
+    let can_fail_over = op.idempotency != Idempotency::Never && members.order.len() > 1;
+    let delay = if !can_fail_over {
+        KEEPALIVE_TIMEOUT + upload
+    } else if retries.attempts == 0 {
+        UNRESPONSIVE_AFTER
+    } else {
+        UNRESPONSIVE_AFTER.max(upload.saturating_sub(members.now() - start))
     };
     Ok(Failed { delay, ..transport(Effect::Unknown) })
 }
 
-/// An empty text in `expected` matches any.
+/// Checks a call's error, and what it claims about the call's effect. An empty text in `expected`
+/// matches any.
 fn check_error(result: Result<(), Error>, effect: Effect, expected: &ErrorStatus) -> Check {
     let error = result.err().ok_or("the call has succeeded")?;
     let (claimed, status) = match &error {
@@ -447,6 +514,7 @@ fn check_error(result: Result<(), Error>, effect: Effect, expected: &ErrorStatus
         Error::Unanswered(status) => (Effect::Unknown, status),
         other => return Err(format!("unexpected error: {other}")),
     };
+
     require_eq!((claimed, status.code as u8), (effect, expected.code));
     require_eq!(error.may_have_happened(), effect == Effect::Unknown);
     require_eq!(error.to_string().contains("may have taken effect"), effect == Effect::Unknown);

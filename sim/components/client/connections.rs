@@ -6,7 +6,7 @@ use norn_client::{Error, Options};
 
 use super::backoff;
 use super::executor::Port;
-use super::members::{Members, PASSWORD, USER};
+use super::members::{Call, Members, PASSWORD, USER};
 use super::watches::created;
 use crate::components::Check;
 
@@ -21,9 +21,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Long-lived streams on the connection that unary calls use.
 const PRIMARY_STREAMS_MAX: usize = 16;
 
+/// Returns a timeout to configure, and the timeout that the client must then apply.
 fn draw_timeout(members: &mut Members<'_>) -> (Duration, Duration) {
     let configured = Duration::from_secs(*members.rng.pick(&[0, 3, 7]));
-    (configured, if configured.is_zero() { TIMEOUT_IF_ZERO } else { configured })
+    let effective = if configured.is_zero() { TIMEOUT_IF_ZERO } else { configured };
+    (configured, effective)
 }
 
 /// Concurrent calls share one connection and one token, as soon as any member accepts it.
@@ -34,42 +36,45 @@ pub(super) fn dial(members: &mut Members<'_>) -> Check {
     let ports: Vec<Port> = (0..count).map(draw).collect();
     members.steps.push(format!("{ports:?}, dial timeout {configured:?}"));
     members.executor.world.lock().ports = ports.clone();
-    let client =
-        members.client(|o| o.user(USER, PASSWORD).dial_timeout(configured).timeout(None))?;
-    let mut call = None;
-    if !ports.contains(&Port::Accepts) {
+    let client = members
+        .client(|options| options.user(USER, PASSWORD).dial_timeout(configured).timeout(None))?;
+
+    // While no member accepts connections, a call with a timeout fails as not sent.
+    let is_all_down = !ports.contains(&Port::Accepts);
+    if is_all_down {
         let timeout = Duration::from_millis(1_234);
-        let impatient = client.with_timeout(timeout);
-        let task = members.executor.spawn(async move { impatient.authenticate().await });
+        let with_timeout = client.with_timeout(timeout);
+        let task = members.executor.spawn(async move { with_timeout.authenticate().await });
         require!(matches!(members.expect_result(&task, timeout)?, Err(Error::NotSent(_))));
     }
+
+    // Calls without a timeout wait until a member is back.
     let tasks = [(); 3].map(|()| members.executor.spawn(client.put("k", "v")));
-    if !ports.contains(&Port::Accepts) {
-        let outage = Duration::from_millis(members.rng.between(1, 10_000));
-        members.expect_silence(outage)?;
-        let rounds = 20 + outage.div_duration_f32(backoff(9)) as usize;
-        require!(members.executor.world.lock().dials <= tasks.len() * count * count * rounds);
-        let member = members.rng.below(count as u64) as usize;
-        members.executor.world.lock().ports[member] = Port::Accepts;
-        let longest = match count {
-            _ if !ports.contains(&Port::DropsPackets) => backoff(9),
-            1 => dial_timeout + backoff(9),
-            _ => REDIAL_INTERVAL + backoff(9) + 4 * ATTEMPT_DELAY,
-        };
-        call = Some(members.expect_call_within("Auth/Authenticate", longest)?);
+    let mut call_after_outage = None;
+    if is_all_down {
+        call_after_outage = Some(end_outage(members, &ports, tasks.len(), dial_timeout)?);
     }
+
+    // The client skips the members that are down. Only those that drop packets cost time.
     let mut delay = Duration::ZERO;
     while members.executor.world.lock().ports[members.order[0]] != Port::Accepts {
-        delay += ATTEMPT_DELAY * u32::from(ports[members.order[0]] == Port::DropsPackets);
+        if ports[members.order[0]] == Port::DropsPackets {
+            delay += ATTEMPT_DELAY;
+        }
         members.expect_failover();
     }
-    let mut call = call.map_or_else(|| members.expect_call("Auth/Authenticate", delay), Ok)?;
+    let mut call = match call_after_outage {
+        Some(call) => call,
+        None => members.expect_call("Auth/Authenticate", delay)?,
+    };
+
     let token = members.issue_token(&mut call)?;
     for _ in &tasks {
         let mut put = members.expect_call_within("KV/Put", backoff(9))?;
         require_eq!((put.link, put.header("token")), (call.link, Some(&token[..])));
         members.respond(&mut put, &());
     }
+
     // The members that did not respond are tried last.
     members.executor.world.lock().ports.fill(Port::Accepts);
     client.switch_endpoint();
@@ -79,6 +84,36 @@ pub(super) fn dial(members: &mut Members<'_>) -> Check {
     require!(members.expect_result(&task, Duration::ZERO)?.is_ok());
     require!(tasks.iter().all(|task| task.take().is_some_and(|result| result.is_ok())));
     Ok(())
+}
+
+/// Lets an outage of all members last for a while, and then brings one member back. Returns the
+/// first call that reaches it.
+fn end_outage(
+    members: &mut Members<'_>,
+    ports: &[Port],
+    waiting_calls: usize,
+    dial_timeout: Duration,
+) -> Check<Call> {
+    let count = ports.len();
+    let backoff_max = backoff(9);
+
+    // The client must not dial in a busy loop.
+    let outage = Duration::from_millis(members.rng.between(1, 10_000));
+    members.expect_silence(outage)?;
+    let rounds = 20 + outage.div_duration_f32(backoff_max) as usize;
+    require!(members.executor.world.lock().dials <= waiting_calls * count * count * rounds);
+
+    let member = members.rng.below(count as u64) as usize;
+    members.executor.world.lock().ports[member] = Port::Accepts;
+
+    let longest_delay = if !ports.contains(&Port::DropsPackets) {
+        backoff_max
+    } else if count == 1 {
+        dial_timeout + backoff_max
+    } else {
+        REDIAL_INTERVAL + backoff_max + 4 * ATTEMPT_DELAY
+    };
+    members.expect_call_within("Auth/Authenticate", longest_delay)
 }
 
 /// Watches are spread over connections within the limits, and pings detect a silent member.
@@ -92,25 +127,33 @@ pub(super) fn keep_alive(members: &mut Members<'_>) -> Check {
         members.limits.keepalive.ping_min = Duration::ZERO;
     }
     members.steps.push(format!("{watches} watches, {time:?}, {configured:?}, always: {is_always}"));
+
     let always = |options: Options| if is_always { options.keep_alive_always() } else { options };
     let client = members.client(|options| always(options).keep_alive(time, configured))?;
     let task = members.executor.spawn(client.put("k", "v"));
     members.serve::<()>("KV/Put", &())?;
     require!(members.expect_result(&task, Duration::ZERO)?.is_ok());
+
     let mut tasks = Vec::new();
     for nth in 0..watches {
         let watch = client.watch("k");
         tasks.push(members.executor.spawn(async { watch.await.ok()?.next().await }));
         let mut call = members.expect_call("Watch/Watch", Duration::ZERO)?;
-        require_eq!(call.link, nth / PRIMARY_STREAMS_MAX.min(members.limits.streams_max as usize));
+        let streams_per_link = PRIMARY_STREAMS_MAX.min(members.limits.streams_max as usize);
+        require_eq!(call.link, nth / streams_per_link);
         members.send(&mut call, &created(1));
     }
+
+    // By default, an idle connection has no ping after that of its handshake.
     let time = time.max(KEEPALIVE_TIME_MIN);
     if watches == 0 && !is_always {
         members.expect_silence(3 * time)?;
         require_eq!(members.links[0].pings.len(), 1);
         return Ok(());
     }
+
+    // The member acknowledges two pings. With a single watch, it then falls silent, and the watch
+    // must move to the next member.
     members.settle()?;
     for is_silent in [false, false, watches == 1] {
         members.links[0].is_silent = is_silent;
@@ -121,6 +164,7 @@ pub(super) fn keep_alive(members: &mut Members<'_>) -> Check {
         let delay = if members.order.len() == 1 { backoff(0) } else { Duration::ZERO };
         members.expect_call("Watch/Watch", timeout + delay)?;
     }
+
     require!(!tasks.iter().any(|task| task.is_done()));
     Ok(())
 }

@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::Duration;
 
 use norn_client::DialTarget;
@@ -34,6 +34,16 @@ pub(super) struct Pipe {
     pub is_closed: bool,
 }
 
+impl Pipe {
+    /// Wakes the client's task, if one waits for input.
+    pub(super) fn wake_reader(&mut self) {
+        if let Some(reader) = self.reader.take() {
+            reader.wake();
+        }
+    }
+}
+
+/// The clock and the network that the client sees.
 #[derive(Default)]
 pub(super) struct World {
     pub now: Duration,
@@ -84,12 +94,16 @@ impl Runtime for SharedWorld {
     fn connect(&self, target: DialTarget) -> BoxFuture<io::Result<Box<dyn AsyncStream>>> {
         let mut world = self.lock();
         world.dials += 1;
-        let member = (0..world.ports.len()).find(|at| target == DialTarget::Tcp(authority(*at)));
+
+        let member =
+            (0..world.ports.len()).find(|member| target == DialTarget::Tcp(authority(*member)));
         let result = match member.map(|member| (member, world.ports[member])) {
             Some((_, Port::DropsPackets)) => return Box::pin(pending()),
             Some((member, Port::Accepts)) => {
+                let pipe = world.pipes.len();
                 world.pipes.push(Pipe { member, ..Pipe::default() });
-                Ok(Box::new(Socket { world: self.clone(), pipe: world.pipes.len() - 1 }) as _)
+                let socket: Box<dyn AsyncStream> = Box::new(Socket { world: self.clone(), pipe });
+                Ok(socket)
             }
             _ => Err(io::ErrorKind::ConnectionRefused.into()),
         };
@@ -101,6 +115,7 @@ pub(super) fn authority(member: usize) -> String {
     format!("member-{member}:2379")
 }
 
+/// The client's end of a pipe.
 struct Socket {
     world: SharedWorld,
     pipe: usize,
@@ -123,6 +138,7 @@ impl AsyncRead for Socket {
             pipe.reader = Some(cx.waker().clone());
             return Poll::Pending;
         }
+
         let read = io::Read::read(&mut pipe.to_client, buf.initialize_unfilled());
         Poll::Ready(read.map(|count| buf.advance(count)))
     }
@@ -147,6 +163,7 @@ impl AsyncWrite for Socket {
     }
 }
 
+/// The waker of a task: a flag that the executor checks in every round.
 struct Woken(AtomicBool);
 
 impl Wake for Woken {
@@ -192,11 +209,17 @@ impl Executor {
     ) -> Task<T> {
         let output = Rc::new(RefCell::new(None));
         let mut future = Box::pin(future.into_future());
+
+        // The task ends as soon as its handle, which owns the slot, is dropped.
         let slot = Rc::downgrade(&output);
-        let woken = self.add(Box::pin(poll_fn(move |cx| match slot.upgrade() {
-            Some(slot) => future.as_mut().poll(cx).map(|value| drop(slot.replace(Some(value)))),
-            None => Poll::Ready(()),
-        })));
+        let task = poll_fn(move |cx| {
+            let Some(slot) = slot.upgrade() else { return Poll::Ready(()) };
+            let value = ready!(future.as_mut().poll(cx));
+            slot.replace(Some(value));
+            Poll::Ready(())
+        });
+
+        let woken = self.add(Box::pin(task));
         Task { output, woken }
     }
 
@@ -216,12 +239,17 @@ impl Executor {
         for task in spawned {
             self.add(task);
         }
+
         let mut has_polled = false;
         self.tasks.retain_mut(|(future, woken)| {
             let is_woken = woken.0.swap(false, Relaxed);
-            has_polled |= is_woken;
+            if !is_woken {
+                return true;
+            }
+
+            has_polled = true;
             let waker = Waker::from(Arc::clone(woken));
-            !is_woken || future.as_mut().poll(&mut Context::from_waker(&waker)).is_pending()
+            future.as_mut().poll(&mut Context::from_waker(&waker)).is_pending()
         });
         has_polled
     }
@@ -230,8 +258,15 @@ impl Executor {
     pub(super) fn advance(&self, limit: Duration) {
         let mut world = self.world.lock();
         let next = world.timers.first_entry().filter(|timer| *timer.key() <= limit);
-        let (now, wakers) = next.map_or((limit, Vec::new()), |timer| timer.remove_entry());
-        world.now = now;
-        wakers.into_iter().for_each(Waker::wake);
+        let Some(timer) = next else {
+            world.now = limit;
+            return;
+        };
+
+        let (deadline, wakers) = timer.remove_entry();
+        world.now = deadline;
+        for waker in wakers {
+            waker.wake();
+        }
     }
 }

@@ -15,7 +15,7 @@ use norn_grpc::{Connection, Inbound, Limits, RequestHead};
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
-use super::executor::{Executor, Port, Task, authority};
+use super::executor::{Executor, Pipe, Port, Task, authority};
 use crate::components::{Check, draw_size};
 use crate::rng::Rng;
 
@@ -35,6 +35,43 @@ pub(super) struct Link {
     frames: FrameDecoder,
 }
 
+impl Link {
+    fn new(limits: Limits, now: Duration) -> Link {
+        Link {
+            server: Connection::new(limits, now),
+            is_silent: false,
+            pings: Vec::new(),
+            frames: FrameDecoder::default(),
+        }
+    }
+
+    /// Notes the time of each ping in the client's bytes, also if the member never receives them.
+    fn record_pings(&mut self, mut input: &[u8], now: Duration) {
+        while let Ok(Some((head, _))) = self.frames.next(&mut input) {
+            if head.kind == frame::PING && !head.has_flag(frame::ACK) {
+                self.pings.push(now);
+            }
+        }
+    }
+
+    /// Moves the member's output into the pipe. Returns whether there was any.
+    fn flush(&mut self, pipe: &mut Pipe) -> bool {
+        let mut has_written = false;
+        loop {
+            let mut slices = [IoSlice::new(&[])];
+            if self.server.output().io_slices(&mut slices) == 0 || pipe.is_closed {
+                return has_written;
+            }
+
+            let written = slices[0].len();
+            pipe.to_client.extend(&*slices[0]);
+            self.server.advance_output(written);
+            pipe.wake_reader();
+            has_written = true;
+        }
+    }
+}
+
 /// A call that has reached a member.
 pub(super) struct Call {
     pub link: usize,
@@ -52,6 +89,8 @@ impl Call {
     }
 }
 
+/// The members, and the executor that runs the client. Time passes only in the methods that expect
+/// something of the client.
 pub(super) struct Members<'a> {
     pub rng: Rng,
     pub steps: &'a mut Vec<String>,
@@ -74,7 +113,8 @@ impl<'a> Members<'a> {
         let count = rng.between(1, 3) as usize;
         executor.world.lock().ports = vec![Port::Accepts; count];
         executor.world.lock().random = rng.below(100);
-        // etcd's policy. The members send no pings.
+
+        // The limit on pings is etcd's. The members send no pings themselves.
         let ping_min = Duration::from_secs(5);
         let never = Duration::MAX;
         let limits = Limits {
@@ -84,10 +124,17 @@ impl<'a> Members<'a> {
             header_bytes_max: 1 << 20,
             keepalive: KeepaliveConfig { ping_min, interval: never, timeout: never },
         };
-        let order = (0..count).collect();
-        let links = Vec::new();
-        let arrived = VecDeque::new();
-        Members { rng, steps, executor, links, limits, order, arrived, issued_tokens: 0 }
+
+        Members {
+            rng,
+            steps,
+            executor,
+            links: Vec::new(),
+            limits,
+            order: (0..count).collect(),
+            arrived: VecDeque::new(),
+            issued_tokens: 0,
+        }
     }
 
     /// Creates the client, with its endpoints in any spelling.
@@ -99,12 +146,17 @@ impl<'a> Members<'a> {
         };
         let endpoints: Vec<String> = (0..self.order.len()).map(spell).collect();
         self.steps.push(format!("endpoints {endpoints:?}"));
+
         let world = self.executor.world.clone();
         let mut options = Options::new(endpoints.join(",") + ",").runtime(Arc::new(world.clone()));
-        match self.rng.chance_permille(300) {
-            true => options = options.start_with_first_endpoint(),
-            false => self.order.rotate_left(world.lock().random as usize % endpoints.len()),
+        if self.rng.chance_permille(300) {
+            options = options.start_with_first_endpoint();
+        } else {
+            // The client takes its first endpoint from the runtime's random number.
+            let first = world.lock().random as usize % endpoints.len();
+            self.order.rotate_left(first);
         }
+
         configure(options).client().map_err(|error| error.to_string())
     }
 
@@ -120,7 +172,9 @@ impl<'a> Members<'a> {
     /// Runs until nothing more happens at this instant.
     pub(super) fn settle(&mut self) -> Check {
         for _ in 0..ROUNDS_MAX {
-            if !(self.executor.poll() | self.transfer()?) {
+            let has_polled = self.executor.poll();
+            let has_moved = self.transfer()?;
+            if !has_polled && !has_moved {
                 return Ok(());
             }
         }
@@ -132,29 +186,26 @@ impl<'a> Members<'a> {
         let mut world = self.executor.world.lock();
         let now = world.now;
         let mut has_moved = false;
-        for (at, pipe) in world.pipes.iter_mut().enumerate() {
-            if at == self.links.len() {
-                let server = Connection::new(self.limits, now);
-                let frames = FrameDecoder::default();
-                self.links.push(Link { server, is_silent: false, pings: Vec::new(), frames });
+        for (index, pipe) in world.pipes.iter_mut().enumerate() {
+            // A pipe without a link is a connection that the client has just opened.
+            if index == self.links.len() {
+                self.links.push(Link::new(self.limits, now));
             }
-            let link = &mut self.links[at];
+            let link = &mut self.links[index];
+
             let input = std::mem::take(&mut pipe.to_member);
-            let mut rest = &input[..];
-            while let Ok(Some((head, _))) = link.frames.next(&mut rest) {
-                if head.kind == frame::PING && !head.has_flag(frame::ACK) {
-                    link.pings.push(now);
-                }
-            }
+            link.record_pings(&input, now);
             if link.is_silent {
                 continue;
             }
+
+            // The connection fails if, for example, the client pings too often.
             link.server.receive(&input, now);
-            // For example, because the client pings too often.
             require!(!link.server.has_failed());
+
             while let Some((stream, head)) = link.server.next_request() {
                 self.arrived.push_back(Call {
-                    link: at,
+                    link: index,
                     stream,
                     member: pipe.member,
                     head,
@@ -163,15 +214,8 @@ impl<'a> Members<'a> {
                     is_request_complete: false,
                 });
             }
-            let mut slices = [IoSlice::new(&[])];
-            while link.server.output().io_slices(&mut slices) > 0 && !pipe.is_closed {
-                pipe.to_client.extend(&*slices[0]);
-                let written = slices[0].len();
-                slices = [IoSlice::new(&[])];
-                link.server.advance_output(written);
-                pipe.reader.take().into_iter().for_each(std::task::Waker::wake);
-                has_moved = true;
-            }
+
+            has_moved |= link.flush(pipe);
         }
         Ok(has_moved)
     }
@@ -190,10 +234,9 @@ impl<'a> Members<'a> {
     /// Lets time pass, in which no request may arrive.
     pub(super) fn expect_silence(&mut self, length: Duration) -> Check {
         self.run_until(self.now() + length, |_| false)?;
-        require_eq!(
-            self.arrived.front().map(|call| call.head.path().escape_ascii().to_string()),
-            None
-        );
+        let unexpected_path =
+            self.arrived.front().map(|call| call.head.path().escape_ascii().to_string());
+        require_eq!(unexpected_path, None);
         Ok(())
     }
 
@@ -205,17 +248,18 @@ impl<'a> Members<'a> {
         Ok(call)
     }
 
+    /// Demands a call at any member within `timeout`, and checks the headers that every call has.
     pub(super) fn expect_call_within(&mut self, method: &str, timeout: Duration) -> Check<Call> {
         self.steps.push(format!("{:?}: {method} is due within {timeout:?}", self.now()));
         self.run_until(self.now() + timeout, |_| false)?;
         let call = self.arrived.pop_front().ok_or("the request is missing")?;
+
         require_eq!(call.header(":path"), Some(&format!("/etcdserverpb.{method}")[..]));
         require_eq!(call.header(":authority"), Some(&authority(call.member)[..]));
         let fixed = [":method", ":scheme", "content-type", "te"].map(|name| call.header(name));
         require_eq!(fixed, ["POST", "http", "application/grpc", "trailers"].map(Some));
-        require!(
-            call.header("user-agent").is_some() && call.header("client-api-version").is_some()
-        );
+        require!(call.header("user-agent").is_some());
+        require!(call.header("client-api-version").is_some());
         Ok(call)
     }
 
@@ -249,11 +293,14 @@ impl<'a> Members<'a> {
     /// Sends part of a response body, in frames of any size.
     pub(super) fn send_bytes(&mut self, call: &mut Call, mut bytes: Bytes) {
         let server = &mut self.links[call.link].server;
-        if !std::mem::replace(&mut call.has_headers, true) {
+        if !call.has_headers {
+            call.has_headers = true;
             server.send_headers(call.stream, 200, GRPC, false);
         }
+
         while !bytes.is_empty() {
-            server.send(call.stream, bytes.split_to(draw_size(&mut self.rng, bytes.len())));
+            let len = draw_size(&mut self.rng, bytes.len());
+            server.send(call.stream, bytes.split_to(len));
         }
     }
 
@@ -261,15 +308,18 @@ impl<'a> Members<'a> {
         self.send_bytes(call, message::framed(&response.encode_to_vec()));
     }
 
+    /// Ends a call with a status: in trailers, or as a trailers-only response if nothing was sent.
     pub(super) fn finish(&mut self, call: &Call, code: u8, text: &str) {
         self.steps.push(format!("status {code} {text:?}"));
         let code = code.to_string();
         let text = percent_encoded(text);
         let status = [(&b"grpc-status"[..], code.as_bytes()), (b"grpc-message", text.as_bytes())];
+
         let server = &mut self.links[call.link].server;
-        match call.has_headers {
-            true => server.finish(call.stream, &status),
-            false => server.send_headers(call.stream, 200, &[GRPC, &status].concat(), true),
+        if call.has_headers {
+            server.finish(call.stream, &status);
+        } else {
+            server.send_headers(call.stream, 200, &[GRPC, &status].concat(), true);
         }
     }
 
@@ -295,6 +345,7 @@ impl<'a> Members<'a> {
         let request: pb::AuthenticateRequest = self.read(call)?;
         require_eq!((&request.name[..], &request.password[..]), (USER, PASSWORD));
         require_eq!((call.header("token"), call.header("hasleader")), (None, Some("true")));
+
         self.issued_tokens += 1;
         let token = format!("token.{}", self.issued_tokens);
         self.respond(call, &pb::AuthenticateResponse { header: None, token: token.clone() });
@@ -305,7 +356,7 @@ impl<'a> Members<'a> {
         self.steps.push(format!("connection {link} is closed"));
         let pipe = &mut self.executor.world.lock().pipes[link];
         pipe.is_closed = true;
-        pipe.reader.take().into_iter().for_each(std::task::Waker::wake);
+        pipe.wake_reader();
     }
 
     /// Demands a ping on this connection within a window from now.
@@ -318,6 +369,7 @@ impl<'a> Members<'a> {
         let start = self.now();
         let count = self.links[link].pings.len();
         self.run_until(start + latest, |members| members.links[link].pings.len() > count)?;
+
         require_eq!(self.links[link].pings.len(), count + 1);
         require!(self.now() >= start + earliest);
         Ok(())

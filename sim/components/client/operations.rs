@@ -16,6 +16,7 @@ use crate::rng::Rng;
 pub(super) const REQUEST_BYTES_MAX: usize = 70_000;
 pub(super) const FORWARDED_TOKEN: &str = "forwarded";
 
+/// A call that is ready to be polled, and what the model must know about it.
 pub(super) struct Operation {
     pub method: &'static str,
     pub request: Vec<u8>,
@@ -46,28 +47,7 @@ fn operation<T>(
 pub(super) fn draw(rng: &mut Rng, client: Client) -> Operation {
     match rng.below(12) {
         0..3 => draw_range(rng, &client),
-        3 | 4 => {
-            // The key and the tags take 7 bytes.
-            let len = *rng.pick(&[1, 40_000, REQUEST_BYTES_MAX - 7, REQUEST_BYTES_MAX - 6]);
-            let put = client.put("k", vec![7; len]);
-            let request = pb::PutRequest {
-                key: "k".into(),
-                value: vec![7; len].into(),
-                ..Default::default()
-            };
-            if rng.chance_permille(500) || len > 40_000 {
-                return operation("KV/Put", Never, request, put);
-            }
-            let put_op = pb::request_op::Request::RequestPut(request);
-            let success = vec![pb::RequestOp { request: Some(put_op) }];
-            let request = pb::TxnRequest { success, ..Default::default() };
-            match rng.chance_permille(300) {
-                true => operation("KV/Txn", Never, request, client.txn().then(put)),
-                false => {
-                    operation("KV/Txn", Harmless, request, client.txn().then(put).idempotent())
-                }
-            }
-        }
+        3 | 4 => draw_write(rng, &client),
         5 | 6 => draw_relayed(rng, client),
         7 => {
             let call = async move { client.defragment().await };
@@ -80,7 +60,29 @@ pub(super) fn draw(rng: &mut Rng, client: Client) -> Operation {
     }
 }
 
+/// Draws a put, alone or in a transaction. Its size is often at the client's limit.
+fn draw_write(rng: &mut Rng, client: &Client) -> Operation {
+    // The key and the tags take 7 bytes.
+    let len = *rng.pick(&[1, 40_000, REQUEST_BYTES_MAX - 7, REQUEST_BYTES_MAX - 6]);
+    let put = client.put("k", vec![7; len]);
+    let request =
+        pb::PutRequest { key: "k".into(), value: vec![7; len].into(), ..Default::default() };
+    if rng.chance_permille(500) || len > 40_000 {
+        return operation("KV/Put", Never, request, put);
+    }
+
+    let put_op = pb::request_op::Request::RequestPut(request);
+    let success = vec![pb::RequestOp { request: Some(put_op) }];
+    let request = pb::TxnRequest { success, ..Default::default() };
+    if rng.chance_permille(300) {
+        operation("KV/Txn", Never, request, client.txn().then(put))
+    } else {
+        operation("KV/Txn", Harmless, request, client.txn().then(put).idempotent())
+    }
+}
+
 fn draw_range(rng: &mut Rng, client: &Client) -> Operation {
+    // Each way to name keys, with the `key` and `range_end` that it must be sent as.
     let ranges: [(Keys, &'static [u8], &'static [u8]); 7] = [
         ("k".into(), b"k", b""),
         (("a".."c").into(), b"a", b"c"),
@@ -92,6 +94,7 @@ fn draw_range(rng: &mut Rng, client: &Client) -> Operation {
     ];
     let (keys, key, end) = rng.pick(&ranges).clone();
     let serializable = rng.chance_permille(400);
+
     let key = key.into();
     let range_end = end.into();
     let request = pb::RangeRequest { key, range_end, serializable, ..Default::default() };
@@ -99,6 +102,7 @@ fn draw_range(rng: &mut Rng, client: &Client) -> Operation {
     Operation { needs_leader: !serializable, ..operation("KV/Range", Read, request, range) }
 }
 
+/// Draws a call that a proxy relays: its message is opaque, and its headers are the caller's.
 fn draw_relayed(rng: &mut Rng, client: Client) -> Operation {
     let needs_leader = rng.chance_permille(500);
     let forwards_token = rng.chance_permille(500);
@@ -109,9 +113,11 @@ fn draw_relayed(rng: &mut Rng, client: Client) -> Operation {
     if forwards_token {
         headers.insert("token", HeaderValue::from_static(FORWARDED_TOKEN));
     }
+
     let path = "/etcdserverpb.KV/Txn";
     let repeat = *rng.pick(&[Read, Harmless, Never]);
     let relayed = RelayedCall { path: PathAndQuery::from_static(path), headers, repeat };
+
     let request = "opaque".to_owned();
     let message = request.encode_to_vec();
     let call = async move { client.relay(&relayed, &message).await };
@@ -123,52 +129,48 @@ fn draw_relayed(rng: &mut Rng, client: Client) -> Operation {
     }
 }
 
-fn draw_administration(rng: &mut Rng, c: Client) -> Operation {
+fn draw_administration(rng: &mut Rng, client: Client) -> Operation {
     let id = 7;
     let peer_ur_ls = vec!["url".to_owned()];
     match rng.below(10) {
         0 => {
-            let call = async move { c.grant(Duration::from_millis(2_001)).await };
+            let call = async move { client.grant(Duration::from_millis(2_001)).await };
             operation("Lease/LeaseGrant", Harmless, pb::LeaseGrantRequest { ttl: 3, id: 0 }, call)
         }
         1 => {
             let request = pb::CompactionRequest { revision: 7, physical: false };
-            operation("KV/Compact", Never, request, async move { c.compact(7).await })
+            operation("KV/Compact", Never, request, async move { client.compact(7).await })
         }
         2 => {
             let request = pb::MemberAddRequest { peer_ur_ls, is_learner: true };
-            let call = async move { c.add_learner(&["url"]).await };
+            let call = async move { client.add_learner(&["url"]).await };
             operation("Cluster/MemberAdd", Never, request, call)
         }
         3 => {
-            let call = async move { c.update_member(id, &["url"]).await };
-            operation(
-                "Cluster/MemberUpdate",
-                Never,
-                pb::MemberUpdateRequest { id, peer_ur_ls },
-                call,
-            )
+            let call = async move { client.update_member(id, &["url"]).await };
+            let request = pb::MemberUpdateRequest { id, peer_ur_ls };
+            operation("Cluster/MemberUpdate", Never, request, call)
         }
         4 => {
-            let call = async move { c.promote_member(id).await };
+            let call = async move { client.promote_member(id).await };
             operation("Cluster/MemberPromote", Never, pb::MemberPromoteRequest { id }, call)
         }
         5 => {
-            let call = async move { c.remove_member(id).await };
+            let call = async move { client.remove_member(id).await };
             operation("Cluster/MemberRemove", Never, pb::MemberRemoveRequest { id }, call)
         }
         6 => {
             let request = pb::MoveLeaderRequest { target_id: id };
-            let call = async move { c.move_leader(id).await };
+            let call = async move { client.move_leader(id).await };
             operation("Maintenance/MoveLeader", Harmless, request, call)
         }
-        7 => operation("Auth/AuthEnable", Never, (), async move { c.enable_auth().await }),
+        7 => operation("Auth/AuthEnable", Never, (), async move { client.enable_auth().await }),
         8 => {
             let request = pb::MemberListRequest { linearizable: true };
-            operation("Cluster/MemberList", Read, request, async move { c.members().await })
+            operation("Cluster/MemberList", Read, request, async move { client.members().await })
         }
         _ => {
-            let call = async move { c.status().await };
+            let call = async move { client.status().await };
             Operation { needs_leader: false, ..operation("Maintenance/Status", Read, (), call) }
         }
     }

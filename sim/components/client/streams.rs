@@ -17,31 +17,36 @@ use crate::components::Check;
 /// The page size of `Range::stream`.
 const STREAM_PAGE_KEYS: i64 = 1_000;
 
+/// Each page must be requested after the last key of the previous one, at the first page's
+/// revision.
 pub(super) fn paginate(members: &mut Members<'_>) -> Check {
     let size = *members.rng.pick(&[0, 1, 3, STREAM_PAGE_KEYS]);
-    let fixed = *members.rng.pick(&[0, 4]);
+    let fixed_revision = *members.rng.pick(&[0, 4]);
     let client = members.client(|options| options)?;
-    let range = client.range(prefix("k")).descending(SortBy::Value).at_revision(fixed);
-    let task =
-        members.executor.spawn(async move {
-            let mut keys = Vec::new();
-            if size == STREAM_PAGE_KEYS {
-                let mut stream = range.stream();
-                while let Some(kv) = stream.next().await {
-                    keys.push(kv.ok().map(|kv| kv.key));
-                }
-            } else {
-                let mut pages = range.pages(size);
-                while let Some(page) = pages.next().await {
-                    keys.extend(page.map_or(vec![None], |page| {
-                        page.into_iter().map(|kv| Some(kv.key)).collect()
-                    }));
+    let range = client.range(prefix("k")).descending(SortBy::Value).at_revision(fixed_revision);
+
+    // The task collects the keys, with `None` for an error.
+    let task = members.executor.spawn(async move {
+        let mut keys = Vec::new();
+        if size == STREAM_PAGE_KEYS {
+            let mut stream = range.stream();
+            while let Some(kv) = stream.next().await {
+                keys.push(kv.ok().map(|kv| kv.key));
+            }
+        } else {
+            let mut pages = range.pages(size);
+            while let Some(page) = pages.next().await {
+                match page {
+                    Ok(kvs) => keys.extend(kvs.into_iter().map(|kv| Some(kv.key))),
+                    Err(_) => keys.push(None),
                 }
             }
-            keys
-        });
+        }
+        keys
+    });
+
     let mut start = Bytes::from("k");
-    let mut revision = fixed;
+    let mut revision = fixed_revision;
     let mut expected = Vec::new();
     for page in 0.. {
         let mut call = members.expect_call("KV/Range", Duration::ZERO)?;
@@ -50,11 +55,13 @@ pub(super) fn paginate(members: &mut Members<'_>) -> Check {
         let limit = size.max(1);
         let request = pb::RangeRequest { key, range_end, limit, revision, ..Default::default() };
         require_eq!(members.read::<pb::RangeRequest>(&mut call)?, request);
+
         if members.rng.chance_permille(100) {
             members.finish(&call, DENIED.code, DENIED.text);
             expected.push(None);
             break;
         }
+
         let more = members.rng.chance_permille(700);
         let count = members.rng.between(more.into(), limit.min(3) as u64);
         let keys: Vec<_> = (0..count).map(|nth| Bytes::from(format!("k{page:03}{nth}"))).collect();
@@ -64,14 +71,18 @@ pub(super) fn paginate(members: &mut Members<'_>) -> Check {
         let header = header(10 + page);
         let kvs = kvs.collect();
         members.respond(&mut call, &pb::RangeResponse { header, kvs, more, count: 0 });
+
         let Some(last) = keys.last().filter(|_| more) else { break };
         start = [&last[..], b"\0"].concat().into();
-        revision = if fixed == 0 { 10 } else { fixed };
+        revision = if fixed_revision == 0 { 10 } else { fixed_revision };
     }
+
     require_eq!(members.expect_result(&task, Duration::ZERO)?, expected);
     Ok(())
 }
 
+/// The client's timeout applies to the status call before a snapshot, but not to the download. A
+/// snapshot that ends early or with an error is not returned.
 pub(super) fn download_snapshot(members: &mut Members<'_>) -> Check {
     let timeout = Duration::from_secs(2);
     let client = members.client(|options| options.timeout(Some(timeout)))?;
@@ -83,6 +94,7 @@ pub(super) fn download_snapshot(members: &mut Members<'_>) -> Check {
         }
         Ok::<_, Error>((bytes, snapshot.version().to_owned()))
     });
+
     let mut status = members.expect_call("Maintenance/Status", Duration::ZERO)?;
     match members.rng.below(4) {
         0 => {
@@ -92,6 +104,7 @@ pub(super) fn download_snapshot(members: &mut Members<'_>) -> Check {
         1 => members.finish(&status, DENIED.code, DENIED.text),
         _ => members.respond(&mut status, &()),
     }
+
     let mut call = members.expect_call("Maintenance/Snapshot", Duration::ZERO)?;
     members.expect_silence(2 * timeout)?;
     let chunks = members.rng.between(2, 3);
@@ -103,6 +116,7 @@ pub(super) fn download_snapshot(members: &mut Members<'_>) -> Check {
     }
     let code = *members.rng.pick(&[0, 0, 0, 13]);
     members.finish(&call, code, "");
+
     let expected = (chunks == 3 && code == 0).then(|| (vec![0, 1, 2], "3.7".to_owned()));
     require_eq!(members.expect_result(&task, Duration::ZERO)?.ok(), expected);
     Ok(())
@@ -115,11 +129,14 @@ pub(super) fn relay(members: &mut Members<'_>) -> Check {
     let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
     let relayed = RelayedCall { path, headers: http::HeaderMap::new(), repeat: Idempotency::Read };
     let mut stream = client.with_relay_filter(filter.clone()).relay_stream(relayed);
+
     let requests = ["first", "", "last"];
     let count = members.rng.between(1, 3) as usize;
     for (nth, request) in requests[..count].iter().enumerate() {
         stream.send(request.as_bytes(), nth + 1 == count);
     }
+
+    // The task collects each result with the stream's endpoint, until the stream ends.
     let task = members.executor.spawn(async move {
         let mut results = Vec::new();
         while results.last().is_none_or(|(result, _)| *result != Some(None)) {
@@ -127,6 +144,8 @@ pub(super) fn relay(members: &mut Members<'_>) -> Check {
         }
         results
     });
+
+    // When the filter excludes the current member, the stream must move to an allowed one.
     let mut call = members.expect_call("Watch/Watch", Duration::ZERO)?;
     if members.order.len() > 1 && members.rng.chance_permille(600) {
         members.order.rotate_right(1);
@@ -134,19 +153,22 @@ pub(super) fn relay(members: &mut Members<'_>) -> Check {
         require!(filter.allow(only.clone()) && !filter.allow(only));
         call = members.expect_call("Watch/Watch", Duration::ZERO)?;
     }
+
     let mut expected = Vec::new();
     for (nth, request) in requests[..count].iter().enumerate() {
         require_eq!(members.read_bytes(&mut call)?, Some(Bytes::from(*request)));
         require_eq!(call.is_request_complete, nth > 0 || count == 1);
         members.send_bytes(&mut call, message::framed(request.as_bytes()));
-        expected.push((
-            Some(Some(Bytes::from(*request))),
-            Some(client.endpoints()[call.member].clone()),
-        ));
+
+        let endpoint = client.endpoints()[call.member].clone();
+        expected.push((Some(Some(Bytes::from(*request))), Some(endpoint)));
     }
+
     let code = *members.rng.pick(&[0, 13]);
     members.finish(&call, code, "");
-    expected.extend((code != 0).then_some((None, None)));
+    if code != 0 {
+        expected.push((None, None));
+    }
     expected.push((Some(None), None));
     require_eq!(members.expect_result(&task, Duration::ZERO)?, expected);
     Ok(())

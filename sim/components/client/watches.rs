@@ -23,6 +23,7 @@ const FIRST_REVISION: i64 = 10;
 /// What the consumer receives: the header's revision, and those of the events.
 type Delivery = (i64, Vec<i64>);
 
+/// Which of the client's watch APIs the episode uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Consumer {
     Typed,
@@ -31,6 +32,7 @@ enum Consumer {
     RawWithLeader,
 }
 
+/// The model of a watch.
 struct Watcher {
     consumer: Consumer,
     has_password: bool,
@@ -64,6 +66,27 @@ fn canceled(text: &str) -> pb::WatchResponse {
     pb::WatchResponse { canceled: true, cancel_reason, ..Default::default() }
 }
 
+/// Sends the events of one response. Some of the first ones go ahead in fragments of their own.
+fn send_in_fragments(
+    members: &mut Members<'_>,
+    call: &mut Call,
+    revision: i64,
+    mut batch: Vec<mvccpb::Event>,
+) {
+    let response = |events, fragment| pb::WatchResponse {
+        header: header(revision),
+        events,
+        fragment,
+        ..Default::default()
+    };
+    while batch.len() > 1 && members.rng.chance_permille(400) {
+        let first = batch.remove(0);
+        members.send(call, &response(vec![first], true));
+    }
+    members.send(call, &response(batch, false));
+}
+
+/// Reads the request that creates a watch. The client must keep its side of the stream open.
 pub(super) fn read_creation(
     members: &mut Members<'_>,
     call: &mut Call,
@@ -74,26 +97,47 @@ pub(super) fn read_creation(
     }
 }
 
-/// Returns the error that ends the watch.
+/// Appends everything that a watch delivers to `received`. Returns the error that ends the watch,
+/// or `None` if it ends without one or continues after one.
 async fn consume(
-    (client, consumer, start): (Client, Consumer, i64),
+    client: Client,
+    consumer: Consumer,
+    start: i64,
     received: Rc<RefCell<Vec<Delivery>>>,
 ) -> Option<Error> {
-    if consumer == Consumer::Typed {
-        let mut watch = match client.watch("k").start_revision(start).await {
-            Ok(watch) => watch,
-            Err(error) => return Some(error),
-        };
-        loop {
-            match watch.next().await? {
-                Ok(changes) => {
-                    let revisions = changes.events.iter().map(|event| event.kv.mod_revision);
-                    received.borrow_mut().push((changes.revision, revisions.collect()));
-                }
-                Err(error) => return watch.next().await.is_none().then_some(error),
+    match consumer {
+        Consumer::Typed => consume_typed(&client, start, &received).await,
+        _ => consume_raw(&client, consumer, start, &received).await,
+    }
+}
+
+async fn consume_typed(
+    client: &Client,
+    start: i64,
+    received: &RefCell<Vec<Delivery>>,
+) -> Option<Error> {
+    let mut watch = match client.watch("k").start_revision(start).await {
+        Ok(watch) => watch,
+        Err(error) => return Some(error),
+    };
+
+    loop {
+        match watch.next().await? {
+            Ok(changes) => {
+                let revisions = changes.events.iter().map(|event| event.kv.mod_revision);
+                received.borrow_mut().push((changes.revision, revisions.collect()));
             }
+            Err(error) => return watch.next().await.is_none().then_some(error),
         }
     }
+}
+
+async fn consume_raw(
+    client: &Client,
+    consumer: Consumer,
+    start: i64,
+    received: &RefCell<Vec<Delivery>>,
+) -> Option<Error> {
     let request = pb::WatchCreateRequest {
         key: "k".into(),
         start_revision: start,
@@ -101,32 +145,35 @@ async fn consume(
         ..Default::default()
     };
     let opened = match consumer {
-        Consumer::RawWithLeader => ResumedWatch::open_with_leader(&client, request).await,
-        _ => ResumedWatch::open(&client, request).await,
+        Consumer::RawWithLeader => ResumedWatch::open_with_leader(client, request).await,
+        _ => ResumedWatch::open(client, request).await,
     };
     let mut watch = match opened {
         Ok(watch) => watch,
         Err(error) => return Some(error),
     };
+
     loop {
         match watch.next().await? {
             Ok(response) => {
-                received
-                    .borrow_mut()
-                    .push((response.header?.revision, revisions(&response.events)));
+                let delivery = (response.header?.revision, revisions(&response.events));
+                received.borrow_mut().push(delivery);
             }
             Err(error) => return watch.next().await.is_none().then_some(error),
         }
     }
 }
 
+/// Runs a watch through up to seven broken streams, and then ends it with a permanent error.
 pub(super) fn run(members: &mut Members<'_>) -> Check {
     use Consumer::{Raw, RawWithLeader, RawWithProgress, Typed};
     let consumer = *members.rng.pick(&[Typed, Raw, RawWithProgress, RawWithLeader]);
     let has_password = members.rng.chance_permille(500);
     let start = *members.rng.pick(&[0, 5]);
     members.steps.push(format!("{consumer:?} watch from {start}, password: {has_password}"));
-    let client = members.client(|o| if has_password { o.user(USER, PASSWORD) } else { o })?;
+
+    let client = members
+        .client(|options| if has_password { options.user(USER, PASSWORD) } else { options })?;
     let mut watcher = Watcher {
         consumer,
         has_password,
@@ -137,7 +184,8 @@ pub(super) fn run(members: &mut Members<'_>) -> Check {
         header_revision: 0,
         unstable_streams: 0,
     };
-    let task = members.executor.spawn(consume((client, consumer, start), watcher.received.clone()));
+    let task = members.executor.spawn(consume(client, consumer, start, watcher.received.clone()));
+
     let mut delay = Duration::ZERO;
     for _ in 0..members.rng.below(8) {
         let mut call = watcher.accept(members, delay)?;
@@ -151,9 +199,11 @@ impl Watcher {
     /// Demands a new stream, with a new token if there is none.
     fn expect_stream(&mut self, members: &mut Members<'_>, mut delay: Duration) -> Check<Call> {
         if self.has_password && self.token.is_none() {
-            let mut call = members.expect_call("Auth/Authenticate", std::mem::take(&mut delay))?;
+            let mut call = members.expect_call("Auth/Authenticate", delay)?;
             self.token = Some(members.issue_token(&mut call)?);
+            delay = Duration::ZERO;
         }
+
         let mut call = members.expect_call("Watch/Watch", delay)?;
         let request = read_creation(members, &mut call)?;
         require_eq!((request.start_revision, request.progress_notify), (self.resume_at, true));
@@ -161,6 +211,7 @@ impl Watcher {
         Ok(call)
     }
 
+    /// Demands a new stream, and confirms its watch. Sometimes it first rejects the token.
     fn accept(&mut self, members: &mut Members<'_>, delay: Duration) -> Check<Call> {
         let mut call = self.expect_stream(members, delay)?;
         if self.resume_at == 0 && self.has_password && members.rng.chance_permille(500) {
@@ -170,6 +221,7 @@ impl Watcher {
             self.token = None;
             call = self.expect_stream(members, Duration::ZERO)?;
         }
+
         members.send(&mut call, &created(FIRST_REVISION));
         if self.resume_at == 0 {
             self.resume_at = FIRST_REVISION + 1;
@@ -183,29 +235,27 @@ impl Watcher {
         let mut next = self.resume_at - *members.rng.pick(&[0, 0, 2]);
         for _ in 0..members.rng.below(5) {
             let end = next + members.rng.below(3) as i64;
-            let mut batch: Vec<_> = (next..end).flat_map(events).collect();
+            let batch: Vec<_> = (next..end).flat_map(events).collect();
+            // The header of a response with events may be ahead of them.
             let lead = if batch.is_empty() { 0 } else { members.rng.below(9) as i64 };
             let revision = end - 1 + lead;
-            let all = revisions(&batch);
-            members.steps.push(format!("events {all:?} at revision {revision}"));
-            while batch.len() > 1 && members.rng.chance_permille(400) {
-                let events = batch.drain(..1).collect();
-                let fragment = pb::WatchResponse { events, fragment: true, ..Default::default() };
-                members.send(call, &pb::WatchResponse { header: header(revision), ..fragment });
-            }
-            let response = pb::WatchResponse { events: batch, ..Default::default() };
-            members.send(call, &pb::WatchResponse { header: header(revision), ..response });
+            let event_revisions = revisions(&batch);
+            members.steps.push(format!("events {event_revisions:?} at revision {revision}"));
+
+            send_in_fragments(members, call, revision, batch);
             members.settle()?;
-            require_eq!(
-                self.received.take(),
-                self.expect_delivery(revision, all).into_iter().collect::<Vec<_>>()
-            );
+
+            let expected: Vec<_> =
+                self.expect_delivery(revision, event_revisions).into_iter().collect();
+            require_eq!(self.received.take(), expected);
             next = end;
         }
         Ok(next)
     }
 
+    /// Updates the model for a response, and returns what the consumer must receive for it.
     fn expect_delivery(&mut self, revision: i64, mut events: Vec<i64>) -> Option<Delivery> {
+        // A response without events is a progress notification.
         if events.is_empty() {
             self.resume_at = self.resume_at.max(revision);
             let is_delivered = revision >= self.header_revision;
@@ -213,6 +263,8 @@ impl Watcher {
             return (is_delivered && self.consumer == Consumer::RawWithProgress)
                 .then_some((revision, events));
         }
+
+        // The client drops events that it has delivered before.
         events.retain(|event| *event > self.delivered);
         self.delivered = *events.last()?;
         self.resume_at = self.delivered + 1;
@@ -220,25 +272,27 @@ impl Watcher {
         Some((self.header_revision, events))
     }
 
-    /// Returns the delay until the next stream is due.
+    /// Ends a stream in a way that the client must recover from. Returns the delay until the next
+    /// stream is due.
     fn break_stream(
         &mut self,
         members: &mut Members<'_>,
         mut call: Call,
         next: i64,
     ) -> Check<Duration> {
+        // The consumer must never see a response whose last fragment is missing.
         if members.rng.chance_permille(300) {
             let events = events(next).collect();
-            members.send(
-                &mut call,
-                &pb::WatchResponse { events, fragment: true, ..Default::default() },
-            );
+            let fragment = pb::WatchResponse { events, fragment: true, ..Default::default() };
+            members.send(&mut call, &fragment);
         }
+
         let almost = STABLE_AFTER - Duration::from_nanos(1);
         let age = *members.rng.pick(&[Duration::ZERO, Duration::ZERO, almost, STABLE_AFTER]);
         members.expect_silence(age)?;
         self.unstable_streams = if age == STABLE_AFTER { 0 } else { self.unstable_streams + 1 };
         let delay = self.unstable_streams.checked_sub(2).map_or(Duration::ZERO, backoff);
+
         match members.rng.below(4) {
             0 if self.has_password => {
                 members.send(&mut call, &canceled(EXPIRED_TOKEN.text));
@@ -249,8 +303,10 @@ impl Watcher {
             2 => members.finish(&call, 0, ""),
             _ => members.finish(&call, UNAVAILABLE, "etcdserver: server stopped"),
         }
+
         members.expect_failover();
-        Ok(delay + if members.order.len() == 1 { backoff(0) } else { Duration::ZERO })
+        let failover_delay = if members.order.len() == 1 { backoff(0) } else { Duration::ZERO };
+        Ok(delay + failover_delay)
     }
 
     /// Ends the watch with an error that a new stream cannot fix.
@@ -262,6 +318,7 @@ impl Watcher {
     ) -> Check {
         let mut call = self.accept(members, delay)?;
         let compacted = pb::WatchResponse { compact_revision: 99, ..canceled("") };
+
         let expected = match members.rng.below(4) {
             _ if self.consumer == Consumer::RawWithLeader => {
                 members.expect_silence(STABLE_AFTER)?;
@@ -286,6 +343,7 @@ impl Watcher {
                 EtcdError::Compacted
             }
         };
+
         let error = members.expect_result(task, Duration::ZERO)?.ok_or("no final error")?;
         require_eq!((error.etcd_error(), self.received.take()), (Some(expected), Vec::new()));
         require!(expected != EtcdError::Compacted || error == Error::Compacted { revision: 99 });

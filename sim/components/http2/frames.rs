@@ -39,6 +39,7 @@ impl Episode<'_> {
             "client: type {kind}, flags {flags:#x}, stream {stream}, {} bytes {start:?}",
             payload.len()
         ));
+
         // No frame type defines these flags.
         let unknown_flags = self.rng.next() as u8 & 0xd2;
         let stream = stream | self.draw_reserved_bit();
@@ -53,6 +54,7 @@ impl Episode<'_> {
     pub(super) fn handshake(&mut self) -> Check {
         self.observe()?;
         require_eq!(self.recv_window, i64::from(self.limits.connection_window));
+
         if self.rng.chance_permille(40) {
             return self.violate_handshake();
         }
@@ -71,6 +73,8 @@ impl Episode<'_> {
             (0xf00d, &[u32::MAX]),
         ]);
         let value = *self.rng.pick(values);
+
+        // A new initial size changes the window of every open stream (RFC 9113, section 6.9.2).
         if id == INITIAL_WINDOW_SIZE {
             let growth = i64::from(value) - self.initial_send_window;
             if self.streams.values().any(|stream| stream.send_window + growth > WINDOW_MAX) {
@@ -78,12 +82,15 @@ impl Episode<'_> {
                 return self.send(SETTINGS, 0, 0, &setting(id, value));
             }
             self.initial_send_window += growth;
-            self.streams.values_mut().for_each(|stream| stream.send_window += growth);
+            for stream in self.streams.values_mut() {
+                stream.send_window += growth;
+            }
         }
         if id == HEADER_TABLE_SIZE && (value as usize) < hpack::TABLE_BYTES {
             // Only a size update from the server makes the table usable again.
             self.decoder.set_max_table_size(0);
         }
+
         self.expected.push_back(Control::SettingsAck);
         self.send(SETTINGS, 0, 0, &setting(id, value))
     }
@@ -94,10 +101,12 @@ impl Episode<'_> {
         self.send(SETTINGS, ACK, 0, &[])
     }
 
+    /// Sends a WINDOW_UPDATE for a stream or for the connection. It never overflows the window.
     pub(super) fn grant_window(&mut self) -> Check {
         let id = if self.rng.chance_permille(400) { None } else { self.pick_stream(|_| true) };
         let limit = *self.rng.pick(&[100, PAYLOAD_MAX, PAYLOAD_MAX, 200_000, 200_000]);
         let mut bytes = draw_size(&mut self.rng, limit).max(1) as i64;
+
         let window = match id {
             None => Some(&mut self.send_window),
             Some(id) => self.streams.get_mut(&id).map(|stream| &mut stream.send_window),
@@ -110,6 +119,7 @@ impl Episode<'_> {
         if bytes == 0 {
             return Ok(());
         }
+
         let increment = bytes as u32 | self.draw_reserved_bit();
         self.send(WINDOW_UPDATE, 0, id.unwrap_or(0), &increment.to_be_bytes())
     }
@@ -123,6 +133,7 @@ impl Episode<'_> {
         self.send(RST_STREAM, 0, id, &(Reason::Cancel as u32).to_be_bytes())
     }
 
+    /// Sends a frame that must have no effect: PRIORITY, GOAWAY, or one of an unknown type.
     pub(super) fn send_ignored_frame(&mut self) -> Check {
         let any_stream = self.rng.below(u64::from(self.last_stream) + 9) as u32;
         match self.rng.below(3) {

@@ -3,7 +3,7 @@
 use norn_grpc::{Backpressure, Inbound, Reason};
 
 use super::hpack::{Fields, field};
-use super::{Control, Ending, Episode, PAYLOAD_MAX};
+use super::{Control, Ending, Episode, PAYLOAD_MAX, Stream};
 use crate::components::{Check, draw_bytes, draw_size};
 use crate::rng::Rng;
 
@@ -16,10 +16,12 @@ fn with_status(status: u16, fields: &Fields) -> Fields {
 }
 
 fn draw_fields(rng: &mut Rng) -> Fields {
-    let mut fields = vec![match rng.below(3) {
+    let first = match rng.below(3) {
         0 => field("content-type", rng.pick(&["application/grpc", "text/plain", "0"])),
         _ => field("grpc-status", draw_size(rng, 200).to_string()),
-    }];
+    };
+    let mut fields = vec![first];
+
     if rng.chance_permille(300) {
         let len = match rng.below(8) {
             // The whole block is about as long as one or two frames.
@@ -32,15 +34,19 @@ fn draw_fields(rng: &mut Rng) -> Fields {
 }
 
 impl Episode<'_> {
+    /// Takes the next request from the server. Requests must arrive in order, with their fields
+    /// intact.
     pub(super) fn dispatch(&mut self) -> Check {
         let next = self.streams.iter_mut().find(|(_, stream)| !stream.is_dispatched);
         let request = self.server.next_request();
         require_eq!(request.as_ref().map(|(id, _)| *id), next.as_ref().map(|(id, _)| **id));
         let (Some((_, head)), Some((_, stream))) = (request, next) else { return Ok(()) };
         stream.is_dispatched = true;
+
         let sent = borrowed(&stream.fields);
         require_eq!(head.iter().collect::<Vec<_>>(), sent);
-        let first = |name: &[u8]| sent.iter().find(|field| field.0 == name).map(|field| field.1);
+        let first =
+            |wanted: &[u8]| sent.iter().find(|(name, _)| *name == wanted).map(|(_, value)| *value);
         require_eq!(Some(head.method()), first(b":method"));
         require_eq!(Some(head.path()), first(b":path"));
         require_eq!(head.get(b"x-ok"), first(b"x-ok"));
@@ -55,6 +61,7 @@ impl Episode<'_> {
             require_eq!(inbound, Inbound::Gone);
             return Ok(());
         };
+
         match inbound {
             Inbound::Data(data) => {
                 require!(!data.is_empty() && stream.unread.starts_with(&data));
@@ -63,10 +70,8 @@ impl Episode<'_> {
             other => {
                 require!(stream.unread.is_empty());
                 stream.awaits_readable = !stream.is_request_complete;
-                require_eq!(
-                    other,
-                    if stream.awaits_readable { Inbound::Later } else { Inbound::End }
-                );
+                let expected = if stream.awaits_readable { Inbound::Later } else { Inbound::End };
+                require_eq!(other, expected);
             }
         }
         Ok(())
@@ -76,13 +81,17 @@ impl Episode<'_> {
     pub(super) fn respond(&mut self) -> Check {
         let Some(id) = self.pick_stream(|stream| stream.is_dispatched) else { return Ok(()) };
         let is_open = self.streams.contains_key(&id);
-        let mut closed =
-            super::Stream { has_response: self.rng.below(2) == 0, ..Default::default() };
+
+        // For a closed stream, the steps update a stand-in that is then discarded.
+        let mut closed = Stream { has_response: self.rng.below(2) == 0, ..Stream::default() };
         let stream = self.streams.get_mut(&id).unwrap_or(&mut closed);
+
+        // The length of the data is often at the limit of the window or of a frame.
         let window = stream.send_window.min(self.send_window).clamp(0, 70_000) as usize;
         let limit = *self.rng.pick(&[window, window + 1, PAYLOAD_MAX + 1, 200, 200, 50_000]);
         let len = draw_size(&mut self.rng, limit);
         let fields = draw_fields(&mut self.rng);
+
         let step = match (stream.has_response, self.rng.below(40)) {
             (_, 0) if is_open => {
                 self.server.reset(id, Reason::InternalError);
@@ -100,11 +109,11 @@ impl Episode<'_> {
             (false, ..12) => {
                 let trailers = draw_fields(&mut self.rng);
                 stream.unsent = draw_bytes(&mut self.rng, len);
-                let (a, b) = stream.unsent.split_at(len.min(5));
+                let (prefix, message) = stream.unsent.split_at(len.min(5));
                 self.server.send_unary_response(
                     id,
                     &borrowed(&fields),
-                    [a, b],
+                    [prefix, message],
                     &borrowed(&trailers),
                 );
                 stream.unsent_headers = Some((with_status(200, &fields), false));
@@ -138,6 +147,7 @@ impl Episode<'_> {
                 "sends data"
             }
         };
+
         self.steps.push(format!("handler {id}: {step} ({len} bytes)"));
         Ok(())
     }
@@ -147,6 +157,7 @@ impl Episode<'_> {
         let has_capacity = self.server.has_send_capacity(id);
         require_eq!(has_capacity.is_some(), self.streams.contains_key(&id));
         let Some(stream) = self.streams.get_mut(&id) else { return Ok(()) };
+
         // `observe` checks that a handler does not wait without a reason.
         stream.awaits_writable = has_capacity == Some(false);
         let is_free = stream.unsent.is_empty() && stream.send_window > 0 && self.send_window > 0;
@@ -158,19 +169,24 @@ impl Episode<'_> {
         use Backpressure::{Off, Refuse, Throttle};
         let level = *self.rng.pick(&[Off, Off, Off, Throttle, Refuse]);
         self.steps.push(format!("server: backpressure {level:?}"));
+
+        // The server announces other stream windows when it starts or stops to throttle.
         if (level == Off) != (self.backpressure == Off) {
             self.expected.push_back(Control::Settings);
         }
+
         self.backpressure = level;
         self.server.set_backpressure(level);
         require_eq!(self.server.backpressure(), level);
         Ok(())
     }
 
+    /// Lets the socket take all or some of the server's output.
     pub(super) fn write_output(&mut self) -> Check {
         let all = self.unwritten.len();
         let count = if self.rng.chance_permille(500) { all } else { draw_size(&mut self.rng, all) };
         self.steps.push(format!("socket: takes {count} of {all} bytes"));
+
         self.unwritten.drain(..count);
         self.server.advance_output(count);
         Ok(())

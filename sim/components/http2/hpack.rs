@@ -13,9 +13,18 @@ pub(super) type Fields = Vec<Field>;
 
 pub(super) const TABLE_BYTES: usize = 4_096;
 
+/// The first bits of each representation in a header block (RFC 7541, section 6).
+const INDEXED: u8 = 0x80;
+const LITERAL_WITH_INDEXING: u8 = 0x40;
+const TABLE_SIZE_UPDATE: u8 = 0x20;
+const LITERAL_NEVER_INDEXED: u8 = 0x10;
+const LITERAL_WITHOUT_INDEXING: u8 = 0;
+/// The first bit of a string that is Huffman-coded.
+const HUFFMAN_CODED: u8 = 0x80;
+
 /// The tables come from another implementation than the server's.
 static STATIC_TABLE: LazyLock<Fields> = LazyLock::new(|| {
-    let indexes: Vec<u8> = (1..=61).map(|index| 0x80 | index).collect();
+    let indexes: Vec<u8> = (1..=61).map(|index| INDEXED | index).collect();
     loona_hpack::Decoder::new().decode(&indexes).expect("indexes of the static table")
 });
 
@@ -48,6 +57,7 @@ fn pack(words: impl IntoIterator<Item = (u32, u32)>) -> Vec<u8> {
             bytes.push((pending >> count) as u8);
         }
     }
+
     if count > 0 {
         bytes.push((pending << (8 - count)) as u8 | 0xff >> count);
     }
@@ -63,9 +73,11 @@ pub(super) fn size<'a>(fields: impl IntoIterator<Item = &'a Field>) -> usize {
     fields.into_iter().map(|(name, value)| name.len() + value.len() + 32).sum()
 }
 
+/// Writes an integer that starts in the low `prefix_bits` of the byte `first` (section 5.1).
 pub(super) fn write_integer(out: &mut Vec<u8>, first: u8, prefix_bits: u32, value: usize) {
     let limit = (1 << prefix_bits) - 1;
     out.push(first | value.min(limit) as u8);
+
     let Some(mut rest) = value.checked_sub(limit) else { return };
     while rest >= 128 {
         out.push((rest % 128 + 128) as u8);
@@ -76,11 +88,14 @@ pub(super) fn write_integer(out: &mut Vec<u8>, first: u8, prefix_bits: u32, valu
 
 fn write_string(rng: &mut Rng, out: &mut Vec<u8>, text: &[u8]) {
     // Coding long strings would only cost time.
-    let coded = (text.len() < 300 && rng.chance_permille(500))
-        .then(|| pack(text.iter().map(|byte| HUFFMAN_CODES[usize::from(*byte)])));
-    let bytes = coded.as_deref().unwrap_or(text);
-    write_integer(out, if coded.is_some() { 0x80 } else { 0 }, 7, bytes.len());
-    out.extend_from_slice(bytes);
+    if text.len() < 300 && rng.chance_permille(500) {
+        let coded = pack(text.iter().map(|byte| HUFFMAN_CODES[usize::from(*byte)]));
+        write_integer(out, HUFFMAN_CODED, 7, coded.len());
+        out.extend_from_slice(&coded);
+    } else {
+        write_integer(out, 0, 7, text.len());
+        out.extend_from_slice(text);
+    }
 }
 
 pub(super) struct Encoder {
@@ -109,35 +124,58 @@ impl Encoder {
         (regular, self.table_bytes_max - size(&self.table))
     }
 
+    /// Encodes a header block, which sometimes begins with updates of the table size.
     pub(super) fn encode(&mut self, rng: &mut Rng, fields: &[Field]) -> Vec<u8> {
         let mut out = Vec::new();
         while rng.chance_permille(80) {
             let limit = *rng.pick(&[TABLE_BYTES, TABLE_BYTES, size(&self.table)]);
             self.table_bytes_max = draw_size(rng, limit);
-            write_integer(&mut out, 0x20, 5, self.table_bytes_max);
+            write_integer(&mut out, TABLE_SIZE_UPDATE, 5, self.table_bytes_max);
             self.evict();
         }
+
         for field in fields {
-            let entries = || STATIC_TABLE.iter().chain(&self.table).zip(1..);
-            let whole = entries().filter(|(entry, _)| *entry == field).last();
-            if let Some((_, index)) = whole.filter(|_| rng.chance_permille(800)) {
-                write_integer(&mut out, 0x80, 7, index);
-                continue;
-            }
-            let named = entries().filter(|(entry, _)| entry.0 == field.0).last();
-            let index = named.filter(|_| rng.chance_permille(700)).map_or(0, |(_, index)| index);
-            let (first, prefix_bits) = *rng.pick(&[(0x40, 6), (0x40, 6), (0, 4), (0x10, 4)]);
-            write_integer(&mut out, first, prefix_bits, index);
-            if index == 0 {
-                write_string(rng, &mut out, &field.0);
-            }
-            write_string(rng, &mut out, &field.1);
-            if first == 0x40 {
-                self.table.push_front(field.clone());
-                self.evict();
-            }
+            self.encode_field(rng, &mut out, field);
         }
         out
+    }
+
+    /// Writes a field as an index or as a literal. Of several matching entries it refers to the
+    /// oldest.
+    fn encode_field(&mut self, rng: &mut Rng, out: &mut Vec<u8>, field: &Field) {
+        let (name, value) = field;
+        let entries = || STATIC_TABLE.iter().chain(&self.table).zip(1..);
+
+        let same_field = entries().filter(|(entry, _)| *entry == field).last();
+        if let Some((_, index)) = same_field
+            && rng.chance_permille(800)
+        {
+            write_integer(out, INDEXED, 7, index);
+            return;
+        }
+
+        // Index 0 means that the name follows as a string.
+        let same_name = entries().filter(|((entry_name, _), _)| entry_name == name).last();
+        let name_index = match same_name {
+            Some((_, index)) if rng.chance_permille(700) => index,
+            _ => 0,
+        };
+        let (representation, prefix_bits) = *rng.pick(&[
+            (LITERAL_WITH_INDEXING, 6),
+            (LITERAL_WITH_INDEXING, 6),
+            (LITERAL_WITHOUT_INDEXING, 4),
+            (LITERAL_NEVER_INDEXED, 4),
+        ]);
+        write_integer(out, representation, prefix_bits, name_index);
+        if name_index == 0 {
+            write_string(rng, out, name);
+        }
+        write_string(rng, out, value);
+
+        if representation == LITERAL_WITH_INDEXING {
+            self.table.push_front(field.clone());
+            self.evict();
+        }
     }
 
     fn evict(&mut self) {

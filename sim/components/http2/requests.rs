@@ -14,9 +14,22 @@ use crate::rng::Rng;
 const REFUSED_BLOCK_BYTES_MAX: usize = 64 << 10;
 const REFUSED_UNREAD_BYTES_MAX: usize = 32 << 10;
 
+/// The pad length, the most padding, and the priority fields of a HEADERS frame.
+const HEADERS_OVERHEAD_MAX: usize = 1 + 255 + 5;
+
+/// The header block that opens a stream, as far as the model needs it.
+struct NewRequest {
+    id: u32,
+    fields: Fields,
+    ends_stream: bool,
+    content_length: Option<usize>,
+    is_malformed: bool,
+    dependency: Option<u32>,
+}
+
 /// Makes a request malformed (RFC, sections 8.2 and 8.3). The first three fields are required.
 fn malform(rng: &mut Rng, fields: &mut Fields) {
-    let bad = [
+    let forbidden = [
         field("Upper", "v"),
         field("", "v"),
         field("a b", "v"),
@@ -29,22 +42,32 @@ fn malform(rng: &mut Rng, fields: &mut Fields) {
         field("te", "gzip"),
         field("content-length", "many"),
     ];
+
     let required = rng.below(3) as usize;
     match rng.below(8) {
         0 => drop(fields.remove(required)),
         1 => fields.insert(0, fields[required].clone()),
         2 => fields.insert(required, field("x-early", "v")),
-        3 => fields.iter_mut().filter(|(name, _)| name == b":path").for_each(|f| f.1.clear()),
+        3 => {
+            for (name, value) in fields {
+                if name == b":path" {
+                    value.clear();
+                }
+            }
+        }
         4 => fields.extend([field("content-length", "0"), field("content-length", "1")]),
         5 => {
-            let at = rng.below(fields.len() as u64) as usize;
-            fields[at].1.extend([*rng.pick(b"\0\r\n\x1f\x7f"), b'x']);
+            let index = rng.below(fields.len() as u64) as usize;
+            let control_byte = *rng.pick(b"\0\r\n\x1f\x7f");
+            let (_, value) = &mut fields[index];
+            value.extend([control_byte, b'x']);
         }
-        _ => fields.push(rng.pick(&bad).clone()),
+        _ => fields.push(rng.pick(&forbidden).clone()),
     }
 }
 
 impl Episode<'_> {
+    /// Draws the header fields of a valid request.
     fn draw_fields(&mut self) -> Fields {
         let rng = &mut self.rng;
         let mut fields = vec![
@@ -53,8 +76,13 @@ impl Episode<'_> {
             field(":path", rng.pick(&["/", "/etcdserverpb.KV/Range", "/health?a=%20"])),
         ];
         fields.rotate_left(rng.below(3) as usize);
-        let optional = [field(":authority", "unix:///a,b"), field("te", "trailers")];
-        fields.extend(optional.into_iter().filter(|_| rng.chance_permille(600)));
+
+        for optional in [field(":authority", "unix:///a,b"), field("te", "trailers")] {
+            if rng.chance_permille(600) {
+                fields.push(optional);
+            }
+        }
+
         // A table that is exactly full, and its oldest entry, show when the server evicts.
         let (oldest, free) = self.encoder.oldest();
         for _ in 0..rng.below(4) {
@@ -62,79 +90,120 @@ impl Episode<'_> {
             let limit = *rng.pick(&[20, 127, 255, (free + 1).saturating_sub(name.len() + 32)]);
             let len = draw_size(rng, limit);
             let mut value = draw_bytes(rng, len);
-            value.iter_mut().filter(|byte| byte.is_ascii_control()).for_each(|byte| *byte = b'\t');
+            for byte in &mut value {
+                if byte.is_ascii_control() {
+                    *byte = b'\t';
+                }
+            }
             fields.push(field(name, value));
         }
         fields.extend(oldest.cloned());
         fields
     }
 
+    /// Sends the headers of a new request, which may be malformed or exceed a limit.
     pub(super) fn open_stream(&mut self) -> Check {
+        // A client's stream ids are odd, and it may skip some.
         let id = (self.last_stream + 1 + 2 * self.rng.below(2) as u32) | 1;
         let mut fields = self.draw_fields();
         let ends = self.rng.chance_permille(250);
+
+        // The content-length field may be repeated with the same value.
         let announced = self.rng.chance_permille(200).then(|| draw_size(&mut self.rng, 300));
         for _ in 0..self.rng.between(1, 2) {
             fields.extend(announced.map(|bytes| field("content-length", bytes.to_string())));
         }
-        let bytes_max = self.limits.header_bytes_max as usize;
+
+        // Some header lists are filled exactly to the limit, or to one byte more.
         if self.rng.chance_permille(60) {
-            let free = (bytes_max + self.rng.below(2) as usize).checked_sub(hpack::size(&fields));
-            let filler = free.and_then(|free| free.checked_sub(33));
-            fields.extend(filler.map(|len| field("x", vec![b'x'; len])));
+            let target_size = self.limits.header_bytes_max as usize + self.rng.below(2) as usize;
+            let size_with_empty_filler = hpack::size(&fields) + hpack::size(&[field("x", "")]);
+            if let Some(len) = target_size.checked_sub(size_with_empty_filler) {
+                fields.push(field("x", vec![b'x'; len]));
+            }
         }
+
         let is_malformed = self.rng.chance_permille(80);
         if is_malformed {
             malform(&mut self.rng, &mut fields);
         }
-        let dependency = *self.rng.pick(&[None, None, Some(0), Some(id + 2)]);
-        let dependency = if self.rng.chance_permille(10) { Some(id) } else { dependency };
+
+        let mut dependency = *self.rng.pick(&[None, None, Some(0), Some(id + 2)]);
+        if self.rng.chance_permille(10) {
+            dependency = Some(id);
+        }
+
         let block = self.encoder.encode(&mut self.rng, &fields);
-        self.send_block(id, ends, dependency, &block, |e| {
-            e.last_stream = id;
-            if e.shutdown == Shutdown::Draining {
-                return;
-            }
-            let is_full = e.streams.len() >= e.limits.streams_max as usize;
-            if is_full || e.backpressure == Backpressure::Refuse {
-                return e.expect_reset(id, Reason::RefusedStream);
-            }
-            if hpack::size(&fields) > bytes_max {
-                return e.expect_reset(id, Reason::EnhanceYourCalm);
-            }
-            if is_malformed || dependency == Some(id) || (ends && announced > Some(0)) {
-                return e.expect_reset(id, Reason::ProtocolError);
-            }
-            let stream = Stream {
-                fields,
-                is_request_complete: ends,
-                announced_bytes: announced,
-                recv_window: e.limits.stream_window.into(),
-                send_window: e.initial_send_window,
-                ..Stream::default()
-            };
-            e.streams.insert(id, stream);
-        })
+        let request = NewRequest {
+            id,
+            fields,
+            ends_stream: ends,
+            content_length: announced,
+            is_malformed,
+            dependency,
+        };
+        self.send_block(id, ends, dependency, &block, |episode| episode.expect_request(request))
+    }
+
+    /// Updates the model for a complete request header block: the server ignores the stream, resets
+    /// it or opens it.
+    fn expect_request(&mut self, request: NewRequest) {
+        let id = request.id;
+        self.last_stream = id;
+        if self.shutdown == Shutdown::Draining {
+            return;
+        }
+
+        let is_full = self.streams.len() >= self.limits.streams_max as usize;
+        if is_full || self.backpressure == Backpressure::Refuse {
+            return self.expect_reset(id, Reason::RefusedStream);
+        }
+        if hpack::size(&request.fields) > self.limits.header_bytes_max as usize {
+            return self.expect_reset(id, Reason::EnhanceYourCalm);
+        }
+
+        let depends_on_itself = request.dependency == Some(id);
+        let lacks_body = request.ends_stream && request.content_length > Some(0);
+        if request.is_malformed || depends_on_itself || lacks_body {
+            return self.expect_reset(id, Reason::ProtocolError);
+        }
+
+        let stream = Stream {
+            fields: request.fields,
+            is_request_complete: request.ends_stream,
+            announced_bytes: request.content_length,
+            recv_window: self.limits.stream_window.into(),
+            send_window: self.initial_send_window,
+            ..Stream::default()
+        };
+        self.streams.insert(id, stream);
     }
 
     pub(super) fn send_trailers(&mut self) -> Check {
         let Some(id) = self.pick_stream(|stream| !stream.is_request_complete) else {
             return Ok(());
         };
+
+        // Headers on a stream that the server did not reset, but that is closed, are a connection
+        // error. `violate_protocol` covers that.
         let was_reset = self.closed.get(&id).copied();
-        // That ends the connection, and is one of the violations.
         if was_reset == Some(false) {
             return Ok(());
         }
+
         let ends = was_reset.is_some() || self.rng.chance_permille(800);
         let is_valid = was_reset.is_some() || self.rng.chance_permille(800);
-        let fields = [field("x-ok", "v"), field(if is_valid { "x-last" } else { ":path" }, "/")];
+        let last_name = if is_valid { "x-last" } else { ":path" };
+        let fields = [field("x-ok", "v"), field(last_name, "/")];
         let block = self.encoder.encode(&mut self.rng, &fields);
-        self.send_block(id, ends, None, &block, |e| match e.streams.get(&id) {
+
+        self.send_block(id, ends, None, &block, |episode| match episode.streams.get(&id) {
             None => {}
-            Some(stream) if stream.is_request_complete => e.expect_reset(id, Reason::StreamClosed),
-            Some(_) if ends && is_valid => e.end_request(id),
-            Some(_) => e.expect_reset(id, Reason::ProtocolError),
+            Some(stream) if stream.is_request_complete => {
+                episode.expect_reset(id, Reason::StreamClosed);
+            }
+            Some(_) if ends && is_valid => episode.end_request(id),
+            Some(_) => episode.expect_reset(id, Reason::ProtocolError),
         })
     }
 
@@ -151,27 +220,32 @@ impl Episode<'_> {
         if self.backpressure == Backpressure::Refuse {
             bytes_max = bytes_max.min(REFUSED_BLOCK_BYTES_MAX);
         }
+
         let mut kind = HEADERS;
         let mut sent = 0;
         let (flags, payload) = loop {
-            // Leaves space for padding and priority.
-            let most = (block.len() - sent).min(PAYLOAD_MAX - 261);
+            let most = (block.len() - sent).min(PAYLOAD_MAX - HEADERS_OVERHEAD_MAX);
             let is_split = self.rng.chance_permille(250);
             let len = if is_split { draw_size(&mut self.rng, most) } else { most };
-            let mut flags = 0;
             let mut payload = block[sent..sent + len].to_vec();
             sent += len;
+
+            let mut flags = 0;
             if kind == HEADERS {
                 if let Some(other) = dependency {
                     let other = other | self.draw_reserved_bit();
                     payload = [&other.to_be_bytes()[..], &[7], &payload].concat();
                     flags |= PRIORITIZED;
                 }
-                flags |= self.pad(&mut payload, PAYLOAD_MAX) | if ends { END_STREAM } else { 0 };
+                flags |= self.pad(&mut payload, PAYLOAD_MAX);
+                if ends {
+                    flags |= END_STREAM;
+                }
             } else if sent > bytes_max {
                 self.expect_failure(Reason::EnhanceYourCalm);
                 return self.send(kind, flags, id, &payload);
             }
+
             if sent == block.len() && !is_split {
                 break (flags, payload);
             }
@@ -179,6 +253,7 @@ impl Episode<'_> {
             self.send(kind, flags, id, &payload)?;
             kind = CONTINUATION;
         };
+
         self.partial_block_bytes = 0;
         expect(self);
         self.send(kind, flags | END_HEADERS, id, &payload)
@@ -189,6 +264,7 @@ impl Episode<'_> {
         if payload.len() >= bytes_max || !self.rng.chance_permille(250) {
             return 0;
         }
+
         let padding = draw_size(&mut self.rng, (bytes_max - payload.len() - 1).min(255));
         payload.insert(0, padding as u8);
         payload.resize(payload.len() + padding, 0);
@@ -199,6 +275,7 @@ impl Episode<'_> {
         let Some(id) = self.pick_stream(|stream| !stream.is_request_complete) else {
             return Ok(());
         };
+
         let mut window = self.recv_window;
         let mut ends = self.rng.chance_permille(100);
         let mut announced = None;
@@ -207,22 +284,31 @@ impl Episode<'_> {
             // A few clients exceed the window, or ignore backpressure.
             let excess = *self.rng.pick(&[1, 0, 0, 0, 0, 0]);
             let is_obedient = self.rng.chance_permille(850);
-            window = window.min(stream.recv_window + if is_obedient { -throttle } else { excess });
+            let adjustment = if is_obedient { -throttle } else { excess };
+            window = window.min(stream.recv_window + adjustment);
             announced = stream.announced_bytes.filter(|_| is_obedient);
         }
+
         let bytes_max = window.clamp(0, PAYLOAD_MAX as i64) as usize;
         let mut len = draw_size(&mut self.rng, bytes_max);
         if let Some(rest) = announced {
             len = len.min(rest);
             ends &= len == rest;
         }
+
         let data = draw_bytes(&mut self.rng, len);
         let mut payload = data.clone();
-        let flags = self.pad(&mut payload, bytes_max) | if ends { END_STREAM } else { 0 };
+        let mut flags = self.pad(&mut payload, bytes_max);
+        if ends {
+            flags |= END_STREAM;
+        }
+
         self.expect_data(id, &data, payload.len() as i64, ends);
         self.send(DATA, flags, id, &payload)
     }
 
+    /// Updates the model for a DATA frame. `frame_bytes` includes the padding, which counts for
+    /// flow control.
     fn expect_data(&mut self, id: u32, data: &[u8], frame_bytes: i64, ends: bool) {
         self.recv_window -= frame_bytes;
         let is_refusing = self.backpressure == Backpressure::Refuse && self.has_small_windows();
@@ -231,16 +317,19 @@ impl Episode<'_> {
             Some(stream) if !stream.is_request_complete => stream,
             _ => return self.expect_reset(id, Reason::StreamClosed),
         };
+
         stream.recv_window -= frame_bytes;
         if stream.recv_window < 0 {
             return self.expect_reset(id, Reason::FlowControlError);
         }
+
         self.data_bytes += data.len() as u64;
         stream.unread.extend_from_slice(data);
         // An empty frame is allowed in any window (RFC, section 6.9.1).
         if is_refusing && !data.is_empty() && stream.unread.len() > REFUSED_UNREAD_BYTES_MAX {
             return self.expect_reset(id, Reason::FlowControlError);
         }
+
         match &mut stream.announced_bytes {
             Some(rest) if *rest < data.len() => {
                 return self.expect_reset(id, Reason::ProtocolError);
@@ -248,11 +337,13 @@ impl Episode<'_> {
             Some(rest) => *rest -= data.len(),
             None => {}
         }
+
         if ends {
             self.end_request(id);
         }
     }
 
+    /// Ends a request. It is malformed if its body is shorter than its `content-length`.
     fn end_request(&mut self, id: u32) {
         match self.streams.get_mut(&id) {
             Some(stream) if stream.announced_bytes <= Some(0) => stream.is_request_complete = true,

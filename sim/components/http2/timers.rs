@@ -55,26 +55,32 @@ impl Timers {
 }
 
 impl Episode<'_> {
+    /// Sends a ping or an acknowledgement. Too many early pings are a connection error.
     pub(super) fn ping(&mut self) -> Check {
         if self.rng.chance_permille(300) {
             return self.acknowledge_ping();
         }
+
+        // The ping is sent now, just before it is allowed, or exactly when it is allowed.
         let timers = &mut self.timers;
         let policy = self.limits.keepalive.ping_min;
         let interval = if self.streams.is_empty() { IDLE_PING_INTERVAL_MIN } else { policy };
         let allowed_at = timers.last_client_ping.map_or(self.now, |last| last + interval);
         let early = allowed_at.saturating_sub(NANOSECOND);
         self.now = self.now.max(*self.rng.pick(&[Duration::ZERO, early, allowed_at]));
+
         timers.last_client_ping = Some(self.now);
         if std::mem::take(&mut timers.has_responded) {
             timers.strikes = 0;
         } else if self.now < allowed_at && !policy.is_zero() {
             timers.strikes += 1;
         }
+
         let payload = self.rng.next().to_be_bytes();
-        match timers.strikes > STRIKES_MAX {
-            true => self.expect_failure(Reason::EnhanceYourCalm),
-            false => self.expected.push_back(Control::PingAck(payload.to_vec())),
+        if timers.strikes > STRIKES_MAX {
+            self.expect_failure(Reason::EnhanceYourCalm);
+        } else {
+            self.expected.push_back(Control::PingAck(payload.to_vec()));
         }
         self.send(PING, 0, 0, &payload)
     }
@@ -102,11 +108,13 @@ impl Episode<'_> {
         }
     }
 
+    /// Advances the time by a second, to just before the next deadline, or to that deadline.
     pub(super) fn pass_time(&mut self) -> Check {
         let due = self.next_deadline();
         let soon = self.now + Duration::from_secs(1);
         self.now = self.now.max(*self.rng.pick(&[soon, due - NANOSECOND, due]));
         self.steps.push(format!("time: {:?}, with a deadline at {due:?}", self.now));
+
         let timers = &mut self.timers;
         let config = self.limits.keepalive;
         match timers.ping_deadline {
@@ -117,23 +125,29 @@ impl Episode<'_> {
             }
             None => {}
         }
-        if matches!(self.shutdown, Shutdown::Announced { until, .. } if self.now >= until)
+
+        if let Shutdown::Announced { until, .. } = self.shutdown
+            && self.now >= until
             && !self.has_timed_out
         {
             self.expect_final_go_away();
         }
+
         let expected = (!self.has_timed_out).then(|| self.next_deadline());
         require_eq!(self.server.handle_timeout(self.now), expected);
         Ok(())
     }
 
+    /// Starts a graceful shutdown. A second request for one must have no effect.
     pub(super) fn shut_down(&mut self) -> Check {
         self.steps.push("server: shuts down".to_owned());
         self.server.graceful_shutdown(self.now);
+
         if self.shutdown == Shutdown::NotStarted {
             let announcement = Control::GoAway { last: WINDOW_MAX as u32, code: 0 };
             self.expected.extend([announcement, Control::Ping]);
             self.observe()?;
+
             let until = self.now + GOAWAY_ACK_TIMEOUT;
             let ping = self.timers.server_ping.clone();
             self.shutdown = Shutdown::Announced { until, ping };

@@ -27,10 +27,14 @@ fn overflow(window: i64) -> Option<Vec<u8>> {
 }
 
 impl Episode<'_> {
+    /// Sends a corrupt preface, or a first frame that is not the client's SETTINGS.
     pub(super) fn violate_handshake(&mut self) -> Check {
         let mut bytes = PREFACE.to_vec();
         match self.rng.below(3) {
-            0 => bytes[self.rng.below(PREFACE.len() as u64) as usize] ^= 1,
+            0 => {
+                let offset = self.rng.below(PREFACE.len() as u64) as usize;
+                bytes[offset] ^= 1;
+            }
             1 => bytes.extend(frame(SETTINGS, ACK, 0, &[])),
             _ => bytes.extend(frame(PING, 0, 0, &[0; 8])),
         }
@@ -40,16 +44,20 @@ impl Episode<'_> {
     /// Causes a stream error.
     pub(super) fn violate_stream(&mut self) -> Check {
         let Some(id) = self.pick_open(|_| true) else { return Ok(()) };
-        let itself = (id | self.draw_reserved_bit()).to_be_bytes();
-        let mut all = vec![
+
+        // A stream must not depend on itself.
+        let own_id = (id | self.draw_reserved_bit()).to_be_bytes();
+        let mut violations = vec![
             (ProtocolError, WINDOW_UPDATE, vec![0; 4]),
-            (ProtocolError, PRIORITY, [&itself[..], &[0]].concat()),
+            (ProtocolError, PRIORITY, [&own_id[..], &[0]].concat()),
             (FrameSizeError, PRIORITY, vec![0; 4]),
             (FrameSizeError, PRIORITY, vec![0; 6]),
         ];
-        let increment = overflow(self.streams[&id].send_window);
-        all.extend(increment.map(|bytes| (FlowControlError, WINDOW_UPDATE, bytes)));
-        let (reason, kind, payload) = self.rng.pick(&all);
+        if let Some(increment) = overflow(self.streams[&id].send_window) {
+            violations.push((FlowControlError, WINDOW_UPDATE, increment));
+        }
+
+        let (reason, kind, payload) = self.rng.pick(&violations);
         self.expect_reset(id, *reason);
         self.send(*kind, 0, id, payload)
     }
@@ -59,11 +67,14 @@ impl Episode<'_> {
         if self.rng.chance_permille(30) {
             return self.flood();
         }
-        let all = self.connection_errors();
-        let (reason, bytes) = self.rng.pick(&all);
+
+        let violations = self.connection_errors();
+        let (reason, bytes) = self.rng.pick(&violations);
         self.fail_with(*reason, bytes)
     }
 
+    /// Lists the byte sequences that are a connection error in the current state, each with the
+    /// error code that the server must send.
     fn connection_errors(&mut self) -> Vec<(Reason, Vec<u8>)> {
         let new = (self.last_stream + 1) | 1;
         let idle = *self.rng.pick(&[0, 2, new]);
@@ -76,7 +87,8 @@ impl Episode<'_> {
             bytes
         };
         let unused = self.encoder.first_unused_index();
-        let mut all = vec![
+
+        let mut violations = vec![
             (FrameSizeError, frame(UNKNOWN_TYPE, 0, 0, &[0; PAYLOAD_MAX + 1])),
             (FrameSizeError, frame(RST_STREAM, 0, self.last_stream | 1, &[0; 5])),
             (FrameSizeError, frame(SETTINGS, 0, 0, &[0; 7])),
@@ -115,36 +127,41 @@ impl Episode<'_> {
             (CompressionError, block(&[1, 0x81, 0xff])),
             (CompressionError, block(&[1, 0x84, 0xff, 0xff, 0xff, 0xff])),
         ];
-        let increment = overflow(self.send_window);
-        all.extend(increment.map(|bytes| (FlowControlError, frame(WINDOW_UPDATE, 0, 0, &bytes))));
+
+        // The remaining violations are possible only in some states.
+        if let Some(increment) = overflow(self.send_window) {
+            violations.push((FlowControlError, frame(WINDOW_UPDATE, 0, 0, &increment)));
+        }
         if let Some((id, _)) = self.closed.iter().find(|(_, was_reset)| !**was_reset) {
-            all.push((StreamClosed, frame(HEADERS, END_HEADERS | END_STREAM, *id, &[])));
+            violations.push((StreamClosed, frame(HEADERS, END_HEADERS | END_STREAM, *id, &[])));
         }
         if let Some(id) = self.pick_open(|stream| !stream.is_request_complete) {
             match self.recv_window as usize {
                 window @ ..PAYLOAD_MAX => {
-                    all.push((FlowControlError, frame(DATA, 0, id, &vec![0; window + 1])));
+                    violations.push((FlowControlError, frame(DATA, 0, id, &vec![0; window + 1])));
                 }
-                _ => all.push((ProtocolError, frame(DATA, PADDED, id, &[1]))),
+                _ => violations.push((ProtocolError, frame(DATA, PADDED, id, &[1]))),
             }
         }
-        all
+        violations
     }
 
     /// Sends as many useless frames as are allowed, twice, and then one more.
     fn flood(&mut self) -> Check {
-        let one = frame(UNKNOWN_TYPE, 0, 0, &[]);
+        let useless = frame(UNKNOWN_TYPE, 0, 0, &[]);
         for _ in 0..2 {
             self.steps.push(format!("client: {FLOOD_FRAMES_MAX} frames of an unknown type"));
             self.now += FLOOD_WINDOW + Duration::from_nanos(1);
-            self.server.receive(&one.repeat(FLOOD_FRAMES_MAX), self.now);
+            self.server.receive(&useless.repeat(FLOOD_FRAMES_MAX), self.now);
             self.observe()?;
         }
+
         self.now += FLOOD_WINDOW;
-        self.fail_with(EnhanceYourCalm, &one)
+        self.fail_with(EnhanceYourCalm, &useless)
     }
 
-    /// The server must ignore whatever follows the error.
+    /// Delivers bytes that are a connection error. The server must ignore the frame that follows
+    /// them.
     fn fail_with(&mut self, reason: Reason, bytes: &[u8]) -> Check {
         self.steps.push(format!("client: {:?}", &bytes[..bytes.len().min(40)]));
         self.expect_failure(reason);

@@ -59,6 +59,7 @@ impl Replica {
             ConfState { voters: (1..=voters).map(NodeId).collect(), ..Default::default() };
         let data = Bytes::from_static(&[0; 8]);
         let snapshot = Snapshot { data, index: Index(FIRST), term: Term(FIRST), conf_state };
+
         let mut disk = MemDisk::new();
         let mut ops = Vec::new();
         let wal = Wal::create(&mut disk, FileName::new(WAL_DIR), Bytes::new(), WAL_OPTIONS);
@@ -67,20 +68,21 @@ impl Replica {
         let HardState { term, vote, commit } = durable.state;
         let state = Some(WalHardState { term: term.0, vote: vote.0, commit: commit.0 });
         let entries: Vec<WalEntry> = durable.entries.iter().map(wal_entry).collect();
-        wal.append(
-            &Save { entries: &entries, state, snapshot: Some(wal_snapshot(&snapshot)), sync: true },
-            &mut ops,
-        );
-        ops.iter().for_each(|op| disk.execute(op).expect("the disk works"));
+        let record = Some(wal_snapshot(&snapshot));
+        wal.append(&Save { entries: &entries, state, snapshot: record, sync: true }, &mut ops);
+        for op in &ops {
+            disk.execute(op).expect("the disk works");
+        }
 
         let log = MemStorage::recovered(snapshot.clone(), durable.state, durable.entries);
-        Replica::start(config, log, (disk, wal), BTreeMap::from([(FIRST, snapshot)]))
+        Replica::start(config, log, disk, wal, BTreeMap::from([(FIRST, snapshot)]))
     }
 
     fn start(
         config: Config,
         log: MemStorage,
-        (disk, wal): (MemDisk, Wal),
+        disk: MemDisk,
+        wal: Wal,
         snapshots: BTreeMap<u64, Snapshot>,
     ) -> Replica {
         disk.defer(true);
@@ -108,20 +110,23 @@ impl Replica {
         let dir = FileName::new(WAL_DIR);
         disk.crash(seed);
         disk.defer(false);
+
         let start = Wal::newest_snapshot(&disk, &dir)?.expect("the first one is synced");
         let position = WalPosition { index: start.index, term: start.term };
         let (wal, replay) = Wal::open(&mut disk, dir, position, WAL_OPTIONS)?;
         let decode = |entry: WalEntry| codec::decode_entry(entry.data).expect("it has a checksum");
         let entries: Vec<Entry> = replay.entries.into_iter().map(decode).collect();
+
         // As in a member: a leader proposes a change only after it has applied the one before.
         let changes = entries.iter().rev().filter(|entry| entry.kind != EntryKind::Normal);
         let proven = changes.map(|entry| entry.index.0).nth(1).unwrap_or(0);
         let WalHardState { term, vote, commit } = replay.state.unwrap_or_default();
         let state =
             HardState { term: Term(term), vote: NodeId(vote), commit: Index(commit.max(proven)) };
+
         let log = MemStorage::recovered(self.snapshots[&start.index].clone(), state, entries);
         let config = Config { seed: mix(self.raft.config().seed), ..self.raft.config().clone() };
-        *self = Replica::start(config, log, (disk, wal), std::mem::take(&mut self.snapshots));
+        *self = Replica::start(config, log, disk, wal, std::mem::take(&mut self.snapshots));
         Ok(())
     }
 
@@ -132,9 +137,20 @@ impl Replica {
 
     /// Processes Raft's work, and starts the next write.
     pub(super) fn take_output(&mut self) -> Output {
+        self.process_ready();
+        if !self.is_writing {
+            self.start_next_write();
+        }
+        std::mem::take(&mut self.output)
+    }
+
+    /// Sorts Raft's messages into writes, entries to apply, and messages for peers.
+    fn process_ready(&mut self) {
         while self.raft.has_ready() {
             let mut ready = self.raft.ready();
             self.output.reads.append(&mut ready.read_states);
+
+            // Vote requests are sent only when the write of the new term has completed.
             let is_vote = |message: &mut Message| message.kind == MessageKind::Vote;
             let mut votes: Vec<Message> = ready.messages.extract_if(.., is_vote).collect();
             for mut message in ready.messages {
@@ -148,24 +164,30 @@ impl Replica {
                 }
             }
         }
-        if let Some(append) = self.appends.front().filter(|_| !self.is_writing) {
-            let entries: Vec<WalEntry> = append.entries.iter().map(wal_entry).collect();
-            let term = append.term.0;
-            let vote = append.vote.0;
-            let commit = append.commit.0;
-            let state = WalHardState { term, vote, commit };
-            let saved = self.raft.storage().hard_state();
-            let has_voted = term > 0 && (saved.term.0, saved.vote.0) != (term, vote);
-            let snapshot = append.snapshot.as_deref();
-            self.snapshots.extend(snapshot.map(|snapshot| (snapshot.index.0, snapshot.clone())));
-            let sync = has_voted || snapshot.is_some() || !entries.is_empty();
-            let mut ops = Vec::new();
-            let state = (term > 0).then_some(state);
-            let snapshot = snapshot.map(wal_snapshot);
-            self.wal.append(&Save { entries: &entries, state, snapshot, sync }, &mut ops);
-            self.submit(ops);
+    }
+
+    /// Submits the oldest pending append to the WAL, if there is one.
+    fn start_next_write(&mut self) {
+        let Some(append) = self.appends.front() else { return };
+        let entries: Vec<WalEntry> = append.entries.iter().map(wal_entry).collect();
+        let term = append.term.0;
+        let vote = append.vote.0;
+        let state = (term > 0).then_some(WalHardState { term, vote, commit: append.commit.0 });
+
+        let snapshot = append.snapshot.as_deref();
+        if let Some(snapshot) = snapshot {
+            self.snapshots.insert(snapshot.index.0, snapshot.clone());
         }
-        std::mem::take(&mut self.output)
+
+        // A new commit index alone needs no fsync.
+        let saved = self.raft.storage().hard_state();
+        let has_voted = term > 0 && (saved.term.0, saved.vote.0) != (term, vote);
+        let sync = has_voted || snapshot.is_some() || !entries.is_empty();
+
+        let mut ops = Vec::new();
+        let snapshot = snapshot.map(wal_snapshot);
+        self.wal.append(&Save { entries: &entries, state, snapshot, sync }, &mut ops);
+        self.submit(ops);
     }
 
     fn submit(&mut self, ops: Vec<DiskOp>) {
@@ -179,11 +201,13 @@ impl Replica {
         self.is_writing
     }
 
+    /// Completes the write in flight, and releases the messages that waited for it.
     pub(super) fn complete_write(&mut self) {
         let Some(append) = self.appends.pop_front() else { return };
         self.is_writing = false;
         self.disk.complete_next(DiskQueue::Log);
         assert!(self.disk.poll().is_none_or(|done| done.result.is_ok()), "the disk works");
+
         if let Some(snapshot) = append.snapshot
             && self.raft.storage_mut().apply_snapshot((*snapshot).clone()).is_ok()
         {
@@ -198,6 +222,7 @@ impl Replica {
                 commit: append.commit,
             });
         }
+
         self.respond(append.responses);
     }
 
@@ -210,10 +235,11 @@ impl Replica {
 
     fn respond(&mut self, responses: Vec<Message>) {
         for response in responses {
-            match response.to == self.raft.id() {
+            if response.to == self.raft.id() {
                 // A member that was removed rejects its own acknowledgement.
-                true => _ = self.raft.step(response),
-                false => self.output.sent.push(response),
+                _ = self.raft.step(response);
+            } else {
+                self.output.sent.push(response);
             }
         }
     }
@@ -222,6 +248,7 @@ impl Replica {
         !self.applies.is_empty()
     }
 
+    /// Applies the next batch of committed entries. The state machine is a digest of all of them.
     pub(super) fn apply(&mut self) {
         let Some(message) = self.applies.pop_front() else { return };
         let applied = self.applied;
@@ -232,6 +259,7 @@ impl Replica {
                 entry.data.iter().fold(start, |digest, byte| mix(digest ^ u64::from(*byte)));
             self.applied = entry.index;
             self.output.applied.push((self.applied, self.digest));
+
             // A snapshot that has arrived since includes the change.
             if entry.kind != EntryKind::Normal && entry.index >= self.raft.first_index() {
                 let change = codec::decode_conf_change_v2(entry.data).expect("Raft has checked it");
@@ -266,15 +294,15 @@ impl Replica {
             return;
         }
         _ = log.compact(index.minus(kept));
+
         if self.appends.is_empty() && index <= log.hard_state().commit {
             let record = Some(wal_snapshot(&snapshot));
             let mut ops = Vec::new();
-            self.wal.append(
-                &Save { entries: &[], state: None, snapshot: record, sync: true },
-                &mut ops,
-            );
+            let save = Save { entries: &[], state: None, snapshot: record, sync: true };
+            self.wal.append(&save, &mut ops);
             self.wal.release_to(index.0);
             self.wal.purge(1, &mut ops);
+
             self.snapshots.insert(index.0, snapshot);
             self.appends.push_back(Message::default());
             self.submit(ops);

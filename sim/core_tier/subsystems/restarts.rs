@@ -58,7 +58,9 @@ pub(super) fn run(rng: Rng, steps: &mut Steps) {
     let member = faulty.members[0];
     let mut writes = Writes::default();
 
-    (0..STEPS).for_each(|_| writes.step(faulty));
+    for _ in 0..STEPS {
+        writes.step(faulty);
+    }
     writes.check(faulty);
     let earlier = faulty.cluster.disks[&member].snapshot_image();
 

@@ -207,10 +207,16 @@ impl Transfer {
     }
 }
 
+/// A file that the receiver is writing.
+struct OpenFile {
+    name: FileName,
+    /// The offset of the next write.
+    offset: u64,
+}
+
 impl ReceiverHost for Transfer {
     type Error = Failure;
-    /// The name, and the offset of the next write.
-    type File = (FileName, u64);
+    type File = OpenFile;
 
     async fn read_up_to(&mut self, len_max: u64) -> Result<Bytes, Failure> {
         self.send();
@@ -248,20 +254,20 @@ impl ReceiverHost for Transfer {
         if offset == 0 {
             self.execute(&DiskOp::Create { file: name.clone() });
         }
-        Ok((name.clone(), offset))
+        Ok(OpenFile { name: name.clone(), offset })
     }
 
-    async fn write(&mut self, (name, offset): &mut Self::File, data: Bytes) -> Result<(), Failure> {
+    async fn write(&mut self, file: &mut Self::File, data: Bytes) -> Result<(), Failure> {
         let len = data.len() as u64;
-        self.execute(&DiskOp::Write { file: name.clone(), offset: *offset, data });
+        self.execute(&DiskOp::Write { file: file.name.clone(), offset: file.offset, data });
 
-        *offset += len;
+        file.offset += len;
         Ok(())
     }
 
-    async fn sync(&mut self, (file, _): Self::File) -> Result<(), Failure> {
+    async fn sync(&mut self, file: Self::File) -> Result<(), Failure> {
         if !(self.request.has_broken && self.request.ends_process) {
-            self.execute(&DiskOp::Sync { file });
+            self.execute(&DiskOp::Sync { file: file.name });
         }
         Ok(())
     }

@@ -65,8 +65,12 @@ pub(super) fn run(mut rng: Rng, steps: &mut Steps) {
     });
 
     let mut case = Case::new(faulty);
-    (0..10).for_each(|_| case.write());
-    (0..STEPS).for_each(|_| case.step());
+    for _ in 0..10 {
+        case.write();
+    }
+    for _ in 0..STEPS {
+        case.step();
+    }
     case.drain();
 }
 
@@ -138,7 +142,9 @@ impl<'a> Case<'a> {
 
         let mut requests = Vec::new();
         if self.faulty.rng.chance_permille(250) {
-            in_range.for_each(|key| self.delete_in_model(key));
+            for key in in_range {
+                self.delete_in_model(key);
+            }
 
             let delete = pb::DeleteRangeRequest { key: first, range_end: end, prev_kv: false };
             requests.push(Request::RequestDeleteRange(delete));

@@ -126,7 +126,9 @@ impl Writes {
             let stored: pb::RangeResponse = faulty.call_and_wait(member, Method::Range, &all);
             faulty.steps.record("keys", stored.count.cast_unsigned());
 
-            self.writes.iter().for_each(|write| write.check(&stored));
+            for write in &self.writes {
+                write.check(&stored);
+            }
         }
     }
 }

@@ -11,21 +11,19 @@ const FOREVER_US: u64 = 1 << 60;
 impl World {
     /// Carries out an action. Actions on members that do not exist are ignored.
     pub fn apply_action(&mut self, action: UserAction) {
-        let is_there = |member: usize| member < self.members.len();
+        let exists = |member: usize| member < self.members.len();
         match action {
             UserAction::Cut(one, other) | UserAction::Mend(one, other)
-                if !is_there(one) || !is_there(other) => {}
+                if !exists(one) || !exists(other) => {}
             UserAction::Cut(one, other) => {
                 self.partition(vec![(one, other), (other, one)], FOREVER_US);
             }
             UserAction::Mend(one, other) => {
                 self.network.restore_link(one, other);
                 for (from, to) in [(one, other), (other, one)] {
-                    let id = self.members[to].id;
-                    self.deliver_input_later(
-                        from,
-                        NodeInput::PeerActive { peer: id, is_active: true },
-                    );
+                    let input =
+                        NodeInput::PeerActive { peer: self.members[to].id, is_active: true };
+                    self.deliver_input_later(from, input);
                 }
             }
             UserAction::Kill(member)
@@ -34,7 +32,7 @@ impl World {
             | UserAction::Resume(member)
             | UserAction::Fill(member)
             | UserAction::Clear(member)
-                if !is_there(member) => {}
+                if !exists(member) => {}
             UserAction::Kill(member) if self.members[member].host.is_some() => {
                 self.crash(member, false, FOREVER_US);
             }

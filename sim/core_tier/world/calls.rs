@@ -51,19 +51,18 @@ fn prepare_for_node(request: &mut Request, number: u64) -> Bytes {
     };
     match request {
         // Otherwise the server would ask for a read index first.
-        Request::RangeStream(r) => r.serializable = true,
+        Request::RangeStream(range) => range.serializable = true,
         Request::Snapshot(_) => return EXPORT_IN_PARTS,
-        Request::UserAdd(r) => r.hashed_password = hash(&mut r.password),
-        Request::UserChangePassword(r) if !r.password.is_empty() => {
-            r.hashed_password = hash(&mut r.password);
+        Request::UserAdd(add) => add.hashed_password = hash(&mut add.password),
+        Request::UserChangePassword(change) if !change.password.is_empty() => {
+            change.hashed_password = hash(&mut change.password);
         }
         Request::Authenticate(pb::AuthenticateRequest { name, password }) => {
             let name = name.clone();
             let password = password.clone();
             let simple_token = format!("{number:016}");
-            return pb::InternalAuthenticateRequest { name, password, simple_token }
-                .encode_to_vec()
-                .into();
+            let internal = pb::InternalAuthenticateRequest { name, password, simple_token };
+            return internal.encode_to_vec().into();
         }
         _ => {}
     }
@@ -134,11 +133,15 @@ impl World {
         if self.is_healed || !self.calls.is_active(&self.options) {
             return;
         }
+
         let members = self.members();
         let call = self.calls.draw(&self.options, &self.raft.model, &members);
         let pause_us = self.calls.pause_us(&self.options);
         self.schedule(pause_us, ScheduledEvent::GenerateCall);
-        call.into_iter().for_each(|call| self.send_generated(call));
+
+        if let Some(call) = call {
+            self.send_generated(call);
+        }
     }
 
     pub(super) fn send_generated(&mut self, mut call: Call) {
@@ -146,6 +149,7 @@ impl World {
         let method = call.request.method();
         let body = prepare_for_node(&mut call.request, call.number);
         self.trace.record_with_detail(self.now, EventKind::Log { node }, || format!("{call:?}"));
+
         let credentials = match &call.caller {
             Caller::Root => self.root_credentials(),
             Caller::Certificate(name) => Credentials::Name(name.as_str().into()),
@@ -155,11 +159,13 @@ impl World {
         self.next_call_id += 1;
         let call_id = self.next_call_id;
         self.begin_exchange(call_id, node, call.request.clone(), &credentials);
+
         if let Request::RangeStream(range) = &call.request
             && let Err(error) = RangeStream::new(range)
         {
             return self.complete_call(call_id, &call, &Err(error));
         }
+
         if let Request::Watch(create) = &call.request {
             let stream = StreamId(call_id);
             let body = create_watch(create);
@@ -168,6 +174,7 @@ impl World {
             let open = NodeInput::WatchOpen { stream, credentials };
             return self.turns(node, vec![open, NodeInput::WatchRequest { stream, body }]);
         }
+
         // Only a server releases the file of a cancelled export. A physical compaction keeps its
         // caller until it ends.
         let can_cancel = !matches!(method, Method::Export | Method::Compact);
@@ -211,14 +218,11 @@ impl World {
         call: &Call,
         export: Result<Export, Error>,
     ) {
-        let response =
-            export.map(|export| pb::SnapshotResponse { blob: export.bytes, ..Default::default() });
-
-        self.complete_call(
-            call_id,
-            call,
-            &response.map(|response| response.encode_to_vec().into()),
-        );
+        let result = export.map(|export| {
+            let response = pb::SnapshotResponse { blob: export.bytes, ..Default::default() };
+            Bytes::from(response.encode_to_vec())
+        });
+        self.complete_call(call_id, call, &result);
     }
 
     fn complete_call(&mut self, call_id: u64, call: &Call, result: &Result<Bytes, Error>) {
@@ -234,12 +238,18 @@ impl World {
         if watch.is_new() {
             self.complete_call(stream.0, &call, &Ok(body.clone()));
         }
-        if !watch.receive(pb::WatchResponse::decode(body.clone()).expect("a watch response")) {
+
+        let response = pb::WatchResponse::decode(body.clone()).expect("a watch response");
+        let is_complete = watch.receive(response);
+        if !is_complete {
             self.generated_watches.insert(stream, (call, watch));
             self.schedule_watch_drain(node, stream);
             return true;
         }
-        if let (Err(failure), None) = (watch.check(&self.raft.model), self.raft.lost_at) {
+
+        if let Err(failure) = watch.check(&self.raft.model)
+            && self.raft.lost_at.is_none()
+        {
             self.fail(failure);
         }
         let input = NodeInput::WatchClose { stream };
@@ -256,6 +266,7 @@ impl World {
         else {
             return;
         };
+
         match streamed.stream.next(host.node()) {
             Ok(StreamStep::Later) => {}
             Ok(StreamStep::Message(bytes)) => wire::append_chunk(&mut streamed.read, bytes),
@@ -265,6 +276,7 @@ impl World {
             }
             Err(error) => return self.complete_call(call_id, &streamed.call, &Err(error)),
         }
+
         let pause = self.rng.heavy_tailed(CHUNK_PAUSE_US);
         self.schedule(pause, ScheduledEvent::Chunk(Box::new(streamed)));
     }

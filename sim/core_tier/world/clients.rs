@@ -7,7 +7,7 @@ use norn_storage::FileName;
 use super::exports::Recipient;
 use super::{CallPurpose, PendingCall, ScheduledEvent, World};
 use crate::driver::client::AttemptEnd;
-use crate::event_log::history::{CheckResult, Failure, Op, OpRequest, Outcome};
+use crate::event_log::history::{CheckResult, Failure, Op, OpRequest, OpResponse, Outcome};
 use crate::event_log::record::EventKind;
 use crate::run_plan::options::HarnessMutant;
 use crate::workload;
@@ -15,6 +15,8 @@ use crate::workload::retries::AttemptError;
 use crate::workload::rpc::Request;
 
 impl World {
+    /// Sends a call to a member as root, and returns its ID. A member that is down never receives
+    /// it.
     pub fn call(&mut self, node: usize, waiting: CallPurpose, method: Method, body: Bytes) -> u64 {
         self.next_call_id += 1;
         let call_id = self.next_call_id;
@@ -28,12 +30,13 @@ impl World {
         if self.members[node].host.is_none() {
             return call_id;
         }
+
         self.waiting.insert(call_id, (node, waiting));
-        let by = self.root_credentials();
+        let credentials = self.root_credentials();
         if let Some(request) = Request::decode(method, &body) {
-            self.begin_exchange(call_id, node, request, &by);
+            self.begin_exchange(call_id, node, request, &credentials);
         }
-        self.turn(node, NodeInput::Call { id: CallId(call_id), method, body, credentials: by });
+        self.turn(node, NodeInput::Call { id: CallId(call_id), method, body, credentials });
         call_id
     }
 
@@ -51,16 +54,19 @@ impl World {
         let role = &mut self.clients[client];
         let node = role.choose_endpoint(&self.options, &endpoints);
         let Some(node) = node.filter(|_| !self.is_healed) else { return };
+
         let host = self.members[node].host.as_ref();
         let Some((ask, timeout_us)) = host.and_then(|_| role.draw(&self.options, &mut self.drawn))
         else {
             return self.schedule_client(client);
         };
+
         let op = self.ops.len();
         self.trace.record_with_detail(self.now, EventKind::Ask { op, client, node }, || {
             format!("{ask:?}")
         });
         self.record_op(client, node, ask);
+
         self.schedule(timeout_us, ScheduledEvent::Deadline { op });
         self.in_flight.insert(op, 0);
         self.attempt(op);
@@ -79,14 +85,16 @@ impl World {
             self.try_retry(op, &AttemptEnd::Unreachable);
             return;
         }
+
         // The member may have restarted since the operation was made.
         self.ops[op].incarnation = self.members[node].incarnation;
         *call_id = self.next_call_id + 1;
+
         let (method, mut body) = workload::encode(&self.ops[op].ask);
-        if let (Some(HarnessMutant::StaleRead), OpRequest::Get { key, .. }) =
-            (self.options.bug, &self.ops[op].ask)
+        if self.options.bug == Some(HarnessMutant::StaleRead)
+            && let OpRequest::Get { key, .. } = &self.ops[op].ask
         {
-            body = workload::encode(&OpRequest::Get { key: key.clone(), serializable: true }).1;
+            (_, body) = workload::encode(&OpRequest::Get { key: key.clone(), serializable: true });
         }
         self.call(node, CallPurpose::Op(op), method, body);
     }
@@ -95,22 +103,26 @@ impl World {
     pub(super) fn try_retry(&mut self, op: usize, end: &AttemptEnd) -> bool {
         let endpoints = self.endpoints();
         let role = &mut self.clients[self.ops[op].client];
-        let retry = role.retry(&self.options, (&self.ops[op], end), &endpoints);
+        let retry = role.retry(&self.options, &self.ops[op], end, &endpoints);
         let Some((node, backoff_us)) = retry else { return false };
+
         self.ops[op].node = node;
         self.schedule(backoff_us, ScheduledEvent::Retry { op });
         true
     }
 
+    /// Ends an operation whose deadline has passed. Its outcome is unknown.
     pub(super) fn on_deadline(&mut self, op: usize) {
         let Some(&call_id) = self.in_flight.get(&op) else { return };
         let pending = self.waiting.remove(&call_id);
+
         let mut outcome = Outcome::Unknown;
         if self.options.bug == Some(HarnessMutant::LostWriteAcked) && self.ops[op].ask.is_write() {
             let revision = self.clients[self.ops[op].client].revision_seen() + 1;
-            outcome = Outcome::Ok { revision, answer: crate::event_log::history::OpResponse::Done };
+            outcome = Outcome::Ok { revision, answer: OpResponse::Done };
         }
         self.complete_op(op, outcome);
+
         if let Some((node, _)) = pending {
             self.expire_exchange(call_id);
             let call_id = CallId(call_id);
@@ -132,6 +144,7 @@ impl World {
         if let Some((_, PendingCall::Generated(call))) = waiting {
             return self.on_generated_reply(call_id.0, call, result);
         }
+
         self.end_exchange(call_id.0, &result);
         let Some((_, waiting)) = waiting else { return };
         match waiting {
@@ -145,7 +158,9 @@ impl World {
             }
             PendingCall::BackgroundOp { op } => {
                 self.number += 1;
-                self.errors.extend(result.as_ref().err().map(|error| (op, error.clone())));
+                if let Err(error) = &result {
+                    self.errors.insert(op, error.clone());
+                }
                 self.ops[op].outcome = workload::decode_outcome(&self.ops[op].ask, result);
                 self.ops[op].returned = Some((self.now, self.number));
             }
@@ -166,8 +181,8 @@ impl World {
         self.in_flight.remove(&op);
         self.number += 1;
         let client = self.ops[op].client;
-        let moment = (self.now, self.number);
-        self.clients[client].complete((op, &mut self.ops[op]), outcome, moment, &mut self.trace);
+        let role = &mut self.clients[client];
+        role.complete(op, &mut self.ops[op], outcome, self.now, self.number, &mut self.trace);
         self.schedule_client(client);
     }
 
@@ -187,10 +202,8 @@ impl World {
             };
             if member.host.is_some() && member.is_member && !may_be_lost {
                 let detail = format!("n{}, call {call_id}: {waiting:?}", node + 1);
-                return Err(Failure::new(
-                    "Every request to a running member gets a response.",
-                    detail,
-                ));
+                let invariant = "Every request to a running member gets a response.";
+                return Err(Failure::new(invariant, detail));
             }
         }
         Ok(())

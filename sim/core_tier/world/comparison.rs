@@ -13,8 +13,11 @@ impl World {
     /// Requests the hash and the content of each member's state.
     pub fn compare_members(&mut self) {
         self.raft.compare_states_again();
-        let revisions = self.members.iter().filter_map(|m| m.host.as_ref());
-        let lowest = revisions.map(|host| host.node().store().current()).min().unwrap_or(0);
+
+        // Every running member has the lowest revision, so their hashes at it are comparable.
+        let hosts = self.members.iter().filter_map(|member| member.host.as_ref());
+        let lowest = hosts.map(|host| host.node().store().current()).min().unwrap_or(0);
+
         for node in 0..self.members.len() {
             if let Err(failure) = self.compare_tables(node) {
                 return self.fail(failure);
@@ -22,6 +25,7 @@ impl World {
             if self.members[node].host.is_none() || self.members[node].paused_until > self.now {
                 continue;
             }
+
             for revision in [0, lowest] {
                 let body = pb::HashKvRequest { revision }.encode_to_vec().into();
                 self.call(node, CallPurpose::Hash, Method::HashKv, body);
@@ -41,15 +45,17 @@ impl World {
     }
 
     pub(super) fn on_hash_response(&mut self, node: usize, result: Result<Bytes, Error>) {
-        let Ok(Ok(r)) = result.map(pb::HashKvResponse::decode) else { return };
+        let Ok(Ok(response)) = result.map(pb::HashKvResponse::decode) else { return };
+        let pb::HashKvResponse { hash, hash_revision, compact_revision, .. } = response;
+
         // As in etcd, the hash that a compaction left at its own revision includes a tombstone that
         // a scan omits. Such hashes are compared only with each other.
         let host = self.members[node].host.as_ref();
-        let kept = host.and_then(|host| host.node().store().compaction_hash(r.hash_revision));
-        let from =
-            (r.hash_revision, r.compact_revision, kept.is_some_and(|kept| kept.hash == r.hash));
-        let verdict = self.hashes.check_hash(node, from, r.hash);
-        if let Err(failure) = verdict {
+        let kept = host.and_then(|host| host.node().store().compaction_hash(hash_revision));
+        let is_from_compaction = kept.is_some_and(|kept| kept.hash == hash);
+
+        let point = (hash_revision, compact_revision, is_from_compaction);
+        if let Err(failure) = self.hashes.check_hash(node, point, hash) {
             self.fail(failure);
         }
     }

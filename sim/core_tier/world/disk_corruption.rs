@@ -22,19 +22,24 @@ impl World {
         if let Err(failure) = damage::check_start_without_wal(&member.disk.inner, &member.config) {
             return self.fail(failure);
         }
+
         let is_ruin = self.options.profile == Profile::Ruin && member.host.is_some();
         if !is_ruin && !self.may_corrupt_disk(node) {
             return;
         }
+
         if damage::keeps_files(draw) && mix(draw).is_multiple_of(2) {
             // The running member only notices this damage in a scrub or a read.
             self.schedule(down_us, ScheduledEvent::Scrub { node });
         } else {
             self.crash(node, true, down_us);
         }
+
         let Some(damage) = damage::inflict(&self.members[node].disk.inner, draw) else { return };
         self.members[node].is_rotten = true;
-        self.damaged_wals.extend(damage.is_in_wal.then_some(node));
+        if damage.is_in_wal {
+            self.damaged_wals.insert(node);
+        }
         self.counts.flipped_bits += 1;
         self.trace.record_with_detail(self.now, EventKind::Log { node }, || damage.text);
     }
@@ -47,12 +52,14 @@ impl World {
         if !self.may_corrupt_disk(node) {
             return;
         }
+
         let mut rng = Rng::new(draw);
         let disk = &self.members[node].disk;
         let files = sealed_files(disk);
         if files.is_empty() {
             return;
         }
+
         let to = rng.pick(&files).clone();
         let sector = rng.next();
         if to.parent() == self.members[node].config.wal_dir {
@@ -87,7 +94,8 @@ impl World {
     /// Has the operator replace a member that refuses to start.
     pub(super) fn replace_member(&mut self, node: usize) {
         let member = &mut self.members[node];
-        if member.is_member && !std::mem::replace(&mut member.is_replaced, true) {
+        if member.is_member && !member.is_replaced {
+            member.is_replaced = true;
             self.schedule(0, ScheduledEvent::Operator(Task::Replace { node }));
         }
     }

@@ -18,7 +18,7 @@ use crate::driver::{
     Cluster, MemberStatus, MemberView, every_call, idle, outage, overlap, recovery,
 };
 use crate::event_log::fault_log::{MachineFault, OPEN_ENDED};
-use crate::event_log::history::{OpRequest, Outcome};
+use crate::event_log::history::{CheckResult, OpRequest, Outcome};
 use crate::event_log::record::EventKind;
 use crate::run_plan::disruption::Disruption;
 use crate::run_plan::fault::Direction;
@@ -34,10 +34,17 @@ fn complete<T>(future: impl Future<Output = T>) -> T {
 }
 
 impl World {
+    fn record_result(&mut self, result: CheckResult) {
+        if let Err(failure) = result {
+            self.fail(failure);
+        }
+    }
+
     pub(crate) fn run_fault_phase(&mut self) {
         match self.options.overlap() {
             Some(pair) => {
-                complete(overlap::run(self, pair)).unwrap_or_else(|failure| self.fail(failure));
+                let result = complete(overlap::run(self, pair));
+                self.record_result(result);
             }
             None => self.run_until(self.options.safety_us),
         }
@@ -49,20 +56,24 @@ impl World {
             idle::run_episodes(self).await?;
             outage::run_all(self, self.now).await
         });
-        result.unwrap_or_else(|failure| self.fail(failure));
+        self.record_result(result);
     }
 
     pub(crate) fn wait_until_served(&mut self) {
         match complete(recovery::wait_until_served(self)) {
-            Ok(served) => served.into_iter().for_each(|node| self.served[node] = true),
+            Ok(served) => {
+                for node in served {
+                    self.served[node] = true;
+                }
+            }
             Err(failure) => self.fail(failure),
         }
     }
 
     pub(crate) fn wait_for_leases_to_expire(&mut self) {
         self.final_leader_pause();
-        complete(recovery::wait_for_leases_to_expire(self))
-            .unwrap_or_else(|failure| self.fail(failure));
+        let result = complete(recovery::wait_for_leases_to_expire(self));
+        self.record_result(result);
     }
 
     /// Checks that the cluster reaches the version that all members run. The operator cancels all
@@ -75,20 +86,25 @@ impl World {
                 .map(|peer| NodeInput::PeerVersion { peer: peer.id, version: Some(peer.version) });
             self.turns(node, polled.collect());
         }
-        complete(recovery::wait_for_newest_version(self))
-            .unwrap_or_else(|failure| self.fail(failure));
+
+        let result = complete(recovery::wait_for_newest_version(self));
+        self.record_result(result);
     }
 
     pub(crate) fn check_every_call(&mut self) {
-        complete(every_call::run(self)).unwrap_or_else(|failure| self.fail(failure));
+        let result = complete(every_call::run(self));
+        self.record_result(result);
     }
 
     pub(crate) fn check_leftover_files(&mut self) {
-        complete(idle::check_files(self)).unwrap_or_else(|failure| self.fail(failure));
+        let result = complete(idle::check_files(self));
+        self.record_result(result);
     }
 
     fn reject(&mut self, links: Vec<(usize, usize)>, for_us: u64) {
-        links.iter().for_each(|(from, to)| self.report_down(*to, *from));
+        for (from, to) in links.iter() {
+            self.report_down(*to, *from);
+        }
         self.partition(links, for_us);
     }
 }
@@ -280,9 +296,8 @@ impl Cluster for World {
         node: usize,
         make: impl FnOnce(&mut CallGenerator, &Model, MemberView) -> Call,
     ) {
-        if let Some(target) =
-            self.members().into_iter().find(|member| member.node == node && member.status.is_some())
-        {
+        let is_target = |member: &MemberView| member.node == node && member.status.is_some();
+        if let Some(target) = self.members().into_iter().find(is_target) {
             let call = make(&mut self.calls, &self.raft.model, target);
             self.send_generated(call);
         }

@@ -35,6 +35,13 @@ pub(super) enum Recipient {
     },
 }
 
+/// Identifies an export: the member that produces it, and the file that it spills to.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ExportKey {
+    pub(super) node: usize,
+    file: FileName,
+}
+
 /// A whole export.
 pub(super) struct Export {
     pub(super) bytes: Bytes,
@@ -60,7 +67,7 @@ pub(super) struct ExportReader {
 
 impl World {
     pub(super) fn on_export_part(&mut self, node: usize, file: FileName, part: ExportPart) {
-        let key = (node, file);
+        let key = ExportKey { node, file };
         if let ExportPart::Length(len) = part {
             let draw = mix(self.options.seed ^ self.now);
             let stalls = !self.is_healed
@@ -87,9 +94,9 @@ impl World {
 
     /// Begins to read an export that a node has announced.
     pub(super) fn open_export(&mut self, node: usize, file: FileName, recipient: Recipient) {
-        let key = (node, file);
+        let key = ExportKey { node, file };
         let Some(reader) = self.exports.get_mut(&key) else {
-            let detail = format!("n{}: {}", node + 1, key.1);
+            let detail = format!("n{}: {}", node + 1, key.file);
             self.fail(Failure::new("An export's length comes before its announcement.", detail));
             return;
         };
@@ -98,20 +105,21 @@ impl World {
         self.schedule_export_read(key, PART_US);
     }
 
-    fn schedule_export_read(&mut self, (node, file): (usize, FileName), after_us: u64) {
-        let Some(reader) = self.exports.get_mut(&(node, file.clone())) else { return };
+    fn schedule_export_read(&mut self, key: ExportKey, after_us: u64) {
+        let Some(reader) = self.exports.get_mut(&key) else { return };
         if reader.is_scheduled || reader.recipient.is_none() {
             return;
         }
 
         reader.is_scheduled = true;
+        let ExportKey { node, file } = key;
         let incarnation = self.members[node].incarnation;
         self.schedule(after_us, ScheduledEvent::ReadExport { node, incarnation, file });
     }
 
     /// Takes the next part of an export, if there is one.
     pub(super) fn read_export(&mut self, node: usize, file: FileName) {
-        let key = (node, file.clone());
+        let key = ExportKey { node, file: file.clone() };
         let Some(reader) = self.exports.get_mut(&key) else { return };
         reader.is_scheduled = false;
 
@@ -152,7 +160,7 @@ impl World {
         }
     }
 
-    fn stall_export(&mut self, key: (usize, FileName)) {
+    fn stall_export(&mut self, key: ExportKey) {
         let for_us = self.rng.heavy_tailed(STALL_US);
 
         if let Some(Recipient::Member(message)) = &self.exports[&key].recipient
@@ -163,9 +171,9 @@ impl World {
         self.schedule_export_read(key, for_us);
     }
 
-    fn close_export(&mut self, key: (usize, FileName), result: Result<(), Error>) {
+    fn close_export(&mut self, key: ExportKey, result: Result<(), Error>) {
         let reader = self.exports.remove(&key).expect("it is being read");
-        let (node, file) = key;
+        let ExportKey { node, file } = key;
         let incarnation = self.members[node].incarnation;
         let input = NodeInput::ExportDone { file };
         self.schedule(0, ScheduledEvent::Input { node, incarnation, input });

@@ -101,12 +101,10 @@ impl World {
             }
             Fault::Full { node, room_bytes, for_us } => {
                 let node = self.fault_target(node);
-                self.limit_disk(
-                    node,
-                    self.members[node].disk.inner.used_bytes() + room_bytes,
-                    for_us,
-                );
+                let used_bytes = self.members[node].disk.inner.used_bytes();
+                self.limit_disk(node, used_bytes + room_bytes, for_us);
                 self.counts.full_disks += 1;
+
                 // A server polls, so the write that fails may come first.
                 if room_bytes % 2 == 1 {
                     self.measured_us = Some(self.now);
@@ -127,11 +125,14 @@ impl World {
         let leader = self.leader();
         let mut rng = Rng::new(draw);
         let links = Network::draw_partition(&mut rng, self.members.len(), leader);
+
         // A firewall may reject instead of dropping. If the links then stay up, only the
         // connections were reset, as by a proxy that restarts.
         let style = mix(draw) % PARTITION_STYLES;
-        for (from, to) in links.iter().filter(|_| style <= 2) {
-            self.report_down(*to, *from);
+        if style <= 2 {
+            for (from, to) in &links {
+                self.report_down(*to, *from);
+            }
         }
         if style != 0 {
             self.partition(links, for_us);
@@ -140,9 +141,10 @@ impl World {
 
     /// Pauses a process or, occasionally, hangs only its disk, for twice as long.
     fn pause_or_hang(&mut self, node: usize, for_us: u64) {
-        match mix(for_us).is_multiple_of(PAUSES_PER_HANG) {
-            true => self.hang_disk(node, 2 * for_us),
-            false => self.pause(node, for_us),
+        if mix(for_us).is_multiple_of(PAUSES_PER_HANG) {
+            self.hang_disk(node, 2 * for_us);
+        } else {
+            self.pause(node, for_us);
         }
     }
 
@@ -186,11 +188,15 @@ impl World {
         if std::mem::take(&mut member.calls_first) {
             member.is_waking = true;
             self.renew_lease_after_pause(node);
+
             let is_call = |input: &mut NodeInput| matches!(input, NodeInput::Call { .. });
             let calls = inputs.extract_if(.., is_call).collect();
             self.turns(node, calls);
+
             // Peer messages follow one by one.
-            inputs.into_iter().for_each(|input| self.turn(node, input));
+            for input in inputs {
+                self.turn(node, input);
+            }
             self.members[node].is_waking = false;
             return;
         }
@@ -198,13 +204,16 @@ impl World {
     }
 
     pub(super) fn partition(&mut self, links: Vec<(usize, usize)>, for_us: u64) {
-        for (a, b) in &links {
-            self.trace.record(self.now, EventKind::Cut { from: *a, to: *b });
-            let id = self.members[*b].id;
-            self.deliver_input_later(*a, NodeInput::PeerActive { peer: id, is_active: false });
+        for &(from, to) in &links {
+            self.trace.record(self.now, EventKind::Cut { from, to });
+            let peer = self.members[to].id;
+            self.deliver_input_later(from, NodeInput::PeerActive { peer, is_active: false });
         }
+
         self.network.cut(links);
         self.counts.partitions += 1;
+
+        // The count lets `RestoreLinks` see whether a later partition has superseded this one.
         self.partitions += 1;
         self.schedule(for_us, ScheduledEvent::RestoreLinks { count: self.partitions });
     }
@@ -217,9 +226,11 @@ impl World {
         self.hung.clear();
         self.losing_appends.clear();
         self.trace.record(self.now, EventKind::Heal);
+
         self.partitions += 1;
         self.network.heal();
         self.restore_links();
+
         for node in 0..self.members.len() {
             self.members[node].crash_in = None;
             self.members[node].paused_until = 0;
@@ -230,6 +241,7 @@ impl World {
             self.schedule(0, ScheduledEvent::Resume { node });
             self.schedule(1, ScheduledEvent::Start { node });
         }
+
         if self.options.quota_bytes > 0 {
             self.raise_quotas();
         }

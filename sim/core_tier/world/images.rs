@@ -15,6 +15,7 @@ use crate::event_log::history::Failure;
 const IMAGES_MAX: u64 = 500;
 
 impl World {
+    /// Counts a turn. After every `image_every_turns`, replaces the member with a copy of itself.
     pub(super) fn resume_from_image(&mut self, node: usize) {
         self.counts.turns += 1;
         let every = self.options.image_every_turns;
@@ -22,18 +23,14 @@ impl World {
         if !is_due || self.counts.images >= IMAGES_MAX {
             return;
         }
+
         let member = &mut self.members[node];
         let Some(host) = member.host.as_ref().filter(|host| host.node().can_be_imaged()) else {
             return;
         };
         let image = serialize_image(host.node());
-        let image_failure = |why: &str| {
-            Failure::new(
-                "A member can resume from its state image.",
-                format!("n{}: {why}", node + 1),
-            )
-        };
-        let failure = match Node::resume(member.disk.clone(), image.clone()) {
+
+        let problem = match Node::resume(member.disk.clone(), image.clone()) {
             // Clients that are reading a large range response would have to switch to the copy.
             Ok((_, readers)) if !readers.is_empty() => return,
             Ok((resumed, _)) if serialize_image(&resumed) == image => {
@@ -41,10 +38,12 @@ impl World {
                 self.counts.images += 1;
                 return;
             }
-            Ok(_) => image_failure("the copy serializes differently"),
-            Err(error) => image_failure(&error.to_string()),
+            Ok(_) => "the copy serializes differently".to_owned(),
+            Err(error) => error.to_string(),
         };
-        self.fail(failure);
+
+        let detail = format!("n{}: {problem}", node + 1);
+        self.fail(Failure::new("A member can resume from its state image.", detail));
     }
 }
 

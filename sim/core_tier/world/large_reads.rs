@@ -40,10 +40,12 @@ impl World {
         if member.paused_until > self.now || self.holds_readers {
             return self.schedule_range_chunk(node, range);
         }
+
         let chunk = match panics::catch(|| range.chunks.next(host.node())) {
             Ok(chunk) => chunk,
             Err(message) => return self.on_panic(node, "in a large range response", &message),
         };
+
         let result = match chunk {
             Ok(RangeStep::Later | RangeStep::Length(_)) => {
                 return self.schedule_range_chunk(node, range);

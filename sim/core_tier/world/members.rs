@@ -15,7 +15,7 @@ use crate::core_tier::disk::SimDisk;
 use crate::core_tier::member::{Clock, CrashPoint, Member, MonitoredOutputs, TurnOutputs};
 use crate::core_tier::{damage, panics};
 use crate::driver::client::AttemptEnd;
-use crate::event_log::history::{Failure, Outcome};
+use crate::event_log::history::{CheckResult, Failure, Outcome};
 use crate::event_log::record::{EventKind, NodeStatus};
 use crate::rng::{Rng, mix};
 use crate::run_plan::options::{
@@ -25,6 +25,9 @@ use crate::workload::retries::AttemptError;
 
 /// How long a member keeps running after it learns of its removal.
 const STOP_AFTER_REMOVAL_US: u64 = 1_000_000;
+
+/// The shortest time from a turn to the member's next timer, so that simulated time advances.
+const WAKE_DELAY_MIN_US: u64 = 60;
 
 /// Maximum request size in runs with large values. It fits a hundred values of 4 kB.
 const LONG_REQUEST_BYTES: usize = 450_000;
@@ -41,10 +44,12 @@ const FALLBACK: &str = "index image not used";
 const FALLBACK_CAUSES: [&str; 2] = ["injected", "newer than the revision log"];
 
 impl World {
+    /// Starts a member's process from its disk, and runs its first turn.
     pub(super) fn start(&mut self, node: usize) {
         if !self.prepare_start(node) {
             return;
         }
+
         let member = &mut self.members[node];
         let mut disk = member.disk.clone();
         let config = member.config.clone();
@@ -52,7 +57,9 @@ impl World {
         let reader = disk.clone();
         let now = clock.time_at(self.now);
         let ops_before = disk.inner.ops();
-        let before = disk.inner.snapshot_image();
+        let image_before = disk.inner.snapshot_image();
+
+        // `None` means that the member must first fetch its state from a peer.
         let open = || {
             let inspection = Inspection::new(reader, &config)?;
             // An intact disk never has a missing store. If it seems to, `open` reports why.
@@ -65,10 +72,11 @@ impl World {
         let opened = panics::catch(open);
         if let Ok(Ok(Some(_))) = opened
             && let Err(failure) =
-                damage::check_quarantine(&before, &member.disk.inner.snapshot_image())
+                damage::check_quarantine(&image_before, &member.disk.inner.snapshot_image())
         {
             return self.fail(failure);
         }
+
         match opened {
             Ok(Ok(None)) => return self.fetch_state(node),
             Err(message) => return self.on_panic(node, "during startup", &message),
@@ -81,11 +89,13 @@ impl World {
                 member.host = Some(Host::for_large_reads(opened, disk));
             }
         }
-        self.raft.on_restart(self.members[node].id);
-        self.raft.set_host(self.members[node].id, node);
+
+        let Member { id, incarnation, .. } = self.members[node];
+        self.raft.on_restart(id);
+        self.raft.set_host(id, node);
         self.monitors.on_start(node);
-        let incarnation_number = self.members[node].incarnation;
-        self.trace.record(self.now, EventKind::Start { node, life: incarnation_number });
+        self.trace.record(self.now, EventKind::Start { node, life: incarnation });
+
         let mut inputs = vec![NodeInput::Wake, NodeInput::StreamSnapshots];
         if let Some(limit) = self.options.key_limit() {
             inputs.push(NodeInput::SetKeyLimits(vec![limit.parse().expect("a valid limit")]));
@@ -100,6 +110,7 @@ impl World {
         if member.host.is_some() || !(member.is_member || member.is_leaving) {
             return false;
         }
+
         if !member.is_founder {
             match self.membership.join(member.id) {
                 Some(start) => member.config.start = start,
@@ -109,6 +120,7 @@ impl World {
                 None => return false,
             }
         }
+
         member.config.seed = mix(member.config.seed);
         if self.options.is_mixed {
             draw_flags(&mut member.config, &self.options);
@@ -117,6 +129,7 @@ impl World {
         if self.is_healed && self.options.quota_bytes > 0 {
             member.config.quota_bytes = -1;
         }
+
         let boot_syncs = std::mem::take(&mut member.boot_syncs);
         if boot_syncs > 0 && !self.is_healed {
             member.disk.inner.freeze_at_sync(boot_syncs);
@@ -126,6 +139,8 @@ impl World {
         if boot_read > 0 && !self.is_healed {
             member.disk.inner.fail_read(boot_read);
         }
+
+        // A start completes its writes at once. Only those of later turns are scheduled.
         member.disk.inner.defer(false);
         true
     }
@@ -137,6 +152,7 @@ impl World {
             self.trace
                 .record_with_detail(self.now, EventKind::StartCut { node }, || error.to_owned());
         };
+
         if disk.inner.is_frozen() {
             self.counts.boot_crashes += 1;
             record_cut();
@@ -152,8 +168,8 @@ impl World {
         } else if self.damaged_wals.contains(&node) {
             if disk.inner.ops() != ops_before {
                 let detail = format!("n{}: {error}", node + 1);
-                return self
-                    .fail(Failure::new("A refused start leaves the disk unchanged.", detail));
+                let invariant = "A refused start leaves the disk unchanged.";
+                return self.fail(Failure::new(invariant, detail));
             }
             self.counts.refused += 1;
             record_cut();
@@ -161,19 +177,19 @@ impl World {
         } else {
             let files = ["member/wal", "member/snap", "member/rev"]
                 .map(|dir| (dir, disk.list(&FileName::new(dir)).unwrap_or_default()));
-            self.fail(Failure::new(
-                "A member restarts after every crash.",
-                format!("n{}: {error}\non its disk: {files:?}", node + 1),
-            ));
+            let detail = format!("n{}: {error}\non its disk: {files:?}", node + 1);
+            self.fail(Failure::new("A member restarts after every crash.", detail));
         }
     }
 
+    /// Delivers an input after a network delay, unless the member restarts in between.
     pub(super) fn deliver_input_later(&mut self, node: usize, input: NodeInput) {
         let delay = self.network.delay();
         let incarnation = self.members[node].incarnation;
         self.schedule(delay, ScheduledEvent::Input { node, incarnation, input });
     }
 
+    /// Kills a member's process, or cuts its `power`, and restarts it after `down_us`.
     pub fn crash(&mut self, node: usize, power: bool, down_us: u64) {
         let seed = self.rng.next();
         let member = &mut self.members[node];
@@ -185,13 +201,18 @@ impl World {
             member.disk.inner.kill(seed);
         }
         member.disk.clear_sim_batches();
+
         self.counts.crashes += 1;
         self.trace.record(self.now, EventKind::Crash { node, power });
         self.on_process_exit(node);
+
         // A machine without power resets no connections.
-        for other in (0..self.members.len()).filter(|other| !power && *other != node) {
-            self.report_down(other, node);
+        if !power {
+            for other in (0..self.members.len()).filter(|other| *other != node) {
+                self.report_down(other, node);
+            }
         }
+
         self.schedule(down_us, ScheduledEvent::Start { node });
     }
 
@@ -203,34 +224,50 @@ impl World {
         member.crash_in = None;
         member.may_fail = false;
         self.monitors.overlaps.on_exit(node);
-        self.exports.retain(|(exporter, _), _| *exporter != node);
+        self.exports.retain(|key, _| key.node != node);
+
+        self.break_calls_to(node);
+        self.break_watches_on(node);
+        self.break_transfers_to(node);
+
+        let id = self.members[node].id;
+        for other in (0..self.members.len()).filter(|other| *other != node) {
+            self.deliver_input_later(other, NodeInput::PeerActive { peer: id, is_active: false });
+        }
+    }
+
+    /// Ends the calls that wait for a member that has exited. Their clients may retry them.
+    fn break_calls_to(&mut self, node: usize) {
         let lost: Vec<u64> = self
             .waiting
             .iter()
             .filter(|(_, (on, _))| *on == node)
             .map(|(call_id, _)| *call_id)
             .collect();
+
         for call_id in lost {
-            if let Some((_, PendingCall::Op { op })) = self.waiting.remove(&call_id)
-                && !self.try_retry(op, &AttemptEnd::Failed(AttemptError::Broken))
-            {
+            let Some((_, PendingCall::Op { op })) = self.waiting.remove(&call_id) else { continue };
+            let is_retried = self.try_retry(op, &AttemptEnd::Failed(AttemptError::Broken));
+            if !is_retried {
                 self.complete_op(op, Outcome::Unknown);
             }
         }
+    }
+
+    fn break_watches_on(&mut self, node: usize) {
         for watcher in 0..self.watchers.len() {
             if self.watchers[watcher].on.is_some_and(|(on, _)| on == node) {
                 let delay = self.rng.heavy_tailed(200_000);
                 self.reopen_watch(watcher, delay);
             }
         }
-        let cut: Vec<u64> =
-            self.transfers.iter().filter(|(_, t)| t.to == node).map(|(n, _)| *n).collect();
-        for number in cut {
+    }
+
+    fn break_transfers_to(&mut self, node: usize) {
+        let incoming = self.transfers.iter().filter(|(_, transfer)| transfer.to == node);
+        let numbers: Vec<u64> = incoming.map(|(number, _)| *number).collect();
+        for number in numbers {
             self.finish_transfer(number, false);
-        }
-        let id = self.members[node].id;
-        for other in (0..self.members.len()).filter(|other| *other != node) {
-            self.deliver_input_later(other, NodeInput::PeerActive { peer: id, is_active: false });
         }
     }
 
@@ -238,6 +275,8 @@ impl World {
         self.turns(node, vec![input]);
     }
 
+    /// Runs one turn of a member with these inputs, checks the invariants, and carries out what the
+    /// turn has produced. A paused member only queues the inputs.
     pub(super) fn turns(&mut self, node: usize, inputs: Vec<NodeInput>) {
         let member = &mut self.members[node];
         let Some(host) = &mut member.host else { return };
@@ -245,12 +284,14 @@ impl World {
             member.hold_inputs(inputs);
             return;
         }
-        let now = member.clock.time_at(self.now);
+
+        // The checks compare the state after the turn with this.
         member.applied_before = host.node().applied();
-        let queued = |disk: &SimDisk| QUEUES.iter().map(|q| disk.inner.waiting(*q)).sum::<usize>();
-        let before = queued(&member.disk);
+        let batches_before = queued_batches(&member.disk);
         let could_read = member.disk.inner.unreadable().is_none();
         let had_exports = host.node().export_count() > 0 || inputs.iter().any(is_export);
+
+        let now = member.clock.time_at(self.now);
         let mut outputs = TurnOutputs::default();
         let mut export_parts = Vec::new();
         let monitors = self.monitors.of(node);
@@ -261,39 +302,33 @@ impl World {
             Ok(deadline) => deadline,
             Err(message) => return self.on_panic(node, "in a turn", &message),
         };
+
         let has_failed = host.node().has_failed();
-        if let (true, false, Some(file)) = (could_read, has_failed, member.disk.inner.unreadable())
+        if let Some(file) = member.disk.inner.unreadable()
+            && could_read
+            && !has_failed
         {
             let failed_export = export_error(&outputs, &export_parts).filter(|_| had_exports);
             return self.on_survived_read_error(node, &file.to_string(), &outputs, failed_export);
         }
-        // A failed member keeps its pending calls, and one that is resuming from a pause may not
-        // know yet which clients are gone.
-        let calls = || self.waiting.values().filter(|(at, _)| *at == node).count();
-        let is_excused = has_failed || member.is_waking || !member.inbox.is_empty();
-        let waiting =
-            if is_excused { Ok(()) } else { bounds::check_abandoned_calls(host.node(), calls) };
-        let scrubbed = || match member.is_rotten || has_failed {
-            true => Ok(()),
-            false => super::repair::scrub_new_files(host.node(), &member.disk.inner),
-        };
-        let checked = waiting
-            .and_then(|()| self.raft.observe(host.node()))
-            .and_then(|()| self.monitors.check(node, host.node()))
-            .and_then(|()| scrubbed());
-        if let Err(failure) = checked {
+        if let Err(failure) = self.check_node(node) {
             return self.fail(failure);
         }
+
+        let member = &mut self.members[node];
+        let host = member.host.as_ref().expect("the member has just run a turn");
+        let incarnation = member.incarnation;
         self.times.observe(self.now, self.raft.model.applied);
         self.trace.record_status(self.now, node, NodeStatus::from_node(host.node()));
-        let due_steps = match self.is_healed {
-            false => self.rules.observe(self.now, (node, member.incarnation), host.node()),
-            true => Vec::new(),
+        let due_steps = if self.is_healed {
+            Vec::new()
+        } else {
+            self.rules.observe(self.now, node, incarnation, host.node())
         };
+
         let stored = member.disk.take_snapshot_completions();
-        let submitted = queued(&member.disk).saturating_sub(before) as u64;
-        let incarnation = member.incarnation;
-        let wake_at = member.clock.sim_time_of(deadline).max(self.now + 60);
+        let submitted = queued_batches(&member.disk).saturating_sub(batches_before) as u64;
+        let wake_at = member.clock.sim_time_of(deadline).max(self.now + WAKE_DELAY_MIN_US);
         self.schedule_wake(node, wake_at);
         for due in due_steps {
             self.schedule(due.step.after_us, ScheduledEvent::RuleStep(due));
@@ -301,22 +336,56 @@ impl World {
         for (number, result) in stored {
             self.schedule(0, ScheduledEvent::Stored { number, result });
         }
-        if submitted > 0
-            && !has_failed
-            && let Err(failure) = self.check_power_losses(node)
-        {
+
+        if let Err(failure) = self.check_durability(node, submitted > 0, has_failed) {
             return self.fail(failure);
         }
-        if let Err(failure) = self.check_journal(node) {
-            return self.fail(failure);
-        }
-        if !has_failed && let Err(failure) = self.drill_uncommitted_changes(node, submitted > 0) {
-            return self.fail(failure);
-        }
+
         for (file, part) in export_parts {
             self.on_export_part(node, file, part);
         }
         self.finish_turn(node, incarnation, outputs, submitted);
+    }
+
+    /// Checks the invariants on a member's state after its turn.
+    fn check_node(&mut self, node: usize) -> CheckResult {
+        let member = &self.members[node];
+        let host = member.host.as_ref().expect("the member has just run a turn");
+        let has_failed = host.node().has_failed();
+
+        // A failed member keeps its pending calls, and one that is resuming from a pause may not
+        // know yet which clients are gone.
+        let may_hold_abandoned_calls = has_failed || member.is_waking || !member.inbox.is_empty();
+        if !may_hold_abandoned_calls {
+            let waiting_calls = || self.waiting.values().filter(|(on, _)| *on == node).count();
+            bounds::check_abandoned_calls(host.node(), waiting_calls)?;
+        }
+
+        self.raft.observe(host.node())?;
+        self.monitors.check(node, host.node())?;
+
+        if !member.is_rotten && !has_failed {
+            super::repair::scrub_new_files(host.node(), &member.disk.inner)?;
+        }
+        Ok(())
+    }
+
+    /// Checks what a member would recover if it stopped after this turn. `has_written` tells
+    /// whether the turn has submitted writes.
+    fn check_durability(
+        &mut self,
+        node: usize,
+        has_written: bool,
+        has_failed: bool,
+    ) -> CheckResult {
+        if has_written && !has_failed {
+            self.check_power_losses(node)?;
+        }
+        self.check_journal(node)?;
+        if !has_failed {
+            self.drill_uncommitted_changes(node, has_written)?;
+        }
+        Ok(())
     }
 
     /// Only an export, or a read of the WAL for another member, may fail without stopping the
@@ -335,15 +404,14 @@ impl World {
         self.fail(Failure::new("A member that cannot read its disk stops.", detail));
     }
 
+    /// Schedules a member's timer, unless an earlier one is pending.
     fn schedule_wake(&mut self, node: usize, wake_at: u64) {
         let member = &mut self.members[node];
         let incarnation = member.incarnation;
         if wake_at < member.wake_at || member.wake_at <= self.now {
             member.wake_at = wake_at;
-            self.schedule(
-                wake_at - self.now,
-                ScheduledEvent::Wake { node, incarnation, at: wake_at },
-            );
+            let event = ScheduledEvent::Wake { node, incarnation, at: wake_at };
+            self.schedule(wake_at - self.now, event);
         }
     }
 
@@ -353,16 +421,21 @@ impl World {
         if crash.is_none_or(|point| point.sends) {
             self.dispatch_outputs(node, outputs);
         }
+
+        // An output may have ended the process, for example by reporting its failure.
         if self.members[node].incarnation != incarnation || self.failure.is_some() {
             return;
         }
         if let Some(point) = crash {
             return self.crash(node, point.power, point.down_us);
         }
+
         self.schedule_disk_completions(node);
         self.resume_from_image(node);
     }
 
+    /// Counts `submitted` write batches towards a member's armed crash, and returns it once it is
+    /// due.
     pub(super) fn crash_point(&mut self, node: usize, submitted: u64) -> Option<CrashPoint> {
         let point = self.members[node].crash_in.as_mut()?;
         if point.batches > submitted {
@@ -372,16 +445,20 @@ impl World {
         self.members[node].crash_in.take()
     }
 
+    /// Schedules the completion of the next batch on each disk queue, unless it is scheduled
+    /// already.
     pub(super) fn schedule_disk_completions(&mut self, node: usize) {
         for (at, queue) in QUEUES.iter().enumerate() {
             let member = &self.members[node];
             if member.disk_armed[at] || member.disk.inner.waiting(*queue) == 0 {
                 continue;
             }
+
             let mut delay = self.rng.between(self.options.disk_us / 4, self.options.disk_us * 2);
             if self.rng.chance_permille(self.options.slow_disk_permille) && !self.is_healed {
                 delay += self.rng.heavy_tailed(300_000);
             }
+
             self.members[node].disk_armed[at] = true;
             let incarnation = self.members[node].incarnation;
             self.schedule(delay, ScheduledEvent::DiskDone { node, incarnation, queue: at });
@@ -393,20 +470,26 @@ impl World {
         if member.incarnation != incarnation {
             return;
         }
-        if let Some((_, until)) =
-            self.stalled.filter(|(of, until)| *of == node && *until > self.now)
+
+        // A stalled or hung disk completes the batch only when that fault ends.
+        let postponed = ScheduledEvent::DiskDone { node, incarnation, queue };
+        if let Some((stalled_node, until)) = self.stalled
+            && stalled_node == node
+            && until > self.now
             && QUEUES[queue] == norn_storage::DiskQueue::Bulk
         {
-            return self
-                .schedule(until - self.now, ScheduledEvent::DiskDone { node, incarnation, queue });
+            return self.schedule(until - self.now, postponed);
         }
-        if let Some(until) = self.hung.get(&node).filter(|until| **until > self.now) {
-            return self
-                .schedule(until - self.now, ScheduledEvent::DiskDone { node, incarnation, queue });
+        if let Some(&until) = self.hung.get(&node)
+            && until > self.now
+        {
+            return self.schedule(until - self.now, postponed);
         }
+
         member.disk_armed[queue] = false;
         member.disk.inner.complete_next(QUEUES[queue]);
         self.record_misdirected_write(node);
+
         self.turn(node, NodeInput::Wake);
         if self.members[node].incarnation == incarnation {
             self.schedule_disk_completions(node);
@@ -442,17 +525,16 @@ impl World {
                 self.trace.record_with_detail(self.now, EventKind::Log { node }, || {
                     format!("{text} {fields:?}")
                 });
+
+                let is_expected =
+                    |value: &str| FALLBACK_CAUSES.iter().any(|end| value.ends_with(end));
                 if text.starts_with(FALLBACK)
                     && !self.members[node].is_rotten
-                    && !fields
-                        .iter()
-                        .any(|(_, value)| FALLBACK_CAUSES.iter().any(|end| value.ends_with(end)))
+                    && !fields.iter().any(|(_, value)| is_expected(value))
                 {
+                    let invariant = "A member with an intact disk needs no fallback.";
                     let detail = format!("n{}: {text} {fields:?}", node + 1);
-                    self.fail(Failure::new(
-                        "A member with an intact disk needs no fallback.",
-                        detail,
-                    ));
+                    self.fail(Failure::new(invariant, detail));
                 }
             }
             NodeEvent::Proposed { .. } => {}
@@ -473,29 +555,31 @@ impl World {
                 let detail = format!("n{}", node + 1);
                 self.fail(Failure::new("A member is removed only on request.", detail));
             }
-            NodeEvent::Failed { reason } => {
-                self.trace
-                    .record_with_detail(self.now, EventKind::Failed { node }, || reason.clone());
-                let member = &self.members[node];
-                // A full disk is one of the reasons: a member stops if it has no space for the
-                // snapshot that a leader sent.
-                let has_damage =
-                    member.host.as_ref().is_some_and(|host| host.node().store_damage().is_some());
-                if member.disk.inner.unreadable().is_some() {
-                    self.on_read_error(node, &reason);
-                } else if member.is_rotten && has_damage {
-                    self.restart_to_repair(node, false);
-                } else if member.may_fail {
-                    self.counts.failed_syncs += 1;
-                    self.restart_after_failed_sync(node);
-                } else if member.disk.inner.is_limited() {
-                    self.counts.failed_syncs += 1;
-                    self.crash(node, true, 100_000);
-                } else {
-                    let detail = format!("n{}: {reason}", node + 1);
-                    self.fail(Failure::new("A node does not fail on a working disk.", detail));
-                }
-            }
+            NodeEvent::Failed { reason } => self.on_node_failed(node, &reason),
+        }
+    }
+
+    /// Restarts a member that has stopped itself. Only an injected fault excuses that.
+    fn on_node_failed(&mut self, node: usize, reason: &str) {
+        self.trace.record_with_detail(self.now, EventKind::Failed { node }, || reason.to_owned());
+
+        let member = &self.members[node];
+        let has_damage =
+            member.host.as_ref().is_some_and(|host| host.node().store_damage().is_some());
+        if member.disk.inner.unreadable().is_some() {
+            self.on_read_error(node, reason);
+        } else if member.is_rotten && has_damage {
+            self.restart_to_repair(node, false);
+        } else if member.may_fail {
+            self.counts.failed_syncs += 1;
+            self.restart_after_failed_sync(node);
+        } else if member.disk.inner.is_limited() {
+            // A member stops if it has no space for the snapshot that a leader sent.
+            self.counts.failed_syncs += 1;
+            self.crash(node, true, 100_000);
+        } else {
+            let detail = format!("n{}: {reason}", node + 1);
+            self.fail(Failure::new("A node does not fail on a working disk.", detail));
         }
     }
 
@@ -522,6 +606,11 @@ impl World {
     }
 }
 
+/// The number of write batches that a disk has yet to complete.
+fn queued_batches(disk: &SimDisk) -> usize {
+    QUEUES.iter().map(|queue| disk.inner.waiting(*queue)).sum()
+}
+
 /// The storage error with which a turn has ended an export, before or after its announcement.
 fn export_error(outputs: &TurnOutputs, parts: &[(FileName, ExportPart)]) -> Option<String> {
     let of_replies = outputs.replies.iter().filter_map(|(_, result)| result.as_ref().err());
@@ -543,17 +632,17 @@ fn is_export(input: &NodeInput) -> bool {
 /// Resets what the world keeps about a member's process, after a successful start.
 fn begin_incarnation(member: &mut Member, node: usize, options: &Options) {
     member.disk.inner.defer(true);
-    let draw = mix(options.seed ^ (node as u64) << 48 ^ member.incarnation << 32);
+
     // Like other disk faults, misses depend on what the member's own cache holds.
     let Options {
         unreadable_every_us, rot_every_us, sync_failure_every_us, stray_every_us, ..
     } = *options;
     if unreadable_every_us | rot_every_us | sync_failure_every_us | stray_every_us > 0 {
-        member
-            .disk
-            .inner
-            .miss_page_cache(PAGE_CACHE_MISSES[draw as usize % PAGE_CACHE_MISSES.len()]);
+        let draw = mix(options.seed ^ (node as u64) << 48 ^ member.incarnation << 32);
+        let one_in = PAGE_CACHE_MISSES[draw as usize % PAGE_CACHE_MISSES.len()];
+        member.disk.inner.miss_page_cache(one_in);
     }
+
     member.was_open = true;
     member.incarnation += 1;
     member.disk_armed = [false; 2];
@@ -584,6 +673,7 @@ fn draw_flags(config: &mut Config, options: &Options) {
     config.cache_bytes = *rng.pick(&[0, 4096, 1 << 20]) as usize;
     config.image_debt_bytes = *rng.pick(&[1, 500, 5000, u64::MAX]);
     config.image_step_bytes = *rng.pick(&[1, 60, 4096]) as usize;
+
     let responses = *rng.pick(&[128, 4, 1]);
     let revisions = *rng.pick(&[1000, 10, 1]);
     config.watch_limits = watch_limits(responses as usize, revisions as usize);
@@ -597,25 +687,27 @@ pub(super) fn peer_url(number: usize) -> String {
 
 /// Creates the initial members. None of them is running yet.
 pub(super) fn initial_members(options: &Options, rng: &mut Rng) -> Vec<Member> {
-    let name = |i: usize| format!("n{}", i + 1);
+    let name = |number: usize| format!("n{}", number + 1);
     let initial_members: Vec<norn_node::Member> = (0..options.nodes)
-        .map(|i| norn_node::Member::new(&name(i), vec![peer_url(i)], "sim", None))
+        .map(|number| norn_node::Member::new(&name(number), vec![peer_url(number)], "sim", None))
         .collect();
-    let member = |(number, initial_member): (usize, &norn_node::Member)| {
+
+    let mut machines = Vec::new();
+    for (number, initial_member) in initial_members.iter().enumerate() {
         let mut member = empty_machine(options, number, rng);
         member.id = initial_member.id;
         member.is_founder = true;
         member.is_member = true;
         member.config.start = Start::New { members: initial_members.clone(), token: "sim".into() };
-        member
-    };
-    initial_members.iter().enumerate().map(member).collect()
+        machines.push(member);
+    }
+    machines
 }
 
-/// A new machine with an empty disk.
-pub(super) fn empty_machine(options: &Options, number: usize, rng: &mut Rng) -> Member {
+/// The configuration that the run's options give to a machine.
+fn configure(options: &Options, number: usize, seed: u64) -> Config {
     let mut config = Config::new(&format!("n{}", number + 1), &peer_url(number));
-    config.seed = rng.next();
+    config.seed = seed;
     config.unix_ms_at_zero = 1_700_000_000_000;
     config.tick_ms = options.tick_ms;
     config.election_ticks = options.election_ticks;
@@ -644,7 +736,14 @@ pub(super) fn empty_machine(options: &Options, number: usize, rng: &mut Rng) -> 
         config.request_bytes_max = LONG_REQUEST_BYTES;
     }
     config.watch_progress_interval_ms = options.watch_progress_ms;
+    config
+}
+
+/// A new machine with an empty disk, and a clock with its own offset and drift.
+pub(super) fn empty_machine(options: &Options, number: usize, rng: &mut Rng) -> Member {
+    let config = configure(options, number, rng.next());
     let ppm = rng.below(2 * options.drift_ppm + 1).cast_signed() - options.drift_ppm.cast_signed();
+
     Member {
         id: 0,
         is_founder: false,

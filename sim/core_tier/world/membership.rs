@@ -66,33 +66,53 @@ impl World {
         if applied <= known.applied {
             return;
         }
+
         known.applied = applied;
         known.cluster_id = host.node().cluster_id();
         known.members = host.node().members().iter().cloned().collect();
-        for member in known.members.clone() {
+
+        self.start_added_members();
+        self.retire_removed_members();
+    }
+
+    /// Schedules the first start of each machine that has become a member.
+    fn start_added_members(&mut self) {
+        for member in self.membership.members.clone() {
             let url = member.peer_urls.first().cloned().unwrap_or_default();
-            let Some(slot) = (0..self.members.len()).find(|slot| members::peer_url(*slot) == url)
+            let Some(node) = (0..self.members.len()).find(|node| members::peer_url(*node) == url)
             else {
                 continue;
             };
-            if !self.members[slot].is_member && !self.members[slot].is_retired {
-                self.members[slot].id = member.id;
-                self.members[slot].is_member = true;
-                self.by_id.insert(member.id, slot);
-                self.counts.joins += 1;
-                let after = self.membership.rng.heavy_tailed(200_000);
-                self.schedule(after, ScheduledEvent::Start { node: slot });
+            let machine = &mut self.members[node];
+            if machine.is_member || machine.is_retired {
+                continue;
             }
+
+            machine.id = member.id;
+            machine.is_member = true;
+            self.by_id.insert(member.id, node);
+            self.counts.joins += 1;
+
+            let after_us = self.membership.rng.heavy_tailed(200_000);
+            self.schedule(after_us, ScheduledEvent::Start { node });
         }
-        for slot in 0..self.members.len() {
-            if self.members[slot].is_member && !self.membership.has(self.members[slot].id) {
-                self.members[slot].is_member = false;
-                self.members[slot].is_retired = true;
-                self.members[slot].is_leaving = true;
-                self.counts.leaves += 1;
-                let after = self.membership.rng.heavy_tailed(400_000);
-                self.schedule(after, ScheduledEvent::Retire { node: slot });
+    }
+
+    /// Schedules the shutdown of each machine that is no longer a member.
+    fn retire_removed_members(&mut self) {
+        for node in 0..self.members.len() {
+            let machine = &mut self.members[node];
+            if !machine.is_member || self.membership.has(machine.id) {
+                continue;
             }
+
+            machine.is_member = false;
+            machine.is_retired = true;
+            machine.is_leaving = true;
+            self.counts.leaves += 1;
+
+            let after_us = self.membership.rng.heavy_tailed(400_000);
+            self.schedule(after_us, ScheduledEvent::Retire { node });
         }
     }
 
@@ -104,6 +124,7 @@ impl World {
         if !self.members[node].is_leaving {
             return;
         }
+
         let knows = |other: usize| {
             let host = self.members[other].host.as_ref();
             host.is_some_and(|host| {
@@ -116,6 +137,7 @@ impl World {
         if voters.iter().filter(|other| knows(**other)).count() <= voters.len() / 2 {
             return self.schedule(RETIRE_RETRY_US, ScheduledEvent::Retire { node });
         }
+
         self.members[node].is_leaving = false;
         if self.members[node].host.is_some() {
             self.trace.record(self.now, EventKind::Retire { node });
@@ -160,23 +182,24 @@ impl World {
             if !self.members[other].is_member {
                 continue;
             }
-            let id = self.members[other].id;
-            inputs.push(NodeInput::PeerVersion {
-                peer: id,
-                version: Some(self.members[other].version),
-            });
+
+            let peer = self.members[other].id;
+            let version = Some(self.members[other].version);
+            inputs.push(NodeInput::PeerVersion { peer, version });
             inputs.push(self.accepts_segments(other));
-            if self.members[other].host.is_some() && !self.network.is_cut(node, other) {
-                inputs.push(NodeInput::PeerActive { peer: id, is_active: true });
-                self.deliver_input_later(
-                    other,
-                    NodeInput::PeerActive { peer: own, is_active: true },
-                );
-                self.deliver_input_later(other, self.accepts_segments(node));
-                if !self.members[node].is_founder || self.options.is_mixed {
-                    let version = Some(self.members[node].version);
-                    self.deliver_input_later(other, NodeInput::PeerVersion { peer: own, version });
-                }
+
+            let is_reachable =
+                self.members[other].host.is_some() && !self.network.is_cut(node, other);
+            if !is_reachable {
+                continue;
+            }
+
+            inputs.push(NodeInput::PeerActive { peer, is_active: true });
+            self.deliver_input_later(other, NodeInput::PeerActive { peer: own, is_active: true });
+            self.deliver_input_later(other, self.accepts_segments(node));
+            if !self.members[node].is_founder || self.options.is_mixed {
+                let version = Some(self.members[node].version);
+                self.deliver_input_later(other, NodeInput::PeerVersion { peer: own, version });
             }
         }
         inputs

@@ -23,6 +23,8 @@ impl World {
             return false;
         }
         self.trace.record(self.now, EventKind::Fault { kind: FaultKind::Garble, node: Some(from) });
+
+        // The intact encoding must decode to the same message.
         let mut bytes = Vec::new();
         codec::encode_message_into(message, &mut bytes);
         let read = codec::decode_message(Bytes::from(bytes.clone()));
@@ -31,6 +33,7 @@ impl World {
             self.fail(Failure::new("A peer message survives encoding and decoding.", detail));
             return true;
         }
+
         self.corrupt_bytes(&mut bytes);
         let frame = Bytes::from(bytes);
         if let Err(panic) = panics::catch(|| codec::decode_message(frame.clone())) {
@@ -47,6 +50,7 @@ impl World {
         if rng.chance_permille(300) {
             return bytes.truncate(at);
         }
+
         let len = rng.between(1, CORRUPT_BYTES_MAX) as usize;
         for byte in bytes.iter_mut().skip(at).take(len) {
             *byte = rng.next() as u8;

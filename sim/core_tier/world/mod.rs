@@ -30,7 +30,7 @@ use norn_raft::Message;
 use norn_storage::{DiskError, DiskQueue, FileName};
 
 use self::calls::StreamedRange;
-use self::exports::{Export, ExportReader};
+use self::exports::{Export, ExportKey, ExportReader};
 use self::large_reads::LargeRead;
 use self::membership::Membership;
 use self::uncommitted_changes::ChangeDrills;
@@ -274,7 +274,7 @@ pub struct World {
     watch_parts: BTreeMap<StreamId, norn_node::WatchAssembler>,
     transfers: BTreeMap<u64, SnapshotTransfer>,
     /// By machine and file.
-    exports: BTreeMap<(usize, FileName), ExportReader>,
+    exports: BTreeMap<ExportKey, ExportReader>,
     /// Whether the next snapshot that a leader sends is lost.
     loses_next_snapshot: bool,
     /// A member that receives all messages but heartbeats late, and until when.
@@ -327,10 +327,13 @@ impl World {
         let mut rng = Rng::new(options.seed ^ 0x0057_6f72_6c64);
         let network = Network::new(&options, rng.fork(1));
         let mut fault_rng = rng.fork(2);
-        let clients = (0..options.clients).map(|i| Client::new(i, &options, rng.fork(3))).collect();
+        let clients =
+            (0..options.clients).map(|number| Client::new(number, &options, rng.fork(3))).collect();
         let members = members::initial_members(&options, &mut rng);
-        let by_id = members.iter().enumerate().map(|(i, m)| (m.id, i)).collect();
-        let watchers = (0..options.watchers).map(|i| WatchSlot::new(i, rng.fork(4))).collect();
+        let by_id = members.iter().enumerate().map(|(node, member)| (member.id, node)).collect();
+        let watchers =
+            (0..options.watchers).map(|number| WatchSlot::new(number, rng.fork(4))).collect();
+
         let mut world = World {
             now: 0,
             number: 0,
@@ -387,6 +390,7 @@ impl World {
             failure: None,
             options,
         };
+
         world.raft.configure(&world.options);
         if world.options.has_noise() {
             world.trace.faults.add_to_cluster(ClusterFault::Noise, 0, OPEN_ENDED);
@@ -397,11 +401,13 @@ impl World {
 
     /// Schedules the starts of members, clients and watchers, all faults, and the periodic events.
     fn schedule_first_events(&mut self, fault_rng: &mut Rng) {
-        let whole = self.options.unreduced();
         for node in 0..self.options.nodes {
             let after = self.rng.below(50_000);
             self.schedule(after, ScheduledEvent::Start { node });
         }
+
+        // A reduced run draws for the clients and watchers that it leaves out too, so that the
+        // others behave as in the whole run.
         for client in 0..self.options.clients {
             let after = self.clients[client].first_pause_us(&self.options);
             if self.options.less.keeps_client(client) {
@@ -414,7 +420,8 @@ impl World {
                 self.schedule(after, ScheduledEvent::Watch { watcher });
             }
         }
-        let faults = fault::draw(&whole, fault_rng);
+
+        let faults = fault::draw(&self.options.unreduced(), fault_rng);
         let (rules, rule_count) = rules::draw(&self.options, faults.len());
         self.rules = ArmedRules::new(rules);
         self.counts.faults = faults.len() + rule_count;
@@ -422,6 +429,7 @@ impl World {
         if self.options.overlap().is_none() {
             self.schedule_faults();
         }
+
         self.schedule(0, ScheduledEvent::GenerateCall);
         self.schedule(COMPARE_INTERVAL_US, ScheduledEvent::Compare);
         self.schedule(repair::SCRUB_INTERVAL_US, ScheduledEvent::ScrubRandomMember);
@@ -449,30 +457,36 @@ impl World {
         disaster_recovery::drill(self.options.seed, self.now, &self.members, &self.raft)
     }
 
-    fn schedule(&mut self, us: u64, event: ScheduledEvent) {
+    /// Adds an event to the queue. Events of the same time run in the order in which they were
+    /// added.
+    fn schedule(&mut self, after_us: u64, event: ScheduledEvent) {
         self.number += 1;
-        self.queue.insert((self.now + us, self.number), event);
+        self.queue.insert((self.now + after_us, self.number), event);
     }
 
     /// Runs until the given time, or until the first invariant violation.
     pub fn run_until(&mut self, until: u64) {
         while self.failure.is_none() {
-            match self.queue.first_key_value() {
-                Some(((at, _), _)) if *at <= until => {}
-                _ => break,
+            let Some(next) = self.queue.first_entry() else { break };
+            let (at_us, _) = *next.key();
+            if at_us > until {
+                break;
             }
-            let ((at, _), event) = self.queue.pop_first().expect("it was there");
-            self.now = at;
+
+            let event = next.remove();
+            self.now = at_us;
             self.counts.events += 1;
             if self.counts.events > EVENTS_MAX {
                 let detail = format!("at {} s of simulated time", self.now / 1_000_000);
                 return self.fail(Failure::new("Every run terminates.", detail));
             }
+
             self.handle_event(event);
         }
         self.now = self.now.max(until);
     }
 
+    /// Handles one event. An event that names an incarnation is dropped if that process has exited.
     fn handle_event(&mut self, event: ScheduledEvent) {
         match event {
             ScheduledEvent::Start { node } => self.start(node),

@@ -54,7 +54,10 @@ impl World {
         }
 
         let running = self.checked_node(node).expect("it was found above");
-        (0..copies).try_for_each(|_| self.check_copy(node, running, rng.next()))
+        for _ in 0..copies {
+            self.check_copy(node, running, rng.next())?;
+        }
+        Ok(())
     }
 
     /// Checks the disks of all members. A member that never restarts would otherwise never read

@@ -36,9 +36,14 @@ pub(super) fn scrub_new_files<R: Reader>(node: &Node<R>, disk: &MemDisk) -> Chec
             _ => None,
         })
         .collect();
-    let targets = if new.is_empty() { Vec::new() } else { node.scrub_targets() };
-    for target in targets.iter().filter(|target| new.contains(&target.file())) {
-        if let Some(error) = target.verify(&disk.snapshot_image()).err().filter(|e| e.is_damage()) {
+    if new.is_empty() {
+        return Ok(());
+    }
+
+    for target in node.scrub_targets().iter().filter(|target| new.contains(&target.file())) {
+        if let Err(error) = target.verify(&disk.snapshot_image())
+            && error.is_damage()
+        {
             return Err(Failure::new(NO_FALSE_DAMAGE, error.to_string()));
         }
     }
@@ -68,32 +73,46 @@ impl World {
         }
     }
 
+    /// Verifies all files of a member, and repairs the damaged ones as a server would.
     pub(super) fn scrub(&mut self, node: usize) {
         let member = &self.members[node];
         let is_awake = member.paused_until <= self.now;
         let Some(host) = member.host.as_ref().filter(|_| is_awake) else { return };
+
         // Use a copy, so that the scrub's reads do not consume an injected read error.
         let disk = member.disk.inner.snapshot_image();
         let targets = host.node().scrub_targets();
-        let damaged =
-            targets.iter().filter_map(|target| Some((target, target.verify(&disk).err()?)));
-        let damaged: Vec<_> = damaged.filter(|(_, error)| error.is_damage()).collect();
-        if let Some((_, error)) = damaged.first().filter(|_| !member.is_rotten) {
+        let mut rewrites: Vec<&ScrubTarget> = Vec::new();
+        let mut first_error = None;
+        for target in &targets {
+            if let Err(error) = target.verify(&disk)
+                && error.is_damage()
+            {
+                rewrites.push(target);
+                first_error.get_or_insert(error);
+            }
+        }
+        if let Some(error) = first_error
+            && !member.is_rotten
+        {
             let detail = format!("n{}: {error}", node + 1);
             return self.fail(Failure::new(NO_FALSE_DAMAGE, detail));
         }
-        let mut rng = Rng::new(self.options.seed ^ self.now);
-        let has_faults = !self.is_healed && self.options.crash_every_us > 0;
-        let mut rewrites: Vec<&ScrubTarget> = damaged.iter().map(|(target, _)| *target).collect();
+
+        // A rewrite cannot restore live revisions. Only a peer's state can.
         if rewrites.iter().any(|target| target.verify_live_revisions(&disk).is_err()) {
             return self.restart_to_repair(node, true);
         }
+
+        let mut rng = Rng::new(self.options.seed ^ self.now);
+        let has_faults = !self.is_healed && self.options.crash_every_us > 0;
         if has_faults && !targets.is_empty() && rng.chance_permille(NEEDLESS_REWRITE_PERMILLE) {
             rewrites.push(pick_by_kind(&mut rng, &targets));
         }
         if rewrites.is_empty() {
             return;
         }
+
         let Some((mut rewriting, disk)) = self.members[node].host.take().map(Host::into_parts)
         else {
             return;
@@ -106,6 +125,7 @@ impl World {
         }
         let member = &mut self.members[node];
         member.host = Some(Host::for_large_reads(rewriting, disk));
+
         if has_faults && rng.chance_permille(CRASH_PERMILLE) {
             let batches = rng.between(1, 8);
             let sends = rng.chance_permille(500);
@@ -129,6 +149,7 @@ impl World {
     /// Requests the state of a random peer, which may be down, partitioned, lagging or damaged.
     pub(super) fn fetch_state(&mut self, node: usize) {
         self.schedule(FETCH_RETRY_US, ScheduledEvent::Start { node });
+
         let id = self.members[node].id;
         let donor = self.rng.below(self.members.len() as u64) as usize;
         let host = self.members[donor].host.as_ref();
@@ -136,17 +157,13 @@ impl World {
         if knows_it && !self.network.is_cut(donor, node) {
             self.next_call_id += 1;
             self.waiting.insert(self.next_call_id, (donor, PendingCall::Donor { to: node }));
-            let call_id = CallId(self.next_call_id);
-            let by = Credentials::Server;
-            self.turn(
-                donor,
-                NodeInput::Call {
-                    id: call_id,
-                    method: Method::Export,
-                    body: EXPORT_IN_PARTS,
-                    credentials: by,
-                },
-            );
+            let export = NodeInput::Call {
+                id: CallId(self.next_call_id),
+                method: Method::Export,
+                body: EXPORT_IN_PARTS,
+                credentials: Credentials::Server,
+            };
+            self.turn(donor, export);
         }
     }
 
@@ -167,6 +184,7 @@ impl World {
             DiskOp::Rename { from: tmp, to: file },
             DiskOp::SyncDir { dir },
         ];
+
         if ops.iter().try_for_each(|op| member.disk.execute(op)).is_ok() {
             if self.rng.chance_permille(CRASH_PERMILLE) {
                 member.boot_syncs = self.rng.between(1, 40);

@@ -41,15 +41,15 @@ impl World {
         let compact = pb::CompactionRequest { revision, physical: false }.encode_to_vec();
         self.call(leader, CallPurpose::Change, Method::Compact, compact.into());
         self.run_until(self.now + self.options.election_us());
+
         let is_compacted = |world: &World| {
-            world.members[leader]
-                .host
-                .as_ref()
-                .is_some_and(|host| host.node().store().purged() >= revision)
+            let host = world.members[leader].host.as_ref();
+            host.is_some_and(|host| host.node().store().purged() >= revision)
         };
         if self.raft.model.compacted < revision || !self.run_until_true(leader, is_compacted) {
             return;
         }
+
         let call_id = self.call(leader, CallPurpose::Change, Method::Defragment, Bytes::new());
         if self.run_until_true(leader, |world| !world.waiting.contains_key(&call_id))
             && let Err(failure) = self.check_files(leader, revision)
@@ -92,10 +92,8 @@ impl World {
                 return true;
             }
             if self.now - from > TIMEOUT_US {
-                self.fail(Failure::new(
-                    "Compactions and defragmentations end.",
-                    format!("n{}", node + 1),
-                ));
+                let detail = format!("n{}", node + 1);
+                self.fail(Failure::new("Compactions and defragmentations end.", detail));
             }
             self.run_until(self.now + POLL_INTERVAL_US);
         }
@@ -112,6 +110,7 @@ impl World {
             .chain(newer)
             .map(|kv| kv.encoded_len() as u64 + RECORD_OVERHEAD_BYTES)
             .sum();
+
         let names = disk.list(&FileName::new("member/rev")).unwrap_or_default();
         let length = |name: &String| {
             disk.len(&FileName::new(format!("member/rev/{name}"))).ok().flatten().unwrap_or(0)
@@ -120,6 +119,7 @@ impl World {
         if segments <= live + live / 4 + STORE_OVERHEAD_BYTES {
             return Ok(());
         }
+
         let files: Vec<_> = names.iter().map(|name| (name, length(name))).collect();
         let detail =
             format!("n{}: {segments} bytes of segments for {live} live ones: {files:?}", node + 1);

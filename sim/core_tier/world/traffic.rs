@@ -14,20 +14,25 @@ use crate::event_log::record::EventKind;
 const LAG_US: u64 = 700_000;
 
 impl World {
+    /// Passes a Raft message to the network, which may drop, duplicate, delay or corrupt it.
     pub(super) fn send(&mut self, from: usize, message: Message) {
         let Some(&to) = self.by_id.get(&message.to.0) else { return };
         self.counts.messages += 1;
         let id = self.counts.messages;
+
         let is_cut = self.network.is_cut(from, to) || self.is_lost_append(from, &message);
         let is_running = self.members[to].host.is_some();
         let is_blocked = is_cut || !is_running || self.rejects_removed_sender(from, to);
+
+        // There is one delay for each copy that arrives.
         let mut delays = if is_blocked { Vec::new() } else { self.network.delays(&message) };
         if !delays.is_empty() && self.maybe_corrupt_message(from, &message) {
             delays.clear();
         }
         if let (MessageKind::App, Some(delay)) = (message.kind, delays.first_mut()) {
-            self.network.keep_in_order((from, to), self.now, delay);
+            self.network.keep_in_order(from, to, self.now, delay);
         }
+
         let copies = if is_blocked { 1 } else { delays.len() as u8 };
         let kind = EventKind::sent(id, from, to, &message, copies);
         self.trace.record_with_detail(self.now, kind, || {
@@ -40,13 +45,12 @@ impl World {
                 self.deliver_input_later(from, NodeInput::PeerUnreachable { peer: id });
             }
         }
+
         let lags = self.lagging.is_some_and(|(node, until)| node == to && self.now < until);
         let lag = if lags && message.kind != MessageKind::Heartbeat { LAG_US } else { 0 };
         for delay in delays {
-            self.schedule(
-                delay + lag,
-                ScheduledEvent::Deliver { to, id, message: message.clone() },
-            );
+            let event = ScheduledEvent::Deliver { to, id, message: message.clone() };
+            self.schedule(delay + lag, event);
         }
     }
 
@@ -59,14 +63,12 @@ impl World {
     pub(super) fn restore_links(&mut self) {
         self.network.restore_links();
         self.trace.record(self.now, EventKind::Mend);
-        for a in 0..self.members.len() {
-            for b in (0..self.members.len()).filter(|b| *b != a) {
-                if self.members[b].host.is_some() {
-                    let id = self.members[b].id;
-                    self.deliver_input_later(
-                        a,
-                        NodeInput::PeerActive { peer: id, is_active: true },
-                    );
+
+        for node in 0..self.members.len() {
+            for other in (0..self.members.len()).filter(|other| *other != node) {
+                if self.members[other].host.is_some() {
+                    let peer = self.members[other].id;
+                    self.deliver_input_later(node, NodeInput::PeerActive { peer, is_active: true });
                 }
             }
         }
@@ -84,11 +86,13 @@ impl World {
         let number = self.next_call_id;
         let delay = self.network.delay() * 2;
         let incarnation = self.members[from].incarnation;
-        let ok = !self.network.is_cut(from, to) && !self.network.delays(&message).is_empty();
-        let ok = ok && !std::mem::take(&mut self.loses_next_snapshot);
+        let arrives = !self.network.is_cut(from, to) && !self.network.delays(&message).is_empty();
+        let ok = arrives && !std::mem::take(&mut self.loses_next_snapshot);
+
         self.counts.messages += 1;
         let id = self.counts.messages;
         self.trace.record(self.now, EventKind::sent(id, from, to, &message, ok.into()));
+
         let transfer =
             SnapshotTransfer { id, from: (from, incarnation), to, message, stored: None };
         self.transfers.insert(number, transfer);
@@ -98,8 +102,9 @@ impl World {
     pub(super) fn on_snapshot_received(&mut self, number: u64, export: Option<Export>) {
         let Some(transfer) = self.transfers.get(&number) else { return };
         let to = transfer.to;
-        let index = transfer.message.snapshot.as_ref().map_or(0, |s| s.index.0);
+        let index = transfer.message.snapshot.as_ref().map_or(0, |snapshot| snapshot.index.0);
         let file = snapshot_file(index);
+
         // A server never replaces a database that it has received.
         let is_being_stored =
             |other: &SnapshotTransfer| other.to == to && other.stored == Some(index);
@@ -113,6 +118,7 @@ impl World {
 
         self.transfers.entry(number).and_modify(|transfer| transfer.stored = Some(index));
         self.trace.record(self.now, EventKind::Snapshot { node: to, index });
+
         let Member { disk, config, .. } = &mut self.members[to];
         match export.segments {
             Some(list) => disk.store_segments(number, &file, &config.rev_dir, &list, export.bytes),
@@ -145,44 +151,46 @@ impl World {
 
     pub(super) fn on_snapshot_stored(&mut self, number: u64, result: &Result<(), DiskError>) {
         let ok = result.is_ok();
-        if let (true, Some(transfer)) = (ok, self.transfers.get(&number)) {
+        if ok && let Some(transfer) = self.transfers.get(&number) {
             self.counts.snapshots += 1;
             let to = transfer.to;
             let message = transfer.message.clone();
             self.trace.record(self.now, EventKind::Arrive { id: transfer.id, to });
-            let index = message.snapshot.as_ref().map_or(0, |s| s.index.0);
+            let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.index.0);
             let file = snapshot_file(index);
             self.turn(to, NodeInput::SnapshotReceived { message, file });
         }
-        let to = self.transfers.get(&number).map(|transfer| transfer.to);
-        let lost = self.options.lost_answer_permille;
-        let is_lost = lost > 0 && !self.is_healed && self.rng.chance_permille(lost);
+
+        // The sender may get no response although the snapshot is stored.
+        let recipient = self.transfers.get(&number).map(|transfer| transfer.to);
+        let lost_permille = self.options.lost_answer_permille;
+        let is_lost =
+            lost_permille > 0 && !self.is_healed && self.rng.chance_permille(lost_permille);
         self.finish_transfer(number, ok && !is_lost);
-        let is_latched = !matches!(result, Ok(()) | Err(DiskError::NoSpace { .. }));
-        if let (true, Some(to)) = (is_latched, to) {
-            // The failed sync was in the simulator's own batch. The disk now rejects all writes,
-            // but the node may not write, and so not notice, for a long time.
-            self.counts.failed_syncs += 1;
-            self.crash(to, true, 100_000);
-        } else if let (false, Some(to)) = (ok, to) {
-            self.members[to].disk.remove_partial_snapshot(number);
-            self.remove_unneeded_segments();
-            self.schedule_disk_completions(to);
+
+        let Some(to) = recipient else { return };
+        match result {
+            Ok(()) => {}
+            Err(DiskError::NoSpace { .. }) => {
+                self.members[to].disk.remove_partial_snapshot(number);
+                self.remove_unneeded_segments();
+                self.schedule_disk_completions(to);
+            }
+            Err(_) => {
+                // The failed sync was in the simulator's own batch. The disk now rejects all
+                // writes, but the node may not write, and so not notice, for a long time.
+                self.counts.failed_syncs += 1;
+                self.crash(to, true, 100_000);
+            }
         }
     }
 
+    /// Ends a transfer, and reports the result to its sender.
     pub(super) fn finish_transfer(&mut self, number: u64, ok: bool) {
         let Some(transfer) = self.transfers.remove(&number) else { return };
         let (node, incarnation) = transfer.from;
-        let to = self.members[transfer.to].id;
-        self.schedule(
-            0,
-            ScheduledEvent::Input {
-                node,
-                incarnation,
-                input: NodeInput::SnapshotSent { peer: to, is_ok: ok },
-            },
-        );
+        let input = NodeInput::SnapshotSent { peer: self.members[transfer.to].id, is_ok: ok };
+        self.schedule(0, ScheduledEvent::Input { node, incarnation, input });
     }
 }
 

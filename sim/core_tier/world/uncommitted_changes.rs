@@ -64,7 +64,7 @@ impl World {
         let mut rng = self.options.rng_for("torn changes").fork(self.counts.events);
         for _ in 0..TORN_COPIES_PER_WRITE {
             let disk = self.copy_after_power_loss(node, running, rng.next());
-            disaster_recovery::run_isolated(self.now, (node, &self.members[node]), disk)?;
+            disaster_recovery::run_isolated(self.now, node, &self.members[node], disk)?;
         }
 
         self.change_drills.torn_copies += TORN_COPIES_PER_WRITE;
@@ -78,8 +78,8 @@ impl World {
 
         let mut rng = self.options.rng_for("forced change").fork(self.counts.events);
         let disk = self.copy_after_power_loss(node, running, rng.next());
-        let member = (node, &self.members[node]);
-        disaster_recovery::force_new_cluster(&mut rng, self.now, member, disk, &self.raft)?;
+        let member = &self.members[node];
+        disaster_recovery::force_new_cluster(&mut rng, self.now, node, member, disk, &self.raft)?;
 
         self.change_drills.forced.insert(situation);
         Ok(())

@@ -68,10 +68,13 @@ impl World {
         self.schedule(after_us, ScheduledEvent::Watch { watcher });
     }
 
+    /// Opens a watcher's next watch at a random member, on a new stream or on that of another
+    /// watcher.
     pub(super) fn open_watch(&mut self, watcher: usize) {
         if self.watchers[watcher].on.is_some() {
             return;
         }
+
         let mut node = self.rng.below(self.members.len() as u64) as usize;
         // Watch ranges only enclose one another if many watchers share a member.
         if self.has_many_watchers() && !watcher.is_multiple_of(4) {
@@ -81,24 +84,27 @@ impl World {
             let delay = self.rng.heavy_tailed(100_000);
             return self.schedule(delay, ScheduledEvent::Watch { watcher });
         }
+
         let bits = self.rng.next();
         let incarnation = self.members[node].incarnation;
-        let shared = (bits >> 20).is_multiple_of(SHARED_ONE_IN) != self.has_many_watchers()
-            || self.watchers.len() > STREAMS_MAX;
         let on = Some((node, incarnation));
-        let host = self.watchers.iter().find(|other| shared && other.on == on);
-        let shared = host.map(|other| other.stream);
+        let wants_to_share = (bits >> 20).is_multiple_of(SHARED_ONE_IN) != self.has_many_watchers()
+            || self.watchers.len() > STREAMS_MAX;
+        let neighbour = self.watchers.iter().find(|other| wants_to_share && other.on == on);
+        let shared_stream = neighbour.map(|other| other.stream);
         self.next_call_id += 1;
-        let stream = shared.unwrap_or(StreamId(self.next_call_id));
+        let stream = shared_stream.unwrap_or(StreamId(self.next_call_id));
+
         let id = self.choose_id(stream, watcher, bits >> 30);
         let (role, run) = self.watcher_in_context(watcher);
-        let body = role.open(run, (node, incarnation), id);
+        let body = role.open(run, node, incarnation, id);
         let slot = &mut self.watchers[watcher];
         slot.stream = stream;
         slot.id = id;
         slot.on = on;
+
         let mut inputs = Vec::new();
-        if shared.is_none() {
+        if shared_stream.is_none() {
             inputs.push(NodeInput::WatchOpen { stream, credentials: self.root_credentials() });
         }
         inputs.push(NodeInput::WatchRequest { stream, body });
@@ -117,6 +123,7 @@ impl World {
             }
             Err(response) => return self.on_watch_response(node, stream, response),
         };
+
         if part == WatchPart::Abort {
             self.watch_parts.remove(&stream);
             self.generated_watches.remove(&stream);
@@ -147,39 +154,45 @@ impl World {
         if self.on_generated_watch_response(stream, &response) {
             return;
         }
+
         let response = pb::WatchResponse::decode(response).expect("a watch response");
         let incarnation = self.members[node].incarnation;
-        let has_stream = |w: &WatchSlot| w.stream == stream && w.on == Some((node, incarnation));
-        let listens = self.watchers.iter().any(has_stream);
+        let has_stream =
+            |slot: &WatchSlot| slot.stream == stream && slot.on == Some((node, incarnation));
+        let has_listener = self.watchers.iter().any(has_stream);
         if response.created && !response.canceled {
             self.assign_watch_id(stream, response.watch_id);
         }
+
         let known = self.by_stream.get(&(stream, response.watch_id)).copied();
-        if known.is_none() && listens && !response.events.is_empty() {
+        if known.is_none() && has_listener && !response.events.is_empty() {
             let detail = format!("n{}: {response:?}", node + 1);
             return self.fail(Failure::new("A cancelled watch gets no more responses.", detail));
         }
-        if response.watch_id == -1 && response.canceled && listens {
+        if response.watch_id == -1 && response.canceled && has_listener {
             return self.fail(Failure::new("Creating a watch succeeds.", format!("{response:?}")));
         }
-        // A progress notification for a whole stream has watch ID -1 and applies to all of its
-        // watches.
-        let all: Vec<usize> = match response.watch_id {
-            -1 => (0..self.watchers.len())
-                .filter(|w| has_stream(&self.watchers[*w]) && self.is_created(*w))
-                .collect(),
-            _ => known.into_iter().filter(|w| has_stream(&self.watchers[*w])).collect(),
-        };
-        if !listens {
+        if !has_listener {
             return;
         }
+
+        // A progress notification for a whole stream has watch ID -1 and applies to all of its
+        // watches.
+        let is_on_stream = |watcher: &usize| has_stream(&self.watchers[*watcher]);
+        let recipients: Vec<usize> = match response.watch_id {
+            -1 => (0..self.watchers.len())
+                .filter(|watcher| is_on_stream(watcher) && self.is_created(*watcher))
+                .collect(),
+            _ => known.into_iter().filter(is_on_stream).collect(),
+        };
+
         let drain = self.schedule_watch_drain(node, stream);
         if self.options.bug == Some(HarnessMutant::WatchResponseLost)
             && self.rng.chance_permille(20)
         {
             return;
         }
-        for watcher in all {
+        for watcher in recipients {
             self.deliver_to_watcher(watcher, response.clone(), drain);
         }
     }
@@ -218,7 +231,8 @@ impl World {
         self.spans[..self.quiet_spans].iter().any(|span| {
             let responses = span.responses.iter().zip(&span.moments).rev();
             let recent = responses.take_while(|(_, (at, _))| *at > time);
-            let mut kvs = recent.flat_map(|(response, _)| &response.events).flat_map(|e| &e.kv);
+            let mut kvs =
+                recent.flat_map(|(response, _)| &response.events).flat_map(|event| &event.kv);
             kvs.any(|kv| kv.mod_revision <= self.quiet_revision)
         })
     }
@@ -240,6 +254,7 @@ impl World {
             return;
         };
         self.counts.pieces += u64::from(role.has_partial_response() && !response.fragment);
+
         let (role, run) = self.watcher_in_context(watcher);
         match role.receive(run, response) {
             Err(failure) => self.fail(failure),
@@ -258,7 +273,8 @@ impl World {
     /// Indexes of the watch histories whose watch is still open.
     pub fn open_watches(&self) -> Vec<usize> {
         // A removed member may still run, and gets no more entries.
-        let is_open = |w: &&WatchSlot| w.on.is_some_and(|(node, _)| self.members[node].is_member);
-        self.watchers.iter().filter(is_open).filter_map(|w| w.role.span).collect()
+        let is_open =
+            |slot: &&WatchSlot| slot.on.is_some_and(|(node, _)| self.members[node].is_member);
+        self.watchers.iter().filter(is_open).filter_map(|slot| slot.role.span).collect()
     }
 }

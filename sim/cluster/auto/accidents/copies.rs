@@ -142,12 +142,15 @@ pub(super) async fn clone_member(site: &mut Site) -> CheckResult {
     let original = site.shuffled_hosts()[0];
     let mut list = site.deployment.spec(0).list;
 
-    let own = match site.rng.chance_permille(700) {
-        true => site.deployment.pod(original).entry,
-        false => entry("added", 98),
+    let own = if site.rng.chance_permille(700) {
+        site.deployment.pod(original).entry
+    } else {
+        entry("added", 98)
     };
     let is_added = !list.contains(&own);
-    list.extend(is_added.then(|| own.clone()));
+    if is_added {
+        list.push(own.clone());
+    }
 
     // A copy of a running member has what was last written to its store.
     site.run_for_a_while().await;

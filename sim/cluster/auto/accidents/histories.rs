@@ -33,18 +33,19 @@ async fn wait_for_writes(site: &Site, host: Host, index: u64) -> CheckResult {
 pub(super) async fn keep_diverged_survivors(site: &mut Site) -> CheckResult {
     let mut hosts = site.shuffled_hosts();
     hosts.sort_by_key(|host| !site.status(*host).is_some_and(|status| status.is_leader));
-    let (deposed, follower) = (hosts[0], hosts[1]);
+    let deposed = hosts[0];
+    let follower = hosts[1];
 
     site.isolate(&[deposed]);
     site.run_for_a_while().await;
     wait_for_writes(site, follower, committed(site, deposed)).await?;
 
-    hosts.iter().for_each(|host| site.stop(*host));
+    site.stop_all(&hosts);
     site.heal();
     site.keep_only_writes_on(&[follower]);
-    hosts[2..].iter().for_each(|host| _ = site.empty_disk(*host));
+    site.empty_disks(&hosts[2..]);
 
-    hosts.iter().for_each(|host| site.start(*host));
+    site.start_all(&hosts);
     Ok(())
 }
 
@@ -64,7 +65,7 @@ pub(super) async fn roll_back_majority(site: &mut Site) -> CheckResult {
         hosts.iter().map(|host| site.deployment.volume(&site.deployment.pod(*host)).last_index);
     wait_for_writes(site, survivor, ends.max().unwrap_or(0) + LEAD_ENTRIES).await?;
 
-    hosts.iter().for_each(|host| site.stop(*host));
+    site.stop_all(&hosts);
     site.keep_only_writes_on(&[survivor]);
     let acknowledged_before = site.deployment.acknowledged.borrow().len();
 
@@ -80,13 +81,15 @@ pub(super) async fn roll_back_majority(site: &mut Site) -> CheckResult {
     wait_for_choice(survivor).await?;
 
     // The operator keeps the survivor's history.
-    hosts.iter().for_each(|host| site.stop(*host));
+    site.stop_all(&hosts);
     site.run_for_a_while().await;
     site.deployment.acknowledged.borrow_mut().truncate(acknowledged_before);
 
     recover_in_place(site, survivor, Tool::Recover)?;
-    hosts.iter().filter(|host| **host != survivor).for_each(|host| _ = site.empty_disk(*host));
-    hosts.iter().for_each(|host| site.start(*host));
+    for &host in hosts.iter().filter(|host| **host != survivor) {
+        site.empty_disk(host);
+    }
+    site.start_all(&hosts);
     Ok(())
 }
 
@@ -122,12 +125,12 @@ pub(super) async fn restore_older_backup(site: &mut Site) -> CheckResult {
 
     for (copy, is_given_up) in [(newer, true), (older, false)] {
         let hosts = site.shuffled_hosts();
-        hosts.iter().for_each(|host| site.stop(*host));
-        hosts.iter().for_each(|host| _ = site.empty_disk(*host));
+        site.stop_all(&hosts);
+        site.empty_disks(&hosts);
 
         let tool = any_tool(site);
         recover_from(site, hosts[0], &copy, tool)?;
-        hosts.iter().for_each(|host| site.start(*host));
+        site.start_all(&hosts);
         site.wait_for_all().await?;
         site.run_for_a_while().await;
 

@@ -12,7 +12,9 @@ const STOPS: &str = "A wiped member that its old leader reaches stops serving.";
 const SAME_BEGINNING: &str = "The members of a cluster begin with the same data.";
 
 fn delete_all(site: &Site, hosts: &[Host]) {
-    hosts.iter().for_each(|host| site.deployment.delete(*host, CrashKind::Process));
+    for &host in hosts {
+        site.deployment.delete(host, CrashKind::Process);
+    }
 }
 
 /// A template gives every entry of another cluster's list the same name.

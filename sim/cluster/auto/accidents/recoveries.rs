@@ -56,11 +56,11 @@ pub(super) async fn recover_beside_quorum(site: &mut Site) -> CheckResult {
 
     // Much later, it happens to be the first to start after a power failure.
     if site.rng.chance_permille(500) {
-        hosts.iter().for_each(|host| site.stop(*host));
+        site.stop_all(&hosts);
 
         site.start(host);
         site.observe(EXPIRES, "the member waits", || site.status(host).is_none()).await?;
-        others.iter().for_each(|host| site.start(*host));
+        site.start_all(others);
     }
     Ok(())
 }
@@ -85,22 +85,22 @@ pub(super) async fn forget_force(site: &mut Site) -> CheckResult {
     let host = hosts[0];
     let lost = &hosts[1..];
 
-    hosts.iter().for_each(|host| site.stop(*host));
+    site.stop_all(&hosts);
     site.keep_only_writes_on(&[host]);
-    lost.iter().for_each(|host| _ = site.empty_disk(*host));
+    site.empty_disks(lost);
 
     set_flags(site, host, &[FORCE]);
-    hosts.iter().for_each(|host| site.start(*host));
+    site.start_all(&hosts);
     site.wait_for_all().await?;
 
     // The forced cluster has kept the ID, so its own writes must not count as excused.
     check_writes(site).await?;
 
-    hosts.iter().for_each(|host| site.stop(*host));
+    site.stop_all(&hosts);
     site.start(host);
     site.observe(EXPIRES, "the member keeps its peers", || !is_alone(site, host)).await?;
 
-    lost.iter().for_each(|host| site.start(*host));
+    site.start_all(lost);
     restart_without_flags(site, host).await
 }
 
@@ -124,11 +124,11 @@ pub(super) async fn recover_older_survivor(site: &mut Site) -> CheckResult {
     let last = site.deployment.volume(&site.deployment.pod(older)).last_index;
     site.expect(CHECKS_FIRST, "there are more writes", || committed(newer) > last + 20).await?;
 
-    hosts.iter().for_each(|host| site.stop(*host));
+    site.stop_all(&hosts);
     site.keep_only_writes_on(&[newer]);
-    lost.iter().for_each(|host| _ = site.empty_disk(*host));
+    site.empty_disks(lost);
 
-    hosts[1..].iter().for_each(|host| site.start(*host));
+    site.start_all(&hosts[1..]);
     site.expect(CHECKS_FIRST, "the survivor runs", || site.status(newer).is_some()).await?;
 
     let tool = any_tool(site);
@@ -147,15 +147,17 @@ pub(super) async fn recover_twice(site: &mut Site) -> CheckResult {
     let hosts = site.shuffled_hosts();
     let (recovered, lost) = hosts.split_at(2);
 
-    hosts.iter().for_each(|host| site.stop(*host));
+    site.stop_all(&hosts);
 
     // Whichever starts first may serve before the other has responded.
     let held = |host: &&Host| site.deployment.volume(&site.deployment.pod(**host)).committed_index;
     site.keep_only_writes_on(&[*recovered.iter().min_by_key(held).expect("there are two")]);
 
-    lost.iter().for_each(|host| _ = site.empty_disk(*host));
+    site.empty_disks(lost);
     let tool = any_tool(site);
-    recovered.iter().try_for_each(|host| recover_in_place(site, *host, tool))?;
+    for &host in recovered {
+        recover_in_place(site, host, tool)?;
+    }
 
     for host in &hosts {
         site.start(*host);
@@ -176,9 +178,10 @@ pub(super) async fn fail_over(site: &mut Site) -> CheckResult {
 
     site.stop(host);
     site.keep_only_writes_on(&[host]);
-    match site.rng.chance_permille(500) {
-        true => site.isolate(old),
-        false => old.iter().for_each(|host| site.switch_off(*host)),
+    if site.rng.chance_permille(500) {
+        site.isolate(old);
+    } else {
+        site.switch_off_all(old);
     }
 
     let tool = any_tool(site);
@@ -188,7 +191,7 @@ pub(super) async fn fail_over(site: &mut Site) -> CheckResult {
     site.pause().await;
 
     site.heal();
-    old.iter().for_each(|host| site.start(*host));
+    site.start_all(old);
 
     let has_stopped = |host: &Host| site.deployment.pod(*host).is_superseded;
     site.expect(STOPS, "the old members stop", || old.iter().all(has_stopped)).await?;
@@ -198,8 +201,8 @@ pub(super) async fn fail_over(site: &mut Site) -> CheckResult {
         let is_saved = |host: &Host| world::is_running(*host) && site.status(*host).is_none();
         site.expect(STOPS, "they start over", || old.iter().all(is_saved)).await?;
 
-        hosts.iter().for_each(|host| site.stop(*host));
-        old.iter().for_each(|host| site.start(*host));
+        site.stop_all(&hosts);
+        site.start_all(old);
 
         let serves = |host: &Host| site.serving_cluster(*host) == old_cluster;
         site.observe(STOPS, "the old members stay idle", || !old.iter().any(serves)).await?;
@@ -216,7 +219,7 @@ pub(super) async fn fail_over(site: &mut Site) -> CheckResult {
 /// stopped. The successor then returns.
 async fn keep_old_side(site: &mut Site, host: Host, old: &[Host]) -> CheckResult {
     site.give_up_writes_of(host).await?;
-    site.hosts().into_iter().for_each(|host| site.stop(host));
+    site.stop_all(&site.hosts());
 
     let committed =
         |host: &&Host| site.deployment.volume(&site.deployment.pod(**host)).committed_index;
@@ -231,6 +234,6 @@ async fn keep_old_side(site: &mut Site, host: Host, old: &[Host]) -> CheckResult
     site.expect(STOPS, "the earlier recovery stops", || site.deployment.pod(host).is_superseded)
         .await?;
 
-    old.iter().for_each(|host| site.start(*host));
+    site.start_all(old);
     Ok(())
 }

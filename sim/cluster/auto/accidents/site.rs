@@ -56,7 +56,9 @@ impl Site {
 
         let size = *site.rng.pick(&[3, 3, 3, 5]);
         let list = (0..size).map(|number| entry(&format!("n{number}"), number)).collect();
-        site.add_tenant(Spec { list, state: "auto" }).into_iter().for_each(|host| site.start(host));
+        for host in site.add_tenant(Spec { list, state: "auto" }) {
+            site.start(host);
+        }
         site.wait_for_all().await?;
 
         if site.rng.chance_permille(600) {
@@ -128,6 +130,24 @@ impl Site {
         self.end(host, CrashKind::Power);
     }
 
+    pub(super) fn start_all(&self, hosts: &[Host]) {
+        for &host in hosts {
+            self.start(host);
+        }
+    }
+
+    pub(super) fn stop_all(&self, hosts: &[Host]) {
+        for &host in hosts {
+            self.stop(host);
+        }
+    }
+
+    pub(super) fn switch_off_all(&self, hosts: &[Host]) {
+        for &host in hosts {
+            self.switch_off(host);
+        }
+    }
+
     fn end(&self, host: Host, kind: CrashKind) {
         self.deployment.kill(host, kind);
 
@@ -157,6 +177,13 @@ impl Site {
     /// Gives a stopped pod an empty disk, and returns the one that it had.
     pub(super) fn empty_disk(&self, host: Host) -> Unmounted {
         self.exchange_disk(host, self.new_volume(MemDisk::new()))
+    }
+
+    /// Gives stopped pods empty disks, and discards the ones that they had.
+    pub(super) fn empty_disks(&self, hosts: &[Host]) {
+        for &host in hosts {
+            self.empty_disk(host);
+        }
     }
 
     /// Excuses the loss of the writes that none of these machines is known to hold.

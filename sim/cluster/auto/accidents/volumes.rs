@@ -13,14 +13,14 @@ pub(super) async fn mount_late(site: &mut Site) -> CheckResult {
     let identity = |site: &Site, host: &Host| site.status(*host).map(|own| (own.cluster, own.id));
     let before: Vec<_> = hosts.iter().map(|host| identity(site, host)).collect();
 
-    hosts.iter().for_each(|host| site.switch_off(*host));
+    site.switch_off_all(&hosts);
     let mut volumes: Vec<Unmounted> = hosts.iter().map(|host| site.empty_disk(*host)).collect();
 
     // With `auto`, they would bootstrap if the first one were up too.
     let first = hosts[0];
     let others = &hosts[1..];
     volumes.remove(0);
-    others.iter().for_each(|host| site.start(*host));
+    site.start_all(others);
     site.pause().await;
 
     for (host, volume) in others.iter().zip(volumes) {
@@ -72,11 +72,13 @@ pub(super) async fn hide_successors(site: &mut Site) -> CheckResult {
     // The hidden directories may be the only ones with the last writes.
     if hosts.len() > site.hosts().len() / 2 {
         let others = site.hosts().into_iter().filter(|host| !hosts.contains(host));
-        others.for_each(|host| site.switch_off(host));
+        for host in others {
+            site.switch_off(host);
+        }
         site.run_for_a_while().await;
     }
 
-    site.hosts().into_iter().for_each(|host| site.switch_off(host));
+    site.switch_off_all(&site.hosts());
     for (host, volume) in hosts.into_iter().zip(volumes) {
         let hidden = site.exchange_disk(host, volume);
         site.hidden.insert(host, hidden);
@@ -99,7 +101,7 @@ pub(super) async fn lose_majority(site: &mut Site) -> CheckResult {
         site.run_for_a_while().await;
     }
 
-    hosts.iter().for_each(|host| site.stop(*host));
+    site.stop_all(&hosts);
     site.keep_only_writes_on(survivors);
 
     for host in &hosts {
