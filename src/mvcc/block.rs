@@ -18,6 +18,9 @@ use crate::history::KeyHistory;
 /// Keys per block. Larger blocks save memory (fewer prefixes, fuller vectors) but slow down
 /// inserts. For keys of 16 to 60 bytes, 128 measured best among 32 to 512.
 pub(crate) const KEYS_MAX: Knob<usize> = Knob::new(128, 4..=12);
+/// Slots by which a block grows. If it doubled, the first insert after a split would leave nearly
+/// half of its memory unused, and only keys that arrive in ascending order avoid splits.
+const GROWTH_SLOTS: usize = 16;
 
 #[derive(Clone, Debug, norn_words::Codec)]
 pub(crate) struct Block {
@@ -106,6 +109,12 @@ impl Block {
         let common = common_prefix(&self.prefix, key);
         if common < self.prefix.len() {
             self.shorten_prefix(common);
+        }
+
+        if self.slots.len() == self.slots.capacity() {
+            let additional = self.slots.len().min(GROWTH_SLOTS);
+            self.slots.reserve_exact(additional);
+            self.ends.reserve_exact(additional);
         }
 
         let suffix = &key[common..];
@@ -261,4 +270,27 @@ impl Summary for Block {
 /// The length of the common prefix of two keys.
 pub(crate) fn common_prefix(left: &[u8], right: &[u8]) -> usize {
     left.iter().zip(right).take_while(|(left, right)| left == right).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Revision;
+
+    #[test]
+    fn insert_after_a_split_leaves_little_memory_unused() {
+        let history = || KeyHistory::new(Revision::new(2, 0), 2, 1);
+        let key = |number: usize| number.to_be_bytes();
+
+        let mut block = Block::new(&key(1), history());
+        for number in 2..=KEYS_MAX.get() {
+            block.insert(block.len(), &key(number), history());
+        }
+
+        let upper = block.split();
+        block.insert(0, &key(0), history());
+        for half in [block, upper] {
+            assert!(half.slots.capacity() < half.len() + GROWTH_SLOTS, "{}", half.slots.capacity());
+        }
+    }
 }
