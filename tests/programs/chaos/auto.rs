@@ -5,7 +5,7 @@ use norn_tests::cluster::initial_cluster;
 use norn_tests::rng::Rng;
 use norn_tests::{Cluster, Server, ServerSetup};
 
-use crate::faults::pause;
+use crate::crashes::pause;
 
 const MEMBERS_MAX: usize = 5;
 /// Log messages of a member that joins, in order, which also occur if it has restarted meanwhile.

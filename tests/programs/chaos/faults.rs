@@ -1,104 +1,193 @@
-//! Process faults: `kill -9`, pausing the leader, and a follower that loses its disk and rejoins.
+//! Injects the faults of processes, links and disks, and ends them.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use norn_tests::Cluster;
-use norn_tests::poll::until_async;
-use norn_tests::rng::Rng;
+use norn_tests::req::put;
 use rustix::process::Signal;
+use tokio::time::sleep;
 
-/// Duration of a leader's pause.
-const LEADER_PAUSE: Duration = Duration::from_secs(5);
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+use crate::disk::ActiveFault;
+use crate::problem::Problem;
+use crate::run::Run;
+use crate::schedule::{DiskFault, DiskState, ELECTION_TIMEOUT, Load, Targets, minority};
+use crate::verdict::Impact;
 
-pub(crate) struct FaultInjector {
-    rng: Rng,
-    wipe: bool,
-    kills: usize,
-    stops: usize,
-    wipes: usize,
+/// Writes at the start of a disk fault, without which an idle cluster would not notice it. They
+/// exceed the free pages of etcd's database, and are below every `--max-request-bytes`.
+const BALLAST_WRITES: usize = 3;
+const BALLAST_BYTES: usize = 100 << 10;
+/// Time for which a proxy resets large requests: a member's start, and a few attempts to send it a
+/// snapshot.
+const RESETS_LENGTH: Duration = Duration::from_millis(1_500);
+/// A hiccup that a loaded machine has prolonged to this is a slow disk.
+const SLOW_DISK_MIN: Duration = Duration::from_secs(2);
+
+/// Whether a majority is faulty if the targets are, too.
+fn loses_quorum(run: &Run, targets: Targets) -> bool {
+    run.impaired.len() + targets.count() > minority(run.members.count())
 }
 
-impl FaultInjector {
-    pub(crate) fn new(rng: Rng, wipe: bool) -> Self {
-        Self { rng, wipe, kills: 0, stops: 0, wipes: 0 }
+/// The impact of stopping the targets.
+pub(crate) fn stop_impact(run: &Run, targets: Targets) -> Impact {
+    match (loses_quorum(run, targets), targets.leader) {
+        (true, _) => Impact::QuorumLoss,
+        (false, true) => Impact::LeaderFault,
+        (false, false) => Impact::None,
     }
+}
 
-    /// Waits a while, injects one fault, and waits until the cluster has recovered. At most one
-    /// member is missing at a time.
-    pub(crate) async fn inject_next(&mut self, cluster: &mut Cluster) {
-        pause(self.rng.between(500, 2500)).await;
-        match self.rng.below(10) {
-            0..2 => self.stop_leader(cluster).await,
-            2..4 if self.wipe => self.wipe_follower(cluster).await,
-            _ => self.kill_one(cluster).await,
+/// The impact of silencing the targets for `length`.
+fn silence_impact(run: &Run, targets: Targets, length: Duration) -> Impact {
+    match stop_impact(run, targets) {
+        Impact::None => Impact::None,
+        impact if length >= ELECTION_TIMEOUT => impact,
+        _ => Impact::Silent(length),
+    }
+}
+
+/// Kills a minority, and waits until the others serve. Returns the killed members.
+pub(crate) async fn kill_minority(run: &mut Run, targets: Targets) -> Result<Vec<usize>, Problem> {
+    run.down = run.resolve(targets);
+    let start = Instant::now();
+    run.members.kill(&run.down).await;
+    let is_timed = targets.leader && run.load == Load::Writes && run.impaired.is_empty();
+    let failover = if is_timed {
+        Some(run.probe.clone().time_failover(run.healthy_client(), start).await)
+    } else {
+        None
+    };
+    for member in &run.down {
+        run.members.server(*member).kill();
+    }
+    run.end_step("kill", stop_impact(run, targets)).await?.failover = failover;
+    Ok(run.down.clone())
+}
+
+pub(crate) async fn kill(
+    run: &mut Run,
+    targets: Targets,
+    down: Duration,
+    resets: bool,
+) -> Result<(), Problem> {
+    let (members, impact) = if loses_quorum(run, targets) {
+        let members = run.resolve(targets);
+        run.members.kill(&members).await;
+        (members, Impact::QuorumLoss)
+    } else {
+        (kill_minority(run, targets).await?, Impact::None)
+    };
+    sleep(down).await;
+    // A member that the quorum needs must be able to catch up.
+    let resets = resets && impact == Impact::None;
+    for member in &members {
+        run.members.proxies[*member].reset_large_requests(resets);
+        run.start(*member).await?;
+    }
+    if resets {
+        sleep(RESETS_LENGTH).await;
+        run.members.proxies.iter().for_each(|proxy| proxy.reset_large_requests(false));
+    }
+    run.end_step("start", impact).await.map(drop)
+}
+
+pub(crate) async fn pause(
+    run: &mut Run,
+    targets: Targets,
+    length: Duration,
+) -> Result<(), Problem> {
+    let members = run.resolve(targets);
+    let start = Instant::now();
+    run.members.signal(&members, Signal::STOP);
+    sleep(length).await;
+    run.members.signal(&members, Signal::CONT);
+    run.end_step("pause", silence_impact(run, targets, start.elapsed())).await.map(drop)
+}
+
+pub(crate) async fn partition(
+    run: &mut Run,
+    targets: Targets,
+    length: Duration,
+) -> Result<(), Problem> {
+    let start = Instant::now();
+    run.members.isolate(&run.resolve(targets));
+    sleep(length).await;
+    run.members.isolate(&[]);
+    run.end_step("partition", silence_impact(run, targets, start.elapsed())).await.map(drop)
+}
+
+/// The members keep running, and the connections that they have dialled stay open.
+pub(crate) async fn restart_proxies(
+    run: &mut Run,
+    targets: Targets,
+    down: Duration,
+) -> Result<(), Problem> {
+    let members = run.resolve(targets);
+    let start = Instant::now();
+    for member in &members {
+        run.members.proxies[*member].relay.stop_listening();
+        run.members.proxies[*member].relay.close_connections();
+    }
+    sleep(down).await;
+    for member in &members {
+        run.members.proxies[*member].relay.listen().map_err(Problem::io("restart a proxy"))?;
+    }
+    run.end_step("proxy restart", silence_impact(run, targets, start.elapsed())).await.map(drop)
+}
+
+/// Injects a disk fault, and waits for its length. It lasts until [`end_disk_fault`].
+pub(crate) async fn begin_disk_fault(run: &mut Run, fault: DiskFault) -> Result<BadDisks, Problem> {
+    let disks = inject_disk_fault(run, fault, run.resolve(fault.targets)).await?;
+    if !matches!(fault.state, DiskState::Hiccup(_)) {
+        run.end_step("disk fault", Impact::None).await?;
+    }
+    Ok(disks)
+}
+
+/// Like [`begin_disk_fault`], but does not wait for the cluster to serve.
+pub(crate) async fn inject_disk_fault(
+    run: &mut Run,
+    fault: DiskFault,
+    members: Vec<usize>,
+) -> Result<BadDisks, Problem> {
+    let mut disks = BadDisks { fault, start: Instant::now(), active: Vec::new() };
+    for member in &members {
+        let server = run.members.server(*member);
+        let active = ActiveFault::inject(fault.state, server.dir(), server.pid());
+        disks.active.push(active.map_err(Problem::io("inject a disk fault"))?);
+    }
+    if !matches!(fault.state, DiskState::Hiccup(_)) {
+        run.impaired = members;
+    }
+    let client = run.healthy_client();
+    tokio::spawn(async move {
+        for _ in 0..BALLAST_WRITES {
+            drop(client.put(put("ballast", &"b".repeat(BALLAST_BYTES))).await);
         }
-        // Each fault needs a healthy cluster. Two at a time may lose the quorum, which violates no
-        // invariant but stops all progress.
-        cluster.leader().await;
-    }
-
-    async fn kill_one(&mut self, cluster: &mut Cluster) {
-        let victim = self.rng.below(cluster.servers.len() as u64) as usize;
-        let server = &mut cluster.servers[victim];
-        println!("  kill {}", server.setup.name);
-        server.kill();
-        pause(self.rng.between(0, 2000)).await;
-        server.launch();
-        tokio::task::block_in_place(|| server.wait_ready());
-        self.kills += 1;
-    }
-
-    async fn stop_leader(&mut self, cluster: &mut Cluster) {
-        let leader = cluster.leader().await;
-        println!("  stop {}, the leader", cluster.servers[leader].setup.name);
-        cluster.servers[leader].signal(Signal::STOP);
-        pause(LEADER_PAUSE.as_millis() as i64).await;
-        cluster.servers[leader].signal(Signal::CONT);
-        self.stops += 1;
-    }
-
-    /// Removes a follower from the cluster, destroys its disk, and adds it as a new member.
-    async fn wipe_follower(&mut self, cluster: &mut Cluster) {
-        let leader = cluster.leader().await;
-        let victim = (leader + 1 + self.rng.below(2) as usize) % cluster.servers.len();
-        let name = cluster.servers[victim].setup.name.clone();
-        println!("  wipe {name}, a follower");
-        let old = cluster.servers[victim].client().status().await.expect("a follower responds");
-        let old = old.header.map_or(0, |h| h.member_id);
-        cluster.servers[victim].kill();
-        let client = cluster.servers[leader].client();
-        // A member that is down can be removed at once. The addition is refused until the members
-        // have been connected for five seconds.
-        until_async("the member to be removed", RECOVERY_TIMEOUT, async || {
-            match client.member_remove(old).await {
-                Ok(_) => Some(()),
-                Err(status) => (status.code() == tonic::Code::NotFound).then_some(()),
-            }
-        })
-        .await;
-        cluster.servers[victim].wipe();
-        let url = cluster.servers[victim].peer_port.url();
-        until_async("the member to be added", RECOVERY_TIMEOUT, async || {
-            match client.member_add(&url, false).await {
-                Ok(_) => Some(()),
-                Err(status) => status.message().contains("Peer URLs already exists").then_some(()),
-            }
-        })
-        .await;
-        let server = &mut cluster.servers[victim];
-        server.setup.existing = true;
-        server.launch();
-        tokio::task::block_in_place(|| server.wait_ready());
-        self.wipes += 1;
-    }
-
-    pub(crate) fn summary(&self) -> String {
-        format!("{} kills, {} stops, {} wipes", self.kills, self.stops, self.wipes)
-    }
+    });
+    sleep(fault.length).await;
+    Ok(disks)
 }
 
-/// A pause between faults. It waits for no condition.
-pub(crate) async fn pause(milliseconds: i64) {
-    tokio::time::sleep(Duration::from_millis(milliseconds.unsigned_abs())).await;
+pub(crate) struct BadDisks {
+    fault: DiskFault,
+    start: Instant,
+    active: Vec<ActiveFault>,
+}
+
+pub(crate) async fn end_disk_fault(run: &mut Run, disks: BadDisks) -> Result<(), Problem> {
+    let BadDisks { fault, start, active } = disks;
+    drop(active);
+    let impaired = std::mem::take(&mut run.impaired);
+    let was_leader_affected = match fault.state {
+        DiskState::Hiccup(_) => fault.targets.leader && start.elapsed() >= SLOW_DISK_MIN,
+        _ => impaired.contains(&run.leadership.leader),
+    };
+    for member in impaired {
+        // etcd exits on a full disk. Its operator frees space and starts it again.
+        if fault.state == DiskState::Full && !run.members.server(member).is_running() {
+            run.start(member).await?;
+        }
+    }
+    let impact = if was_leader_affected { Impact::LeaderFault } else { Impact::None };
+    run.end_step("end of the disk fault", impact).await.map(drop)
 }

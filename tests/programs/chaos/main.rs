@@ -19,7 +19,7 @@
 //! - a client never sees the revision go backwards, and reads its own writes;
 //! - the members have the same hash at the same revision.
 //!
-//! The seed, which is printed, determines the faults ([`faults`]), but not their interleaving with
+//! The seed, which is printed, determines the faults ([`crashes`]), but not their interleaving with
 //! the work of the processes.
 
 mod auto;
@@ -27,8 +27,26 @@ mod check;
 mod clients;
 mod compare;
 mod corruption;
+mod crashes;
 mod damage;
+mod disk;
+mod execute;
 mod faults;
+mod leases;
+mod leftovers;
+mod members;
+mod overlap;
+mod probe;
+mod problem;
+mod procedures;
+mod proxy;
+mod report;
+mod run;
+mod schedule;
+mod stalls;
+mod tool;
+mod verdict;
+mod watches;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -121,7 +139,7 @@ async fn run(options: &Options) -> Vec<String> {
         let problem = corruption::run(&mut cluster, rng, options.rounds).await.err();
         (format!("{} rounds", options.rounds), problem.into_iter().collect::<Vec<_>>())
     } else {
-        let mut faults = faults::FaultInjector::new(rng, options.wipe);
+        let mut faults = crashes::FaultInjector::new(rng, options.wipe);
         while start.elapsed() < Duration::from_secs(options.seconds) {
             faults.inject_next(&mut cluster).await;
         }

@@ -8,13 +8,13 @@ use norn_tests::req::get;
 use norn_tests::rng::Rng;
 use tonic::{Code, Status};
 
-use super::faults::{kill_minority, stop_impact};
-use super::problem::{Problem, eventually, member_name};
-use super::run::Run;
-use super::schedule::{ELECTION_TIMEOUT, Settings, Targets};
-use super::tool;
-use super::verdict::Impact;
 use crate::damage;
+use crate::faults::{kill_minority, stop_impact};
+use crate::problem::{Problem, eventually, member_name};
+use crate::run::Run;
+use crate::schedule::{ELECTION_TIMEOUT, Settings, Targets};
+use crate::tool;
+use crate::verdict::Impact;
 
 /// A member that finds damage may exit once, and repair it at the next start.
 const STARTS_AFTER_DAMAGE: usize = 2;

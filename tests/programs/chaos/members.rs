@@ -7,11 +7,11 @@ use norn_tests::pb::{MemberListRequest, StatusResponse};
 use norn_tests::{Client, Cluster, Server, ServerSetup};
 use rustix::process::Signal;
 
-use super::disk::Tmpfs;
-use super::problem::{Problem, eventually, member_name};
-use super::proxy::{Isolated, Partition, PeerProxy};
-use super::schedule::Settings;
 use crate::clients::CALL_TIMEOUT;
+use crate::disk::Tmpfs;
+use crate::problem::{Problem, eventually, member_name};
+use crate::proxy::{Isolated, Partition, PeerProxy};
+use crate::schedule::Settings;
 
 /// Deadline of a Status call, which a running member serves without its peers.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);

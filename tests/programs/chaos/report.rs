@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::execute::Outcome;
-use super::verdict::{self, Step};
+use crate::execute::Outcome;
+use crate::verdict::{self, Step};
 
 /// A lost write makes many checks fail. The first few findings show the cause.
 const VIOLATIONS_PRINTED_MAX: usize = 10;

@@ -4,7 +4,7 @@ use std::process::{Command, Stdio};
 
 use norn_tests::command::try_finish;
 
-use super::problem::{Problem, TIMEOUT};
+use crate::problem::{Problem, TIMEOUT};
 
 pub(crate) fn run(command: &mut Command) -> Result<(), Problem> {
     let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();

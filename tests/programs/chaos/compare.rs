@@ -1,25 +1,6 @@
-//! The fault test beside etcd. Each seed draws a [`schedule`], which runs on the server under test
-//! and on etcd at the same time, so that both meet the same load of the machine. The [`verdict`]
+//! The fault test beside etcd. Each seed draws a schedule, which runs on the server under test
+//! and on etcd at the same time, so that both meet the same load of the machine. The verdict
 //! compares the two runs.
-
-mod disk;
-mod execute;
-mod faults;
-mod leases;
-mod leftovers;
-mod members;
-mod overlap;
-mod probe;
-mod problem;
-mod procedures;
-mod proxy;
-mod report;
-mod run;
-mod schedule;
-mod stalls;
-mod tool;
-mod verdict;
-mod watches;
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -30,11 +11,12 @@ use std::time::Instant;
 
 use norn_tests::program::{self, CommandLine, UsageError};
 
-use disk::Capabilities;
-use execute::{Outcome, execute};
-use members::System;
-use schedule::Schedule;
-use verdict::Step;
+use crate::disk::Capabilities;
+use crate::execute::{Outcome, execute};
+use crate::members::System;
+use crate::report;
+use crate::schedule::Schedule;
+use crate::verdict::Step;
 
 /// The members mostly wait, so two cores carry this many schedules.
 const DEFAULT_JOBS: usize = 4;

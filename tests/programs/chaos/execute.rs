@@ -4,12 +4,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use norn_tests::Server;
 
-use super::members::{Members, System};
-use super::problem::Problem;
-use super::run::Run;
-use super::schedule::{Action, Episode, Schedule};
-use super::verdict::Step;
-use super::{faults, overlap, procedures};
+use crate::members::{Members, System};
+use crate::problem::Problem;
+use crate::run::Run;
+use crate::schedule::{Action, Episode, Schedule};
+use crate::verdict::Step;
+use crate::{faults, overlap, procedures};
 
 pub(crate) struct Outcome {
     pub steps: Vec<Step>,

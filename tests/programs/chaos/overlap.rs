@@ -5,11 +5,11 @@ use std::fs;
 
 use norn_tests::req::put;
 
-use super::faults::{end_disk_fault, inject_disk_fault};
-use super::problem::{Problem, eventually};
-use super::run::Run;
-use super::schedule::{DiskFault, Handicap, minority};
-use super::verdict::Impact;
+use crate::faults::{end_disk_fault, inject_disk_fault};
+use crate::problem::{Problem, eventually};
+use crate::run::Run;
+use crate::schedule::{DiskFault, Handicap, minority};
+use crate::verdict::Impact;
 
 /// Entries that a follower misses. With the small values of `--snapshot-count`, it then needs a
 /// snapshot.

@@ -8,17 +8,17 @@ use norn_tests::Client;
 use norn_tests::req::get;
 use tokio::task::{JoinHandle, JoinSet};
 
-use super::leases::Leases;
-use super::leftovers;
-use super::members::{Leadership, Members};
-use super::probe::AvailabilityProber;
-use super::problem::{Problem, eventually};
-use super::schedule::{Load, Targets};
-use super::stalls::Stalls;
-use super::verdict::{Impact, RESOLUTION, Step};
-use super::watches::Watches;
 use crate::check;
 use crate::clients::{self, ClientLog};
+use crate::leases::Leases;
+use crate::leftovers;
+use crate::members::{Leadership, Members};
+use crate::probe::AvailabilityProber;
+use crate::problem::{Problem, eventually};
+use crate::schedule::{Load, Targets};
+use crate::stalls::Stalls;
+use crate::verdict::{Impact, RESOLUTION, Step};
+use crate::watches::Watches;
 
 /// Time between the requests of the client that overwrites and reads its keys. Many clusters share
 /// the machine.

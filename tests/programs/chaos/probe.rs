@@ -12,10 +12,10 @@ use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 use tonic::Status;
 
-use super::problem::{Problem, TIMEOUT};
-use super::schedule::Load;
-use super::verdict::{self, RESOLUTION};
 use crate::clients::{ClientLog, PREFIX, Write};
+use crate::problem::{Problem, TIMEOUT};
+use crate::schedule::Load;
+use crate::verdict::{self, RESOLUTION};
 
 /// Two of five members may be faulty, so at least every third request succeeds.
 const INTERVAL: Duration = RESOLUTION.checked_div(3).expect("3 is not 0");
