@@ -1,4 +1,8 @@
 //! The final check: compares the responses that clients got with the data of every member.
+//!
+//! - Every acknowledged write is in the history of every member, at its revision, with its value.
+//! - The history has only values that were written, and each of them only once.
+//! - The members have the same hash at the same revision.
 
 use std::collections::BTreeMap;
 
@@ -7,61 +11,46 @@ use norn_tests::mvccpb::KeyValue;
 use norn_tests::pb::WatchCreateRequest;
 use norn_tests::req::{bytes, get};
 
-use crate::clients::{ClientLog, PREFIX};
-
-#[derive(Debug, Default)]
-pub(crate) struct HistorySummary {
-    pub revisions: usize,
-    pub hash: u32,
-}
+use crate::clients::counters::{ClientLog, PREFIX};
 
 /// Key and value of every revision, as the watch of one member reports them.
 pub(crate) type Events = BTreeMap<i64, (String, u64)>;
 
 /// `first` is a revision that is not compacted, and not after any client's first write.
-pub(crate) async fn check(
-    cluster: &Cluster,
-    logs: &[ClientLog],
-    first: i64,
-) -> (HistorySummary, Vec<String>) {
-    let mut problems: Vec<String> = logs.iter().flat_map(|l| l.problems.clone()).collect();
-    let mut histories = Vec::new();
-    let mut hashes = Vec::new();
+pub(crate) async fn check(cluster: &Cluster, logs: &[ClientLog], first: i64) -> Vec<String> {
+    let mut problems: Vec<String> = logs.iter().flat_map(|log| log.problems.clone()).collect();
     let clients = cluster.clients();
+
     // After a linearizable read, a member has applied everything that was acknowledged, and no
     // client writes any more.
     let mut last = 0;
     for (client, server) in clients.iter().zip(&cluster.servers) {
         match client.range(get("c0/0")).await {
-            Ok(response) => last = last.max(response.header.map_or(0, |h| h.revision)),
+            Ok(response) => last = last.max(response.header.map_or(0, |header| header.revision)),
             Err(status) => {
                 problems.push(format!("{}: the last read: {status:?}", server.setup.name));
             }
         }
     }
     if !problems.is_empty() {
-        return (HistorySummary::default(), problems);
+        return problems;
     }
-    for client in &clients {
-        histories.push(read_history(client, first, last).await);
-        let hash = client.hash_kv(last).await;
-        hashes.push(hash.map(|h| (h.hash, h.compact_revision, h.hash_revision)));
-    }
-    let hash = match &hashes[0] {
-        Ok(hash) => hash.0,
-        Err(status) => {
-            problems.push(format!("HashKV: {status:?}"));
-            0
+
+    let mut hashes = Vec::new();
+    for (client, server) in clients.iter().zip(&cluster.servers) {
+        let name = &server.setup.name;
+        let events = read_history(client, first, last).await;
+        compare_with_client_logs(&events, logs, name, &mut problems);
+
+        match client.hash_kv(last).await {
+            Ok(hash) => hashes.push((hash.hash, hash.compact_revision, hash.hash_revision)),
+            Err(status) => problems.push(format!("{name}: HashKV: {status:?}")),
         }
-    };
-    let shown: Vec<String> = hashes.iter().map(|h| format!("{h:?}")).collect();
-    if shown.iter().any(|h| *h != shown[0]) {
-        problems.push(format!("hashes differ at revision {last}: {shown:?}"));
     }
-    for (events, server) in histories.iter().zip(&cluster.servers) {
-        compare_with_client_logs(events, logs, &server.setup.name, &mut problems);
+    if hashes.iter().any(|hash| *hash != hashes[0]) {
+        problems.push(format!("hashes differ at revision {last}: {hashes:?}"));
     }
-    (HistorySummary { revisions: histories[0].len(), hash }, problems)
+    problems
 }
 
 /// Reads all events from revision `first` up to `last`.

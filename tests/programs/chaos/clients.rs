@@ -1,128 +1,170 @@
-//! The workload. Each client writes its own keys, each value only once, and logs the responses.
+//! The clients that load and observe a cluster, and the state that they share.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+pub(crate) mod counters;
+mod kube;
+pub(crate) mod leases;
+pub(crate) mod probe;
+pub(crate) mod watches;
+
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
 
-use norn_tests::req::{get, put};
-use norn_tests::rng::Rng;
-use norn_tests::{Client, pb};
-use tokio::time::timeout;
+use norn_tests::Client;
+use tokio::task::JoinHandle;
 
-/// Every write of a key with this prefix is in a [`ClientLog`].
-pub(crate) const PREFIX: &str = "c";
-const KEYS_PER_CLIENT: u64 = 4;
+use self::counters::ClientLog;
+use self::kube::Apiservers;
+
 /// Timeout of a call. Without a response by then, its outcome is unknown.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Percentage of the calls that are reads.
-const READ_PERCENT: u64 = 10;
+/// Without this pause, a client would busy-loop while all members fail.
+const FAILOVER_BACKOFF: Duration = Duration::from_millis(20);
+/// Time after a fault in which latency does not count.
+const RECOVERY: Duration = Duration::from_secs(10);
 
-/// A write. Its value is the key's counter.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Write {
-    pub value: u64,
-    /// Revision in the acknowledgement, or `None` if there was no response.
-    pub revision: Option<i64>,
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Workload {
+    /// The clients with these numbers overwrite and read their own keys.
+    Counters { clients: Range<usize>, pause: Duration },
+    /// This many apiservers write, list, watch and compact.
+    Kubernetes { apiservers: usize, seed: u64 },
 }
 
-#[derive(Debug, Default)]
-pub(crate) struct ClientLog {
-    pub writes: BTreeMap<String, Vec<Write>>,
-    pub reads: usize,
-    /// Invariant violations that the client noticed during the run.
+/// A workload that is running.
+pub(crate) struct Clients {
+    pub state: Arc<LoadState>,
+    tasks: Tasks,
+    start: Instant,
+}
+
+enum Tasks {
+    Counters(Vec<JoinHandle<ClientLog>>),
+    Kubernetes(Apiservers),
+}
+
+/// What the clients of a workload have observed.
+pub(crate) struct Observations {
+    /// The writes that the final check must find in the history of each member.
+    pub logs: Vec<ClientLog>,
     pub problems: Vec<String>,
+    pub summary: String,
 }
 
-impl ClientLog {
-    pub(crate) fn acknowledged(&self) -> usize {
-        self.writes.values().flatten().filter(|w| w.revision.is_some()).count()
-    }
-
-    pub(crate) fn unknown(&self) -> usize {
-        self.writes.values().flatten().filter(|w| w.revision.is_none()).count()
-    }
-}
-
-/// Runs one client until `stop` is set, with `pause` between requests.
-pub(crate) async fn run(
-    number: usize,
-    urls: Vec<String>,
-    pause: Duration,
-    stop: Arc<AtomicBool>,
-) -> ClientLog {
-    // One connection to each member, as a real client has.
-    let clients: Vec<Client> = urls.iter().map(|u| Client::with_timeout(u, CALL_TIMEOUT)).collect();
-    let mut rng = Rng::new(number as u64);
-    let mut log = ClientLog::default();
-    let mut at = number % clients.len();
-    let mut last_revision = 0;
-    while !stop.load(Ordering::Relaxed) {
-        let key = format!("{PREFIX}{number}/{}", rng.below(KEYS_PER_CLIENT));
-        let failed = if rng.chance(READ_PERCENT) {
-            read(&clients[at], &key, &mut last_revision, &mut log).await
-        } else {
-            write(&clients[at], &key, &mut last_revision, &mut log).await
+impl Clients {
+    pub(crate) fn start(workload: Workload, urls: Vec<String>) -> Clients {
+        let state = Arc::new(LoadState::new(urls));
+        let tasks = match workload {
+            Workload::Counters { clients, pause } => {
+                let spawn = |number| tokio::spawn(counters::run(number, pause, state.clone()));
+                Tasks::Counters(clients.map(spawn).collect())
+            }
+            Workload::Kubernetes { apiservers, seed } => {
+                Tasks::Kubernetes(Apiservers::start(apiservers, seed, &state))
+            }
         };
-        if failed {
-            at = (at + 1) % clients.len();
-            // Without this pause, a client would busy-loop over three failing members.
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        } else if !pause.is_zero() {
-            tokio::time::sleep(pause).await;
+
+        Clients { state, tasks, start: Instant::now() }
+    }
+
+    /// The cluster must be healthy, because watchers first receive all that was written.
+    pub(crate) async fn stop(self) -> Observations {
+        self.state.is_stopped.store(true, Ordering::Relaxed);
+
+        match self.tasks {
+            Tasks::Counters(tasks) => {
+                let logs = join_all(tasks).await;
+                let summary = counters::summary(&logs, self.start.elapsed());
+                Observations { logs, problems: Vec::new(), summary }
+            }
+            Tasks::Kubernetes(apiservers) => apiservers.finish(&self.state).await,
         }
     }
-    log
 }
 
-/// Makes a write. Returns true if the call failed.
-async fn write(client: &Client, key: &str, last_revision: &mut i64, log: &mut ClientLog) -> bool {
-    let writes = log.writes.entry(key.to_owned()).or_default();
-    let value = writes.len() as u64 + 1;
-    let response = timeout(CALL_TIMEOUT, client.put(put(key, &value.to_string()))).await;
-    let revision = match response {
-        Ok(Ok(response)) => Some(response.header.map_or(0, |h| h.revision)),
-        _ => None,
-    };
-    writes.push(Write { value, revision });
-    let Some(revision) = revision else { return true };
-    if revision <= *last_revision {
-        log.problems.push(format!("put {key}={value}: revision {revision} after {last_revision}"));
+async fn join_all<T>(tasks: Vec<JoinHandle<T>>) -> Vec<T> {
+    let mut outputs = Vec::new();
+    for task in tasks {
+        outputs.push(task.await.expect("a client does not panic"));
     }
-    *last_revision = revision;
-    false
+    outputs
 }
 
-async fn read(client: &Client, key: &str, last_revision: &mut i64, log: &mut ClientLog) -> bool {
-    let Ok(Ok(response)) = timeout(CALL_TIMEOUT, client.range(get(key))).await else { return true };
-    log.reads += 1;
-    let revision = response.header.map_or(0, |h: pb::ResponseHeader| h.revision);
-    if revision < *last_revision {
-        log.problems.push(format!("get {key}: revision {revision} after {last_revision}"));
-    }
-    *last_revision = revision;
-    let writes = log.writes.get(key).map_or(&[][..], Vec::as_slice);
-    let acknowledged = writes.iter().rev().find(|w| w.revision.is_some());
-    let (value, mod_revision) = response.kvs.first().map_or((0, 0), |kv| {
-        let value = std::str::from_utf8(&kv.value).ok().and_then(|v| v.parse().ok());
-        (value.unwrap_or(u64::MAX), kv.mod_revision)
-    });
-    let problem = match (writes.iter().find(|w| w.value == value), acknowledged) {
-        (None, None) => (value != 0).then_some("a value that was never written"),
-        (None, Some(_)) => Some("lost, or a value that was never written"),
-        (Some(w), Some(a)) if w.value == a.value => {
-            (a.revision != Some(mod_revision)).then_some("another revision than acknowledged")
+/// What the runner of a schedule tells the clients.
+pub(crate) struct LoadState {
+    urls: Mutex<Vec<String>>,
+    is_stopped: AtomicBool,
+    /// The time from which latency counts. It is `None` during a fault.
+    recovered_at: Mutex<Option<Instant>>,
+}
+
+impl LoadState {
+    fn new(urls: Vec<String>) -> LoadState {
+        LoadState {
+            urls: Mutex::new(urls),
+            is_stopped: AtomicBool::new(false),
+            recovered_at: Mutex::new(Some(Instant::now())),
         }
-        // The value is not the last acknowledged one. It must come from a later write that got no
-        // response.
-        (Some(w), Some(a)) => (w.revision.is_some() || mod_revision < a.revision.unwrap_or(0))
-            .then_some("older than the last acknowledged write"),
-        (Some(_), None) => None,
-    };
-    if let Some(problem) = problem {
-        let acknowledged = acknowledged.copied();
-        log.problems
-            .push(format!("get {key}: {value}@{mod_revision}: {problem}: {acknowledged:?}"));
     }
-    false
+
+    /// Announces new members. `urls` must begin with the earlier ones.
+    pub(crate) fn set_urls(&self, urls: Vec<String>) {
+        *lock(&self.urls) = urls;
+    }
+
+    pub(crate) fn begin_fault(&self) {
+        *lock(&self.recovered_at) = None;
+    }
+
+    pub(crate) fn end_faults(&self) {
+        lock(&self.recovered_at).get_or_insert(Instant::now() + RECOVERY);
+    }
+
+    /// Whether there has been neither a fault nor a recovery since `time`.
+    fn is_healthy_since(&self, time: Instant) -> bool {
+        lock(&self.recovered_at).is_some_and(|recovered_at| recovered_at <= time)
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.is_stopped.load(Ordering::Relaxed)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no holder of the lock panics")
+}
+
+/// A client that stays with one member until a call fails.
+struct FailoverClient {
+    state: Arc<LoadState>,
+    /// One connection to each member, as a real client has.
+    clients: Vec<Client>,
+    /// The current member, modulo their number.
+    turn: usize,
+}
+
+impl FailoverClient {
+    fn new(state: &Arc<LoadState>, first_member: usize) -> FailoverClient {
+        let mut client =
+            FailoverClient { state: state.clone(), clients: Vec::new(), turn: first_member };
+        client.add_new_members();
+        client
+    }
+
+    fn client(&self) -> Client {
+        self.clients[self.turn % self.clients.len()].clone()
+    }
+
+    async fn fail_over(&mut self) {
+        self.add_new_members();
+        self.turn += 1;
+        tokio::time::sleep(FAILOVER_BACKOFF).await;
+    }
+
+    fn add_new_members(&mut self) {
+        for url in &lock(&self.state.urls)[self.clients.len()..] {
+            self.clients.push(Client::with_timeout(url, CALL_TIMEOUT));
+        }
+    }
 }

@@ -13,7 +13,7 @@ use norn_faults::disk::{DiskFault, SYNCS};
 use norn_tests::skip;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
-use crate::problem::Problem;
+use crate::problem::{Problem, TIMEOUT};
 use crate::schedule::DiskState;
 use crate::tool;
 
@@ -38,6 +38,8 @@ pub(crate) struct Capabilities {
 }
 
 impl Capabilities {
+    pub(crate) const NONE: Capabilities = Capabilities { can_mount: false, can_trace: false };
+
     /// If possible, executes this program again in a private mount namespace, so that no mount
     /// outlives it. Reports each kind of fault that is not possible as skipped.
     pub(crate) fn acquire() -> Capabilities {
@@ -86,7 +88,8 @@ pub(crate) struct Tmpfs(PathBuf);
 impl Tmpfs {
     pub(crate) fn mount(dir: &Path) -> Result<Tmpfs, Problem> {
         let options = ["-t", "tmpfs", "-o", TMPFS_OPTIONS, "tmpfs"];
-        tool::run(Command::new("mount").args(options).arg(dir)).map(|()| Tmpfs(dir.to_owned()))
+        tool::run(Command::new("mount").args(options).arg(dir), TIMEOUT)
+            .map(|()| Tmpfs(dir.to_owned()))
     }
 }
 

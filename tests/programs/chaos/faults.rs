@@ -80,7 +80,9 @@ pub(crate) async fn kill(
     // A member that the quorum needs must be able to catch up.
     let resets = resets && impact == Impact::None;
     for member in &members {
-        run.members.proxies[*member].reset_large_requests(resets);
+        if resets {
+            run.members.proxies[*member].reset_large_requests(true);
+        }
         run.start(*member).await?;
     }
     if resets {

@@ -1,44 +1,32 @@
-//! norn-chaos: three real processes under load. They are killed, paused and wiped, and afterwards
-//! every invariant is checked.
+//! norn-chaos: real processes under load and faults.
 //!
 //! ```text
-//! norn-chaos --server /path/to/nornd --seconds 60 --seed 1 --clients 16 [--wipe]
-//! norn-chaos --server /path/to/nornd --auto-wipes 200 --seed 1 --clients 4
-//! norn-chaos --server /path/to/nornd --rounds 100 --seed 1 --clients 4
 //! norn-chaos --server /path/to/nornd --etcd /path/to/etcd --seeds 1..101 --jobs 4
+//! norn-chaos --server /path/to/nornd --profile heavy --faults 12
 //! ```
 //!
-//! With `--auto-wipes`, members replace themselves and the cluster grows ([`auto`]). With
-//! `--rounds`, the faults are damaged files instead ([`corruption`]). With `--etcd`, each seed
-//! draws a schedule of faults and procedures, which runs on both servers ([`compare`]).
+//! Each seed draws a [`schedule`] of one of the [`profiles`]. [`execute`] runs it on a cluster
+//! ([`members`]) under load ([`clients`]), and ends with the [`check`] of every member's history.
+//! With `--etcd`, the schedule also runs on etcd at the same time, so that both meet the same load
+//! of the machine, and the [`verdict`] compares the two runs.
 //!
-//! Checks ([`check`]):
-//! - every acknowledged write is in the history of every member, at its revision, with its value;
-//! - a key's last value is the last acknowledged one, or a later one whose call got no response;
-//! - the history has only values that were written, and each of them only once;
-//! - a client never sees the revision go backwards, and reads its own writes;
-//! - the members have the same hash at the same revision.
-//!
-//! The seed, which is printed, determines the faults ([`crashes`]), but not their interleaving with
-//! the work of the processes.
+//! The seed determines the faults, but not their interleaving with the work of the processes.
 
 mod auto;
 mod check;
 mod clients;
-mod compare;
 mod corruption;
-mod crashes;
 mod damage;
 mod disk;
 mod execute;
 mod faults;
-mod leases;
 mod leftovers;
 mod members;
+mod options;
 mod overlap;
-mod probe;
 mod problem;
 mod procedures;
+mod profiles;
 mod proxy;
 mod report;
 mod run;
@@ -46,159 +34,126 @@ mod schedule;
 mod stalls;
 mod tool;
 mod verdict;
-mod watches;
 
-use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::Mutex;
+use std::thread;
+use std::time::Instant;
 
-use norn_tests::program::{self, CommandLine, UsageError};
-use norn_tests::rng::Rng;
-use norn_tests::{Cluster, ServerSetup};
+use norn_tests::program;
 
-enum Mode {
-    Alone(Options),
-    BesideEtcd(compare::Options),
-}
+use disk::Capabilities;
+use execute::{Outcome, execute};
+use options::Options;
+use profiles::Profile;
+use verdict::Step;
 
-struct Options {
-    server: PathBuf,
-    seconds: u64,
-    /// Rounds of file corruption. 0: process faults for `seconds` instead.
-    rounds: u64,
-    /// Megabytes that are stored before the rounds.
-    megabytes: u64,
+struct SeedResult {
     seed: u64,
-    clients: usize,
-    wipe: bool,
-    /// Wipes of members with `--initial-cluster-state=auto`. 0: other faults instead.
-    auto_wipes: usize,
-    /// More flags for the servers.
-    flags: Vec<String>,
+    has_failed: bool,
+    /// The steps of the server under test, each with etcd's.
+    steps: Vec<(Step, Step)>,
 }
-
-const USAGE: &str = "usage: norn-chaos [--server PATH] [--seconds N [--wipe] | --auto-wipes N | --rounds N [--megabytes N]] [--seed S] [--clients N] [--flag --SERVER-FLAG=V]...
-       norn-chaos [--server PATH] --etcd PATH [--seeds A..B] [--jobs N] [--upgrade-from PATH] [--verbose] [--flag --SERVER-FLAG=V]...";
-const MEMBERS: usize = 3;
 
 fn main() -> ExitCode {
-    let options = match program::parse_options(USAGE, parse_options) {
-        Mode::Alone(options) => options,
-        Mode::BesideEtcd(options) => return compare::main(&options),
+    let options = program::parse_options(options::USAGE, Options::parse);
+    let capabilities = match options.profile {
+        Profile::Mixed => Capabilities::acquire(),
+        _ => Capabilities::NONE,
     };
-    let length = match options.rounds {
-        0 if options.auto_wipes > 0 => format!("{} wipes with auto", options.auto_wipes),
-        0 => format!("{} s", options.seconds),
-        rounds => format!("{rounds} rounds of corruption"),
-    };
-    println!(
-        "norn-chaos: {} with seed {}, {length}, {} clients{}",
-        options.server.display(),
-        options.seed,
-        options.clients,
-        if options.wipe { ", wiping" } else { "" }
-    );
-    program::report_problems(&program::runtime().block_on(run(&options)))
-}
-
-async fn run(options: &Options) -> Vec<String> {
-    let mut setup = ServerSetup::with_binary(&options.server);
-    if options.rounds > 0 {
-        setup.flags.extend(corruption::FLAGS.map(str::to_owned));
-    }
-    setup.flags.extend(options.flags.iter().cloned());
-    let rng = Rng::new(options.seed);
-    let (auto, mut cluster, urls) = if options.auto_wipes > 0 {
-        let (faults, cluster, urls) = auto::AutoFaults::start(Rng::new(options.seed), setup);
-        (Some(faults), cluster, urls)
-    } else {
-        let cluster = Cluster::start_with(MEMBERS, &setup);
-        let urls = cluster.urls();
-        (None, cluster, urls)
-    };
-    let (first, pause) = match options.rounds {
-        0 => (1, Duration::ZERO),
-        rounds => {
-            (corruption::preload(&cluster, rounds, options.megabytes).await, corruption::PAUSE)
-        }
-    };
-    let stop = Arc::new(AtomicBool::new(false));
-    let clients: Vec<_> = (0..options.clients)
-        .map(|n| tokio::spawn(clients::run(n, urls.clone(), pause, Arc::clone(&stop))))
-        .collect();
+    println!("norn-chaos: {options}");
 
     let start = Instant::now();
-    let (summary, mut problems) = if let Some(mut faults) = auto {
-        while faults.wipes() < options.auto_wipes {
-            faults.inject_next(&mut cluster).await;
+    let results = run_seeds(&options, capabilities);
+    let count = results.len();
+    let failures = results.iter().filter(|result| result.has_failed);
+    let failed: Vec<u64> = failures.map(|result| result.seed).collect();
+
+    if options.reference.is_some() {
+        let steps: Vec<_> = results.into_iter().flat_map(|result| result.steps).collect();
+        println!("norn-chaos: {}", report::comparison(&steps));
+        if let Some(line) = report::failover(&steps) {
+            println!("norn-chaos: {line}");
         }
-        (faults.summary(), Vec::new())
-    } else if options.rounds > 0 {
-        let problem = corruption::run(&mut cluster, rng, options.rounds).await.err();
-        (format!("{} rounds", options.rounds), problem.into_iter().collect::<Vec<_>>())
-    } else {
-        let mut faults = crashes::FaultInjector::new(rng, options.wipe);
-        while start.elapsed() < Duration::from_secs(options.seconds) {
-            faults.inject_next(&mut cluster).await;
-        }
-        (faults.summary(), Vec::new())
-    };
-    let took = start.elapsed();
-    stop.store(true, Ordering::Relaxed);
-    let mut logs = Vec::new();
-    for client in clients {
-        logs.push(client.await.expect("a client does not panic"));
     }
 
-    // A member that finds damage may exit with a fatal error, which the rounds have already
-    // checked.
-    let is_judged = |line: &String| options.rounds > 0 && line.contains("\"level\":\"fatal\"");
-    problems.extend(cluster.problems().into_iter().filter(|line| !is_judged(line)));
-    let mut found = check::HistorySummary::default();
-    if problems.is_empty() {
-        (found, problems) = check::check(&cluster, &logs, first).await;
-    }
-    let count = |f: fn(&clients::ClientLog) -> usize| logs.iter().map(f).sum::<usize>();
-    let acknowledged = count(|l| l.acknowledged());
-    if !problems.is_empty() {
-        for server in &cluster.servers {
-            let file = format!("norn-chaos-{}-{}.log", options.seed, server.setup.name);
-            let path = std::env::temp_dir().join(file);
-            server.save_log(&path);
-            println!("the log of {} is {}", server.setup.name, path.display());
-        }
-    }
-    println!(
-        "norn-chaos: seed {}: {} acknowledged ({}/s), {} without response, {} reads, {}, {} revisions, hash {:08x}, {} problems",
-        options.seed,
-        acknowledged,
-        acknowledged as u64 * 1000 / took.as_millis().max(1) as u64,
-        count(|l| l.unknown()),
-        count(|l| l.reads),
-        summary,
-        found.revisions,
-        found.hash,
-        problems.len()
-    );
-    problems
+    let seconds = start.elapsed().as_secs();
+    println!("norn-chaos: {count} schedules in {seconds} s, {} failed {failed:?}", failed.len());
+    program::exit_code(failed.is_empty())
 }
 
-fn parse_options(args: &mut CommandLine) -> Result<Mode, UsageError> {
-    let flags = args.values("--flag")?;
-    if let Some(etcd) = args.value("--etcd")? {
-        return compare::Options::parse(args, etcd, flags).map(Mode::BesideEtcd);
+/// Returns the results in the order of the seeds.
+fn run_seeds(options: &Options, capabilities: Capabilities) -> Vec<SeedResult> {
+    let seeds = Mutex::new(options.seeds.clone());
+    let next_seed = || seeds.lock().expect("no holder of the seeds panics").next();
+    let job = || -> Vec<SeedResult> {
+        std::iter::from_fn(next_seed).map(|seed| run_seed(options, capabilities, seed)).collect()
+    };
+
+    let mut results: Vec<SeedResult> = thread::scope(|scope| {
+        let jobs: Vec<_> = (0..options.jobs).map(|_| scope.spawn(job)).collect();
+        jobs.into_iter().flat_map(|job| job.join().expect("a job does not panic")).collect()
+    });
+    results.sort_by_key(|result| result.seed);
+    results
+}
+
+fn run_seed(options: &Options, capabilities: Capabilities, seed: u64) -> SeedResult {
+    let mut schedule = options.profile.draw(seed, options.size, options.is_upgrade);
+    schedule.retain_disk_faults(|state| capabilities.allows(state));
+
+    let start = Instant::now();
+    let run = |system| execute(&schedule, system, capabilities.can_mount);
+    let (subject, reference) = thread::scope(|scope| {
+        let reference = options.reference.as_ref().map(|etcd| scope.spawn(move || run(etcd)));
+        let subject = run(&options.subject);
+        (subject, reference.map(|thread| thread.join().expect("a run catches its panics")))
+    });
+    let seconds = start.elapsed().as_secs();
+
+    let failures = report::failures(&subject, reference.as_ref());
+    let has_failed = !failures.is_empty();
+    let reference_steps = reference.as_ref().map_or(&[][..], |etcd| &etcd.steps);
+    let steps: Vec<_> = subject.steps.iter().cloned().zip(reference_steps.to_vec()).collect();
+
+    let status = if has_failed { "FAILED" } else { "ok" };
+    let mut lines = vec![format!("seed {seed}: {status} in {seconds} s")];
+    if let Some(etcd) = &reference {
+        lines[0] += &format!(": {}", report::comparison(&steps));
+        lines.extend(report::violations(etcd).iter().map(|line| format!("note: etcd: {line}")));
     }
-    Ok(Mode::Alone(Options {
-        flags,
-        seconds: args.number("--seconds", 30)?,
-        rounds: args.number("--rounds", 0)?,
-        megabytes: args.number("--megabytes", 0)?,
-        seed: args.number("--seed", 1)?,
-        clients: args.number("--clients", 16)?,
-        auto_wipes: args.number("--auto-wipes", 0)?,
-        wipe: args.flag("--wipe"),
-        server: program::server(args)?,
-    }))
+    lines.extend(subject.summary.iter().cloned());
+    lines.extend(failures.iter().map(|failure| format!("PROBLEM: seed {seed}: {failure}")));
+
+    if has_failed || options.is_verbose {
+        lines.push(format!("schedule: {schedule}"));
+        lines.extend(subject.details.iter().cloned());
+        if reference.is_some() {
+            lines.extend(report::step_table(&subject.steps, reference_steps));
+        }
+    }
+    if has_failed {
+        lines.push(format!("replay: {}", Options::replay_command(seed)));
+        lines.push(save_logs(seed, &subject, reference.as_ref()));
+    }
+
+    // With one call, the lines of parallel jobs do not interleave.
+    println!("{}", lines.join("\n"));
+    SeedResult { seed, has_failed, steps }
+}
+
+/// Returns a line with the paths.
+fn save_logs(seed: u64, subject: &Outcome, reference: Option<&Outcome>) -> String {
+    let dir = tempfile::Builder::new().prefix(&format!("norn-chaos-{seed}-")).tempdir();
+    let dir = dir.expect("a directory for the logs").keep();
+
+    let mut names = Vec::new();
+    for (side, outcome) in [("server", Some(subject)), ("etcd", reference)] {
+        for server in outcome.iter().flat_map(|outcome| &outcome.servers) {
+            let name = format!("{side}-{}.log", server.setup.name);
+            server.save_log(&dir.join(&name));
+            names.push(name);
+        }
+    }
+    format!("logs: {}/{{{}}}", dir.display(), names.join(","))
 }

@@ -1,4 +1,4 @@
-//! The processes of one cluster, each with its proxy and its disk.
+//! The processes of one cluster, and in a mixed schedule their proxies and disks.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,8 +10,9 @@ use rustix::process::Signal;
 use crate::clients::CALL_TIMEOUT;
 use crate::disk::Tmpfs;
 use crate::problem::{Problem, eventually, member_name};
+use crate::profiles::Profile;
 use crate::proxy::{Isolated, Partition, PeerProxy};
-use crate::schedule::Settings;
+use crate::schedule::{Schedule, Settings};
 
 /// Deadline of a Status call, which a running member serves without its peers.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -51,20 +52,24 @@ pub(crate) struct Members {
     /// Before `cluster`, because a directory must be unmounted before it is removed.
     disks: Vec<Tmpfs>,
     pub cluster: Cluster,
+    /// This is empty unless the profile has faults of links.
     pub proxies: Vec<PeerProxy>,
     pub clients: Vec<Client>,
     pub system: System,
     /// The program and the flags for the next start of each member.
     pub binary: PathBuf,
-    pub settings: Settings,
+    pub settings: Option<Settings>,
     /// The number of restores so far, which selects the cluster token.
     pub restores: u32,
+    /// The deadline of each wait for the cluster.
+    pub timeout: Duration,
+    profile: Profile,
     isolated: Isolated,
     can_mount: bool,
 }
 
 impl Members {
-    pub(crate) fn new(system: System, settings: Settings, can_mount: bool) -> Members {
+    pub(crate) fn new(system: System, schedule: &Schedule, can_mount: bool) -> Members {
         Members {
             disks: Vec::new(),
             cluster: Cluster { servers: Vec::new() },
@@ -72,8 +77,10 @@ impl Members {
             clients: Vec::new(),
             binary: system.first_binary.clone(),
             system,
-            settings,
+            settings: schedule.settings,
             restores: 0,
+            timeout: schedule.profile.timeout(),
+            profile: schedule.profile,
             isolated: Isolated::default(),
             can_mount,
         }
@@ -97,8 +104,11 @@ impl Members {
                 .into(),
             ..ServerSetup::with_binary(&self.binary)
         });
-        let proxy = PeerProxy::new(&server.peer_address(), self.isolated.clone());
-        self.proxies.push(proxy.map_err(Problem::io("reserve a port"))?);
+
+        if self.profile == Profile::Mixed {
+            let proxy = PeerProxy::new(&server.peer_address(), self.isolated.clone());
+            self.proxies.push(proxy.map_err(Problem::io("reserve a port"))?);
+        }
         if self.can_mount {
             self.disks.push(Tmpfs::mount(server.dir())?);
         }
@@ -108,7 +118,10 @@ impl Members {
     }
 
     pub(crate) fn peer_url(&self, member: usize) -> String {
-        self.proxies[member].port.url()
+        match self.proxies.get(member) {
+            Some(proxy) => proxy.port.url(),
+            None => self.cluster.servers[member].peer_port.url(),
+        }
     }
 
     /// The flags that a start and a restore have in common.
@@ -124,10 +137,17 @@ impl Members {
 
     /// Starts a member that is not running, without waiting for it.
     pub(crate) async fn start(&mut self, member: usize) -> Result<(), Problem> {
-        self.proxies[member].relay.listen().map_err(Problem::io("start a proxy"))?;
-        let identity = self.identity_flags(member).to_vec();
+        if let Some(proxy) = self.proxies.get_mut(member) {
+            proxy.relay.listen().map_err(Problem::io("start a proxy"))?;
+        }
+
+        let mut flags = self.identity_flags(member).to_vec();
+        flags.extend(self.settings.iter().flat_map(Settings::flags));
+        flags.extend(self.profile.server_flags().iter().map(|flag| (*flag).to_owned()));
+        flags.extend(self.system.flags.iter().cloned());
+
         let server = &mut self.cluster.servers[member];
-        server.setup.flags = [identity, self.settings.flags(), self.system.flags.clone()].concat();
+        server.setup.flags = flags;
         server.setup.binary.clone_from(&self.binary);
         // Reaps a process that has exited by itself.
         server.kill();
@@ -139,7 +159,9 @@ impl Members {
     /// they would without a proxy.
     pub(crate) async fn kill(&mut self, members: &[usize]) {
         for member in members {
-            self.proxies[*member].relay.stop_listening();
+            if let Some(proxy) = self.proxies.get_mut(*member) {
+                proxy.relay.stop_listening();
+            }
         }
         self.signal(members, Signal::KILL);
     }
@@ -150,6 +172,11 @@ impl Members {
                 self.server(*member).signal(signal);
             }
         }
+    }
+
+    /// Waits until each member has logged that it is ready. Panics if one exits instead.
+    pub(crate) fn wait_ready(&mut self) {
+        self.cluster.servers.iter_mut().for_each(Server::wait_ready);
     }
 
     /// Separates these members from the others. With none, heals the partition.
@@ -190,7 +217,7 @@ impl Members {
         let (healthy, faulty): (Vec<usize>, Vec<usize>) =
             (0..self.count()).partition(|member| !faulty.contains(member));
         let mut committed = None;
-        eventually("all healthy members to follow one leader", async || {
+        eventually("all healthy members to follow one leader", self.timeout, async || {
             let leads = |(_, status): &(usize, StatusResponse)| {
                 status.header.as_ref().is_some_and(|header| header.member_id == status.leader)
             };
@@ -226,7 +253,7 @@ impl Members {
         let mut expected: Vec<String> = (0..self.count()).map(|m| self.peer_url(m)).collect();
         expected.sort();
         for (member, client) in self.clients.iter().enumerate() {
-            let list = eventually("a member list", async || {
+            let list = eventually("a member list", self.timeout, async || {
                 let mut cluster = client.cluster.clone();
                 let request = MemberListRequest::default();
                 let call = tokio::time::timeout(CALL_TIMEOUT, cluster.member_list(request));

@@ -36,7 +36,8 @@ pub(crate) async fn run(
         run.members.kill(&[member]).await;
         let client = run.healthy_client();
         for _ in 0..MISSED_WRITES {
-            eventually("a write", async || client.put(put("missed", "")).await).await?;
+            eventually("a write", run.timeout, async || client.put(put("missed", "")).await)
+                .await?;
         }
     }
     run.end_step("handicap", Impact::None).await?;

@@ -5,8 +5,8 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// Deadline of each wait for the cluster. It leaves a wide margin above the longest expected one:
-/// the replacement of an etcd member takes up to twelve seconds.
+/// Deadline of each wait for the cluster in a mixed schedule. It leaves a wide margin above the
+/// longest expected one: the replacement of an etcd member takes up to twelve seconds.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 /// Polling faster would cost the servers processor time.
 pub(crate) const POLL: Duration = Duration::from_millis(50);
@@ -16,6 +16,7 @@ pub(crate) enum Problem {
     /// `last` is why the last attempt failed.
     Timeout {
         what: &'static str,
+        timeout: Duration,
         last: String,
     },
     /// A line of a member's log.
@@ -27,6 +28,13 @@ pub(crate) enum Problem {
         member: String,
         damage: String,
         reason: String,
+    },
+    /// No round of corruption had this outcome.
+    UnusedRepair(&'static str),
+    /// Each member's hash, with its compacted revision.
+    HashesDiffer {
+        when: &'static str,
+        hashes: Vec<(u32, i64)>,
     },
     /// A finding of the clients, or of the final check.
     History(String),
@@ -60,6 +68,10 @@ pub(crate) enum Problem {
         member: String,
         files: Vec<PathBuf>,
     },
+    Call {
+        what: &'static str,
+        status: tonic::Status,
+    },
     Tool {
         command: String,
         output: String,
@@ -78,17 +90,18 @@ impl Problem {
     }
 }
 
-/// Calls `attempt` until it succeeds, for at most [`TIMEOUT`].
+/// Calls `attempt` until it succeeds, for at most `timeout`.
 pub(crate) async fn eventually<T, E: Display>(
     what: &'static str,
+    timeout: Duration,
     mut attempt: impl AsyncFnMut() -> Result<T, E>,
 ) -> Result<T, Problem> {
     let start = Instant::now();
     loop {
         match attempt().await {
             Ok(found) => return Ok(found),
-            Err(last) if start.elapsed() > TIMEOUT => {
-                return Err(Problem::Timeout { what, last: last.to_string() });
+            Err(last) if start.elapsed() > timeout => {
+                return Err(Problem::Timeout { what, timeout, last: last.to_string() });
             }
             Err(_) => tokio::time::sleep(POLL).await,
         }
@@ -103,11 +116,15 @@ pub(crate) fn member_name(index: usize) -> String {
 impl Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Problem::Timeout { what, last } => write!(f, "waited {TIMEOUT:?} for {what}: {last}"),
+            Problem::Timeout { what, timeout, last } => {
+                write!(f, "waited {timeout:?} for {what}: {last}")
+            }
             Problem::Panic { member, line } => write!(f, "{member} has panicked: {line}"),
             Problem::Unrepaired { member, damage, reason } => {
                 write!(f, "{member} does not recover from a {damage}: {reason}")
             }
+            Problem::UnusedRepair(outcome) => write!(f, "no round had the outcome {outcome:?}"),
+            Problem::HashesDiffer { when, hashes } => write!(f, "hashes differ {when}: {hashes:?}"),
             Problem::History(finding) => f.write_str(finding),
             Problem::StaleRead { member, revision, known } => {
                 write!(f, "{} served a read at {revision} after {known}", member_name(*member))
@@ -129,6 +146,7 @@ impl Display for Problem {
             Problem::LeftoverFiles { member, files } => {
                 write!(f, "{member} keeps temporary files: {files:?}")
             }
+            Problem::Call { what, status } => write!(f, "cannot {what}: {status}"),
             Problem::Tool { command, output } => write!(f, "{command}: {output}"),
             Problem::Io { what, error } => write!(f, "cannot {what}: {error}"),
             Problem::Aborted(message) => write!(f, "aborted: {message}"),

@@ -12,7 +12,7 @@ use crate::damage;
 use crate::faults::{kill_minority, stop_impact};
 use crate::problem::{Problem, eventually, member_name};
 use crate::run::Run;
-use crate::schedule::{ELECTION_TIMEOUT, Settings, Targets};
+use crate::schedule::{ELECTION_TIMEOUT, Role, Settings, Targets};
 use crate::tool;
 use crate::verdict::Impact;
 
@@ -40,7 +40,7 @@ async fn restart_member(
 
 /// Restarts the followers, and then the leader.
 pub(crate) async fn rolling_restart(run: &mut Run, settings: Settings) -> Result<(), Problem> {
-    run.members.settings = settings;
+    run.members.settings = Some(settings);
     run.members.binary = run.members.system.binary.clone();
     let mut order: Vec<usize> = (0..run.members.count()).collect();
     order.sort_by_key(|member| *member == run.leadership.leader);
@@ -56,7 +56,7 @@ pub(crate) async fn grow(run: &mut Run, learners: usize) -> Result<(), Problem> 
     let mut ids = Vec::new();
     for _ in 0..learners {
         let member = run.members.provision()?;
-        ids.push(add_learner(run, member).await?);
+        ids.push(add_member(run, member, Role::Learner).await?);
     }
     for id in ids {
         promote(run, id).await?;
@@ -64,25 +64,29 @@ pub(crate) async fn grow(run: &mut Run, learners: usize) -> Result<(), Problem> 
     run.end_step("grow", Impact::None).await.map(drop)
 }
 
-pub(crate) async fn replace(run: &mut Run, target: Targets) -> Result<(), Problem> {
+pub(crate) async fn replace(run: &mut Run, target: Targets, role: Role) -> Result<(), Problem> {
     let member = kill_minority(run, target).await?[0];
-    replace_stopped(run, member).await?;
+    replace_stopped(run, member, role).await?;
     run.end_step("replace", Impact::None).await.map(drop)
 }
 
-async fn replace_stopped(run: &mut Run, member: usize) -> Result<(), Problem> {
+async fn replace_stopped(run: &mut Run, member: usize, role: Role) -> Result<(), Problem> {
     run.down = vec![member];
     run.members.server(member).kill();
     run.members.server(member).wipe();
     let client = run.healthy_client();
     let url = run.members.peer_url(member);
-    eventually("the removal of a member", async || match find(run, &url).await? {
+    eventually("the removal of a member", run.timeout, async || match find(run, &url).await? {
         Some(old) => client.member_remove(old.id).await.map(drop),
         None => Ok(()),
     })
     .await?;
-    let id = add_learner(run, member).await?;
-    promote(run, id).await
+
+    let id = add_member(run, member, role).await?;
+    if role == Role::Learner {
+        promote(run, id).await?;
+    }
+    Ok(())
 }
 
 /// The member with this peer URL. A change whose call has failed may still have been applied.
@@ -91,17 +95,22 @@ async fn find(run: &Run, url: &str) -> Result<Option<Member>, Status> {
     Ok(members.into_iter().find(|member| member.peer_ur_ls == [url]))
 }
 
-/// Adds and starts a learner, and returns its ID.
-async fn add_learner(run: &mut Run, member: usize) -> Result<u64, Problem> {
+/// Adds and starts a member, and returns its ID.
+async fn add_member(run: &mut Run, member: usize, role: Role) -> Result<u64, Problem> {
     run.down = vec![member];
     let client = run.healthy_client();
     let url = run.members.peer_url(member);
-    let id = eventually("the addition of a learner", async || match find(run, &url).await? {
-        Some(added) => Ok(added.id),
-        None => client.member_add(&url, true).await.map(|r| r.member.unwrap_or_default().id),
+    let is_learner = role == Role::Learner;
+    let id = eventually("the addition of a member", run.timeout, async || {
+        match find(run, &url).await? {
+            Some(added) => Ok(added.id),
+            None => {
+                client.member_add(&url, is_learner).await.map(|r| r.member.unwrap_or_default().id)
+            }
+        }
     })
     .await?;
-    // The learner compares its flags with the membership of any one peer.
+    // The new member compares its flags with the membership of any one peer.
     run.members.settle(&[member]).await?;
     run.members.server(member).setup.existing = true;
     run.start(member).await?;
@@ -111,12 +120,14 @@ async fn add_learner(run: &mut Run, member: usize) -> Result<u64, Problem> {
 
 async fn promote(run: &Run, id: u64) -> Result<(), Problem> {
     let client = &run.members.clients[run.leadership.leader];
-    eventually("the promotion of a learner", async || match client.member_promote(id).await {
-        Err(status) if status.code() == Code::FailedPrecondition => {
-            let members = client.member_list().await?.members;
-            members.iter().any(|m| m.id == id && !m.is_learner).then_some(()).ok_or(status)
+    eventually("the promotion of a learner", run.timeout, async || {
+        match client.member_promote(id).await {
+            Err(status) if status.code() == Code::FailedPrecondition => {
+                let members = client.member_list().await?.members;
+                members.iter().any(|m| m.id == id && !m.is_learner).then_some(()).ok_or(status)
+            }
+            other => other.map(drop),
         }
-        other => other.map(drop),
     })
     .await
 }
@@ -129,7 +140,7 @@ pub(crate) async fn damage(run: &mut Run, target: Targets, seed: u64) -> Result<
     let damage = damage::inflict(&dir, &mut Rng::new(seed), None);
     let damage = damage.map_err(Problem::io("damage a file"))?;
     if run.members.system.is_etcd() {
-        replace_stopped(run, member).await?;
+        replace_stopped(run, member, Role::Learner).await?;
     } else if !repair(run, member).await? {
         let reason = run.members.server(member).exit_reason();
         if damage.kind != "wal" {
@@ -137,7 +148,7 @@ pub(crate) async fn damage(run: &mut Run, target: Targets, seed: u64) -> Result<
             let damage = damage.description;
             return Err(Problem::Unrepaired { member, damage, reason });
         }
-        replace_stopped(run, member).await?;
+        replace_stopped(run, member, Role::Learner).await?;
     }
     run.end_step("repair", Impact::None).await.map(drop)
 }
@@ -148,7 +159,7 @@ async fn repair(run: &mut Run, member: usize) -> Result<bool, Problem> {
         run.start(member).await?;
         // The read needs the leader, which detects entries that the member has lost.
         let client = run.members.clients[member].clone();
-        eventually("a damaged member to serve or exit", async || {
+        eventually("a damaged member to serve or exit", run.timeout, async || {
             let is_running = run.members.server(member).is_running();
             if is_running { client.range(get("any")).await.map(drop) } else { Ok(()) }
         })
@@ -158,7 +169,8 @@ async fn repair(run: &mut Run, member: usize) -> Result<bool, Problem> {
         if !server.is_running() {
             continue;
         }
-        match tool::run(scrub.args(["--endpoints", &server.client_url(), "scrub"])) {
+        scrub.args(["--endpoints", &server.client_url(), "scrub"]);
+        match tool::run(&mut scrub, run.timeout) {
             Ok(()) => return Ok(true),
             Err(problem) => {
                 let has_exited = || (!server.is_running()).then_some(());
@@ -172,7 +184,7 @@ async fn repair(run: &mut Run, member: usize) -> Result<bool, Problem> {
 /// Replaces the whole cluster by a new one, from a snapshot of its leader.
 pub(crate) async fn restore(run: &mut Run) -> Result<(), Problem> {
     let client = run.members.clients[run.leadership.leader].clone();
-    let (revision, chunks) = eventually("a snapshot", async || {
+    let (revision, chunks) = eventually("a snapshot", run.timeout, async || {
         let revision = client.range(get("any")).await?.header.unwrap_or_default().revision;
         client.snapshot().await.map(|chunks| (revision, chunks))
     })
@@ -193,9 +205,8 @@ pub(crate) async fn restore(run: &mut Run) -> Result<(), Problem> {
         server.kill();
         server.wipe();
         server.setup.existing = false;
-        tool::run(
-            command.args(["--name", &server.setup.name, "--data-dir"]).arg(server.data_dir()),
-        )?;
+        command.args(["--name", &server.setup.name, "--data-dir"]).arg(server.data_dir());
+        tool::run(&mut command, run.timeout)?;
     }
     // A lease may have expired after the snapshot.
     run.watches.rewind(revision);

@@ -9,9 +9,11 @@ use crate::verdict::{self, Step};
 const VIOLATIONS_PRINTED_MAX: usize = 10;
 
 /// Why the schedule fails. Empty if it passes.
-pub(crate) fn failures(subject: &Outcome, reference: &Outcome) -> Vec<String> {
+pub(crate) fn failures(subject: &Outcome, reference: Option<&Outcome>) -> Vec<String> {
     let mut lines = violations(subject);
     lines.extend(subject.abort.iter().map(|(episode, why)| format!("episode {episode}: {why}")));
+
+    let Some(reference) = reference else { return lines };
     let differences = verdict::differences(&subject.steps, &reference.steps);
     lines.extend(differences.iter().map(ToString::to_string));
     if let Some((episode, why)) = &reference.abort {

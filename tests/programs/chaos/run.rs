@@ -1,24 +1,25 @@
 //! One cluster under observation: its load, its checks, and the measurements of each step.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use norn_tests::Client;
 use norn_tests::req::get;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinSet;
 
 use crate::check;
-use crate::clients::{self, ClientLog};
-use crate::leases::Leases;
+use crate::clients::counters::ClientLog;
+use crate::clients::leases::Leases;
+use crate::clients::probe::AvailabilityProber;
+use crate::clients::watches::Watches;
+use crate::clients::{Clients, Workload};
+use crate::corruption::Tally;
 use crate::leftovers;
 use crate::members::{Leadership, Members};
-use crate::probe::AvailabilityProber;
 use crate::problem::{Problem, eventually};
+use crate::profiles::Profile;
 use crate::schedule::{Load, Targets};
 use crate::stalls::Stalls;
 use crate::verdict::{Impact, RESOLUTION, Step};
-use crate::watches::Watches;
 
 /// Time between the requests of the client that overwrites and reads its keys. Many clusters share
 /// the machine.
@@ -38,13 +39,23 @@ pub(crate) struct Run {
     pub steps: Vec<Step>,
     /// The number of the current episode, from 1.
     pub episode: usize,
+    /// The deadline of each wait for the cluster.
+    pub timeout: Duration,
+    /// A revision that is never compacted, and not after any write in `logs`.
+    pub first_revision: i64,
+    pub repairs: Tally,
+    pub summary: Vec<String>,
+    pub details: Vec<String>,
+    profile: Profile,
     leases: Leases,
     stalls: Stalls,
     /// The counters at the end of the last step.
     mark: Mark,
     load_tasks: JoinSet<()>,
-    client: Option<(Arc<AtomicBool>, JoinHandle<ClientLog>)>,
+    clients: Option<Clients>,
     logs: Vec<ClientLog>,
+    /// What the clients that have stopped have found.
+    findings: Vec<String>,
 }
 
 struct Mark {
@@ -54,7 +65,7 @@ struct Mark {
 }
 
 impl Run {
-    pub(crate) fn new(members: Members) -> Run {
+    pub(crate) fn new(members: Members, profile: Profile) -> Run {
         Run {
             members,
             probe: AvailabilityProber::default(),
@@ -65,12 +76,19 @@ impl Run {
             load: Load::Idle,
             steps: Vec::new(),
             episode: 0,
+            timeout: profile.timeout(),
+            first_revision: 1,
+            repairs: Tally::default(),
+            summary: Vec::new(),
+            details: Vec::new(),
+            profile,
             leases: Leases::default(),
             stalls: Stalls::start(),
             mark: Mark { time: Instant::now(), stalled: Duration::ZERO, elections_won: 0 },
             load_tasks: JoinSet::new(),
-            client: None,
+            clients: None,
             logs: Vec::new(),
+            findings: Vec::new(),
         }
     }
 
@@ -81,17 +99,44 @@ impl Run {
         for member in 0..count {
             self.start(member).await?;
         }
+
         self.leadership = self.members.settle(&[]).await?;
-        self.write_through_all().await?;
+        if self.profile.is_timed() {
+            self.write_through_all().await?;
+        } else {
+            self.members.wait_ready();
+        }
         self.mark = self.now();
         Ok(())
     }
 
-    /// Starts a member, and its watch.
+    /// Starts a member, and in a timed schedule its watch.
     pub(crate) async fn start(&mut self, member: usize) -> Result<(), Problem> {
         self.down.retain(|other| *other != member);
-        self.watches.start(member, &self.members.clients[member]);
+        if self.profile.is_timed() {
+            self.watches.start(member, &self.members.clients[member]);
+        }
         self.members.start(member).await
+    }
+
+    pub(crate) fn start_clients(&mut self, workload: Workload) {
+        assert!(self.clients.is_none(), "one workload runs at a time");
+        self.clients = Some(Clients::start(workload, self.members.cluster.urls()));
+    }
+
+    /// Returns the summary of the workload, if one was running.
+    async fn stop_clients(&mut self) -> Option<String> {
+        let observations = self.clients.take()?.stop().await;
+        self.logs.extend(observations.logs);
+        self.findings.extend(observations.problems);
+        Some(observations.summary)
+    }
+
+    /// Lets the clients also fail over to the members that were provisioned after their start.
+    pub(crate) fn announce_members(&self) {
+        if let Some(clients) = &self.clients {
+            clients.state.set_urls(self.members.cluster.urls());
+        }
     }
 
     pub(crate) fn resolve(&self, targets: Targets) -> Vec<usize> {
@@ -115,18 +160,29 @@ impl Run {
             self.load_tasks.spawn(self.probe.clone().run(clients, load));
         }
         if load == Load::Writes {
-            let stop = Arc::<AtomicBool>::default();
-            let urls = self.members.cluster.urls();
-            let task = tokio::spawn(clients::run(self.episode, urls, CLIENT_PAUSE, stop.clone()));
-            self.client = Some((stop, task));
+            let clients = self.episode..self.episode + 1;
+            self.start_clients(Workload::Counters { clients, pause: CLIENT_PAUSE });
         }
         self.mark.time = Instant::now();
         Ok(())
     }
 
-    pub(crate) async fn grant_lease(&self, is_renewed: bool) -> Result<(String, i64), Problem> {
+    /// Must be called just before each fault.
+    pub(crate) async fn begin_fault(&self) -> Result<(), Problem> {
+        if self.profile.is_timed() {
+            // This lease is never renewed, and the fault delays its expiry.
+            self.grant_lease(false).await?;
+        }
+        if let Some(clients) = &self.clients {
+            clients.state.begin_fault();
+        }
+        Ok(())
+    }
+
+    async fn grant_lease(&self, is_renewed: bool) -> Result<(String, i64), Problem> {
         let client = self.healthy_client();
-        eventually("a lease", async || self.leases.grant(&client, is_renewed).await).await
+        eventually("a lease", self.timeout, async || self.leases.grant(&client, is_renewed).await)
+            .await
     }
 
     /// Waits until the healthy members have a leader and serve, and records the step that has led
@@ -142,12 +198,12 @@ impl Run {
         if self.leadership.leader != before.leader && self.leadership.term == before.term {
             // A status has the term of the last applied entry. A read waits for one of this term.
             let client = self.healthy_client();
-            eventually("a read", async || client.range(get("any")).await).await?;
+            eventually("a read", self.timeout, async || client.range(get("any")).await).await?;
             self.leadership = self.members.settle(&faulty).await?;
         }
         let settled = Instant::now();
         if self.load != Load::Idle {
-            eventually("service", async || self.probe.served_after(settled)).await?;
+            eventually("service", self.timeout, async || self.probe.served_after(settled)).await?;
         }
         let now = self.now();
         let start = std::mem::replace(&mut self.mark, now);
@@ -176,19 +232,29 @@ impl Run {
         Mark { time: Instant::now(), stalled: self.stalls.total(), elections_won }
     }
 
-    /// Checks the cluster after all faults have ended. The leases come first, because any write
-    /// would end the idle time.
+    /// Checks the cluster after all faults have ended.
     pub(crate) async fn end_episode(&mut self) -> Result<(), Problem> {
+        if self.profile.is_timed() {
+            return self.end_timed_episode().await;
+        }
+
+        self.members.wait_ready();
+        self.end_step("afterwards", Impact::None).await?;
+        if let Some(clients) = &self.clients {
+            clients.state.end_faults();
+        }
+        Ok(())
+    }
+
+    /// The leases come first, because any write would end the idle time.
+    async fn end_timed_episode(&mut self) -> Result<(), Problem> {
         self.leases.wait_for_expiry(&self.watches, &self.stalls).await?;
         let slowest = self.write_through_all().await?.saturating_sub(RESOLUTION);
         let step = self.end_step("afterwards", Impact::None).await?;
         step.outage = step.outage.max(slowest);
         self.load_tasks.shutdown().await;
         self.leases.abandon_all();
-        if let Some((stop, task)) = self.client.take() {
-            stop.store(true, Relaxed);
-            self.logs.push(task.await.expect("a client does not panic"));
-        }
+        self.stop_clients().await;
         self.members.check_membership().await
     }
 
@@ -200,7 +266,7 @@ impl Run {
         for client in &self.members.clients {
             let start = Instant::now();
             let write = async || self.probe.write(client).await;
-            revision = eventually("a write through each member", write).await?;
+            revision = eventually("a write through each member", self.timeout, write).await?;
             slowest = slowest.max(start.elapsed());
         }
         self.watches.wait_for(revision).await?;
@@ -209,19 +275,31 @@ impl Run {
 
     /// The checks at the end of a schedule. Returns the violations.
     pub(crate) async fn check_final_state(&mut self) -> Result<Vec<Problem>, Problem> {
-        self.leases.wait_for_expiry(&self.watches, &self.stalls).await?;
-        self.write_through_all().await?;
-        self.logs.push(self.probe.take_log());
-        let (_, mut findings) = check::check(&self.members.cluster, &self.logs, 1).await;
-        check::compare_with_client_logs(
-            &self.watches.events(),
-            &self.logs,
-            "watches",
-            &mut findings,
-        );
-        let leftovers =
-            self.members.cluster.servers.iter().filter_map(|s| leftovers::check(s).err());
-        Ok(findings.into_iter().map(Problem::History).chain(leftovers).collect())
+        let summary = self.stop_clients().await;
+        self.summary.extend(summary);
+        if self.profile.is_timed() {
+            self.leases.wait_for_expiry(&self.watches, &self.stalls).await?;
+            self.write_through_all().await?;
+            self.logs.push(self.probe.take_log());
+        }
+        self.members.settle(&[]).await?;
+
+        // The Kubernetes workload leaves no logs, because it compacts the history.
+        let mut findings = std::mem::take(&mut self.findings);
+        if !self.logs.is_empty() {
+            findings
+                .extend(check::check(&self.members.cluster, &self.logs, self.first_revision).await);
+        }
+
+        let mut problems = self.repairs.check();
+        if self.profile.is_timed() {
+            let events = self.watches.events();
+            check::compare_with_client_logs(&events, &self.logs, "watches", &mut findings);
+
+            let servers = &self.members.cluster.servers;
+            problems.extend(servers.iter().filter_map(|server| leftovers::check(server).err()));
+        }
+        Ok(findings.into_iter().map(Problem::History).chain(problems).collect())
     }
 
     /// The violations that were observed along the way, also if the run has ended early.
@@ -230,8 +308,7 @@ impl Run {
         problems.extend(self.watches.take_problems());
         problems.extend(self.leases.expired_early(&self.watches));
         for server in &self.members.cluster.servers {
-            // A fatal error is how a member reports a bad disk. A Rust panic is always a bug.
-            let lines = server.panics().into_iter().filter(|line| line.contains("panicked at"));
+            let lines = server.panics().into_iter().filter(|line| self.profile.is_crash(line));
             problems.extend(
                 lines.map(|line| Problem::Panic { member: server.setup.name.clone(), line }),
             );

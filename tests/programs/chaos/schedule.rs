@@ -1,11 +1,17 @@
-//! What a seed draws: a cluster, and episodes of faults and procedures. Members are named by role,
-//! so that a schedule means the same for both servers.
+//! What a seed draws: a cluster, and episodes of faults and procedures. This module also draws
+//! the mixed schedules. They name members by role, so that they mean the same for Norn and etcd.
 
 use std::fmt::{self, Display};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use norn_tests::rng::Rng;
+
+use crate::auto::JoinKill;
+use crate::clients::Workload;
+use crate::corruption::Preload;
+use crate::problem::member_name;
+use crate::profiles::Profile;
 
 /// The default of both servers. A shorter one would make a loaded machine cause elections.
 pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,8 +37,13 @@ const LEAD_IN_MS: RangeInclusive<i64> = 200..=600;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Schedule {
+    pub profile: Profile,
     pub members: usize,
-    pub settings: Settings,
+    /// `None` keeps the servers' defaults.
+    pub settings: Option<Settings>,
+    pub preload: Option<Preload>,
+    /// The clients that run throughout, in addition to the load of each episode.
+    pub workload: Option<Workload>,
     pub episodes: Vec<Episode>,
 }
 
@@ -53,6 +64,15 @@ pub(crate) struct Episode {
     pub lead_in: Duration,
     pub disk: Option<DiskFault>,
     pub action: Option<Action>,
+    /// The kills while a member joins by itself.
+    pub join_kills: Vec<JoinKill>,
+}
+
+impl Episode {
+    /// An episode without a disk fault, and without a load of its own.
+    pub(crate) fn with_action(lead_in: Duration, action: Option<Action>) -> Episode {
+        Episode { load: Load::Idle, lead_in, disk: None, action, join_kills: Vec::new() }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,8 +136,26 @@ pub(crate) enum Action {
     RollingRestart(Settings),
     /// Adds this many learners, and then promotes them.
     Grow(usize),
-    Replace(Targets),
+    /// The member is killed, wiped and removed, and then added again in this role.
+    Replace(Targets, Role),
     Restore,
+    /// Starts this many new members, which join by themselves.
+    AutoGrow(usize),
+    /// Wipes the member with this index, which then replaces itself.
+    AutoWipe(usize),
+    /// A round of corruption, on a member that may be running.
+    Corrupt {
+        seed: u64,
+        /// The kind of file in which a live value is damaged, instead of a random place.
+        marker_file: Option<&'static str>,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// It is promoted once it has caught up.
+    Learner,
+    Voter,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -135,8 +173,14 @@ pub(crate) fn minority(members: usize) -> usize {
     (members - 1) / 2
 }
 
+pub(crate) fn draw_duration(rng: &mut Rng, milliseconds: RangeInclusive<i64>) -> Duration {
+    let drawn = rng.between(*milliseconds.start(), *milliseconds.end());
+    Duration::from_millis(drawn.unsigned_abs())
+}
+
 impl Schedule {
-    /// With `is_upgrade`, a rolling restart under load precedes the seed's episodes.
+    /// Draws a mixed schedule. With `is_upgrade`, a rolling restart under load precedes the seed's
+    /// episodes.
     pub(crate) fn draw(seed: u64, is_upgrade: bool) -> Schedule {
         let mut rng = Rng::new(seed);
         let members = *rng.pick(&[3, 3, 5]);
@@ -144,12 +188,17 @@ impl Schedule {
         let mut generator = Generator { rng, members, settings };
         let upgrade = is_upgrade.then_some(Episode {
             load: Load::Writes,
-            lead_in: ELECTION_TIMEOUT,
-            disk: None,
-            action: Some(Action::RollingRestart(settings)),
+            ..Episode::with_action(ELECTION_TIMEOUT, Some(Action::RollingRestart(settings)))
         });
         let episodes = upgrade.into_iter().chain((0..EPISODES).map(|_| generator.episode()));
-        Schedule { members, settings, episodes: episodes.collect() }
+        Schedule {
+            profile: Profile::Mixed,
+            members,
+            settings: Some(settings),
+            preload: None,
+            workload: None,
+            episodes: episodes.collect(),
+        }
     }
 
     /// Drops the disk faults that this machine cannot inject.
@@ -193,7 +242,7 @@ impl Generator {
             Some(Action::Overlap(..)) => Writes,
             _ => load,
         };
-        Episode { load, lead_in, disk, action }
+        Episode { load, disk, ..Episode::with_action(lead_in, action) }
     }
 
     fn disk_fault(&mut self) -> DiskFault {
@@ -254,7 +303,7 @@ impl Generator {
                 Action::RollingRestart(self.settings)
             }
             5..8 => Action::Damage { target: self.targets(1), seed: self.rng.next_u64() },
-            8 => Action::Replace(self.targets(1)),
+            8 => Action::Replace(self.targets(1), Role::Learner),
             _ => Action::Restore,
         }
     }
@@ -267,8 +316,7 @@ impl Generator {
     }
 
     fn duration(&mut self, milliseconds: RangeInclusive<i64>) -> Duration {
-        let drawn = self.rng.between(*milliseconds.start(), *milliseconds.end());
-        Duration::from_millis(drawn.unsigned_abs())
+        draw_duration(&mut self.rng, milliseconds)
     }
 }
 
@@ -296,6 +344,13 @@ impl Settings {
 }
 
 impl Targets {
+    pub(crate) const LEADER: Targets = Targets { leader: true, followers: 0, first: 0 };
+
+    /// The follower at this position, in the order of their names.
+    pub(crate) fn follower(position: usize) -> Targets {
+        Targets { leader: false, followers: 1, first: position }
+    }
+
     pub(crate) fn count(&self) -> usize {
         usize::from(self.leader) + self.followers
     }
@@ -312,16 +367,26 @@ impl Targets {
 
 impl Display for Schedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} members, {}", self.members, self.settings.flags().join(" "))?;
+        write!(f, "{} members", self.members)?;
+        if let Some(settings) = self.settings {
+            write!(f, ", {}", settings.flags().join(" "))?;
+        }
+
         for (episode, number) in self.episodes.iter().zip(1..) {
             let load = match episode.load {
                 Load::Writes => "writes",
                 Load::Reads => "reads",
+                Load::Idle if self.workload.is_some() => "the profile's load",
                 Load::Idle => "idle",
             };
-            let disk = episode.disk.map(|fault| fault.to_string());
-            let parts: Vec<String> =
-                disk.into_iter().chain(episode.action.map(|action| action.to_string())).collect();
+
+            let mut parts = Vec::new();
+            parts.extend(episode.disk.map(|fault| fault.to_string()));
+            parts.extend(episode.action.map(|action| action.to_string()));
+            for kill in &episode.join_kills {
+                let victim = if kill.is_of_leader { "the leader" } else { "the new member" };
+                parts.push(format!("kill {victim} after {:?}", kill.after_line));
+            }
             write!(f, "\n  {number}. {load}: {}", parts.join("; meanwhile "))?;
         }
         Ok(())
@@ -365,8 +430,15 @@ impl Display for Action {
                 write!(f, "rolling restart with {}", settings.flags().join(" "))
             }
             Action::Grow(learners) => write!(f, "grow by {learners}"),
-            Action::Replace(target) => write!(f, "replace {target}"),
+            Action::Replace(target, Role::Learner) => write!(f, "replace {target}"),
+            Action::Replace(target, Role::Voter) => write!(f, "replace {target} by a voter"),
             Action::Restore => write!(f, "restore from a snapshot"),
+            Action::AutoGrow(members) => write!(f, "start {members} more members"),
+            Action::AutoWipe(member) => write!(f, "wipe {}", member_name(*member)),
+            Action::Corrupt { marker_file: Some(kind), .. } => {
+                write!(f, "damage a live value in a {kind} file")
+            }
+            Action::Corrupt { marker_file: None, .. } => write!(f, "damage a random file"),
         }
     }
 }
@@ -401,7 +473,7 @@ mod tests {
         let plain = Schedule::draw(7, false);
         let upgrade = Schedule::draw(7, true);
         assert_eq!(upgrade.episodes[1..], plain.episodes);
-        assert_eq!(upgrade.episodes[0].action, Some(Action::RollingRestart(plain.settings)));
+        assert_eq!(upgrade.episodes[0].action, plain.settings.map(Action::RollingRestart));
         assert_eq!(upgrade.episodes[0].load, Load::Writes);
     }
 
@@ -430,7 +502,8 @@ mod tests {
     #[test]
     fn schedules_respect_the_limits_of_the_cluster() {
         for seed in 0..2_000 {
-            let Schedule { mut members, mut settings, episodes } = Schedule::draw(seed, false);
+            let Schedule { mut members, settings, episodes, .. } = Schedule::draw(seed, false);
+            let mut settings = settings.expect("a mixed schedule has settings");
             for episode in episodes {
                 let most = minority(members);
                 assert!(episode.disk.is_none_or(|fault| fault.targets.count() <= most), "{seed}");

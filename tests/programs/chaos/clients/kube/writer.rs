@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use norn_tests::pb::compare::{CompareResult, TargetUnion};
@@ -12,9 +11,10 @@ use norn_tests::pb::{PutRequest, TxnRequest};
 use norn_tests::req::{compare, del, get, op_del, op_get, op_put, put, txn};
 use norn_tests::rng::Rng;
 
-use crate::endpoints::{FailoverClient, RunState};
-use crate::truth::{Change, WriterLog};
+use super::history::{Change, WriterLog};
+use crate::clients::{FailoverClient, LoadState};
 
+const WRITE_INTERVAL: Duration = Duration::from_millis(20);
 /// Number of objects of one writer.
 const OBJECTS: u64 = 200;
 /// Length of a value, which is about that of a lease object.
@@ -42,12 +42,11 @@ pub(crate) async fn run(
     apiserver: usize,
     resource: &'static str,
     seed: u64,
-    pace: Duration,
-    shared: Arc<RunState>,
+    state: Arc<LoadState>,
 ) -> WriterLog {
     let mut writer = Writer {
         prefix: format!("/registry/{resource}/ns{apiserver}"),
-        endpoint: FailoverClient::new(&shared, apiserver),
+        endpoint: FailoverClient::new(&state, apiserver),
         rng: Rng::new(seed),
         serial: 0,
         known: BTreeMap::new(),
@@ -55,8 +54,8 @@ pub(crate) async fn run(
         expires: resource == "events",
         written: WriterLog::new(resource),
     };
-    let mut beat = tokio::time::interval(pace);
-    while !shared.stop_writing.load(Ordering::Relaxed) {
+    let mut beat = tokio::time::interval(WRITE_INTERVAL);
+    while !state.is_stopped() {
         beat.tick().await;
         writer.step().await;
     }

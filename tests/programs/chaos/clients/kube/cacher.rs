@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use norn_tests::mvccpb::event::EventType;
@@ -19,7 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Status, Streaming};
 
-use crate::endpoints::{FailoverClient, RunState};
+use crate::clients::{FailoverClient, LoadState};
 
 /// The page size of a list, as in the client libraries.
 const PAGE_SIZE: i64 = 500;
@@ -63,7 +62,9 @@ impl CacheLog {
 
 struct Cacher {
     prefix: String,
-    shared: Arc<RunState>,
+    state: Arc<LoadState>,
+    /// The revision of the last write, once all writes have ended.
+    last_revision: Arc<OnceLock<i64>>,
     endpoint: FailoverClient,
     cache: BTreeMap<String, KeyValue>,
     /// Revision of the cache: it has all changes up to here.
@@ -86,16 +87,15 @@ struct WaitingReader {
     wanted_revision: i64,
     since: Instant,
     progress_requested_at: Instant,
-    /// Number of faults when the reader came.
-    faults: u64,
 }
 
 pub(crate) async fn run(
     apiserver: usize,
     resource: &'static str,
-    shared: Arc<RunState>,
+    state: Arc<LoadState>,
+    last_revision: Arc<OnceLock<i64>>,
 ) -> CacheLog {
-    let mut cacher = Cacher::new(apiserver, resource, shared);
+    let mut cacher = Cacher::new(apiserver, resource, state, last_revision);
     while !cacher.list().await {
         cacher.endpoint.fail_over().await;
     }
@@ -119,11 +119,17 @@ pub(crate) async fn run(
 }
 
 impl Cacher {
-    fn new(apiserver: usize, resource: &'static str, shared: Arc<RunState>) -> Cacher {
+    fn new(
+        apiserver: usize,
+        resource: &'static str,
+        state: Arc<LoadState>,
+        last_revision: Arc<OnceLock<i64>>,
+    ) -> Cacher {
         Cacher {
             prefix: format!("/registry/{resource}/"),
-            endpoint: FailoverClient::new(&shared, apiserver + 1),
-            shared,
+            endpoint: FailoverClient::new(&state, apiserver + 1),
+            state,
+            last_revision,
             cache: BTreeMap::new(),
             revision: 0,
             progress_revision: 0,
@@ -278,13 +284,11 @@ impl Cacher {
                 },
             }
             if let Some(done) = reader.take_if(|reader| reader.wanted_revision <= self.revision) {
-                let faults = self.shared.faults.load(Ordering::SeqCst);
-                if faults == done.faults && faults.is_multiple_of(2) {
+                if self.state.is_healthy_since(done.since) {
                     self.log.waits.push(done.since.elapsed());
                 }
                 next_reader = Instant::now() + READER_INTERVAL;
-                let last = self.shared.last_revision.load(Ordering::SeqCst);
-                if last != 0 && self.revision >= last {
+                if self.last_revision.get().is_some_and(|last| self.revision >= *last) {
                     return WatchEnd::Finished;
                 }
             }
@@ -301,14 +305,8 @@ impl Cacher {
         let request = RangeRequest { limit: 1, ..norn_tests::req::get(&self.prefix) };
         let response = self.endpoint.client().range(request).await.ok()?;
         let now = Instant::now();
-        let faults = self.shared.faults.load(Ordering::SeqCst);
         let wants = response.header?.revision;
-        Some(WaitingReader {
-            wanted_revision: wants,
-            since: now,
-            progress_requested_at: now,
-            faults,
-        })
+        Some(WaitingReader { wanted_revision: wants, since: now, progress_requested_at: now })
     }
 
     fn handle_response(&mut self, response: WatchResponse) {
@@ -416,7 +414,7 @@ mod tests {
     use norn_tests::pb::ResponseHeader;
 
     use super::*;
-    use crate::truth::{Change, WriteHistory, WriterLog};
+    use crate::clients::kube::history::{Change, WriteHistory, WriterLog};
 
     fn key_value(key: &str, value: &str, created: i64, revision: i64) -> KeyValue {
         KeyValue {
@@ -439,8 +437,8 @@ mod tests {
 
     /// The log of a cache that receives these responses.
     async fn log_after(responses: Vec<WatchResponse>) -> CacheLog {
-        let shared = RunState::new(vec!["http://127.0.0.1:1".to_owned()]);
-        let mut cacher = Cacher::new(0, "pods", Arc::new(shared));
+        let state = LoadState::new(vec!["http://127.0.0.1:1".to_owned()]);
+        let mut cacher = Cacher::new(0, "pods", Arc::new(state), Arc::default());
         responses.into_iter().for_each(|response| cacher.handle_response(response));
         cacher.log
     }

@@ -12,10 +12,10 @@ use norn_tests::pb::PutRequest;
 use norn_tests::req::put;
 use tonic::Status;
 
+use super::watches::Watches;
 use crate::problem::{POLL, Problem};
 use crate::schedule::ELECTION_TIMEOUT;
 use crate::stalls::Stalls;
-use crate::watches::Watches;
 
 /// The shortest TTL that the servers grant.
 const TTL: Duration = Duration::from_secs(2);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cacher::{CacheLog, ObservedEvent};
+use super::cacher::{CacheLog, ObservedEvent};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Change {
@@ -71,7 +71,7 @@ impl WriteHistory {
         }
         // All caches of a resource must have the same events, except where one of them got a list
         // instead.
-        for resource in crate::RESOURCES {
+        for resource in super::RESOURCES {
             let mut of_resource = logs.iter().filter(|log| log.resource == resource);
             let Some(first) = of_resource.next() else { continue };
             for other in of_resource {

@@ -2,27 +2,26 @@
 //! that was current one interval ago.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use norn_tests::pb::compare::{CompareResult, TargetUnion};
 use norn_tests::req::{compare, get, op_get, op_put, put, txn};
 
-use crate::endpoints::{FailoverClient, RunState};
+use crate::clients::{FailoverClient, LoadState};
 
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(20);
 const KEY: &str = "compact_rev_key";
 
 /// Runs the compactor. Returns the number of compactions.
-pub(crate) async fn run(shared: Arc<RunState>) -> usize {
-    let mut endpoint = FailoverClient::new(&shared, 0);
+pub(crate) async fn run(state: Arc<LoadState>) -> usize {
+    let mut endpoint = FailoverClient::new(&state, 0);
     let mut version = 0;
     let mut revision = 0;
     let mut done = 0;
     let mut next = Instant::now() + COMPACTION_INTERVAL;
     loop {
         while Instant::now() < next {
-            if shared.stop_writing.load(Ordering::Relaxed) {
+            if state.is_stopped() {
                 return done;
             }
             tokio::time::sleep(Duration::from_millis(50)).await;

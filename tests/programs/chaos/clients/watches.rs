@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use crate::check::{Events, key_and_value, watch_all};
-use crate::problem::{Problem, eventually, member_name};
+use crate::problem::{Problem, TIMEOUT, eventually, member_name};
 
 /// The revision of the first write.
 const FIRST_REVISION: i64 = 2;
@@ -94,7 +94,7 @@ impl Watches {
     }
 
     pub(crate) async fn wait_for(&self, revision: i64) -> Result<(), Problem> {
-        eventually("all watches to report the last write", async || {
+        eventually("all watches to report the last write", TIMEOUT, async || {
             let record = lock(&self.record);
             match self.tasks.keys().find(|member| record.next(**member) <= revision) {
                 Some(m) => Err(format!("{} lacks revision {}", member_name(*m), record.next(*m))),

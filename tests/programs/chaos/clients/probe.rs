@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 use tonic::Status;
 
-use crate::clients::{ClientLog, PREFIX, Write};
+use super::counters::{ClientLog, PREFIX, Write};
 use crate::problem::{Problem, TIMEOUT};
 use crate::schedule::Load;
 use crate::verdict::{self, RESOLUTION};
