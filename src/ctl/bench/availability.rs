@@ -20,6 +20,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use self::servers::Target;
 use crate::error::BenchError;
 use crate::options::Options;
+use crate::table::Table;
 
 pub(crate) struct Plan {
     /// Names and binaries of the servers. Norn is the last.
@@ -41,6 +42,10 @@ pub(crate) struct Plan {
 impl Plan {
     fn scaled(&self, count: usize) -> usize {
         (count / self.shrink).max(1)
+    }
+
+    fn server_names(&self) -> Vec<String> {
+        self.binaries.iter().map(|(name, _)| name.clone()).collect()
     }
 }
 
@@ -83,6 +88,49 @@ type Result<T> = std::result::Result<T, ScenarioError>;
 struct Cell {
     text: String,
     verdict: Verdict,
+    /// The numbers in the text.
+    figures: Vec<Figure>,
+}
+
+struct Figure {
+    /// This is empty for the figure that the row itself names.
+    name: &'static str,
+    unit: &'static str,
+    value: f64,
+}
+
+impl Cell {
+    fn new(text: String, verdict: Verdict) -> Cell {
+        Cell { text, verdict, figures: Vec::new() }
+    }
+
+    /// Adds a value of the figure that the row names.
+    fn with_value(self, value: f64, unit: &'static str) -> Cell {
+        self.with_figure("", value, unit)
+    }
+
+    fn with_figure(mut self, name: &'static str, value: f64, unit: &'static str) -> Cell {
+        self.figures.push(Figure { name, unit, value });
+        self
+    }
+
+    fn with_time(self, name: &'static str, time: Duration) -> Cell {
+        self.with_figure(name, time.as_secs_f64() * 1e3, "ms")
+    }
+
+    fn with_count(self, name: &'static str, count: usize) -> Cell {
+        self.with_figure(name, count as f64, "")
+    }
+
+    fn add_figures_to(&self, table: &mut Table, server: usize, row: &str) {
+        for figure in &self.figures {
+            let name = match figure.name {
+                "" => row.to_owned(),
+                name => format!("{row}: {name}"),
+            };
+            table.add(server, &name, figure.unit, figure.value);
+        }
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -119,8 +167,9 @@ impl Scenario {
 }
 
 pub(crate) struct AvailabilityResults {
-    /// In Markdown.
-    pub table: String,
+    /// A table with the texts, the goals and the verdicts.
+    pub markdown: String,
+    pub figures: Table,
     /// Number of measurements that ended with an error. A missed goal is one only in the matrix.
     pub failures: usize,
 }
@@ -152,7 +201,8 @@ fn run_scenarios(
     let files = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
 
-    let names: Vec<&str> = plan.binaries.iter().map(|(name, _)| name.as_str()).collect();
+    let names = plan.server_names();
+    let mut figures = Table::new("Scenarios", names.clone());
     let mut table = format!("| scenario | {} | goal | verdict |\n", names.join(" | "));
     table += &format!("{}|\n", "|---".repeat(names.len() + 3));
     let mut failures = 0;
@@ -164,11 +214,15 @@ fn run_scenarios(
             columns.push(measure(&target).unwrap_or_else(|error| {
                 failures += usize::from(matches!(error, ScenarioError::Failed(_)));
                 let text = error.to_string().replace(['|', '\n'], " ");
-                rows.iter().map(|_| Cell { text: text.clone(), verdict: Verdict::None }).collect()
+                rows.iter().map(|_| Cell::new(text.clone(), Verdict::None)).collect()
             }));
         }
         for (row, (description, goal)) in rows.iter().enumerate() {
             let cells: Vec<&Cell> = columns.iter().map(|column| &column[row]).collect();
+            for (server, cell) in cells.iter().enumerate() {
+                cell.add_figures_to(&mut figures, server, description);
+            }
+
             let texts: Vec<&str> = cells.iter().map(|cell| cell.text.as_str()).collect();
             let texts = texts.join(" | ");
             let verdict = verdict(&cells);
@@ -176,7 +230,7 @@ fn run_scenarios(
                 .expect("writing to a string");
         }
     }
-    Ok(AvailabilityResults { table, failures })
+    Ok(AvailabilityResults { markdown: table, figures, failures })
 }
 
 /// Whether Norn, whose cell is the last, has met the goal.

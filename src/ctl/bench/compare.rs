@@ -59,8 +59,10 @@ const DEFRAGMENT: &str = "max put latency during defragmentation";
 
 pub(crate) fn run(plan: &Plan) -> Result<ComparisonResults, BenchError> {
     let names: Vec<String> = plan.binaries.iter().map(|(name, _)| name.clone()).collect();
-    let mut figures =
-        ComparisonResults { costs: Table::new(names.clone()), speeds: Table::new(names) };
+    let mut figures = ComparisonResults {
+        costs: Table::new("Costs", names.clone()),
+        speeds: Table::new("Throughput and latency", names),
+    };
     for round in 0..plan.rounds {
         for (server, (name, binary)) in plan.binaries.iter().enumerate() {
             eprintln!("round {} of {}: {name}", round + 1, plan.rounds);

@@ -9,6 +9,7 @@ use crate::local_cluster::LocalCluster;
 use crate::options::{Options, WorkloadKind};
 use crate::process::rss_sum;
 use crate::run::{block_on, run_workload};
+use crate::table::Table;
 use crate::whole_store;
 
 pub(crate) struct Plan {
@@ -29,6 +30,38 @@ pub(crate) struct GrowthChart {
     pub x_name: &'static str,
     pub unit: &'static str,
     pub curves: Vec<Curve>,
+}
+
+impl GrowthChart {
+    pub(crate) fn table(&self) -> Table {
+        let servers = self.curves.iter().map(|curve| curve.name.clone()).collect();
+        let mut table = Table::new(self.title, servers);
+        for (server, curve) in self.curves.iter().enumerate() {
+            for (x, y) in &curve.points {
+                table.add(server, &format!("{x:.0} {}", self.x_name), self.unit, *y);
+            }
+        }
+        table
+    }
+
+    pub(crate) fn markdown(&self) -> String {
+        let mut text = format!("| {} |", self.x_name);
+        for curve in &self.curves {
+            text += &format!(" {} |", curve.name);
+        }
+        text += &format!("\n|---|{}\n", "---|".repeat(self.curves.len()));
+
+        // All servers were measured at the same sizes.
+        for (position, (x, _)) in self.curves[0].points.iter().enumerate() {
+            text += &format!("| {x:.0} |");
+            for curve in &self.curves {
+                let (_, y) = curve.points[position];
+                text += &format!(" {y:.2} {} |", self.unit);
+            }
+            text.push('\n');
+        }
+        text
+    }
 }
 
 const BY_KEYS: [(&str, &str, &str); 5] = [

@@ -105,7 +105,10 @@ const LONG_OPERATIONS: [(&str, LongOperation); 9] = [
 ];
 
 pub(crate) fn run(plan: &Plan) -> Result<Table> {
-    let mut table = Table::new(plan.binaries.iter().map(|(name, _)| name.clone()).collect());
+    let mut table = Table::new(
+        "Put latency during long operations",
+        plan.binaries.iter().map(|(name, _)| name.clone()).collect(),
+    );
     for (server, (name, binary)) in plan.binaries.iter().enumerate() {
         eprintln!("{name}");
         let dir = format!("nornbench-{}-beside-{server}", std::process::id());

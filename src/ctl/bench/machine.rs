@@ -4,6 +4,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use serde_json::{Value, json};
+
 /// Shortest gap that counts as a thread stall. Shorter ones come from caches and from the kernel's
 /// own work.
 const STALL_MIN: Duration = Duration::from_millis(1);
@@ -20,7 +22,7 @@ pub(crate) struct SchedulerStalls {
 
 /// Measures stalls for `duration`, with one thread per core that only reads the clock.
 pub(crate) fn measure_stalls(duration: Duration) -> SchedulerStalls {
-    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    let cores = cores();
     let watch = || {
         let begin = Instant::now();
         let mut last = begin;
@@ -68,13 +70,36 @@ fn first_output_line(program: &Path, args: &[&str]) -> Option<String> {
     Some(text.lines().next()?.trim().to_owned()).filter(|line| !line.is_empty())
 }
 
+fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
+}
+
+fn cpu_model() -> String {
+    read_proc_field("/proc/cpuinfo", "model name").unwrap_or_else(|| "unknown".to_owned())
+}
+
+/// The size of the memory as the kernel prints it, such as `8150000 kB`.
+fn memory_text() -> String {
+    read_proc_field("/proc/meminfo", "MemTotal").unwrap_or_default()
+}
+
+fn kernel_release() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default().trim().to_owned()
+}
+
 pub(crate) fn description() -> String {
-    let cpu =
-        read_proc_field("/proc/cpuinfo", "model name").unwrap_or_else(|| "unknown".to_owned());
-    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let memory = read_proc_field("/proc/meminfo", "MemTotal").unwrap_or_default();
-    let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    format!("{cores} cores of {cpu}, {memory}, Linux {}", kernel.trim())
+    format!("{} cores of {}, {}, Linux {}", cores(), cpu_model(), memory_text(), kernel_release())
+}
+
+pub(crate) fn json() -> Value {
+    let memory_kib = memory_text().trim_end_matches(" kB").parse::<u64>().ok();
+
+    json!({
+        "cores": cores(),
+        "cpu": cpu_model(),
+        "memory_bytes": memory_kib.map(|kib| kib * 1024),
+        "kernel": kernel_release(),
+    })
 }
 
 /// Name and version of a server, such as `etcd 3.7.1`.

@@ -100,8 +100,12 @@ const COUNT_ONLY: Flag = flag("count-only", Bool, "false", "only the number of k
 const KEYS_ONLY: Flag = flag("keys-only", Bool, "false", "keys without values");
 const NORN: Flag = flag("norn", Text, "", "path of nornd");
 const ETCD: Flag = flag("etcd", List, "", "path of etcd, or of several");
-const REPORT: Flag =
-    flag("report", Text, "", "directory for the report and its charts (default: print the report)");
+const REPORT: Flag = flag(
+    "report",
+    Text,
+    "",
+    "directory for the report, its charts and its JSON (default: print the report)",
+);
 
 static COMMANDS: &[CommandSpec] = &[
     spec(
@@ -520,14 +524,19 @@ fn run_availability(
     }
 }
 
-/// Writes a report into a directory, or prints it if that is empty.
-fn write_report(report: &publish::MarkdownReport, dir: &str) -> CommandResult {
-    if dir.is_empty() {
-        print!("{}", report.text);
-        return Ok(());
+/// Writes a report into the directory of `--report`, or prints it.
+fn write_report(report: &publish::Publication, line: &CommandLine) -> CommandResult {
+    let dir = line.text("report");
+    if !dir.is_empty() {
+        return report.write(Path::new(dir)).map_err(|error| error_exit(format!("{dir}: {error}")));
     }
 
-    report.write(Path::new(dir)).map_err(|error| error_exit(format!("{dir}: {error}")))
+    if line.bool("json") {
+        println!("{}", report.results);
+    } else {
+        print!("{}", report.markdown);
+    }
+    Ok(())
 }
 
 fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options) -> CommandResult {
@@ -543,13 +552,13 @@ fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options
         "availability" => {
             let results = run_availability(line, scenario_plan(line, binaries, base))?;
             failures = results.failures;
-            publish::availability_report(&results.table, args)
+            publish::availability_report(&results, args)
         }
         "large-store" => {
             let plan = scenario_plan(line, binaries, base);
             let results = availability::run_large_store(&plan).map_err(error_exit)?;
             failures = results.failures;
-            publish::large_store_report(&results.table, args)
+            publish::large_store_report(&results, args)
         }
         "compare" => {
             let plan = compare::Plan {
@@ -597,6 +606,6 @@ fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options
             publish::stress_report(&stress::run(&plan).map_err(error_exit)?, args)
         }
     };
-    write_report(&pages, line.text("report"))?;
+    write_report(&pages, line)?;
     if failures > 0 { failed(format!("{failures} measurements have failed")) } else { Ok(()) }
 }

@@ -38,7 +38,8 @@ const OVERLOAD_CONNS: usize = 100;
 const STALL_MEASUREMENT: Duration = Duration::from_secs(5);
 
 pub(crate) fn run(plan: &Plan) -> Result<Table, BenchError> {
-    let mut table = Table::new(plan.binaries.iter().map(|(name, _)| name.clone()).collect());
+    let mut table =
+        Table::new("Under load", plan.binaries.iter().map(|(name, _)| name.clone()).collect());
     for (nodes, title) in NODES {
         let mut first_peak = None;
         for (server, (name, binary)) in plan.binaries.iter().enumerate() {

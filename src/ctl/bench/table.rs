@@ -2,30 +2,41 @@
 
 use std::fmt::Write as _;
 
+use serde_json::{Value, json};
+
 pub(crate) struct Row {
     pub name: String,
-    pub unit: &'static str,
+    pub unit: String,
     /// Values of the rounds, with one list per server.
     pub values: Vec<Vec<f64>>,
 }
 
 pub(crate) struct Table {
+    pub title: String,
     pub servers: Vec<String>,
     pub rows: Vec<Row>,
 }
 
 impl Table {
-    pub(crate) fn new(servers: Vec<String>) -> Table {
-        Table { servers, rows: Vec::new() }
+    pub(crate) fn new(title: &str, servers: Vec<String>) -> Table {
+        Table { title: title.to_owned(), servers, rows: Vec::new() }
     }
 
-    pub(crate) fn add(&mut self, server: usize, name: &str, unit: &'static str, value: f64) {
+    pub(crate) fn add(&mut self, server: usize, name: &str, unit: &str, value: f64) {
         let at = self.rows.iter().position(|row| row.name == name).unwrap_or_else(|| {
             let values = vec![Vec::new(); self.servers.len()];
-            self.rows.push(Row { name: name.to_owned(), unit, values });
+            self.rows.push(Row { name: name.to_owned(), unit: unit.to_owned(), values });
             self.rows.len() - 1
         });
         self.rows[at].values[server].push(value);
+    }
+
+    /// A value that is not finite becomes `null`.
+    pub(crate) fn json(&self) -> Value {
+        let row = |row: &Row| json!({ "name": row.name, "unit": row.unit, "values": row.values });
+        let rows: Vec<Value> = self.rows.iter().map(row).collect();
+
+        json!({ "title": self.title, "servers": self.servers, "rows": rows })
     }
 
     /// Formats the table as Markdown. The last server is the baseline for the ratios.
@@ -84,7 +95,7 @@ mod tests {
 
     #[test]
     fn row_shows_mean_spread_and_ratio() {
-        let mut table = Table::new(vec!["etcd".to_owned(), "norn".to_owned()]);
+        let mut table = Table::new("costs", vec!["etcd".to_owned(), "norn".to_owned()]);
         table.add(0, "put", "us", 48.0);
         table.add(1, "put", "us", 3.0);
         table.add(1, "put", "us", 5.0);

@@ -28,6 +28,23 @@ fn leader_faults_are_measured() {
 }
 
 #[test]
+fn results_are_written_as_json_beside_the_report() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = Command::new(nornbench_path());
+    command.args(["availability", "--only=killed", "--duration=300ms", "--rounds=1"]);
+    command.arg("--norn").arg(server_path()).arg("--report").arg(dir.path());
+    run(&mut command, Duration::from_secs(180)).ok();
+
+    let json = std::fs::read_to_string(dir.path().join("AVAILABILITY.json")).unwrap();
+    let results: serde_json::Value = serde_json::from_str(&json).unwrap();
+    let row = &results["tables"][0]["rows"][0];
+    assert_eq!(row["name"], "leader killed: median time without writes");
+    assert_eq!(row["unit"], "ms");
+    assert!(row["values"][0][0].as_f64() > Some(0.0), "{row}");
+    assert!(dir.path().join("AVAILABILITY.md").exists());
+}
+
+#[test]
 fn top_names_the_client_of_each_flood() {
     let cells = cells("flood");
     assert_eq!(cells.len(), 8);

@@ -56,7 +56,8 @@ fn measure(target: &Target<'_>) -> Result<Cell> {
         p99.div_duration_f64(p99_warm),
         cold.errors
     );
-    Ok(Cell { text, verdict: Verdict::Met(cold.errors == 0 && p99 <= 2 * p99_warm) })
+    let cell = Cell::new(text, Verdict::Met(cold.errors == 0 && p99 <= 2 * p99_warm));
+    Ok(cell.with_time("p99", p99).with_time("warm p99", p99_warm).with_count("errors", cold.errors))
 }
 
 /// Returns the latencies of the quiet client's puts, and of the reads.

@@ -121,7 +121,12 @@ fn kill_leader(target: &Target<'_>) -> Result<Cell> {
     gaps.sort();
     let median = gaps[gaps.len() / 2];
     let [least, text, most] = [gaps[0], median, gaps[gaps.len() - 1]].map(milliseconds);
-    Ok(Cell { text: format!("{text} ({least} to {most})"), verdict: Verdict::TenthOfEtcd(median) })
+
+    let mut cell = Cell::new(format!("{text} ({least} to {most})"), Verdict::TenthOfEtcd(median));
+    for gap in gaps {
+        cell = cell.with_value(gap.as_secs_f64() * 1e3, "ms");
+    }
+    Ok(cell)
 }
 
 fn hang_disk(target: &Target<'_>) -> Result<Cell> {
@@ -179,8 +184,13 @@ async fn observe_degraded<F>(
         true => format!("no writes in the last {:.0} s of the fault", at_end.as_secs_f64()),
         false => format!("{} without writes", milliseconds(longest.max(at_end))),
     };
-    Ok(Cell {
-        text: format!("{writes}; {expired} of {LEASES} leases expired"),
-        verdict: Verdict::Met(!is_stopped && longest <= 3 * ELECTION_TIMEOUT && expired == 0),
-    })
+    let text = format!("{writes}; {expired} of {LEASES} leases expired");
+    let is_met = !is_stopped && longest <= 3 * ELECTION_TIMEOUT && expired == 0;
+
+    let cell = Cell::new(text, Verdict::Met(is_met)).with_count("expired leases", expired);
+    if is_stopped {
+        Ok(cell.with_figure("outage until the end of the fault", at_end.as_secs_f64(), "s"))
+    } else {
+        Ok(cell.with_time("longest outage", longest.max(at_end)))
+    }
 }

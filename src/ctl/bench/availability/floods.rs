@@ -86,7 +86,7 @@ fn measure(target: &Target<'_>, flood: Flood) -> Result<Vec<Cell>> {
             let top = async {
                 match target.is_norn {
                     true => time_to_name(endpoint, flood).await,
-                    false => Ok(Cell { text: "no such tool".to_owned(), verdict: Verdict::None }),
+                    false => Ok(Cell::new("no such tool".to_owned(), Verdict::None)),
                 }
             };
             tokio::try_join!(quiet_client(endpoint, plan.duration, true), top)
@@ -105,7 +105,11 @@ fn measure(target: &Target<'_>, flood: Flood) -> Result<Vec<Cell>> {
         milliseconds(p99_alone),
         p99.div_duration_f64(p99_alone)
     );
-    Ok(vec![Cell { text, verdict: Verdict::Met(errors == 0 && p99 <= 3 * p99_alone) }, top])
+    let quiet = Cell::new(text, Verdict::Met(errors == 0 && p99 <= 3 * p99_alone))
+        .with_time("p99", p99)
+        .with_time("p99 alone", p99_alone)
+        .with_count("errors", errors);
+    Ok(vec![quiet, top])
 }
 
 /// Samples as `nornctl top` does by default, until the flooder is in the first row.
@@ -119,10 +123,11 @@ async fn time_to_name(endpoint: &str, flood: Flood) -> Result<Cell> {
         if rows.first().is_some_and(|row| row.name.starts_with(FLOODER.to_string().as_bytes())) {
             let took = began.elapsed();
             let text = format!("{:.1} s", took.as_secs_f64());
-            return Ok(Cell { text, verdict: Verdict::Met(took <= TOP_GOAL) });
+            let cell = Cell::new(text, Verdict::Met(took <= TOP_GOAL));
+            return Ok(cell.with_value(took.as_secs_f64(), "s"));
         }
     }
-    Ok(Cell { text: format!("not within {TOP_TIMEOUT:?}"), verdict: Verdict::Met(false) })
+    Ok(Cell::new(format!("not within {TOP_TIMEOUT:?}"), Verdict::Met(false)))
 }
 
 /// Runs until it is cancelled or fails.

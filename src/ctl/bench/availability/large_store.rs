@@ -170,7 +170,11 @@ impl Cost {
             && self.read_bytes < small.read_bytes * u64::from(factor_max);
 
         let text = format!("{}; a tenth: {}", describe(self), describe(small));
-        Cell { text, verdict: Verdict::Met(is_met) }
+        Cell::new(text, Verdict::Met(is_met))
+            .with_time("CPU time", self.cpu)
+            .with_time("CPU time with a tenth", small.cpu)
+            .with_figure("reads", self.read_bytes as f64 / 1e6, "MB")
+            .with_figure("reads with a tenth", small.read_bytes as f64 / 1e6, "MB")
     }
 }
 

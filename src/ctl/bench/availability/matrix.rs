@@ -14,6 +14,7 @@ pub(crate) use self::load::ClientPrograms;
 use self::measure::{Measurement, measure};
 use super::servers::Target;
 use super::{AvailabilityResults, Plan, Result};
+use crate::table::Table;
 
 /// Goals: Norn's throughput relative to etcd's, the events of the slowest watcher relative to the
 /// fastest one's, the quiet client's p99 relative to its p99 alone, and resident memory with the
@@ -22,6 +23,9 @@ const THROUGHPUT_RATIO_MIN: f64 = 0.9;
 const WATCHER_RATIO_MIN: f64 = 0.5;
 const QUIET_RATIO_MAX: f64 = 3.0;
 const SMALL_BUDGET_MEMORY_MAX: u64 = 256_000_000;
+
+/// Norn's position among the two servers.
+const NORN: usize = 1;
 
 const RESULT_COLUMNS: [&str; 7] = [
     "errors that etcd does not give",
@@ -45,6 +49,7 @@ pub(crate) fn run(
     let norn = target(plan.binaries.len() - 1, true);
     let columns = [&Case::COLUMNS[..], &RESULT_COLUMNS].concat();
     let mut table = format!("| {} |\n{}|\n", columns.join(" | "), "|---".repeat(columns.len()));
+    let mut figures = Table::new("Workload matrix", plan.server_names());
     let mut baselines = BTreeMap::new();
     let mut failures = 0;
     let cases = selection.cases();
@@ -54,13 +59,55 @@ pub(crate) fn run(
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => entry.insert(measure(&etcd, case, programs)),
         };
-        let (results, is_met) = describe(case, baseline, &measure(&norn, case, programs));
+        let measured = measure(&norn, case, programs);
+        let (results, is_met) = describe(case, baseline, &measured);
         failures += usize::from(!is_met);
+        add_figures(&mut figures, case, baseline, &measured, is_met);
+
         let row = format!("| {} | {} |\n", case.names().join(" | "), results.join(" | "));
         eprint!("{} of {}: {row}", number + 1, cases.len());
         table += &row;
     }
-    AvailabilityResults { table, failures }
+    AvailabilityResults { markdown: table, figures, failures }
+}
+
+/// A case in which a run has failed has only its verdict.
+fn add_figures(
+    table: &mut Table,
+    case: &Case,
+    etcd: &Result<Measurement>,
+    norn: &Result<Measurement>,
+    is_met: bool,
+) {
+    let case_name = case.names().join(", ");
+    let mut add = |server: usize, figure: &str, unit: &str, value: f64| {
+        table.add(server, &format!("{case_name}: {figure}"), unit, value);
+    };
+
+    add(NORN, "missed a goal", "", f64::from(u8::from(!is_met)));
+    let (Ok(etcd), Ok(norn)) = (etcd, norn) else { return };
+
+    for (server, measured) in [etcd, norn].into_iter().enumerate() {
+        add(server, "throughput", &format!("{}/s", case.workload.unit()), measured.per_second);
+        add(server, "peak memory", "MB", measured.peak_memory as f64 / 1e6);
+        if let Some(ratio) = measured.watcher_ratio {
+            add(server, "slowest/fastest watcher", "", ratio);
+        }
+        if let Some(ratio) = measured.quiet_ratio {
+            add(server, "quiet p99 ratio", "", ratio);
+        }
+    }
+
+    let errors: u64 = own_errors(etcd, norn).map(|(_, count)| count).sum();
+    add(NORN, "errors that etcd does not give", "", errors as f64);
+}
+
+/// Norn's errors that etcd does not give, with their counts.
+fn own_errors<'a>(
+    etcd: &'a Measurement,
+    norn: &'a Measurement,
+) -> impl Iterator<Item = (&'a String, &'a u64)> {
+    norn.errors.iter().filter(move |(error, _)| !etcd.errors.contains_key(*error))
 }
 
 /// The texts for [`RESULT_COLUMNS`], and whether all goals are met.
@@ -88,8 +135,8 @@ fn describe(
 
 /// Each result, and whether it meets its goal.
 fn compare(case: &Case, etcd: &Measurement, norn: &Measurement) -> [(String, bool); 6] {
-    let own_errors = norn.errors.iter().filter(|(error, _)| !etcd.errors.contains_key(*error));
-    let errors: Vec<_> = own_errors.map(|(error, count)| format!("{count} x {error}")).collect();
+    let errors: Vec<_> =
+        own_errors(etcd, norn).map(|(error, count)| format!("{count} x {error}")).collect();
     let ratio = norn.per_second / etcd.per_second;
     let rates =
         format!("{:.1}, {:.1} {}/s", norn.per_second, etcd.per_second, case.workload.unit());

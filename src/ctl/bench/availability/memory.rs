@@ -87,7 +87,7 @@ fn measure(target: &Target<'_>, case: Case, count: usize) -> Result<Cell> {
     });
     let Some(growth) = growth else {
         let text = format!("killed at {} MB", plan.memory_cap / 1_000_000);
-        return Ok(Cell { text, verdict: Verdict::Met(false) });
+        return Ok(Cell::new(text, Verdict::Met(false)).with_count("killed", 1));
     };
     let megabytes = growth / 1_000_000;
     let elections = term()? - term_before;
@@ -101,7 +101,13 @@ fn measure(target: &Target<'_>, case: Case, count: usize) -> Result<Cell> {
         text += &format!("; this build has no `{BUDGET_FLAG}`");
     }
     let is_met = megabytes * 2 <= BUDGET_MB * 3 && elections == 0 && matches!(errors, Ok(0));
-    Ok(Cell { text, verdict: Verdict::Met(is_met) })
+
+    // A client that has given up counts as one error.
+    Ok(Cell::new(text, Verdict::Met(is_met))
+        .with_count("killed", 0)
+        .with_figure("growth", megabytes as f64, "MB")
+        .with_count("elections", elections as usize)
+        .with_count("errors", errors.unwrap_or(1)))
 }
 
 /// The peak resident memory until `is_done`. `None` if it exceeded `cap`, and the server was killed

@@ -61,12 +61,15 @@ fn measure(target: &Target<'_>) -> Result<Vec<Cell>> {
     latencies_ms.sort_by(f64::total_cmp);
     ratios.sort_by(f64::total_cmp);
     let median_ms = latencies_ms[RUNS / 2];
+
+    let text = format!("{} ms at {} puts a second", describe(&latencies_ms), load.rate);
+    let verdict = Verdict::PercentOfEtcd { figure: median_ms, percent: 100.0 };
+    let latency = Cell::new(text, verdict).with_value(median_ms, "ms");
+    let ratio = Cell::new(describe(&ratios), Verdict::Met(ratios[RUNS - 1] < 3.0));
+
     Ok(vec![
-        Cell {
-            text: format!("{} ms at {} puts a second", describe(&latencies_ms), load.rate),
-            verdict: Verdict::PercentOfEtcd { figure: median_ms, percent: 100.0 },
-        },
-        Cell { text: describe(&ratios), verdict: Verdict::Met(ratios[RUNS - 1] < 3.0) },
+        latency.with_figure("rate", load.rate as f64, "op/s"),
+        ratio.with_value(ratios[RUNS / 2], ""),
     ])
 }
 

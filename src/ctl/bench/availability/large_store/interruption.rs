@@ -117,7 +117,9 @@ fn measure(target: &Target<'_>, fault: Fault) -> Result<Cell> {
 
     let repeated = relays.snapshot_bytes().saturating_sub(snapshot_bytes);
     let text = format!("{} MB of {} MB", repeated / 1_000_000, snapshot_bytes / 1_000_000);
-    Ok(Cell { text, verdict: Verdict::Met(repeated < snapshot_bytes / 5) })
+    Ok(Cell::new(text, Verdict::Met(repeated < snapshot_bytes / 5))
+        .with_figure("sent again", repeated as f64 / 1e6, "MB")
+        .with_figure("snapshot", snapshot_bytes as f64 / 1e6, "MB"))
 }
 
 /// Starts the new member, injects the fault after `fault_at` bytes, and waits until it serves.

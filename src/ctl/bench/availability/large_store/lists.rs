@@ -58,7 +58,7 @@ fn measure_cold_page(target: &Target<'_>) -> Result<Cell> {
     })?;
 
     let text = format!("{}; the gets: {}", milliseconds(page), milliseconds(gets));
-    Ok(Cell { text, verdict: Verdict::Met(page <= gets) })
+    Ok(Cell::new(text, Verdict::Met(page <= gets)).with_time("page", page).with_time("gets", gets))
 }
 
 fn time_cold(servers: &Servers, read: impl AsyncFn(&Client) -> Result<()>) -> Result<Duration> {

@@ -70,14 +70,19 @@ fn measure(target: &Target<'_>) -> Result<Vec<Cell>> {
 
     let seconds = elapsed.as_secs_f64();
     let time = Verdict::PercentOfEtcd { figure: seconds, percent: 50.0 };
+    let gigabytes = data_bytes / 1e9;
+    let shares = format!("leader {leader_share:.2}, new member {joiner_share:.2}");
     Ok(vec![
-        Cell { text: format!("{seconds:.1} s for {:.1} GB", data_bytes / 1e9), verdict: time },
-        Cell { text: transfers.to_string(), verdict: Verdict::Met(transfers == 1) },
-        Cell { text: format!("+{growth} MB"), verdict: Verdict::Met(growth < 256) },
-        Cell {
-            text: format!("leader {leader_share:.2}, new member {joiner_share:.2}"),
-            verdict: Verdict::Met(leader_share.max(joiner_share) < 1.3),
-        },
+        Cell::new(format!("{seconds:.1} s for {gigabytes:.1} GB"), time)
+            .with_value(seconds, "s")
+            .with_figure("data", gigabytes, "GB"),
+        Cell::new(transfers.to_string(), Verdict::Met(transfers == 1))
+            .with_value(transfers as f64, ""),
+        Cell::new(format!("+{growth} MB"), Verdict::Met(growth < 256))
+            .with_value(growth as f64, "MB"),
+        Cell::new(shares, Verdict::Met(leader_share.max(joiner_share) < 1.3))
+            .with_figure("leader", leader_share, "")
+            .with_figure("new member", joiner_share, ""),
     ])
 }
 

@@ -56,7 +56,8 @@ fn measure_disk(target: &Target<'_>) -> Result<Cell> {
 
     let figure = (written_sum(&servers.pids()) - before) as f64 / count as f64;
     let text = format!("{:.1} kB per put", figure / 1e3);
-    Ok(Cell { text, verdict: Verdict::PercentOfEtcd { figure, percent: 100.0 } })
+    let verdict = Verdict::PercentOfEtcd { figure, percent: 100.0 };
+    Ok(Cell::new(text, verdict).with_figure("per put", figure / 1e3, "kB"))
 }
 
 fn put(key: usize, value_bytes: usize) -> pb::PutRequest {
@@ -87,12 +88,16 @@ fn measure_memory(target: &Target<'_>, keys: usize, budget: &str) -> Result<Cell
     let flood = (0..target.plan.scaled(FLOOD_CONNECTIONS))
         .map(|connection| write_large_values(&servers, connection, target.plan.duration));
     block_on(try_join_all(flood))?;
+    let flooded = peak_megabytes();
 
     let text = format!(
-        "{loaded} MB loaded; {churned} MB after updates, a compaction and a list; {} MB in a flood",
-        peak_megabytes()
+        "{loaded} MB loaded; {churned} MB after updates, a compaction and a list; \
+         {flooded} MB in a flood"
     );
-    Ok(Cell { text, verdict: Verdict::None })
+    Ok(Cell::new(text, Verdict::None)
+        .with_figure("loaded", loaded as f64, "MB")
+        .with_figure("after updates", churned as f64, "MB")
+        .with_figure("in a flood", flooded as f64, "MB"))
 }
 
 /// Writes on a connection of its own. The flood may overload the disk, so calls may fail.
