@@ -16,6 +16,10 @@ pub(crate) enum BenchError {
     Decode(#[from] prost::DecodeError),
     #[error(transparent)]
     Tls(norn_client::Error),
+    #[error("invalid JSON: {0}")]
+    Json(#[source] serde_json::Error),
+    #[error("not the results of a comparison")]
+    NotResults,
     #[error(transparent)]
     Task(tokio::task::JoinError),
     #[error("a thread of the load generator panicked")]

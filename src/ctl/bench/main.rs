@@ -188,6 +188,16 @@ static COMMANDS: &[CommandSpec] = &[
     ),
     spec(
         OTHER,
+        "chart",
+        "Prints an SVG of the ratios in the JSON results of a comparison",
+        &[
+            flag("results", Text, "", "path of the results"),
+            flag("title", Text, "First server relative to Norn", "text above the bars"),
+            flag("caption", Text, "", "text below the axis"),
+        ],
+    ),
+    spec(
+        OTHER,
         "compare",
         "Benchmarks each server and prints a table of ratios",
         &[
@@ -372,6 +382,10 @@ fn run_command(args: &[String]) -> CommandResult {
         ParseOutcome::Run(line) => line,
     };
     let name = line.path[0];
+    if name == "chart" {
+        return print_chart(&line);
+    }
+
     let kind = match name {
         "overwrite" => WorkloadKind::Overwrite,
         "list" => WorkloadKind::List,
@@ -412,6 +426,19 @@ fn run_command(args: &[String]) -> CommandResult {
             }
         }
     }
+}
+
+fn print_chart(line: &CommandLine) -> CommandResult {
+    let path = line.text("results");
+    if path.is_empty() {
+        return bad_args("--results is required");
+    }
+
+    let tables = publish::read_tables(Path::new(path));
+    let tables = tables.map_err(|error| error_exit(format!("{path}: {error}")))?;
+    let tables: Vec<_> = tables.iter().collect();
+    print!("{}", chart::bar_chart(line.text("title"), line.text("caption"), &tables));
+    Ok(())
 }
 
 fn refuse_live_store(options: &Options) -> CommandResult {

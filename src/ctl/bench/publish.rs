@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use crate::availability::AvailabilityResults;
 use crate::compare::ComparisonResults;
+use crate::error::BenchError;
 use crate::growth::GrowthChart;
 use crate::table::Table;
 use crate::{chart, machine};
@@ -55,6 +56,14 @@ impl Publication {
     }
 }
 
+/// Reads the tables from the JSON file of a comparison.
+pub(crate) fn read_tables(path: &Path) -> Result<Vec<Table>, BenchError> {
+    let results: Value = serde_json::from_slice(&std::fs::read(path)?).map_err(BenchError::Json)?;
+    let tables = results["tables"].as_array().ok_or(BenchError::NotResults)?;
+
+    tables.iter().map(|table| Table::from_json(table).ok_or(BenchError::NotResults)).collect()
+}
+
 /// The command line without its paths: they mean nothing to readers, and may be private.
 fn redacted_command(args: &[String]) -> String {
     let name = |arg: &str| arg.rsplit('/').next().unwrap_or_default().to_owned();
@@ -76,12 +85,6 @@ pub(crate) fn comparison_report(figures: &ComparisonResults, args: &[String]) ->
     let last = figures.costs.servers.len() - 1;
     let first = &figures.costs.servers[0];
     let norn = &figures.costs.servers[last];
-    let ratios: Vec<(String, f64)> = figures
-        .costs
-        .rows
-        .iter()
-        .filter_map(|row| Some((row.name.clone(), row.ratio(0)?)))
-        .collect();
     let title = format!("Cost of {first} relative to {norn}");
     let text = format!(
         "# Norn compared with etcd\n\n\
@@ -94,8 +97,10 @@ pub(crate) fn comparison_report(figures: &ComparisonResults, args: &[String]) ->
         figures.costs.markdown(),
         figures.speeds.markdown(),
     );
-    let charts =
-        vec![ChartFile { name: "ratios.svg".to_owned(), svg: chart::bar_chart(&title, &ratios) }];
+    let charts = vec![ChartFile {
+        name: "ratios.svg".to_owned(),
+        svg: chart::bar_chart(&title, "", &[&figures.costs]),
+    }];
     Publication {
         charts,
         ..Publication::new("REPORT", text, &[&figures.costs, &figures.speeds], args)

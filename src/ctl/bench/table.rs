@@ -39,6 +39,28 @@ impl Table {
         json!({ "title": self.title, "servers": self.servers, "rows": rows })
     }
 
+    /// Reads what [`Table::json`] writes, and leaves out the values that are `null`.
+    pub(crate) fn from_json(table: &Value) -> Option<Table> {
+        let text = |value: &Value| value.as_str().map(str::to_owned);
+        let numbers = |list: &Value| -> Option<Vec<f64>> {
+            Some(list.as_array()?.iter().filter_map(Value::as_f64).collect())
+        };
+
+        let mut rows = Vec::new();
+        for row in table["rows"].as_array()? {
+            let values = row["values"].as_array()?.iter().map(numbers).collect::<Option<_>>()?;
+            rows.push(Row { name: text(&row["name"])?, unit: text(&row["unit"])?, values });
+        }
+
+        let servers = table["servers"].as_array()?.iter().map(text).collect::<Option<_>>()?;
+        Some(Table { title: text(&table["title"])?, servers, rows })
+    }
+
+    /// The name of each row that has a ratio of the first server to the last, with that ratio.
+    pub(crate) fn ratios(&self) -> impl Iterator<Item = (&str, f64)> {
+        self.rows.iter().filter_map(|row| Some((row.name.as_str(), row.ratio(0)?)))
+    }
+
     /// Formats the table as Markdown. The last server is the baseline for the ratios.
     pub(crate) fn markdown(&self) -> String {
         let others = self.servers.len() - 1;

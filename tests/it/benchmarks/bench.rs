@@ -73,6 +73,23 @@ fn one_shot_commands_print_a_summary() {
 }
 
 #[test]
+fn chart_draws_the_ratios_of_results() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let chart = |results: Value| {
+        std::fs::write(&file, results.to_string()).unwrap();
+        run(Command::new(nornbench_path()).args(["chart", "--results"]).arg(file.path()), TIMEOUT)
+    };
+
+    let row = serde_json::json!({"name": "put", "unit": "us", "values": [[40, 50], [10, null]]});
+    let table = serde_json::json!({"title": "Costs", "servers": ["etcd", "Norn"], "rows": [row]});
+    let svg = chart(serde_json::json!({"tables": [table]})).ok();
+    assert!(svg.contains(">put<") && svg.contains(">4.5×<"), "{svg}");
+
+    let refused = chart(serde_json::json!({"tables": [{}]}));
+    assert!(refused.stderr.contains("not the results of a comparison"), "{refused:?}");
+}
+
+#[test]
 fn errors_are_counted_by_code_and_message() {
     let server = Server::start_with(ServerSetup::single_member().flag("--max-request-bytes=100"));
     let report = json_report(&server, &["put"]);
