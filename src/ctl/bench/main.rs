@@ -15,7 +15,6 @@ mod lease;
 mod live_store;
 mod local_cluster;
 mod machine;
-mod nodes;
 mod options;
 mod process;
 mod production;
@@ -328,7 +327,7 @@ fn parse_options(line: &CommandLine, kind: WorkloadKind) -> CommandResult<Option
         seed: line.int("seed") as u64,
         pids: pids.or_else(|e| bad_args(format!("bad --pid: {e}")))?,
         nodes: count("nodes") as u64,
-        compact_interval: nodes::COMPACT_INTERVAL,
+        compact_interval: kube::nodes::COMPACT_INTERVAL,
         watchers: count("watchers").max(1),
         streams: count("streams").max(1),
         watched_keys: count("watched-keys").max(1) as u64,

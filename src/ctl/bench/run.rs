@@ -12,9 +12,10 @@ use tokio::task::{JoinHandle, LocalSet, spawn_local};
 
 use crate::error::BenchError;
 use crate::histogram::Histogram;
+use crate::kube::{self, closed_loop, nodes};
 use crate::options::{Options, WorkloadKind};
 use crate::shared::RunState;
-use crate::{fan_out, kube, lease, nodes, process, unary};
+use crate::{fan_out, lease, process, unary};
 
 /// Time allowed for calls that are still in flight when the run ends.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -166,9 +167,9 @@ async fn start_load(
         WorkloadKind::Kube => {
             compactor = Some(spawn_local(kube::compact_periodically(
                 Rc::clone(shared),
-                kube::COMPACT_INTERVAL,
+                closed_loop::COMPACT_INTERVAL,
             )));
-            tasks = spawn_per_connection(shared, kube::run_connection);
+            tasks = spawn_per_connection(shared, closed_loop::run_connection);
         }
         WorkloadKind::Nodes => {
             let apiservers = nodes::fill(shared).await?;

@@ -16,7 +16,7 @@ use norn_proto::etcdserverpb::watch_request::RequestUnion;
 use prost::Message as _;
 use tokio::time::timeout;
 
-use crate::kube;
+use super::{LEASE_BYTES, LEASES, PODS, open_watch};
 use crate::requests::{self, GRANT, TXN};
 use crate::shared::RunState;
 use crate::status::CallFailure;
@@ -36,7 +36,6 @@ const PODS_PER_NODE: f64 = 0.001;
 /// Number of pods per node at the start.
 const FIRST_PODS: u64 = 5;
 
-const LEASE_BYTES: usize = 400;
 const NODE_BYTES: usize = 6_000;
 const POD_BYTES: usize = 2_000;
 
@@ -53,8 +52,7 @@ const FILL_PUTS: usize = 100;
 /// Pause of the loop while nothing is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-const RESOURCES: [&str; 4] = [LEASES, NODES, "/nornbench/pods/", "/nornbench/events/"];
-const LEASES: &str = "/nornbench/leases/";
+const RESOURCES: [&str; 4] = [LEASES, NODES, PODS, "/nornbench/events/"];
 const NODES: &str = "/nornbench/minions/";
 
 /// An object that one apiserver writes.
@@ -296,7 +294,7 @@ pub(crate) fn watches(
 
 async fn watch(shared: Rc<RunState>, index: usize, resource: &'static str) -> io::Result<()> {
     let mut wire = shared.connect(index).await?;
-    let stream = kube::open_watch(&mut wire, resource);
+    let stream = open_watch(&mut wire, resource);
     let progress_request = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
     let progress_request =
         pb::WatchRequest { request_union: Some(progress_request) }.encode_to_vec();
