@@ -4,6 +4,7 @@
 mod availability;
 mod capacity;
 mod chart;
+mod commands;
 mod compare;
 mod error;
 mod fan_out;
@@ -37,258 +38,13 @@ use std::time::Duration;
 use availability::{AvailabilityResults, matrix};
 use error::BenchError;
 use norn_command::exit::{self, CommandError, CommandResult, bad_args, failed};
-use norn_command::flags::FlagKind::{Bool, Int, List, Text, Time};
-use norn_command::flags::{CliSpec, CommandLine, CommandSpec, Flag, ParseOutcome, flag};
+use norn_command::flags::{CommandLine, ParseOutcome};
 use norn_ctl::tls;
 use options::{Options, WorkloadKind};
 use run::block_on;
 
-const LOAD: &str = "Workloads";
-const OTHER: &str = "Other commands";
 /// The default of `--duration` in the workload matrix. Its diagonal then takes three minutes.
 const MATRIX_DURATION: Duration = Duration::from_secs(3);
-
-const fn spec(
-    group: &'static str,
-    name: &'static str,
-    about: &'static str,
-    flags: &'static [Flag],
-) -> CommandSpec {
-    CommandSpec { name, usage: "", about, group, flags, subs: &[] }
-}
-
-static GLOBALS: &[Flag] = &[
-    flag("endpoints", List, "127.0.0.1:2379", "endpoints; connections are spread over them"),
-    flag(
-        "cacert",
-        Text,
-        "",
-        "CA bundle that server certificates of https endpoints must be signed by",
-    ),
-    flag("cert", Text, "", "client certificate"),
-    flag("key", Text, "", "key of the client certificate"),
-    flag("insecure-skip-tls-verify", Bool, "false", "do not verify server certificates"),
-    flag("clients", Int, "100", "calls in flight"),
-    flag("conns", Int, "10", "connections"),
-    flag("key-bytes", Int, "16", "length of keys"),
-    flag("value-bytes", Int, "256", "length of values"),
-    flag("keys", Int, "10000", "number of different keys"),
-    flag("duration", Time, "10s", "how long to measure"),
-    flag("warmup", Time, "2s", "warm-up time before measuring"),
-    flag(
-        "rate",
-        Int,
-        "0",
-        "calls per second (0: closed loop); latency counts from when a call was due",
-    ),
-    flag("seed", Int, "1", "seed of keys and values"),
-    flag("pid", List, "", "server processes whose cost is reported (repeatable)"),
-    flag(
-        "disposable",
-        Bool,
-        "false",
-        "run although the store has other keys; the run may fill, overwrite or compact it",
-    ),
-    flag("json", Bool, "false", "one JSON object instead of a table"),
-];
-
-const SERIALIZABLE: Flag =
-    flag("serializable", Bool, "false", "read from the member's local state");
-const LIMIT: Flag = flag("limit", Int, "1000", "keys per range");
-const COUNT_ONLY: Flag = flag("count-only", Bool, "false", "only the number of keys");
-const KEYS_ONLY: Flag = flag("keys-only", Bool, "false", "keys without values");
-const NORN: Flag = flag("norn", Text, "", "path of nornd");
-const ETCD: Flag = flag("etcd", List, "", "path of etcd, or of several");
-const REPORT: Flag = flag(
-    "report",
-    Text,
-    "",
-    "directory for the report, its charts and its JSON (default: print the report)",
-);
-
-static COMMANDS: &[CommandSpec] = &[
-    spec(
-        OTHER,
-        "large-store",
-        "Starts each server and measures whether costs follow the work or the size of the store",
-        &[
-            NORN,
-            ETCD,
-            REPORT,
-            flag(
-                "only",
-                List,
-                "",
-                "only scenarios whose name contains one of these, such as \"page\"",
-            ),
-            flag("shrink", Int, "1", "divide the sizes, 8 GB and ten million keys, by this"),
-        ],
-    ),
-    spec(
-        OTHER,
-        "availability",
-        "Starts each server and measures the effects of failed leaders and of heavy clients",
-        &[
-            NORN,
-            ETCD,
-            REPORT,
-            flag(
-                "only",
-                List,
-                "",
-                "only scenarios whose name contains one of these, such as \"flood\"",
-            ),
-            flag("rounds", Int, "9", "times that the leader is killed"),
-            flag("shrink", Int, "1", "divide the numbers of requests, watchers and keys by this"),
-            flag("memory-cap-mb", Int, "3000", "kill a server whose resident memory exceeds this"),
-            flag(
-                "matrix",
-                Text,
-                "",
-                "run the workload matrix instead of the scenarios: \"diagonal\" or \"all\"",
-            ),
-            flag("workloads", List, "", "matrix: some of bulk, lists, watchers, streams, bursts"),
-            flag("libraries", List, "", "matrix: go or grpcio (default: both)"),
-            flag("links", List, "", "matrix: some of loopback, 80ms, 1.5MBps"),
-            flag("budgets", List, "", "matrix: default or 64MiB (default: both)"),
-            flag("compaction", List, "", "matrix: off or on (default: both)"),
-            flag("quiet-client", List, "", "matrix: off or on (default: both)"),
-            flag(
-                "go-client",
-                Text,
-                "target/etcd-tools/norn-golang",
-                "matrix: the binary of tests/golang",
-            ),
-            flag(
-                "python",
-                Text,
-                "target/clients/grpcio/bin/python",
-                "matrix: a Python interpreter that has grpcio",
-            ),
-        ],
-    ),
-    spec(
-        OTHER,
-        "beside",
-        "Starts each server and measures put latency during long operations",
-        &[
-            NORN,
-            ETCD,
-            REPORT,
-            flag("nodes", Int, "1", "members of the cluster; the long operations go to its leader"),
-            flag("rounds", Int, "5", "rounds per measurement"),
-            flag(
-                "only",
-                List,
-                "",
-                "only operations whose name contains one of these, such as \"list\"",
-            ),
-        ],
-    ),
-    spec(
-        OTHER,
-        "chart",
-        "Prints an SVG of the ratios in the JSON results of a comparison",
-        &[
-            flag("results", Text, "", "path of the results"),
-            flag("title", Text, "First server relative to Norn", "text above the bars"),
-            flag("caption", Text, "", "text below the axis"),
-        ],
-    ),
-    spec(
-        OTHER,
-        "compare",
-        "Benchmarks each server and prints a table of ratios",
-        &[
-            NORN,
-            ETCD,
-            REPORT,
-            flag("rounds", Int, "2", "rounds per server"),
-            flag("nodes", Int, "1", "3: also rows for a cluster of three"),
-            flag("skip-small-store", Bool, "false", "skip the rows for one member with 10000 keys"),
-            flag("big-keys", Int, "1000000", "keys for memory and restart (0: skip)"),
-            flag(
-                "benchmark",
-                Text,
-                "",
-                "path of etcd's benchmark program: also rows for large values and mTLS",
-            ),
-            flag(
-                "capacity",
-                Time,
-                "0s",
-                "also find the most Kubernetes nodes, with compactions at this interval (0: skip)",
-            ),
-        ],
-    ),
-    spec(LOAD, "defrag", "Defragments while one client writes, and reports the write latency", &[]),
-    spec(
-        LOAD,
-        "expire",
-        "Lets many leases, with one key each, expire together",
-        &[
-            flag("leases", Int, "10000", "number of leases"),
-            flag("ttl", Int, "10", "TTL in seconds; all must be granted within it"),
-        ],
-    ),
-    spec(OTHER, "fill", "Writes all keys once, in large transactions", &[]),
-    spec(LOAD, "grant", "Grants leases", &[flag("ttl", Int, "3600", "TTL in seconds")]),
-    spec(
-        OTHER,
-        "growth",
-        "Starts each server and measures how costs grow with keys and revisions",
-        &[
-            NORN,
-            ETCD,
-            REPORT,
-            flag("key-counts", List, "10000,100000,1000000,5000000", "numbers of keys"),
-            flag("revision-counts", List, "1,100,10000", "revisions of each of 100 keys"),
-        ],
-    ),
-    spec(LOAD, "keepalive", "Renews leases on one stream per client", &[]),
-    spec(
-        LOAD,
-        "kube",
-        "Sends kube-apiserver's requests, with its watches and compactions",
-        &[flag(
-            "nodes",
-            Int,
-            "0",
-            "simulate this many nodes at their real request rate (0: closed loop)",
-        )],
-    ),
-    spec(LOAD, "list", "Reads ranges of many keys", &[SERIALIZABLE, LIMIT, COUNT_ONLY, KEYS_ONLY]),
-    spec(LOAD, "mixed", "Three reads of a key to one put", &[SERIALIZABLE]),
-    spec(LOAD, "overwrite", "Writes one key repeatedly", &[]),
-    spec(LOAD, "put", "Writes random keys", &[]),
-    spec(LOAD, "range", "Reads random keys, one by one", &[SERIALIZABLE]),
-    spec(LOAD, "read-all", "Reads all keys once, as kube-apiserver does at its start", &[]),
-    spec(LOAD, "snapshot", "Fetches the whole database once", &[]),
-    spec(LOAD, "stream", "Reads ranges of many keys in chunks (RangeStream)", &[LIMIT]),
-    spec(
-        OTHER,
-        "strain",
-        "Starts each server and measures latency at half its peak throughput, and overload at twice it",
-        &[
-            NORN,
-            ETCD,
-            REPORT,
-            flag("overload", Time, "60s", "duration of the overload"),
-            flag("same-load", Bool, "false", "also give every server the load of the first etcd"),
-        ],
-    ),
-    spec(LOAD, "txn", "One comparison and one put", &[]),
-    spec(
-        LOAD,
-        "watch",
-        "Keys watched many times; counts events",
-        &[
-            flag("watchers", Int, "1000", "watches"),
-            flag("streams", Int, "10", "streams they are spread over"),
-            flag("watched-keys", Int, "1", "keys they are spread over"),
-        ],
-    ),
-];
 
 fn main() {
     norn_command::program::run("nornbench", "nornbench", |_, args| run_command(args));
@@ -366,13 +122,7 @@ fn parse_numbers(line: &CommandLine, name: &str) -> CommandResult<Vec<u64>> {
 }
 
 fn run_command(args: &[String]) -> CommandResult {
-    let grammar = CliSpec {
-        program: "nornbench".into(),
-        commands: COMMANDS,
-        globals: GLOBALS,
-        env_prefix: "NORNBENCH_",
-        groups: &[LOAD, OTHER],
-    };
+    let grammar = commands::grammar();
     let line = match grammar.parse(args, &[])? {
         ParseOutcome::Help(text) => {
             print!("{text}\n{}", grammar.global_options_help());
