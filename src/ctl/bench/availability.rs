@@ -11,7 +11,6 @@ mod memory;
 mod servers;
 mod traffic;
 
-use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -156,6 +155,10 @@ struct Scenario {
 }
 
 impl Scenario {
+    fn name(&self) -> &str {
+        &self.rows[0].0
+    }
+
     fn with_one_row(
         name: impl Into<String>,
         goal: &'static str,
@@ -174,6 +177,18 @@ pub(crate) struct AvailabilityResults {
     pub failures: usize,
 }
 
+impl AvailabilityResults {
+    fn add_row(&mut self, description: &str, goal: &str, cells: &[&Cell]) {
+        for (server, cell) in cells.iter().enumerate() {
+            cell.add_figures_to(&mut self.figures, server, description);
+        }
+
+        let texts: Vec<&str> = cells.iter().map(|cell| cell.text.as_str()).collect();
+        let texts = texts.join(" | ");
+        self.markdown += &format!("| {description} | {texts} | {goal} | {} |\n", verdict(cells));
+    }
+}
+
 pub(crate) fn run(plan: &Plan) -> std::result::Result<AvailabilityResults, BenchError> {
     let mut scenarios = failover::scenarios();
     scenarios.extend(floods::scenarios().chain(memory::scenarios()));
@@ -189,48 +204,70 @@ pub(crate) fn run_large_store(plan: &Plan) -> std::result::Result<AvailabilityRe
 
 fn run_scenarios(
     plan: &Plan,
-    mut scenarios: Vec<Scenario>,
+    scenarios: Vec<Scenario>,
 ) -> std::result::Result<AvailabilityResults, BenchError> {
-    let matches = |scenario: &Scenario, part: &String| scenario.rows[0].0.contains(part);
-    if let Some(part) = plan.only.iter().find(|part| !scenarios.iter().any(|s| matches(s, part))) {
-        let scenarios = scenarios.iter().map(|s| s.rows[0].0.clone()).collect();
-        return Err(BenchError::UnknownScenario { part: part.clone(), scenarios });
-    }
-    scenarios.retain(|s| plan.only.is_empty() || plan.only.iter().any(|part| matches(s, part)));
+    let scenarios = select(scenarios, &plan.only)?;
+
     // Some scenarios open thousands of connections. If this fails, they report the limit.
     let files = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
 
     let names = plan.server_names();
-    let mut figures = Table::new("Scenarios", names.clone());
-    let mut table = format!("| scenario | {} | goal | verdict |\n", names.join(" | "));
-    table += &format!("{}|\n", "|---".repeat(names.len() + 3));
-    let mut failures = 0;
-    for Scenario { rows, measure } in scenarios {
-        let mut columns = Vec::new();
-        for (position, (name, binary)) in plan.binaries.iter().enumerate() {
-            eprintln!("{}: {name}", rows[0].0);
-            let target = Target { plan, binary, is_norn: position + 1 == names.len() };
-            columns.push(measure(&target).unwrap_or_else(|error| {
-                failures += usize::from(matches!(error, ScenarioError::Failed(_)));
-                let text = error.to_string().replace(['|', '\n'], " ");
-                rows.iter().map(|_| Cell::new(text.clone(), Verdict::None)).collect()
-            }));
-        }
-        for (row, (description, goal)) in rows.iter().enumerate() {
-            let cells: Vec<&Cell> = columns.iter().map(|column| &column[row]).collect();
-            for (server, cell) in cells.iter().enumerate() {
-                cell.add_figures_to(&mut figures, server, description);
-            }
+    let mut markdown = format!("| scenario | {} | goal | verdict |\n", names.join(" | "));
+    markdown += &format!("{}|\n", "|---".repeat(names.len() + 3));
+    let figures = Table::new("Scenarios", names);
+    let mut results = AvailabilityResults { markdown, figures, failures: 0 };
 
-            let texts: Vec<&str> = cells.iter().map(|cell| cell.text.as_str()).collect();
-            let texts = texts.join(" | ");
-            let verdict = verdict(&cells);
-            writeln!(table, "| {description} | {texts} | {goal} | {verdict} |")
-                .expect("writing to a string");
+    for scenario in scenarios {
+        let columns = measure_on_each_server(plan, &scenario, &mut results.failures);
+        for (row, (description, goal)) in scenario.rows.iter().enumerate() {
+            let cells: Vec<&Cell> = columns.iter().map(|column| &column[row]).collect();
+            results.add_row(description, goal, &cells);
         }
     }
-    Ok(AvailabilityResults { markdown: table, figures, failures })
+    Ok(results)
+}
+
+/// Keeps the scenarios whose name contains one of the parts, or all if there is no part.
+fn select(
+    mut scenarios: Vec<Scenario>,
+    parts: &[String],
+) -> std::result::Result<Vec<Scenario>, BenchError> {
+    for part in parts {
+        if !scenarios.iter().any(|scenario| scenario.name().contains(part)) {
+            let scenarios = scenarios.iter().map(|scenario| scenario.name().to_owned()).collect();
+            return Err(BenchError::UnknownScenario { part: part.clone(), scenarios });
+        }
+    }
+
+    if !parts.is_empty() {
+        scenarios.retain(|scenario| parts.iter().any(|part| scenario.name().contains(part)));
+    }
+    Ok(scenarios)
+}
+
+/// Returns the cells of each server. After an error, they have its text.
+fn measure_on_each_server(
+    plan: &Plan,
+    scenario: &Scenario,
+    failures: &mut usize,
+) -> Vec<Vec<Cell>> {
+    let mut columns = Vec::new();
+    for (position, (name, binary)) in plan.binaries.iter().enumerate() {
+        eprintln!("{}: {name}", scenario.name());
+        let target = Target { plan, binary, is_norn: position + 1 == plan.binaries.len() };
+
+        match (scenario.measure)(&target) {
+            Ok(cells) => columns.push(cells),
+            Err(error) => {
+                *failures += usize::from(matches!(error, ScenarioError::Failed(_)));
+                let text = error.to_string().replace(['|', '\n'], " ");
+                let cells = scenario.rows.iter().map(|_| Cell::new(text.clone(), Verdict::None));
+                columns.push(cells.collect());
+            }
+        }
+    }
+    columns
 }
 
 /// Whether Norn, whose cell is the last, has met the goal.

@@ -19,7 +19,8 @@ const NODES_MIN: u64 = 50;
 
 /// Each size runs on a new cluster, across the first compaction, which is after two intervals.
 pub(crate) fn measure(
-    (binary, dir): (&Path, &Path),
+    binary: &Path,
+    dir: &Path,
     base: &Options,
     compact_interval: Duration,
 ) -> Result<u64, BenchError> {
@@ -46,21 +47,24 @@ fn search(mut is_served: impl FnMut(u64) -> Result<bool, BenchError>) -> Result<
     let mut failed = u64::MAX;
     let mut nodes = FIRST_NODES;
     while served == 0 || failed == u64::MAX {
-        match is_served(nodes)? {
-            true => {
-                served = nodes;
-                nodes *= GROWTH;
-            }
-            false if nodes < NODES_MIN => return Ok(0),
-            false => {
-                failed = nodes;
-                nodes /= GROWTH;
-            }
+        if is_served(nodes)? {
+            served = nodes;
+            nodes *= GROWTH;
+        } else if nodes < NODES_MIN {
+            return Ok(0);
+        } else {
+            failed = nodes;
+            nodes /= GROWTH;
         }
     }
+
     for _ in 0..BISECTIONS {
         let middle = (served * failed).isqrt();
-        *(if is_served(middle)? { &mut served } else { &mut failed }) = middle;
+        if is_served(middle)? {
+            served = middle;
+        } else {
+            failed = middle;
+        }
     }
     Ok(served)
 }

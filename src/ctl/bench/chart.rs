@@ -140,59 +140,64 @@ pub(crate) fn line_chart(title: &str, x_name: &str, unit: &str, curves: &[Curve]
     const LEFT: f64 = 70.0;
     const TOP: f64 = 50.0;
     const BOTTOM: f64 = 280.0;
+
     let points = || curves.iter().flat_map(|curve| &curve.points);
-    let x_min = points().fold(f64::MAX, |least, p| least.min(p.0)).max(1.0);
-    let x_max = points().fold(x_min * 10.0, |most, p| most.max(p.0));
-    let y_max = points().fold(f64::MIN_POSITIVE, |most, p| most.max(p.1)) * 1.1;
+    let x_min = points().fold(f64::MAX, |least, (x, _)| least.min(*x)).max(1.0);
+    let x_max = points().fold(x_min * 10.0, |most, (x, _)| most.max(*x));
+    let y_max = points().fold(f64::MIN_POSITIVE, |most, (_, y)| most.max(*y)) * 1.1;
     let right = WIDTH - 200.0;
     let x =
         |value: f64| LEFT + (value.max(1.0) / x_min).ln() / (x_max / x_min).ln() * (right - LEFT);
     let y = |value: f64| BOTTOM - value / y_max * (BOTTOM - TOP);
+
     let mut out = String::new();
     begin_svg(&mut out, HEIGHT);
     write_text(&mut out, 12.0, 22.0, "start", title);
     let _ =
         writeln!(out, "<path d=\"M{LEFT} {TOP}V{BOTTOM}H{right}\" fill=\"none\" stroke=\"#444\"/>");
+
     for step in 0..=4 {
         let value = y_max * f64::from(step) / 4.0;
         let digits = if y_max < 10.0 { 1 } else { 0 };
         write_text(&mut out, LEFT - 6.0, y(value) + 4.0, "end", &format!("{value:.digits$}"));
     }
     write_text(&mut out, LEFT, TOP - 8.0, "end", unit);
-    let mut ticks: Vec<f64> = points().map(|p| p.0).collect();
+
+    let mut ticks: Vec<f64> = points().map(|(x, _)| *x).collect();
     ticks.sort_by(f64::total_cmp);
     ticks.dedup();
     for tick in ticks {
         write_text(&mut out, x(tick), BOTTOM + 18.0, "middle", &format!("{tick:.0}"));
     }
     write_text(&mut out, right, BOTTOM + 38.0, "end", x_name);
-    for (n, curve) in curves.iter().enumerate() {
-        let color = COLORS[n % COLORS.len()];
-        let line: Vec<String> =
-            curve.points.iter().map(|p| format!("{:.1},{:.1}", x(p.0), y(p.1))).collect();
+
+    for (position, curve) in curves.iter().enumerate() {
+        let color = COLORS[position % COLORS.len()];
+        let pixels: Vec<_> = curve.points.iter().map(|(size, cost)| (x(*size), y(*cost))).collect();
+        write_curve(&mut out, &pixels, color);
+
+        let legend_x = right + 20.0;
+        let legend_y = TOP + 20.0 * position as f64;
         let _ = writeln!(
             out,
-            "<polyline points=\"{}\" fill=\"none\" stroke=\"{color}\" stroke-width=\"2\"/>",
-            line.join(" ")
+            r#"<rect x="{legend_x}" y="{legend_y}" width="12" height="12" fill="{color}"/>"#
         );
-        for p in &curve.points {
-            let _ = writeln!(
-                out,
-                "<circle cx=\"{:.1}\" cy=\"{:.1}\" r=\"3\" fill=\"{color}\"/>",
-                x(p.0),
-                y(p.1)
-            );
-        }
-        let at = TOP + 20.0 * n as f64;
-        let _ = writeln!(
-            out,
-            "<rect x=\"{}\" y=\"{}\" width=\"12\" height=\"12\" fill=\"{color}\"/>",
-            right + 20.0,
-            at
-        );
-        write_text(&mut out, right + 38.0, at + 11.0, "start", &curve.name);
+        write_text(&mut out, legend_x + 18.0, legend_y + 11.0, "start", &curve.name);
     }
     out + "</svg>\n"
+}
+
+fn write_curve(out: &mut String, pixels: &[(f64, f64)], color: &str) {
+    let points: Vec<String> = pixels.iter().map(|(x, y)| format!("{x:.1},{y:.1}")).collect();
+    let points = points.join(" ");
+    let _ = writeln!(
+        out,
+        r#"<polyline points="{points}" fill="none" stroke="{color}" stroke-width="2"/>"#
+    );
+
+    for (x, y) in pixels {
+        let _ = writeln!(out, r#"<circle cx="{x:.1}" cy="{y:.1}" r="3" fill="{color}"/>"#);
+    }
 }
 
 #[cfg(test)]

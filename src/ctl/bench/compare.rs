@@ -63,27 +63,29 @@ pub(crate) fn run(plan: &Plan) -> Result<ComparisonResults, BenchError> {
         costs: Table::new("Costs", names.clone()),
         speeds: Table::new("Throughput and latency", names),
     };
+
     for round in 0..plan.rounds {
         for (server, (name, binary)) in plan.binaries.iter().enumerate() {
             eprintln!("round {} of {}: {name}", round + 1, plan.rounds);
             let dir = format!("nornbench-{}-{round}-{server}", std::process::id());
             let dir = std::env::temp_dir().join(dir);
-            let mut side = ServerRound { figures: &mut figures, server, base: &plan.base };
+            let mut measurement = ServerRound { figures: &mut figures, server, base: &plan.base };
+
             if plan.has_small_store {
-                side.measure_small_store(binary, &dir)?;
+                measurement.measure_small_store(binary, &dir)?;
             }
             if plan.big_keys > 0 {
-                side.measure_large_store(binary, &dir, plan.big_keys)?;
+                measurement.measure_large_store(binary, &dir, plan.big_keys)?;
             }
             if plan.nodes > 1 {
-                side.measure_cluster(binary, &dir, plan.nodes)?;
+                measurement.measure_cluster(binary, &dir, plan.nodes)?;
             }
             if let Some(benchmark) = &plan.benchmark {
-                side.measure_production(binary, &dir, benchmark)?;
+                measurement.measure_production(binary, &dir, benchmark)?;
             }
             // The search is itself a series of runs, and takes as long as all the rest.
             if round == 0 && !plan.capacity_interval.is_zero() {
-                side.measure_capacity(binary, &dir, plan.capacity_interval)?;
+                measurement.measure_capacity(binary, &dir, plan.capacity_interval)?;
             }
         }
     }
@@ -113,10 +115,11 @@ impl ServerRound<'_> {
             report.own_cpu_us_per_op(),
             report.errors
         );
+
         // An older server may lack this call. Its row stays empty.
-        let lacks =
+        let is_unimplemented =
             report.unimplemented > 0 && report.unimplemented == report.errors.values().sum::<u64>();
-        if report.operations == 0 && lacks {
+        if report.operations == 0 && is_unimplemented {
             return Ok(report);
         }
         if report.operations == 0 {
@@ -125,12 +128,13 @@ impl ServerRound<'_> {
                 errors: report.errors,
             });
         }
-        let paces = &mut self.figures.speeds;
-        paces.add(self.server, &format!("{name}: rate"), "op/s", report.per_second());
-        paces.add(self.server, &format!("{name}: p50"), "us", p50);
-        paces.add(self.server, &format!("{name}: p99"), "us", p99);
+
+        let speeds = &mut self.figures.speeds;
+        speeds.add(self.server, &format!("{name}: rate"), "op/s", report.per_second());
+        speeds.add(self.server, &format!("{name}: p50"), "us", p50);
+        speeds.add(self.server, &format!("{name}: p99"), "us", p99);
         let busiest = report.busiest_thread_us_per_op();
-        paces.add(self.server, &format!("{name}: busiest thread"), "us", busiest);
+        speeds.add(self.server, &format!("{name}: busiest thread"), "us", busiest);
         self.figures.costs.add(self.server, name, "us", report.server_cpu_us_per_op());
         Ok(report)
     }
@@ -171,6 +175,7 @@ impl ServerRound<'_> {
         )?;
         self.measure("count of 10 k keys", &Options { count_only: true, ..list.clone() })?;
         self.measure("keys only, limit 1000 of 10 k keys", &Options { keys_only: true, ..list })?;
+
         self.measure(TXN, &of(WorkloadKind::Txn))?;
         self.measure("kube-apiserver workload, with watches", &of(WorkloadKind::Kube))?;
         self.measure(KEEP_ALIVE, &of(WorkloadKind::KeepAlive))?;
@@ -223,20 +228,26 @@ impl ServerRound<'_> {
             conns: 10,
             ..self.base.clone()
         };
+
         let took = block_on(whole_store::fill(&big))?;
         self.add_cost("load all keys", "s", took.as_secs_f64());
         std::thread::sleep(SETTLE_TIME);
         self.add_cost(RESIDENT, "MB", rss_sum(&big.pids) as f64 / 1e6);
+
         self.measure(LIST_BIG, &Options { kind: WorkloadKind::List, limit: 1000, ..big.clone() })?;
+
         let saved = block_on(whole_store::download_snapshot(&big))?;
         let megabytes = saved.bytes as f64 / 1e6;
         self.add_cost("snapshot of all keys", "s", saved.took.as_secs_f64());
         let cpu = saved.server_cpu.as_secs_f64() * 1e3 / megabytes;
         self.add_cost("snapshot, per MB", "ms", cpu);
+
         let took = block_on(whole_store::hash_keys(&big))?;
         self.add_cost("HashKV of all keys", "s", took.as_secs_f64());
+
         let puts = block_on(whole_store::defragment(&big))?;
         self.add_cost(DEFRAGMENT, "ms", puts.quantile_micros(1.0) / 1e3);
+
         servers.stop();
         let start = Instant::now();
         servers.start_members()?;
@@ -258,6 +269,7 @@ impl ServerRound<'_> {
             self.add_workload(&cluster, benchmark, workload)?;
         }
         drop(cluster);
+
         let member = Target::one_member(binary, dir)?;
         let options = self.options(&member.servers);
         let [medium, large] = &production::ONE_MEMBER;
@@ -294,7 +306,7 @@ impl ServerRound<'_> {
         dir: &Path,
         compact_interval: Duration,
     ) -> Result<(), BenchError> {
-        let nodes = capacity::measure((binary, dir), self.base, compact_interval)? as f64;
+        let nodes = capacity::measure(binary, dir, self.base, compact_interval)? as f64;
         let name = "Kubernetes nodes with a p99 under 100 ms";
         self.figures.speeds.add(self.server, name, "nodes", nodes);
         self.add_cost("machines per million Kubernetes nodes", "machines", 1e6 / nodes);

@@ -22,37 +22,44 @@ struct MessageCounter {
 
 /// Runs the workload. The latency is the time from a put to the last of its events.
 pub(crate) async fn run(shared: Rc<RunState>) -> io::Result<()> {
-    let o = &shared.options;
+    let options = &shared.options;
     let received = Rc::new(MessageCounter::default());
     let mut readers = Vec::new();
-    for conn in 0..o.conns {
+    for conn in 0..options.conns {
         let wire = open_watches(&shared, conn).await?;
         let received = Rc::clone(&received);
         let shared = Rc::clone(&shared);
         readers.push(tokio::task::spawn_local(read_events(shared, wire, received)));
     }
+
     let mut writer = shared.connect(0).await?;
     // The first messages are the responses to the watch creations.
-    let mut expected = o.watchers as u64;
+    let mut expected = options.watchers as u64;
     received.wait_for(expected).await;
+
     let mut message = Vec::new();
     for n in 0.. {
         if shared.stop.get() {
             break;
         }
-        let key = n % o.watched_keys;
+
+        let key = n % options.watched_keys;
         requests::encode_put(&mut message, &shared.key(key), &shared.value);
         let start = Instant::now();
         if let Err(failure) = call(&mut writer, PUT, &message).await? {
             shared.record_failure(failure);
             continue;
         }
+
         let events = watcher_count(&shared, key);
         expected += events;
         received.wait_for(expected).await;
         shared.record_successes(events, start.elapsed());
     }
-    readers.iter().for_each(|reader| reader.abort());
+
+    for reader in readers {
+        reader.abort();
+    }
     Ok(())
 }
 
@@ -66,20 +73,20 @@ impl MessageCounter {
 
 /// Number of watchers of a key. Watcher `n` watches key `n` modulo the number of keys.
 fn watcher_count(shared: &RunState, key: u64) -> u64 {
-    let o = &shared.options;
-    let all = o.watchers as u64;
-    let keys = o.watched_keys;
+    let options = &shared.options;
+    let all = options.watchers as u64;
+    let keys = options.watched_keys;
     all / keys + u64::from(key < all % keys)
 }
 
 /// Opens the streams of one connection, with their watches.
 async fn open_watches(shared: &RunState, conn: usize) -> io::Result<GrpcConnection> {
-    let o = &shared.options;
+    let options = &shared.options;
     let mut wire = shared.connect(conn).await?;
-    for stream in (conn..o.streams).step_by(o.conns) {
+    for stream in (conn..options.streams).step_by(options.conns) {
         let mut opened = None;
-        for watcher in (stream..o.watchers).step_by(o.streams) {
-            let key = shared.key(watcher as u64 % o.watched_keys).into();
+        for watcher in (stream..options.watchers).step_by(options.streams) {
+            let key = shared.key(watcher as u64 % options.watched_keys).into();
             let message =
                 requests::encode_watch_create(pb::WatchCreateRequest { key, ..Default::default() });
             match opened {

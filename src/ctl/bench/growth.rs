@@ -33,6 +33,19 @@ pub(crate) struct GrowthChart {
 }
 
 impl GrowthChart {
+    fn new(
+        plan: &Plan,
+        title: &'static str,
+        file: &'static str,
+        x_name: &'static str,
+        unit: &'static str,
+    ) -> GrowthChart {
+        let names = plan.binaries.iter().map(|(name, _)| name.clone());
+        let curves = names.map(|name| Curve { name, points: Vec::new() }).collect();
+
+        GrowthChart { title, file, x_name, unit, curves }
+    }
+
     pub(crate) fn table(&self) -> Table {
         let servers = self.curves.iter().map(|curve| curve.name.clone()).collect();
         let mut table = Table::new(self.title, servers);
@@ -64,72 +77,87 @@ impl GrowthChart {
     }
 }
 
-const BY_KEYS: [(&str, &str, &str); 5] = [
-    ("CPU of a put", "put-by-keys", "us"),
-    ("CPU of a range of one key", "range-by-keys", "us"),
-    ("CPU of a range, limit 1000", "list-by-keys", "us"),
-    ("Resident bytes per key", "memory-by-keys", "B"),
-    ("Time from restart to first read", "restart-by-keys", "s"),
-];
-const BY_REVISIONS: [(&str, &str, &str); 2] = [
-    ("CPU of a put, by revisions per key", "put-by-revisions", "us"),
-    ("CPU of a range of one key, by revisions per key", "range-by-revisions", "us"),
-];
-
 pub(crate) fn run(plan: &Plan) -> Result<Vec<GrowthChart>, BenchError> {
-    let mut all: Vec<GrowthChart> = Vec::new();
-    for (x_name, titles) in [("keys", &BY_KEYS[..]), ("revisions per key", &BY_REVISIONS)] {
-        for (title, file, unit) in titles {
-            let curve =
-                |(name, _): &(String, PathBuf)| Curve { name: name.clone(), points: Vec::new() };
-            let curves = plan.binaries.iter().map(curve).collect();
-            all.push(GrowthChart { title, file, x_name, unit, curves });
-        }
-    }
+    let by_keys = |title, file, unit| GrowthChart::new(plan, title, file, "keys", unit);
+    let by_revisions = |title, file| GrowthChart::new(plan, title, file, "revisions per key", "us");
+    let mut charts = vec![
+        by_keys("CPU of a put", "put-by-keys", "us"),
+        by_keys("CPU of a range of one key", "range-by-keys", "us"),
+        by_keys("CPU of a range, limit 1000", "list-by-keys", "us"),
+        by_keys("Resident bytes per key", "memory-by-keys", "B"),
+        by_keys("Time from restart to first read", "restart-by-keys", "s"),
+        by_revisions("CPU of a put, by revisions per key", "put-by-revisions"),
+        by_revisions("CPU of a range of one key, by revisions per key", "range-by-revisions"),
+    ];
+
     for (server, (name, binary)) in plan.binaries.iter().enumerate() {
         let mut add = |file: &str, x: u64, y: f64| {
             eprintln!("  {name}: {file} {x}: {y:.2}");
-            let growth = all.iter_mut().find(|growth| growth.file == file);
-            growth.expect("one of the titles").curves[server].points.push((x as f64, y));
+            let chart = charts.iter_mut().find(|chart| chart.file == file);
+            chart.expect("each file has a chart").curves[server].points.push((x as f64, y));
         };
-        for (n, keys) in plan.keys.iter().enumerate() {
-            let dir = format!("nornbench-{}-keys-{server}-{n}", std::process::id());
-            let mut servers = LocalCluster::start(binary, &std::env::temp_dir().join(dir), 1)?;
-            let base = options(plan, &servers, *keys);
-            block_on(whole_store::fill(&base))?;
-            add("memory-by-keys", *keys, rss_sum(&base.pids) as f64 / *keys as f64);
-            for (file, kind, clients) in [
-                ("put-by-keys", WorkloadKind::Put, 100),
-                ("range-by-keys", WorkloadKind::Range, 100),
-                ("list-by-keys", WorkloadKind::List, 10),
-            ] {
-                let report = block_on(run_workload(&Options { kind, clients, ..base.clone() }))?;
-                add(file, *keys, report.server_cpu_us_per_op());
-            }
-            servers.stop();
-            let start = Instant::now();
-            servers.start_members()?;
-            block_on(whole_store::wait_for_first_read(&base))?;
-            add("restart-by-keys", *keys, start.elapsed().as_secs_f64());
+        let start_server = |axis: &str, position: usize| {
+            let dir = format!("nornbench-{}-{axis}-{server}-{position}", std::process::id());
+            LocalCluster::start(binary, &std::env::temp_dir().join(dir), 1)
+        };
+
+        for (position, keys) in plan.keys.iter().enumerate() {
+            measure_keys(plan, start_server("keys", position)?, *keys, &mut add)?;
         }
-        for (n, revisions) in plan.revisions.iter().enumerate() {
-            let dir = format!("nornbench-{}-revisions-{server}-{n}", std::process::id());
-            let servers = LocalCluster::start(binary, &std::env::temp_dir().join(dir), 1)?;
-            let base = options(plan, &servers, REVISED_KEYS);
-            for _ in 0..*revisions {
-                block_on(whole_store::fill(&base))?;
-            }
-            // Reads come first, because puts add revisions.
-            for (file, kind) in [
-                ("range-by-revisions", WorkloadKind::Range),
-                ("put-by-revisions", WorkloadKind::Put),
-            ] {
-                let report = block_on(run_workload(&Options { kind, ..base.clone() }))?;
-                add(file, *revisions, report.server_cpu_us_per_op());
-            }
+        for (position, revisions) in plan.revisions.iter().enumerate() {
+            measure_revisions(plan, &start_server("revisions", position)?, *revisions, &mut add)?;
         }
     }
-    Ok(all)
+    Ok(charts)
+}
+
+/// `add` gets the file of a chart, and a point for it.
+fn measure_keys(
+    plan: &Plan,
+    mut servers: LocalCluster,
+    keys: u64,
+    add: &mut impl FnMut(&str, u64, f64),
+) -> Result<(), BenchError> {
+    let base = options(plan, &servers, keys);
+    block_on(whole_store::fill(&base))?;
+    add("memory-by-keys", keys, rss_sum(&base.pids) as f64 / keys as f64);
+
+    for (file, kind, clients) in [
+        ("put-by-keys", WorkloadKind::Put, 100),
+        ("range-by-keys", WorkloadKind::Range, 100),
+        ("list-by-keys", WorkloadKind::List, 10),
+    ] {
+        let report = block_on(run_workload(&Options { kind, clients, ..base.clone() }))?;
+        add(file, keys, report.server_cpu_us_per_op());
+    }
+
+    servers.stop();
+    let start = Instant::now();
+    servers.start_members()?;
+    block_on(whole_store::wait_for_first_read(&base))?;
+    add("restart-by-keys", keys, start.elapsed().as_secs_f64());
+    Ok(())
+}
+
+fn measure_revisions(
+    plan: &Plan,
+    servers: &LocalCluster,
+    revisions: u64,
+    add: &mut impl FnMut(&str, u64, f64),
+) -> Result<(), BenchError> {
+    let base = options(plan, servers, REVISED_KEYS);
+    for _ in 0..revisions {
+        block_on(whole_store::fill(&base))?;
+    }
+
+    // Reads come first, because puts add revisions.
+    for (file, kind) in
+        [("range-by-revisions", WorkloadKind::Range), ("put-by-revisions", WorkloadKind::Put)]
+    {
+        let report = block_on(run_workload(&Options { kind, ..base.clone() }))?;
+        add(file, revisions, report.server_cpu_us_per_op());
+    }
+    Ok(())
 }
 
 fn options(plan: &Plan, servers: &LocalCluster, keys: u64) -> Options {

@@ -19,6 +19,7 @@ use crate::process::count_leader_instability;
 use crate::requests::{HASH_KV, RANGE, SCRUB};
 use crate::run::{Report, block_on, run_with_background, run_workload};
 use crate::shared::RunState;
+use crate::status::CallFailure;
 use crate::table::Table;
 use crate::unary::call;
 use crate::whole_store;
@@ -129,6 +130,7 @@ fn measure(
     let mut servers = LocalCluster::start(binary, dir, plan.nodes)?;
     // The leader comes first, because the first endpoint gets the long operations.
     servers.move_leader_first()?;
+
     let rate = if plan.base.rate == 0 { RATE } else { plan.base.rate };
     let options = Options {
         kind: WorkloadKind::Put,
@@ -137,32 +139,39 @@ fn measure(
         rate,
         ..plan.base.clone()
     };
-    // Control: puts to an idle server. If their latency grows, the cause is the machine or its
-    // disk.
+
+    // The same puts go to an idle control server. If their latency grows, the cause is the machine
+    // or its disk.
     let idle = LocalCluster::start(binary, &dir.join("idle"), 1)?;
-    let elsewhere = Options { endpoints: idle.endpoints(), pids: idle.pids(), ..options.clone() };
+    let control = Options { endpoints: idle.endpoints(), pids: idle.pids(), ..options.clone() };
+
     block_on(whole_store::fill(&options))?;
     // Otherwise puts would wait for the OS to write back the data of this fill and of the previous
     // server.
     rustix::fs::sync();
-    let before = count_leader_instability(&options.endpoints)?;
-    let mut compare = |name: &str, rounds: usize, long: &mut BackgroundOperation<'_>| {
-        compare_with_baseline((&options, &elsewhere), name, rounds, long, add)
+
+    let instability_before = count_leader_instability(&options.endpoints)?;
+    let mut compare = |name: &str, rounds: usize, operation: &mut BackgroundOperation<'_>| {
+        compare_with_baseline(&options, &control, name, rounds, operation, add)
     };
-    for (name, long) in LONG_OPERATIONS.into_iter().filter(|(name, _)| plan.is_selected(name)) {
+
+    for (name, operation) in LONG_OPERATIONS {
+        if !plan.is_selected(name) {
+            continue;
+        }
+
         let pause = if name == COMPACTION { COMPACT_INTERVAL } else { Duration::ZERO };
-        match compare(name, plan.rounds, &mut |is_done| {
-            repeat_until_done(is_done, pause, || long(&options))
-        }) {
-            Err(BenchError::Call(error))
-                if error.message.starts_with(TOO_LARGE)
-                    || error.message.starts_with(UNIMPLEMENTED) =>
-            {
-                eprintln!("  {name}: {error}");
+        let compared = compare(name, plan.rounds, &mut |is_done| {
+            repeat_until_done(is_done, pause, || operation(&options))
+        });
+        match compared {
+            Err(BenchError::Call(failure)) if is_unsupported(&failure) => {
+                eprintln!("  {name}: {failure}");
             }
             other => other?,
         }
     }
+
     let name = "5,000 handshakes";
     if plan.is_selected(name) {
         let tls = TlsFiles { skip_verify: true, ..TlsFiles::default() };
@@ -172,6 +181,7 @@ fn measure(
             repeat_until_done(is_done, Duration::ZERO, || block_on(connect_all(&secure)))
         })?;
     }
+
     let name = "member join";
     if plan.is_selected(name) {
         compare(name, 1, &mut |_| {
@@ -180,45 +190,62 @@ fn measure(
             Ok(began.elapsed().as_secs_f64())
         })?;
     }
-    let instability = count_leader_instability(&options.endpoints)? - before;
+
+    let instability = count_leader_instability(&options.endpoints)? - instability_before;
     add("leader changes and failed heartbeats", "", instability);
     Ok(())
 }
 
-/// Reports how much `long` slows puts down. The baseline is measured again in each round, because
-/// disk speed varies over time.
+fn is_unsupported(failure: &CallFailure) -> bool {
+    failure.message.starts_with(TOO_LARGE) || failure.message.starts_with(UNIMPLEMENTED)
+}
+
+/// One comparison of the latencies during an operation with those just before it.
+struct Round {
+    steal_time: Duration,
+    /// The factors by which the [`LATENCY_LABELS`] have grown.
+    ratios: [f64; 3],
+    operation_seconds: f64,
+}
+
+/// Reports how much `operation` slows puts down. The baseline is measured again in each round,
+/// because disk speed varies over time.
 fn compare_with_baseline(
-    (options, elsewhere): (&Options, &Options),
+    options: &Options,
+    control: &Options,
     name: &str,
-    rounds: usize,
-    long: &mut BackgroundOperation<'_>,
+    round_count: usize,
+    operation: &mut BackgroundOperation<'_>,
     add: &mut impl FnMut(&str, &'static str, f64),
 ) -> Result {
-    let mut seen = Vec::new();
-    for _ in 0..rounds {
-        let stolen = machine::steal_time();
-        let (alone, _) = measure_put_latency(options, elsewhere, &mut |_| Ok(0.0))?;
-        let (waited, seconds) = measure_put_latency(options, elsewhere, long)?;
-        for (wait, what) in alone.into_iter().zip(LATENCY_LABELS) {
-            add(&format!("baseline, {what}"), "ms", wait);
+    let mut rounds = Vec::new();
+    for _ in 0..round_count {
+        let steal_time_before = machine::steal_time();
+        let (baseline, _) = measure_put_latency(options, control, &mut |_| Ok(0.0))?;
+        let (during, operation_seconds) = measure_put_latency(options, control, operation)?;
+        for (latency, label) in baseline.into_iter().zip(LATENCY_LABELS) {
+            add(&format!("baseline, {label}"), "ms", latency);
         }
-        let ratios = [0, 1, 2].map(|index| waited[index] / alone[index]);
-        seen.push((machine::steal_time().saturating_sub(stolen), ratios, seconds));
+
+        rounds.push(Round {
+            steal_time: machine::steal_time().saturating_sub(steal_time_before),
+            ratios: [0, 1, 2].map(|index| during[index] / baseline[index]),
+            operation_seconds,
+        });
     }
+
     // A hypervisor that gives the CPUs to other guests stalls this one for up to a tenth of a
     // second. That says nothing about the server, so only the half of the rounds with the least
     // steal time counts.
-    seen.sort_by_key(|(stolen, ..)| *stolen);
-    seen.truncate(rounds / 2 + 1);
-    for (index, what) in LATENCY_LABELS.into_iter().enumerate() {
-        let ratio = median(seen.iter().map(|(_, ratios, _)| ratios[index]));
-        add(&format!("during {name}, {what}"), "x baseline", ratio);
+    rounds.sort_by_key(|round| round.steal_time);
+    rounds.truncate(round_count / 2 + 1);
+
+    for (index, label) in LATENCY_LABELS.into_iter().enumerate() {
+        let ratio = median(rounds.iter().map(|round| round.ratios[index]));
+        add(&format!("during {name}, {label}"), "x baseline", ratio);
     }
-    add(
-        &format!("{name}, duration under put load"),
-        "s",
-        median(seen.iter().map(|(.., took)| *took)),
-    );
+    let seconds = median(rounds.iter().map(|round| round.operation_seconds));
+    add(&format!("{name}, duration under put load"), "s", seconds);
     Ok(())
 }
 
@@ -237,6 +264,7 @@ fn measure_put_latency(
         let idle = scope.spawn(|| block_on(run_workload(idle)));
         let (report, took) = run_with_background(options, long)?;
         let idle = idle.join().map_err(|_| BenchError::ThreadPanicked)??;
+
         let [p99, longest] = tail_latencies(&report);
         let [idle, _] = tail_latencies(&idle);
         Ok(([p99, longest, idle], took))
@@ -305,9 +333,9 @@ fn list_all(options: &Options, times: usize, request: pb::RangeRequest) -> Resul
 }
 
 /// Runs the same function on several threads at once.
-fn run_concurrently(times: usize, does: impl Fn() -> Result + Sync) -> Result {
+fn run_concurrently(times: usize, work: impl Fn() -> Result + Sync) -> Result {
     std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..times).map(|_| scope.spawn(&does)).collect();
+        let threads: Vec<_> = (0..times).map(|_| scope.spawn(&work)).collect();
         threads
             .into_iter()
             .try_for_each(|thread| thread.join().expect("the load generator does not panic"))

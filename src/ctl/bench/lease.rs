@@ -38,6 +38,13 @@ pub(crate) async fn grant(shared: &RunState) -> io::Result<()> {
     Ok(())
 }
 
+/// The renewal that one client has in flight.
+struct Renewal {
+    stream: u32,
+    sent: Instant,
+    request: Vec<u8>,
+}
+
 /// Opens a stream for each client. Each renews its lease as soon as the previous renewal completes.
 pub(crate) async fn keep_alive(
     shared: Rc<RunState>,
@@ -46,16 +53,15 @@ pub(crate) async fn keep_alive(
 ) -> io::Result<()> {
     let mut wire = shared.connect(index).await?;
     let leases = shared.leases.borrow().clone();
-    let message = |client: usize| {
+
+    let mut renewals = Vec::new();
+    for client in 0..clients {
         let id = leases[(index * clients + client) % leases.len()];
-        pb::LeaseKeepAliveRequest { id }.encode_to_vec()
-    };
-    let mut in_flight: Vec<(u32, Instant, Vec<u8>)> = (0..clients)
-        .map(|i| {
-            let message = message(i);
-            (wire.open_stream(KEEP_ALIVE, &message, false), Instant::now(), message)
-        })
-        .collect();
+        let request = pb::LeaseKeepAliveRequest { id }.encode_to_vec();
+        let stream = wire.open_stream(KEEP_ALIVE, &request, false);
+        renewals.push(Renewal { stream, sent: Instant::now(), request });
+    }
+
     let mut events = Vec::new();
     while !shared.stop.get() {
         wire.exchange(&mut events).await?;
@@ -63,10 +69,12 @@ pub(crate) async fn keep_alive(
         for event in events.drain(..) {
             match event {
                 StreamEvent::Messages { stream, count, .. } if count > 0 => {
-                    let Some(f) = in_flight.iter_mut().find(|f| f.0 == stream) else { continue };
-                    shared.record_success(now.duration_since(f.1));
-                    f.1 = now;
-                    wire.send(stream, &f.2, false);
+                    let found = renewals.iter_mut().find(|renewal| renewal.stream == stream);
+                    let Some(renewal) = found else { continue };
+                    shared.record_success(now.duration_since(renewal.sent));
+
+                    renewal.sent = now;
+                    wire.send(stream, &renewal.request, false);
                 }
                 StreamEvent::End { outcome: Err(failure), .. } => shared.record_failure(failure),
                 StreamEvent::Messages { .. } | StreamEvent::End { .. } => {}
@@ -91,6 +99,7 @@ pub(crate) async fn measure_expiry(
 ) -> Result<ExpiryReport, BenchError> {
     let shared = RunState::new(options);
     let mut wire = shared.connect(0).await?;
+
     let ids = || (0..count).map(|i| FIRST_EXPIRING + i as i64);
     let grants = ids().map(|id| {
         let grant = pb::LeaseGrantRequest { ttl: options.ttl, id };
@@ -98,6 +107,7 @@ pub(crate) async fn measure_expiry(
     });
     let due = Instant::now() + Duration::from_secs(options.ttl.max(0) as u64);
     pipeline(&mut wire, grants).await?;
+
     let puts = ids().map(|id| {
         let key = format!("leased-{id}").into_bytes().into();
         let value = shared.value.clone().into();
@@ -105,6 +115,7 @@ pub(crate) async fn measure_expiry(
         (PUT, put.encode_to_vec())
     });
     pipeline(&mut wire, puts).await?;
+
     if Instant::now() > due {
         return Err(BenchError::SlowGrants { count, ttl: options.ttl });
     }
@@ -120,6 +131,7 @@ pub(crate) async fn measure_expiry(
     let left = left.encode_to_vec();
     let mut message = Vec::new();
     requests::encode_put(&mut message, b"written meanwhile", &shared.value);
+
     let mut latencies = Histogram::default();
     let mut last_poll = due;
     wire.keeps_messages = true;
@@ -127,6 +139,7 @@ pub(crate) async fn measure_expiry(
         let start = Instant::now();
         call(&mut wire, PUT, &message).await??;
         latencies.record(start.elapsed());
+
         if last_poll.elapsed() > EXPIRY_POLL_INTERVAL {
             last_poll = Instant::now();
             let response = call(&mut wire, RANGE, &left).await??;
@@ -136,6 +149,7 @@ pub(crate) async fn measure_expiry(
         }
         tokio::time::sleep(PUT_INTERVAL).await;
     }
+
     let server_cpu = process::cpu_sum(&options.pids) - cpu;
     Ok(ExpiryReport { took: due.elapsed(), server_cpu, puts: latencies })
 }

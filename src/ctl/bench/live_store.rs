@@ -55,6 +55,7 @@ async fn find_at(wire: &mut GrpcConnection) -> Result<Option<Vec<u8>>, BenchErro
             return Ok(key);
         }
     }
+
     let mut from: &[u8] = b"\0";
     for (start, end) in OWN_RANGES {
         if let Some(key) = first_key(wire, from, start).await? {

@@ -58,6 +58,7 @@ impl Member {
             ports.push(port);
             Ok::<_, BenchError>(url)
         };
+
         let peer = reserve_url(if launch.has_peer_tls { "https" } else { "http" })?;
         let advertised_peer = match &launch.peer_proxy {
             Some(start) => start(&peer).map_err(BenchError::Proxy)?,
@@ -171,10 +172,14 @@ impl LocalCluster {
 
     /// Starts all members that are not running.
     pub(crate) fn spawn_members(&mut self) -> Result<(), BenchError> {
-        let cluster: Vec<String> =
-            self.members.iter().map(|m| format!("{}={}", m.name, m.advertised_peer)).collect();
+        let cluster: Vec<String> = self
+            .members
+            .iter()
+            .map(|member| format!("{}={}", member.name, member.advertised_peer))
+            .collect();
         let cluster = cluster.join(",");
         let is_joining = self.members.iter().any(|member| member.process.is_some());
+
         for member in self.members.iter_mut().filter(|member| member.process.is_none()) {
             let flags = MemberFlags {
                 name: &member.name,
@@ -186,11 +191,13 @@ impl LocalCluster {
                 initial_cluster: &cluster,
                 is_joining,
             };
+
             let wrapper = self.launch.wrapper.iter().map(Path::new);
             let mut words = wrapper.chain([self.binary.as_path()]);
             let mut command = server_command(words.next().expect("there is a binary"));
             command.args(words).args(["--auto-tls", "--quota-backend-bytes", QUOTA_BYTES]);
             command.args(&self.launch.flags).args(flags.arguments());
+
             let process = ServerProcess::spawn(&mut command)
                 .map_err(|source| BenchError::Spawn { binary: self.binary.clone(), source })?;
             member.process = Some(process);
@@ -210,7 +217,7 @@ impl LocalCluster {
     }
 
     pub(crate) fn endpoints(&self) -> Vec<String> {
-        self.members.iter().map(|m| m.client.clone()).collect()
+        self.members.iter().map(|member| member.client.clone()).collect()
     }
 
     /// Puts the leader first in the list of members.
@@ -229,11 +236,15 @@ impl LocalCluster {
 
     /// URLs with TLS. Their certificates are self-signed.
     pub(crate) fn secure_endpoints(&self) -> Vec<String> {
-        self.members.iter().map(|m| m.secure.clone()).collect()
+        self.members.iter().map(|member| member.secure.clone()).collect()
     }
 
     pub(crate) fn pids(&self) -> Vec<u32> {
-        self.members.iter().filter_map(|m| m.process.as_ref()).map(ServerProcess::pid).collect()
+        self.members
+            .iter()
+            .filter_map(|member| member.process.as_ref())
+            .map(ServerProcess::pid)
+            .collect()
     }
 
     /// The URL on which a member listens for its peers.
@@ -249,8 +260,10 @@ impl LocalCluster {
     /// Stops all members with SIGTERM, and with SIGKILL after [`STOP_TIMEOUT`].
     pub(crate) fn stop(&mut self) {
         let mut running: Vec<_> =
-            self.members.iter_mut().filter_map(|m| m.process.take()).collect();
-        running.iter_mut().for_each(|process| process.signal(Signal::TERM));
+            self.members.iter_mut().filter_map(|member| member.process.take()).collect();
+        for process in &mut running {
+            process.signal(Signal::TERM);
+        }
         for mut process in running {
             process.wait_exit(STOP_TIMEOUT);
         }

@@ -50,24 +50,51 @@ fn main() {
     norn_command::program::run("nornbench", "nornbench", |_, args| run_command(args));
 }
 
-fn parse_options(line: &CommandLine, kind: WorkloadKind) -> CommandResult<Options> {
-    let count = |name: &str| usize::try_from(line.int(name)).unwrap_or(0);
-    let text = |name: &str| line.text(name).to_owned();
-    // `pidof` separates IDs with spaces.
-    let pids = non_empty_values(line, "pid").join(" ");
-    let pids: Result<Vec<u32>, _> = pids.split_whitespace().map(str::parse).collect();
+fn workload_kind(line: &CommandLine) -> WorkloadKind {
+    match line.path[0] {
+        "overwrite" => WorkloadKind::Overwrite,
+        "list" => WorkloadKind::List,
+        "stream" => WorkloadKind::Stream,
+        "range" => WorkloadKind::Range,
+        "txn" => WorkloadKind::Txn,
+        "mixed" => WorkloadKind::Mixed,
+        "kube" if line.int("nodes") > 0 => WorkloadKind::Nodes,
+        "kube" => WorkloadKind::Kube,
+        "grant" => WorkloadKind::Grant,
+        "keepalive" => WorkloadKind::KeepAlive,
+        "watch" => WorkloadKind::Watch,
+        _ => WorkloadKind::Put,
+    }
+}
+
+fn tls_connector(line: &CommandLine) -> CommandResult<Arc<tls::Tls>> {
     let files = tls::TlsFiles {
-        cert: text("cert"),
-        key: text("key"),
-        cacert: text("cacert"),
+        cert: line.text("cert").to_owned(),
+        key: line.text("key").to_owned(),
+        cacert: line.text("cacert").to_owned(),
         skip_verify: line.bool("insecure-skip-tls-verify"),
     };
+
+    Ok(Arc::new(files.connector().or_else(bad_args)?))
+}
+
+fn parse_pids(line: &CommandLine) -> CommandResult<Vec<u32>> {
+    // `pidof` separates IDs with spaces.
+    let text = non_empty_values(line, "pid").join(" ");
+    let pids: Result<Vec<u32>, _> = text.split_whitespace().map(str::parse).collect();
+
+    pids.or_else(|error| bad_args(format!("bad --pid: {error}")))
+}
+
+fn parse_options(line: &CommandLine) -> CommandResult<Options> {
+    let count = |name: &str| usize::try_from(line.int(name)).unwrap_or(0);
     let endpoints = line.list("endpoints");
     let is_tls = endpoints.iter().any(|endpoint| endpoint.starts_with("https://"));
+
     let options = Options {
-        kind,
+        kind: workload_kind(line),
         endpoints,
-        tls: if is_tls { Some(Arc::new(files.connector().or_else(bad_args)?)) } else { None },
+        tls: if is_tls { Some(tls_connector(line)?) } else { None },
         clients: count("clients").max(1),
         conns: count("conns").max(1),
         key_bytes: count("key-bytes"),
@@ -81,7 +108,7 @@ fn parse_options(line: &CommandLine, kind: WorkloadKind) -> CommandResult<Option
         warmup: line.duration("warmup"),
         rate: count("rate") as u64,
         seed: line.int("seed") as u64,
-        pids: pids.or_else(|e| bad_args(format!("bad --pid: {e}")))?,
+        pids: parse_pids(line)?,
         nodes: count("nodes") as u64,
         compact_interval: kube::nodes::COMPACT_INTERVAL,
         watchers: count("watchers").max(1),
@@ -89,6 +116,7 @@ fn parse_options(line: &CommandLine, kind: WorkloadKind) -> CommandResult<Option
         watched_keys: count("watched-keys").max(1) as u64,
         ttl: line.int("ttl"),
     };
+
     // A new stream has a 64 KiB flow-control window. This load generator cannot wait for window
     // updates, so messages must fit.
     if options.key_bytes + options.value_bytes > 60_000 {
@@ -104,21 +132,23 @@ fn non_empty_values(line: &CommandLine, name: &str) -> Vec<String> {
 
 /// Names and binaries of the servers to compare. Norn is the last.
 fn binaries(line: &CommandLine) -> CommandResult<Vec<(String, PathBuf)>> {
-    let mut all: Vec<(String, PathBuf)> = Vec::new();
+    let norn = line.text("norn");
+    if norn.is_empty() {
+        return bad_args("--norn is required");
+    }
+
+    let mut binaries = Vec::new();
     for path in non_empty_values(line, "etcd") {
-        all.push((machine::server_name("etcd", Path::new(&path)), path.into()));
+        binaries.push((machine::server_name("etcd", Path::new(&path)), path.into()));
     }
-    match line.text("norn") {
-        "" => return bad_args("--norn is required"),
-        path => all.push(("Norn".to_owned(), path.into())),
-    }
-    Ok(all)
+    binaries.push(("Norn".to_owned(), norn.into()));
+    Ok(binaries)
 }
 
 fn parse_numbers(line: &CommandLine, name: &str) -> CommandResult<Vec<u64>> {
-    let all: Result<Vec<u64>, _> =
+    let numbers: Result<Vec<u64>, _> =
         non_empty_values(line, name).iter().map(|text| text.parse()).collect();
-    all.or_else(|e| bad_args(format!("bad --{name}: {e}")))
+    numbers.or_else(|error| bad_args(format!("bad --{name}: {error}")))
 }
 
 fn run_command(args: &[String]) -> CommandResult {
@@ -130,51 +160,40 @@ fn run_command(args: &[String]) -> CommandResult {
         }
         ParseOutcome::Run(line) => line,
     };
+
     let name = line.path[0];
     if name == "chart" {
         return print_chart(&line);
     }
 
-    let kind = match name {
-        "overwrite" => WorkloadKind::Overwrite,
-        "list" => WorkloadKind::List,
-        "stream" => WorkloadKind::Stream,
-        "range" => WorkloadKind::Range,
-        "txn" => WorkloadKind::Txn,
-        "mixed" => WorkloadKind::Mixed,
-        "kube" if line.int("nodes") > 0 => WorkloadKind::Nodes,
-        "kube" => WorkloadKind::Kube,
-        "grant" => WorkloadKind::Grant,
-        "keepalive" => WorkloadKind::KeepAlive,
-        "watch" => WorkloadKind::Watch,
-        _ => WorkloadKind::Put,
-    };
-    let options = parse_options(&line, kind)?;
+    let options = parse_options(&line)?;
     if matches!(name, "availability" | "beside" | "compare" | "growth" | "large-store" | "strain") {
         return run_comparison(name, &line, args, options);
     }
+
     if !live_store::is_read_only(name) && !line.bool("disposable") {
         refuse_live_store(&options)?;
     }
-    match name {
-        "fill" | "read-all" | "snapshot" | "defrag" | "expire" => {
-            let text = block_on(run_one_shot(name, &line, &options)).map_err(error_exit)?;
-            print!("{text}");
-            Ok(())
-        }
-        _ => {
-            let report = block_on(run::run_workload(&options)).map_err(error_exit)?;
-            if line.bool("json") {
-                println!("{}", report::json(name, &options, &report));
-            } else {
-                print!("{}", report::text(&report, !options.pids.is_empty()));
-            }
-            match report.latency.count() {
-                0 => failed("no call succeeded"),
-                _ => Ok(()),
-            }
-        }
+    if matches!(name, "fill" | "read-all" | "snapshot" | "defrag" | "expire") {
+        let summary = block_on(run_one_shot(name, &line, &options)).map_err(error_exit)?;
+        print!("{summary}");
+        return Ok(());
     }
+    run_load(name, &line, &options)
+}
+
+fn run_load(name: &str, line: &CommandLine, options: &Options) -> CommandResult {
+    let report = block_on(run::run_workload(options)).map_err(error_exit)?;
+    if line.bool("json") {
+        println!("{}", report::json(name, options, &report));
+    } else {
+        print!("{}", report::text(&report, !options.pids.is_empty()));
+    }
+
+    if report.latency.count() == 0 {
+        return failed("no call succeeded");
+    }
+    Ok(())
 }
 
 fn print_chart(line: &CommandLine) -> CommandResult {
@@ -261,6 +280,7 @@ fn run_matrix(
     if !line.is_set("duration") {
         plan.duration = MATRIX_DURATION;
     }
+
     let selection =
         matrix::Selection::parse(line.text("matrix"), |flag| non_empty_values(line, flag));
     let programs = matrix::ClientPrograms {
@@ -323,8 +343,9 @@ fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options
     if binaries.len() < 2 && name == "strain" && line.bool("same-load") {
         return bad_args("--same-load needs --etcd");
     }
+
     let mut failures = 0;
-    let pages = match name {
+    let report = match name {
         "availability" => {
             let results = run_availability(line, scenario_plan(line, binaries, base))?;
             failures = results.failures;
@@ -337,51 +358,85 @@ fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options
             publish::large_store_report(&results, args)
         }
         "compare" => {
-            let plan = compare::Plan {
-                binaries,
-                rounds: line.int("rounds").max(1) as usize,
-                nodes: line.int("nodes").max(1) as usize,
-                has_small_store: !line.bool("skip-small-store"),
-                big_keys: line.int("big-keys").max(0) as u64,
-                benchmark: Some(line.text("benchmark"))
-                    .filter(|path| !path.is_empty())
-                    .map(Into::into),
-                capacity_interval: line.duration("capacity"),
-                base,
-            };
-            publish::comparison_report(&compare::run(&plan).map_err(error_exit)?, args)
+            let results = compare::run(&compare_plan(line, binaries, base)).map_err(error_exit)?;
+            publish::comparison_report(&results, args)
         }
         "beside" => {
-            let nodes = line.int("nodes").max(1) as usize;
-            let plan = interference::Plan {
-                binaries,
-                base,
-                nodes,
-                rounds: line.int("rounds").max(1) as usize,
-                only: non_empty_values(line, "only"),
-            };
-            publish::interference_report(&interference::run(&plan).map_err(error_exit)?, args)
+            let plan = interference_plan(line, binaries, base);
+            let table = interference::run(&plan).map_err(error_exit)?;
+            publish::interference_report(&table, args)
         }
         "growth" => {
-            let plan = growth::Plan {
-                binaries,
-                keys: parse_numbers(line, "key-counts")?,
-                revisions: parse_numbers(line, "revision-counts")?,
-                base,
-            };
-            publish::growth_report(&growth::run(&plan).map_err(error_exit)?, args)
+            let charts = growth::run(&growth_plan(line, binaries, base)?).map_err(error_exit)?;
+            publish::growth_report(&charts, args)
         }
         _ => {
-            let plan = stress::Plan {
-                binaries,
-                keys: base.keys,
-                overload: line.duration("overload"),
-                has_same_load: line.bool("same-load"),
-                base,
-            };
-            publish::stress_report(&stress::run(&plan).map_err(error_exit)?, args)
+            let table = stress::run(&stress_plan(line, binaries, base)).map_err(error_exit)?;
+            publish::stress_report(&table, args)
         }
     };
-    write_report(&pages, line)?;
-    if failures > 0 { failed(format!("{failures} measurements have failed")) } else { Ok(()) }
+    write_report(&report, line)?;
+
+    if failures > 0 {
+        return failed(format!("{failures} measurements have failed"));
+    }
+    Ok(())
+}
+
+fn compare_plan(
+    line: &CommandLine,
+    binaries: Vec<(String, PathBuf)>,
+    base: Options,
+) -> compare::Plan {
+    let benchmark = line.text("benchmark");
+
+    compare::Plan {
+        binaries,
+        rounds: line.int("rounds").max(1) as usize,
+        nodes: line.int("nodes").max(1) as usize,
+        has_small_store: !line.bool("skip-small-store"),
+        big_keys: line.int("big-keys").max(0) as u64,
+        benchmark: (!benchmark.is_empty()).then(|| benchmark.into()),
+        capacity_interval: line.duration("capacity"),
+        base,
+    }
+}
+
+fn interference_plan(
+    line: &CommandLine,
+    binaries: Vec<(String, PathBuf)>,
+    base: Options,
+) -> interference::Plan {
+    interference::Plan {
+        binaries,
+        base,
+        nodes: line.int("nodes").max(1) as usize,
+        rounds: line.int("rounds").max(1) as usize,
+        only: non_empty_values(line, "only"),
+    }
+}
+
+fn growth_plan(
+    line: &CommandLine,
+    binaries: Vec<(String, PathBuf)>,
+    base: Options,
+) -> CommandResult<growth::Plan> {
+    let keys = parse_numbers(line, "key-counts")?;
+    let revisions = parse_numbers(line, "revision-counts")?;
+
+    Ok(growth::Plan { binaries, keys, revisions, base })
+}
+
+fn stress_plan(
+    line: &CommandLine,
+    binaries: Vec<(String, PathBuf)>,
+    base: Options,
+) -> stress::Plan {
+    stress::Plan {
+        binaries,
+        keys: base.keys,
+        overload: line.duration("overload"),
+        has_same_load: line.bool("same-load"),
+        base,
+    }
 }

@@ -65,11 +65,13 @@ impl Target {
     /// One self-signed certificate is the CA, and identifies all members and clients.
     pub(crate) fn secure_cluster(binary: &Path, dir: &Path) -> Result<Target, BenchError> {
         std::fs::create_dir_all(dir)?;
-        let [cert, key] = ["cert.pem", "key.pem"].map(|name| dir.join(name).display().to_string());
+        let cert = dir.join("cert.pem").display().to_string();
+        let key = dir.join("key.pem").display().to_string();
         run(Command::new("openssl")
             .args("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes".split(' '))
             .args(["-subj", "/CN=nornbench", "-addext", "subjectAltName=IP:127.0.0.1"])
             .args(["-out", &cert, "-keyout", &key]))?;
+
         let flags = ["", "peer-"].into_iter().flat_map(|side| {
             [
                 format!("--{side}cert-file={cert}"),
@@ -80,6 +82,7 @@ impl Target {
         });
         let launch = Launch { flags: flags.collect(), has_peer_tls: true, ..Launch::default() };
         let servers = LocalCluster::launch(binary, dir, 3, launch)?;
+
         let flags = vec![
             format!("--endpoints={}", servers.secure_endpoints().join(",")),
             format!("--cacert={cert}"),

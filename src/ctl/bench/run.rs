@@ -105,16 +105,19 @@ pub(crate) async fn run_workload(options: &Options) -> Result<Report, BenchError
     let rss_max = Rc::new(Cell::new(0));
     let sampler = spawn_local(sample_peak_memory(pids.clone(), Rc::clone(&rss_max)));
     tokio::time::sleep(options.warmup).await;
-    let own = [std::process::id()];
+
+    let own_pids = [std::process::id()];
     let start = Instant::now();
-    let server = process::cpu_sum(pids);
-    let loader = process::cpu_sum(&own);
-    let written = process::written_sum(pids);
-    let threads = process::thread_cpu(pids);
+    let server_cpu_before = process::cpu_sum(pids);
+    let own_cpu_before = process::cpu_sum(&own_pids);
+    let written_before = process::written_sum(pids);
+    let threads_before = process::thread_cpu(pids);
+
     shared.measuring.set(true);
     tokio::time::sleep(options.duration).await;
     shared.measuring.set(false);
     sampler.abort();
+
     let rss_bytes = process::rss_sum(pids);
     let mut report = Report {
         latency: shared.latency.borrow().clone(),
@@ -123,14 +126,15 @@ pub(crate) async fn run_workload(options: &Options) -> Result<Report, BenchError
         elapsed: start.elapsed(),
         errors: shared.errors.borrow().clone(),
         unimplemented: shared.unimplemented.get(),
-        server_cpu: process::cpu_sum(pids) - server,
-        busiest_cpu: process::busiest_thread_cpu(pids, &threads),
-        own_cpu: process::cpu_sum(&own) - loader,
+        server_cpu: process::cpu_sum(pids) - server_cpu_before,
+        busiest_cpu: process::busiest_thread_cpu(pids, &threads_before),
+        own_cpu: process::cpu_sum(&own_pids) - own_cpu_before,
         rss_bytes,
         rss_max_bytes: rss_bytes.max(rss_max.get()),
         unanswered: 0,
-        written_bytes: process::written_sum(pids) - written,
+        written_bytes: process::written_sum(pids) - written_before,
     };
+
     shared.stop.set(true);
     match compactor {
         // The task has failed. A run without compactions would look better than it is.
@@ -138,10 +142,11 @@ pub(crate) async fn run_workload(options: &Options) -> Result<Report, BenchError
         Some(compactor) => compactor.abort(),
         None => {}
     }
+
     for task in tasks {
         match tokio::time::timeout(DRAIN_TIMEOUT, task).await {
-            Ok(Ok(Err(e))) => return Err(BenchError::Connection(e)),
-            Ok(Err(e)) => return Err(BenchError::Task(e)),
+            Ok(Ok(Err(error))) => return Err(BenchError::Connection(error)),
+            Ok(Err(error)) => return Err(BenchError::Task(error)),
             _ => {}
         }
     }
@@ -158,6 +163,9 @@ async fn start_load(
 ) -> Result<(Vec<LoadTask>, Option<LoadTask>), BenchError> {
     let mut tasks = Vec::new();
     let mut compactor = None;
+    let spawn_compactor =
+        |interval| spawn_local(kube::compact_periodically(Rc::clone(shared), interval));
+
     match options.kind {
         WorkloadKind::Watch => tasks.push(spawn_local(fan_out::run(Rc::clone(shared)))),
         WorkloadKind::KeepAlive => {
@@ -165,18 +173,12 @@ async fn start_load(
             tasks = spawn_per_connection(shared, lease::keep_alive);
         }
         WorkloadKind::Kube => {
-            compactor = Some(spawn_local(kube::compact_periodically(
-                Rc::clone(shared),
-                closed_loop::COMPACT_INTERVAL,
-            )));
+            compactor = Some(spawn_compactor(closed_loop::COMPACT_INTERVAL));
             tasks = spawn_per_connection(shared, closed_loop::run_connection);
         }
         WorkloadKind::Nodes => {
             let apiservers = nodes::fill(shared).await?;
-            compactor = Some(spawn_local(kube::compact_periodically(
-                Rc::clone(shared),
-                options.compact_interval,
-            )));
+            compactor = Some(spawn_compactor(options.compact_interval));
             tasks.extend(nodes::watches(shared).map(spawn_local));
             tasks.extend(apiservers.into_iter().map(|apiserver| spawn_local(apiserver.run())));
         }
@@ -198,7 +200,8 @@ fn spawn_per_connection<F: Future<Output = io::Result<()>> + 'static>(
     shared: &Rc<RunState>,
     run: impl Fn(Rc<RunState>, usize, usize) -> F,
 ) -> Vec<JoinHandle<io::Result<()>>> {
-    let o = &shared.options;
-    let clients = |i| o.clients / o.conns + usize::from(i < o.clients % o.conns);
-    (0..o.conns).map(|i| spawn_local(run(Rc::clone(shared), i, clients(i)))).collect()
+    let options = &shared.options;
+    let clients =
+        |i| options.clients / options.conns + usize::from(i < options.clients % options.conns);
+    (0..options.conns).map(|i| spawn_local(run(Rc::clone(shared), i, clients(i)))).collect()
 }

@@ -46,16 +46,16 @@ pub(crate) fn run(plan: &Plan) -> Result<Table, BenchError> {
             eprintln!("{name}, {title}");
             let dir = format!("nornbench-{}-strain-{nodes}-{server}", std::process::id());
             let dir = std::env::temp_dir().join(dir);
-            let mut side = ServerRound { table: &mut table, server, title };
-            let peak = side.run(plan, binary, &dir, nodes, None)?;
+            let mut measurement = ServerRound { table: &mut table, server, title };
+            let peak = measurement.run(plan, binary, &dir, nodes, None)?;
 
             if server == 0 {
                 first_peak = Some(peak);
             } else if plan.has_same_load {
                 let title = format!("{title}, at the first server's load");
                 eprintln!("{name}, {title}");
-                let mut side = ServerRound { table: &mut table, server, title: &title };
-                side.run(plan, binary, &dir, nodes, first_peak)?;
+                let mut measurement = ServerRound { table: &mut table, server, title: &title };
+                measurement.run(plan, binary, &dir, nodes, first_peak)?;
             }
         }
     }
@@ -94,10 +94,11 @@ impl ServerRound<'_> {
         nodes: usize,
         given_peak: Option<f64>,
     ) -> Result<f64, BenchError> {
-        let held = machine::measure_stalls(STALL_MEASUREMENT);
-        let watchers = "scheduler stalls before the run";
-        self.add(&format!("{watchers} (share of time)"), "%", 100.0 * held.share);
-        self.add(&format!("{watchers} (max)"), "ms", held.longest.as_secs_f64() * 1e3);
+        let stalls = machine::measure_stalls(STALL_MEASUREMENT);
+        let label = "scheduler stalls before the run";
+        self.add(&format!("{label} (share of time)"), "%", 100.0 * stalls.share);
+        self.add(&format!("{label} (max)"), "ms", stalls.longest.as_secs_f64() * 1e3);
+
         let mut servers = LocalCluster::start(binary, dir, nodes)?;
         let base = Options {
             kind: WorkloadKind::Put,
@@ -109,7 +110,8 @@ impl ServerRound<'_> {
             ..plan.base.clone()
         };
         block_on(whole_store::fill(&base))?;
-        let full = if let Some(peak) = given_peak {
+
+        let peak = if let Some(peak) = given_peak {
             // These puts give the first compaction as much history as the other server had.
             block_on(run_workload(&Options { rate: peak as u64, ..base.clone() }))?;
             peak
@@ -120,37 +122,40 @@ impl ServerRound<'_> {
         };
 
         let half =
-            Options { clients: HALF_RATE_CLIENTS, rate: (full / 2.0) as u64, ..base.clone() };
+            Options { clients: HALF_RATE_CLIENTS, rate: (peak / 2.0) as u64, ..base.clone() };
         self.add_latencies("baseline", &block_on(run_workload(&half))?);
-        self.add_latencies(
-            "during compaction",
-            &run_with_background(&half, |over| compact_until_done(&base, over))?.0,
-        );
+
+        let (report, ()) =
+            run_with_background(&half, |is_done| compact_until_done(&base, is_done))?;
+        self.add_latencies("during compaction", &report);
+
         // Add a learner, because the other members need not wait for it.
-        let joins = run_with_background(&half, |_| {
+        let (report, ()) = run_with_background(&half, |_| {
             std::thread::sleep(half.warmup);
             servers.join("joining", |peer| block_on(whole_store::add_learner(&base, peer)))
-        });
-        self.add_latencies("while a member joins", &joins?.0);
+        })?;
+        self.add_latencies("while a member joins", &report);
+
         // This shows how much is due to one more member on the machine, rather than to its joining.
         self.add_latencies("after the member joined", &block_on(run_workload(&half))?);
 
         let overload = Options {
             clients: OVERLOAD_CLIENTS,
             conns: OVERLOAD_CONNS,
-            rate: (full * 2.0) as u64,
+            rate: (peak * 2.0) as u64,
             duration: plan.overload,
             ..base.clone()
         };
         let before = count_leader_instability(&base.endpoints)?;
         let report = block_on(run_workload(&overload))?;
         let after = count_leader_instability(&base.endpoints)?;
+
         let refused: u64 = report.errors.values().sum();
         self.add("5000 clients at twice the peak rate: succeeded", "op/s", report.per_second());
         self.add(
             "5000 clients: throughput relative to peak",
             "%",
-            100.0 * report.per_second() / full,
+            100.0 * report.per_second() / peak,
         );
         self.add("5000 clients: p99", "ms", report.latency.quantile_micros(0.99) / 1e3);
         self.add("5000 clients: rejected", "calls", refused as f64);
@@ -158,12 +163,12 @@ impl ServerRound<'_> {
         let resident = report.rss_max_bytes as f64 / 1e6 / nodes as f64;
         self.add("5000 clients: peak RSS of a member", "MB", resident);
         self.add("5000 clients: leader changes and failed heartbeats", "", after - before);
-        Ok(full)
+        Ok(peak)
     }
 }
 
-fn compact_until_done(base: &Options, over: &AtomicBool) -> Result<(), BenchError> {
-    while !over.load(Ordering::Relaxed) {
+fn compact_until_done(base: &Options, is_done: &AtomicBool) -> Result<(), BenchError> {
+    while !is_done.load(Ordering::Relaxed) {
         block_on(whole_store::compact(base))?;
         std::thread::sleep(COMPACT_INTERVAL);
     }

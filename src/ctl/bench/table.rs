@@ -65,16 +65,21 @@ impl Table {
     pub(crate) fn markdown(&self) -> String {
         let others = self.servers.len() - 1;
         let mut out = String::from("| | unit |");
-        self.servers.iter().for_each(|server| _ = write!(out, " {server} |"));
-        self.servers[..others]
-            .iter()
-            .for_each(|server| _ = write!(out, " {server} / {} |", self.servers[others]));
+        for server in &self.servers {
+            let _ = write!(out, " {server} |");
+        }
+        for server in &self.servers[..others] {
+            let _ = write!(out, " {server} / {} |", self.servers[others]);
+        }
         out += "\n|---|---|";
         out += &"---|".repeat(self.servers.len() + others);
         out.push('\n');
+
         for row in &self.rows {
             let _ = write!(out, "| {} | {} |", row.name, row.unit);
-            row.values.iter().for_each(|values| _ = write!(out, " {} |", format_cell(values)));
+            for values in &row.values {
+                let _ = write!(out, " {} |", format_cell(values));
+            }
             for server in 0..others {
                 let _ = match row.ratio(server) {
                     Some(ratio) => write!(out, " {ratio:.1} |"),
@@ -102,7 +107,8 @@ pub(crate) fn mean(values: &[f64]) -> f64 {
 
 /// The mean, and half of the spread if there are several values.
 fn format_cell(values: &[f64]) -> String {
-    let (low, high) = values.iter().fold((f64::MAX, 0f64), |(l, h), &v| (l.min(v), h.max(v)));
+    let low = values.iter().copied().fold(f64::MAX, f64::min);
+    let high = values.iter().copied().fold(0.0, f64::max);
     let digits = if mean(values) < 10.0 { 2 } else { 0 };
     match values.len() {
         0 => "-".into(),

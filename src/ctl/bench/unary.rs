@@ -18,6 +18,9 @@ use crate::shared::RunState;
 use crate::status::CallFailure;
 use crate::wire::{GrpcConnection, StreamEvent};
 
+/// At a fixed rate, the longest wait for responses before the next calls are started.
+const PACING_INTERVAL: Duration = Duration::from_millis(1);
+
 struct InFlightCall {
     stream: u32,
     /// When the call was sent. At a fixed rate, if outstanding calls held it back, this is when it
@@ -33,67 +36,106 @@ pub(crate) async fn run_connection(
     index: usize,
     clients: usize,
 ) -> io::Result<()> {
-    let o = &shared.options;
-    let mut wire = shared.connect(index).await?;
-    let mut calls: VecDeque<InFlightCall> = VecDeque::new();
-    let mut in_flight = 0;
+    let wire = shared.connect(index).await?;
+    let mut connection = Connection {
+        shared: &shared,
+        wire,
+        clients,
+        calls: VecDeque::new(),
+        in_flight: 0,
+        message: Vec::new(),
+        begin: Instant::now(),
+        started: 0,
+        is_backlogged: false,
+    };
+
     let mut events = Vec::new();
-    let mut message = Vec::new();
-    let begin = Instant::now();
-    let per_second = o.rate as f64 / o.conns as f64;
-    let mut started = 0u64;
-    let mut is_backlogged = false;
     loop {
-        let mut now = Instant::now();
+        connection.start_due_calls();
+        if connection.in_flight == 0 && shared.stop.get() {
+            return Ok(());
+        }
+
+        if shared.options.rate > 0 {
+            connection.wire.exchange_within(PACING_INTERVAL, &mut events).await?;
+        } else {
+            connection.wire.exchange(&mut events).await?;
+        }
+        connection.finish_calls(&mut events);
+    }
+}
+
+/// The clients that share one connection.
+struct Connection<'a> {
+    shared: &'a RunState,
+    wire: GrpcConnection,
+    clients: usize,
+    /// The calls from the oldest one in flight on, in the order of their streams.
+    calls: VecDeque<InFlightCall>,
+    in_flight: usize,
+    /// The buffer in which each request is encoded.
+    message: Vec<u8>,
+    begin: Instant,
+    started: u64,
+    /// Whether calls that were due have had to wait for a client or for flow control.
+    is_backlogged: bool,
+}
+
+impl Connection<'_> {
+    fn start_due_calls(&mut self) {
+        let shared = self.shared;
+        let options = &shared.options;
+        let per_second = options.rate as f64 / options.conns as f64;
+        let request_bytes_max = options.value_bytes + options.key_bytes * 4 + 128;
+        let now = Instant::now();
+
         while !shared.stop.get() {
             let mut start = now;
-            if o.rate > 0 {
-                let due = begin + Duration::from_secs_f64(started as f64 / per_second);
+            if options.rate > 0 {
+                let due = self.begin + Duration::from_secs_f64(self.started as f64 / per_second);
                 if due > now {
-                    is_backlogged = false;
-                    break;
+                    self.is_backlogged = false;
+                    return;
                 }
-                if is_backlogged {
+                if self.is_backlogged {
                     start = due;
                 }
             }
-            if in_flight == clients || !wire.has_window(o.value_bytes + o.key_bytes * 4 + 128) {
-                is_backlogged = true;
-                break;
+
+            if self.in_flight == self.clients || !self.wire.has_window(request_bytes_max) {
+                self.is_backlogged = true;
+                return;
             }
-            let path = next_call(&shared, &mut message);
-            let stream = wire.open_stream(path, &message, true);
-            calls.push_back(InFlightCall { stream, start, is_done: false });
-            shared.in_flight.set(shared.in_flight.get() + 1);
-            in_flight += 1;
-            started += 1;
+
+            let path = next_call(shared, &mut self.message);
+            let stream = self.wire.open_stream(path, &self.message, true);
+            self.calls.push_back(InFlightCall { stream, start, is_done: false });
+            shared.in_flight.update(|count| count + 1);
+            self.in_flight += 1;
+            self.started += 1;
         }
-        if in_flight == 0 && shared.stop.get() {
-            return Ok(());
-        }
-        if o.rate > 0 {
-            wire.flush().await?;
-            // Once everything is sent, the read can safely be cancelled.
-            tokio::time::timeout(Duration::from_millis(1), wire.exchange(&mut events))
-                .await
-                .unwrap_or(Ok(()))?;
-        } else {
-            wire.exchange(&mut events).await?;
-        }
-        now = Instant::now();
+    }
+
+    fn finish_calls(&mut self, events: &mut Vec<StreamEvent>) {
+        let now = Instant::now();
         for event in events.drain(..) {
             let StreamEvent::End { stream, outcome } = event else { continue };
-            let Ok(i) = calls.binary_search_by_key(&stream, |f| f.stream) else { continue };
-            calls[i].is_done = true;
-            shared.in_flight.set(shared.in_flight.get() - 1);
-            in_flight -= 1;
+            let Ok(position) = self.calls.binary_search_by_key(&stream, |call| call.stream) else {
+                continue;
+            };
+
+            let call = &mut self.calls[position];
+            call.is_done = true;
+            self.shared.in_flight.update(|count| count - 1);
+            self.in_flight -= 1;
             match outcome {
-                Ok(()) => shared.record_success(now.duration_since(calls[i].start)),
-                Err(failure) => shared.record_failure(failure),
+                Ok(()) => self.shared.record_success(now.duration_since(call.start)),
+                Err(failure) => self.shared.record_failure(failure),
             }
         }
-        while calls.front().is_some_and(|f| f.is_done) {
-            calls.pop_front();
+
+        while self.calls.front().is_some_and(|call| call.is_done) {
+            self.calls.pop_front();
         }
     }
 }
@@ -135,9 +177,11 @@ pub(crate) async fn pipeline(
     let mut calls = calls.peekable();
     let mut in_flight = 0;
     let mut events = Vec::new();
+
     loop {
         while in_flight < IN_FLIGHT
-            && let Some((path, message)) = calls.next_if(|(_, m)| wire.has_window(m.len() + 5))
+            && let Some((path, message)) =
+                calls.next_if(|(_, message)| wire.has_window(message.len() + 5))
         {
             wire.open_stream(path, &message, true);
             in_flight += 1;
@@ -145,6 +189,7 @@ pub(crate) async fn pipeline(
         if in_flight == 0 && calls.peek().is_none() {
             return Ok(());
         }
+
         wire.exchange(&mut events).await?;
         for event in events.drain(..) {
             if let StreamEvent::End { outcome, .. } = event {
@@ -157,13 +202,14 @@ pub(crate) async fn pipeline(
 
 /// Chooses the next call of a workload. Returns its path, and writes its message to `out`.
 fn next_call(shared: &RunState, out: &mut Vec<u8>) -> &'static str {
-    let o = &shared.options;
-    let key = shared.key(shared.random() % o.keys.max(1));
-    let kind = match o.kind {
+    let options = &shared.options;
+    let key = shared.key(shared.random() % options.keys.max(1));
+    let kind = match options.kind {
         WorkloadKind::Mixed if shared.random().is_multiple_of(4) => WorkloadKind::Put,
         WorkloadKind::Mixed => WorkloadKind::Range,
         kind => kind,
     };
+
     match kind {
         WorkloadKind::Put => {
             encode_put(out, &key, &shared.value);
@@ -184,21 +230,21 @@ fn next_call(shared: &RunState, out: &mut Vec<u8>) -> &'static str {
             TXN
         }
         WorkloadKind::List | WorkloadKind::Stream => {
-            let start = shared.random() % o.keys.saturating_sub(o.limit as u64).max(1);
+            let start = shared.random() % options.keys.saturating_sub(options.limit as u64).max(1);
             let request = pb::RangeRequest {
                 key: shared.key(start).into(),
                 range_end: vec![0].into(),
-                limit: o.limit,
-                serializable: o.serializable,
-                count_only: o.count_only,
-                keys_only: o.keys_only,
+                limit: options.limit,
+                serializable: options.serializable,
+                count_only: options.count_only,
+                keys_only: options.keys_only,
                 ..Default::default()
             };
             encode(out, &request);
             if kind == WorkloadKind::Stream { RANGE_STREAM } else { RANGE }
         }
         WorkloadKind::Grant => {
-            encode(out, &pb::LeaseGrantRequest { ttl: o.ttl, id: 0 });
+            encode(out, &pb::LeaseGrantRequest { ttl: options.ttl, id: 0 });
             GRANT
         }
         WorkloadKind::Range
@@ -207,9 +253,10 @@ fn next_call(shared: &RunState, out: &mut Vec<u8>) -> &'static str {
         | WorkloadKind::Nodes
         | WorkloadKind::KeepAlive
         | WorkloadKind::Watch => {
+            // The request is encoded by hand, because this is the cheapest call for a server.
             out.clear();
             append_bytes_field(out, 1, &key);
-            if o.serializable {
+            if options.serializable {
                 out.extend_from_slice(&[7 << 3, 1]);
             }
             RANGE

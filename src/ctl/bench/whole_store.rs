@@ -28,6 +28,7 @@ const READ_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 pub(crate) async fn fill(options: &Options) -> Result<Duration, BenchError> {
     let puts = (TXN_BYTES / (options.key_bytes + options.value_bytes + 32)) as u64;
     let puts = puts.clamp(1, TXN_PUTS_MAX);
+
     let shared = RunState::new(options);
     let begin = Instant::now();
     let mut wire = shared.connect(0).await?;
@@ -71,6 +72,7 @@ pub(crate) async fn read_as_apiserver(options: &Options) -> Result<(), BenchErro
         Err(failure) if failure.code == Some(norn_client::Code::Unimplemented) => {}
         Err(failure) => return Err(failure.into()),
     }
+
     wire.keeps_messages = true;
     let mut page = pb::RangeRequest { limit: PAGE, ..all };
     loop {
@@ -127,6 +129,7 @@ pub(crate) async fn download_snapshot(options: &Options) -> Result<SnapshotRepor
     let cpu = process::cpu_sum(&options.pids);
     let before = wire.received_bytes();
     wire.open_stream(SNAPSHOT, &[], true);
+
     let mut events = Vec::new();
     loop {
         wire.exchange(&mut events).await?;
@@ -148,6 +151,7 @@ pub(crate) async fn defragment(options: &Options) -> Result<Histogram, BenchErro
     let mut puts = Histogram::default();
     let mut message = Vec::new();
     requests::encode_put(&mut message, b"written meanwhile", &shared.value);
+
     let defragment = call(&mut other, requests::DEFRAGMENT, &[]);
     let mut defragment = std::pin::pin!(defragment);
     loop {

@@ -5,6 +5,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use norn_ctl::tls::{self, Socket, Tls};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -25,6 +26,7 @@ pub(crate) const WINDOW_MAX: u32 = (1 << 31) - 1;
 pub(crate) const DEFAULT_WINDOW: u32 = 65_535;
 /// Bytes received after which a window update is sent.
 const WINDOW_UPDATE_THRESHOLD: u32 = 1 << 28;
+const FRAME_BYTES_MAX: usize = 16_384;
 const READ_BYTES: usize = 256 << 10;
 
 #[derive(Debug)]
@@ -85,6 +87,7 @@ impl MessageParser {
                 let [_, length @ ..] = self.head;
                 self.left = u32::from_be_bytes(length) as usize;
             }
+
             let take = data.len().min(self.left);
             self.left -= take;
             if keeps {
@@ -141,7 +144,7 @@ impl GrpcConnection {
     /// stream. A small one is never extended.
     pub(crate) fn over(socket: Box<dyn Socket>, authority: &str, window: u32) -> Self {
         let mut output = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
-        // No server push.
+        // The two settings disable server push, and set the initial window of a stream.
         write_frame_header(&mut output, 12, SETTINGS, 0, 0);
         output.extend_from_slice(&[0, 2, 0, 0, 0, 0, 0, 4]);
         output.extend_from_slice(&window.to_be_bytes());
@@ -149,6 +152,7 @@ impl GrpcConnection {
             write_frame_header(&mut output, 4, WINDOW_UPDATE, 0, 0);
             output.extend_from_slice(&(window - DEFAULT_WINDOW).to_be_bytes());
         }
+
         Self {
             socket,
             statuses: StatusDecoder::default(),
@@ -185,19 +189,35 @@ impl GrpcConnection {
     pub(crate) fn open_stream(&mut self, path: &'static str, message: &[u8], last: bool) -> u32 {
         let stream = self.next_stream;
         self.next_stream += 2;
+
+        let block = self.header_block(path);
+        write_frame_header(&mut self.output, block.len(), HEADERS, END_HEADERS, stream);
+        self.output.extend_from_slice(&block);
+
+        self.parsers.push_back((stream, MessageParser::default()));
+        self.send(stream, message, last);
+        stream
+    }
+
+    /// Encodes a call's headers with HPACK. Only the first call adds entries to the server's table,
+    /// so other paths than its own are written out every time.
+    fn header_block(&mut self, path: &'static str) -> Vec<u8> {
         let mut block = Vec::with_capacity(128);
-        if self.indexed == Some(path) {
-            // `:method POST` and `:scheme http`, then the entries of the first call. The newest
-            // entry has the lowest index.
-            block.extend_from_slice(&[0x83, 0x86, 0xc1, 0xc0, 0xbf, 0xbe]);
-        } else {
-            // Only the path of the first call is put into the table. Other paths are written out
-            // every time.
-            let first = self.indexed.is_none();
-            block.extend_from_slice(&[0x83, 0x86, if first { 0x44 } else { 0x04 }]);
-            write_hpack_literal(&mut block, path);
-            if first {
+        // These are `:method POST` and `:scheme http` in the static table.
+        block.extend_from_slice(&[0x83, 0x86]);
+
+        match self.indexed {
+            // The newest entry of the dynamic table has the lowest index.
+            Some(indexed) if indexed == path => block.extend_from_slice(&[0xc1, 0xc0, 0xbf, 0xbe]),
+            Some(_) => {
+                block.push(0x04);
+                write_hpack_literal(&mut block, path);
+                block.extend_from_slice(&[0xc0, 0xbf, 0xbe]);
+            }
+            None => {
                 self.indexed = Some(path);
+                block.push(0x44);
+                write_hpack_literal(&mut block, path);
                 block.push(0x41);
                 write_hpack_literal(&mut block, &self.authority);
                 block.push(0x5f);
@@ -205,45 +225,33 @@ impl GrpcConnection {
                 block.push(0x40);
                 write_hpack_literal(&mut block, "te");
                 write_hpack_literal(&mut block, "trailers");
-            } else {
-                block.extend_from_slice(&[0xc0, 0xbf, 0xbe]);
             }
         }
-        write_frame_header(&mut self.output, block.len(), HEADERS, END_HEADERS, stream);
-        self.output.extend_from_slice(&block);
-        self.parsers.push_back((stream, MessageParser::default()));
-        self.send(stream, message, last);
-        stream
+        block
     }
 
     /// Sends another message on an open stream.
     pub(crate) fn send(&mut self, stream: u32, message: &[u8], last: bool) {
-        let bytes = message.len() + 5;
-        self.send_window -= bytes as i64;
-        let mut head = Some(u32::try_from(message.len()).expect("a message is small"));
+        let length = u32::try_from(message.len()).expect("a message is small");
+        let mut length_prefix = [0; 5];
+        length_prefix[1..].copy_from_slice(&length.to_be_bytes());
+        self.send_window -= (length_prefix.len() + message.len()) as i64;
+
+        // Only the first frame has the prefix.
+        let mut prefix = &length_prefix[..];
         let mut rest = message;
-        // HTTP/2 frames are limited to 16 KiB.
         loop {
-            let capacity = 16_384 - if head.is_some() { 5 } else { 0 };
-            let (now, later) = rest.split_at(rest.len().min(capacity));
-            let end = later.is_empty() && last;
-            let length = now.len() + if head.is_some() { 5 } else { 0 };
-            write_frame_header(
-                &mut self.output,
-                length,
-                DATA,
-                if end { END_STREAM } else { 0 },
-                stream,
-            );
-            if let Some(length) = head.take() {
-                self.output.push(0);
-                self.output.extend_from_slice(&length.to_be_bytes());
-            }
-            self.output.extend_from_slice(now);
-            rest = later;
-            if rest.is_empty() {
+            let (chunk, later) = rest.split_at(rest.len().min(FRAME_BYTES_MAX - prefix.len()));
+            let flags = if later.is_empty() && last { END_STREAM } else { 0 };
+            write_frame_header(&mut self.output, prefix.len() + chunk.len(), DATA, flags, stream);
+            self.output.extend_from_slice(prefix);
+            self.output.extend_from_slice(chunk);
+
+            if later.is_empty() {
                 return;
             }
+            prefix = &[];
+            rest = later;
         }
     }
 
@@ -267,6 +275,7 @@ impl GrpcConnection {
         if self.socket.read_buf(&mut self.input).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         let mut at = 0;
         while let Some(head) = self.input.get(at..at + 9) {
             let length = u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
@@ -276,12 +285,24 @@ impl GrpcConnection {
             if self.input.len() < at + 9 + length {
                 break;
             }
+
             let body = at + 9..at + 9 + length;
             at = body.end;
             self.handle_frame(kind, flags, stream, body, events)?;
         }
         self.input.drain(..at);
         Ok(())
+    }
+
+    /// Like [`exchange`](Self::exchange), but returns without events after `timeout`.
+    pub(crate) async fn exchange_within(
+        &mut self,
+        timeout: Duration,
+        events: &mut Vec<StreamEvent>,
+    ) -> io::Result<()> {
+        // Once everything is sent, the read can safely be cancelled.
+        self.flush().await?;
+        tokio::time::timeout(timeout, self.exchange(events)).await.unwrap_or(Ok(()))
     }
 
     fn handle_frame(
@@ -292,17 +313,18 @@ impl GrpcConnection {
         body: std::ops::Range<usize>,
         events: &mut Vec<StreamEvent>,
     ) -> io::Result<()> {
-        let Self { input, output, parsers: parts, statuses, keeps_messages, .. } = self;
+        let Self { input, output, parsers, statuses, keeps_messages, .. } = self;
         let body = &input[body];
+
         match kind {
             DATA => {
                 self.received_sum += body.len() as u64;
                 update_window(output, 0, &mut self.received, body.len());
-                if let Ok(i) = parts.binary_search_by_key(&stream, |p| p.0) {
-                    let part = &mut parts[i].1;
-                    update_window(output, stream, &mut part.received, body.len());
-                    let count = part.feed(body, *keeps_messages);
-                    let last = std::mem::take(&mut part.last);
+                if let Ok(position) = parsers.binary_search_by_key(&stream, |(id, _)| *id) {
+                    let (_, parser) = &mut parsers[position];
+                    update_window(output, stream, &mut parser.received, body.len());
+                    let count = parser.feed(body, *keeps_messages);
+                    let last = std::mem::take(&mut parser.last);
                     events.push(StreamEvent::Messages { stream, count, last });
                 }
                 if flags & END_STREAM != 0 {
@@ -319,11 +341,8 @@ impl GrpcConnection {
             }
             RST_STREAM => {
                 let code = body.last().copied().unwrap_or_default();
-                self.end_stream(
-                    stream,
-                    Err(CallFailure::new(format!("reset with HTTP/2 code {code}"))),
-                    events,
-                );
+                let failure = CallFailure::new(format!("reset with HTTP/2 code {code}"));
+                self.end_stream(stream, Err(failure), events);
             }
             SETTINGS if flags & ACK == 0 => {
                 write_frame_header(output, 0, SETTINGS, ACK, 0);
@@ -354,8 +373,8 @@ impl GrpcConnection {
         outcome: Result<(), CallFailure>,
         events: &mut Vec<StreamEvent>,
     ) {
-        if let Ok(i) = self.parsers.binary_search_by_key(&stream, |p| p.0) {
-            self.parsers.remove(i);
+        if let Ok(position) = self.parsers.binary_search_by_key(&stream, |(id, _)| *id) {
+            self.parsers.remove(position);
             events.push(StreamEvent::End { stream, outcome });
         }
     }
@@ -379,6 +398,7 @@ mod tests {
             assert_eq!((count, part.last), (3, vec![7; 10]), "cut at {cut}");
         }
     }
+
     /// The message is not complete, so no messages need to be counted.
     #[tokio::test]
     async fn long_stream_triggers_stream_and_connection_window_updates() -> io::Result<()> {

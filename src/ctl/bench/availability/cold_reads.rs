@@ -32,6 +32,7 @@ fn measure(target: &Target<'_>) -> Result<Cell> {
         let why = "not applicable: it reads through mmap, which strace cannot delay";
         return Err(ScenarioError::Unavailable(why.to_owned()));
     }
+
     // Both runs are traced, so that they differ only in the injected faults.
     let trace =
         ["-D", "-f", "-qq", "--seccomp-bpf", "--output=/dev/null", "--trace=preadv2,pread64"];
@@ -40,6 +41,7 @@ fn measure(target: &Target<'_>) -> Result<Cell> {
     let delay = format!("--inject=pread64:delay_enter={}ms", READ_LATENCY.as_millis());
     let cold = [&warm[..], &["--inject=preadv2:error=EAGAIN".to_owned(), delay]].concat();
     require_strace(&cold)?;
+
     let (warm, _) = run_traced(target, warm)?;
     let (cold, reads) = run_traced(target, cold)?;
     if reads.quantile(0.5) < READ_LATENCY {
@@ -47,6 +49,7 @@ fn measure(target: &Target<'_>) -> Result<Cell> {
             .to_owned()
             .into());
     }
+
     let p99 = cold.quantile(0.99);
     let p99_warm = warm.quantile(0.99);
     let text = format!(
@@ -56,6 +59,7 @@ fn measure(target: &Target<'_>) -> Result<Cell> {
         p99.div_duration_f64(p99_warm),
         cold.errors
     );
+
     let cell = Cell::new(text, Verdict::Met(cold.errors == 0 && p99 <= 2 * p99_warm));
     Ok(cell.with_time("p99", p99).with_time("warm p99", p99_warm).with_count("errors", cold.errors))
 }
@@ -67,15 +71,17 @@ fn run_traced(target: &Target<'_>, options: Vec<String>) -> Result<(Latencies, L
     let endpoint = &servers.endpoints()[0];
     let duration = target.plan.duration;
     let half = target.plan.scaled(KEYS / 2);
+
     block_on(async {
         fill(endpoint, 2 * half, usize::MAX, VALUE_BYTES).await?;
         let read = |number| (RANGE, get_request(&data_key(number * STRIDE % half)));
         let overwrite =
             |number| (PUT, put_request(&data_key(half + number * STRIDE % half), VALUE_BYTES));
+
         let (puts, reads, ..) = tokio::try_join!(
             quiet_client(endpoint, duration, false),
-            call_in_turn(endpoint, (duration, PAUSE), read),
-            call_in_turn(endpoint, (duration, PAUSE), overwrite),
+            call_in_turn(endpoint, duration, PAUSE, read),
+            call_in_turn(endpoint, duration, PAUSE, overwrite),
             watch_previous_values(endpoint, duration),
         )?;
         Ok((puts, reads))

@@ -76,6 +76,7 @@ impl Writer {
                     self.connection.open_stream(KEEP_ALIVE, &request, true);
                 }
             }
+
             let ended = poll(&mut self.connection, Duration::from_millis(1)).await?;
             let has_succeeded = ended.iter().any(|(id, is_ok)| *is_ok && self.puts.contains(id));
             self.puts.retain(|put| ended.iter().all(|(id, _)| id != put));
@@ -109,20 +110,25 @@ fn kill_leader(target: &Target<'_>) -> Result<Cell> {
             let follower = &servers.endpoints()[1 + round % 2];
             let mut writer = Writer::connect(follower, 100, Duration::from_millis(5)).await?;
             writer.wait_for_new_write().await?;
+
             // The members need a moment to open all their streams to one that has just started.
             let settled = Instant::now() + target.plan.duration / 5;
             while writer.next_success(settled).await? {}
+
             let killed = Instant::now();
             servers.kill(0);
             writer.wait_for_new_write().await?;
             Ok(killed.elapsed())
         })?);
     }
+
     gaps.sort();
     let median = gaps[gaps.len() / 2];
-    let [least, text, most] = [gaps[0], median, gaps[gaps.len() - 1]].map(milliseconds);
+    let least = milliseconds(gaps[0]);
+    let most = milliseconds(gaps[gaps.len() - 1]);
+    let text = format!("{} ({least} to {most})", milliseconds(median));
 
-    let mut cell = Cell::new(format!("{text} ({least} to {most})"), Verdict::TenthOfEtcd(median));
+    let mut cell = Cell::new(text, Verdict::TenthOfEtcd(median));
     for gap in gaps {
         cell = cell.with_value(gap.as_secs_f64() * 1e3, "ms");
     }
@@ -166,20 +172,25 @@ async fn observe_degraded<F>(
         writer.leases.push(client.grant(LEASE_TTL).await?);
     }
     writer.wait_for_new_write().await?;
+
     let fault = inject()?;
-    let mut last = Instant::now();
+    let mut last_success = Instant::now();
     let mut longest = Duration::ZERO;
-    let end = last + target.plan.duration * 2;
+    let end = last_success + target.plan.duration * 2;
     while writer.next_success(end).await? {
-        longest = longest.max(std::mem::replace(&mut last, Instant::now()).elapsed());
+        let now = Instant::now();
+        longest = longest.max(now - last_success);
+        last_success = now;
     }
-    let at_end = last.elapsed();
-    let is_stopped = last.elapsed() > ELECTION_TIMEOUT;
+    let at_end = last_success.elapsed();
+    let is_stopped = last_success.elapsed() > ELECTION_TIMEOUT;
+
     // A leader that cannot commit cannot revoke either, so expiry only shows after the fault.
     heal(fault);
     writer.wait_for_new_write().await?;
     let alive = client.leases().await?;
     let expired = writer.leases.iter().filter(|lease| !alive.contains(lease)).count();
+
     let writes = match is_stopped {
         true => format!("no writes in the last {:.0} s of the fault", at_end.as_secs_f64()),
         false => format!("{} without writes", milliseconds(longest.max(at_end))),

@@ -72,30 +72,17 @@ fn measure(target: &Target<'_>, flood: Flood) -> Result<Vec<Cell>> {
         }
         quiet_client(endpoint, plan.duration, true).await
     })?;
-    let (stop, stopped) = oneshot::channel::<()>();
-    let (beside, top) = std::thread::scope(|scope| {
-        let flooder = scope.spawn(move || {
-            block_on(async {
-                tokio::select! {
-                    result = run_flood(plan, endpoint, flood) => result,
-                    _ = stopped => Ok(()),
-                }
-            })
-        });
-        let measured = block_on(async {
-            let top = async {
-                match target.is_norn {
-                    true => time_to_name(endpoint, flood).await,
-                    false => Ok(Cell::new("no such tool".to_owned(), Verdict::None)),
-                }
-            };
-            tokio::try_join!(quiet_client(endpoint, plan.duration, true), top)
-        });
-        drop(stop);
-        let flooded = flooder.join().expect("the flooder does not panic");
-        flooded.map_err(|error| format!("the flood has ended early ({error})"))?;
-        measured
+
+    let (beside, top) = during_flood(plan, endpoint, flood, async {
+        let top = async {
+            if !target.is_norn {
+                return Ok(Cell::new("no such tool".to_owned(), Verdict::None));
+            }
+            time_to_name(endpoint, flood).await
+        };
+        tokio::try_join!(quiet_client(endpoint, plan.duration, true), top)
     })?;
+
     let p99 = beside.quantile(0.99);
     let p99_alone = alone.quantile(0.99);
     let errors = beside.errors;
@@ -112,11 +99,40 @@ fn measure(target: &Target<'_>, flood: Flood) -> Result<Vec<Cell>> {
     Ok(vec![quiet, top])
 }
 
+/// Runs `work` on this thread, while another one floods the member.
+fn during_flood<T>(
+    plan: &Plan,
+    endpoint: &str,
+    flood: Flood,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let (stop, stopped) = oneshot::channel::<()>();
+    let flood_until_stopped = move || {
+        block_on(async {
+            tokio::select! {
+                result = run_flood(plan, endpoint, flood) => result,
+                _ = stopped => Ok(()),
+            }
+        })
+    };
+
+    std::thread::scope(|scope| {
+        let flooder = scope.spawn(flood_until_stopped);
+        let outcome = block_on(work);
+
+        drop(stop);
+        let flooded = flooder.join().expect("the flooder does not panic");
+        flooded.map_err(|error| format!("the flood has ended early ({error})"))?;
+        outcome
+    })
+}
+
 /// Samples as `nornctl top` does by default, until the flooder is in the first row.
 async fn time_to_name(endpoint: &str, flood: Flood) -> Result<Cell> {
     let began = Instant::now();
     let client = Client::new(endpoint)?.with_timeout(TOP_TIMEOUT);
     let request = TopRequest { duration_ms: 1_000, depth: 2, limit: 5, ..Default::default() };
+
     while began.elapsed() < TOP_TIMEOUT {
         let report = client.call(&method::TOP, &request).await?;
         let rows = if flood == Flood::Connections { report.hosts } else { report.clients };
@@ -136,6 +152,7 @@ async fn run_flood(plan: &Plan, endpoint: &str, flood: Flood) -> Result<()> {
         let kept = plan.scaled(CONNECTIONS_PER_DIALER);
         return try_join_all((0..DIALERS).map(|_| reconnect(endpoint, kept))).await.map(drop);
     }
+
     let socket = Box::new(connect_from(FLOODER, endpoint).await?);
     let mut connection = GrpcConnection::over(socket, address(endpoint), WINDOW_MAX);
     let (path, request, in_flight) = match flood {
@@ -146,6 +163,7 @@ async fn run_flood(plan: &Plan, endpoint: &str, flood: Flood) -> Result<()> {
         }
         _ => (PUT, put_request("flood/key", 256), plan.scaled(PUTS_IN_FLIGHT)),
     };
+
     let mut calls = Pipeline::new(connection, path, request);
     loop {
         calls.advance(calls.ended + in_flight).await?;

@@ -47,9 +47,11 @@ pub(crate) fn run(
     let target = |at: usize, is_norn| Target { plan, binary: &plan.binaries[at].1, is_norn };
     let etcd = target(0, false);
     let norn = target(plan.binaries.len() - 1, true);
+
     let columns = [&Case::COLUMNS[..], &RESULT_COLUMNS].concat();
     let mut table = format!("| {} |\n{}|\n", columns.join(" | "), "|---".repeat(columns.len()));
     let mut figures = Table::new("Workload matrix", plan.server_names());
+
     let mut baselines = BTreeMap::new();
     let mut failures = 0;
     let cases = selection.cases();

@@ -68,19 +68,22 @@ fn measure(target: &Target<'_>, case: Case, count: usize) -> Result<Cell> {
         // The leader is paused for a moment, which must not cause an election by itself.
         flags.push("--election-timeout=5000".to_owned());
     }
+
     let servers = target.start(3, Launch { flags, ..Launch::default() })?;
     let member = usize::from(case == Case::ReadsReleasedTogether);
     let endpoints = servers.endpoints();
     let pid = servers.pids()[member];
+
     let term = || block_on(async { Ok(status(&endpoints[2]).await?.raft_term) });
     block_on(prepare(plan, &endpoints[member], case))?;
     let term_before = term()?;
+
     let is_done = AtomicBool::new(false);
     let (growth, errors) = std::thread::scope(|scope| {
         let before = rss(pid).unwrap_or(0);
         let is_done = &is_done;
         let monitor = scope.spawn(move || peak_memory(pid, plan.memory_cap, is_done));
-        let errors = block_on(run_case(plan, (&servers, member), case, plan.scaled(count)));
+        let errors = block_on(run_case(plan, &servers, member, case, plan.scaled(count)));
         is_done.store(true, Ordering::Relaxed);
         let peak = monitor.join().expect("the monitor does not panic");
         (peak.map(|peak| peak.saturating_sub(before)), errors)
@@ -89,6 +92,7 @@ fn measure(target: &Target<'_>, case: Case, count: usize) -> Result<Cell> {
         let text = format!("killed at {} MB", plan.memory_cap / 1_000_000);
         return Ok(Cell::new(text, Verdict::Met(false)).with_count("killed", 1));
     };
+
     let megabytes = growth / 1_000_000;
     let elections = term()? - term_before;
     let mut text = format!("+{megabytes} MB; {elections} elections");
@@ -100,6 +104,7 @@ fn measure(target: &Target<'_>, case: Case, count: usize) -> Result<Cell> {
     if target.is_norn && !has_budget {
         text += &format!("; this build has no `{BUDGET_FLAG}`");
     }
+
     let is_met = megabytes * 2 <= BUDGET_MB * 3 && elections == 0 && matches!(errors, Ok(0));
 
     // A client that has given up counts as one error.
@@ -144,7 +149,8 @@ async fn prepare(plan: &Plan, endpoint: &str, case: Case) -> Result<()> {
 /// Returns the number of calls that failed.
 async fn run_case(
     plan: &Plan,
-    (servers, member): (&Servers, usize),
+    servers: &Servers,
+    member: usize,
     case: Case,
     count: usize,
 ) -> Result<usize> {
@@ -152,9 +158,11 @@ async fn run_case(
     let pipeline = async |path, request| {
         Result::Ok(Pipeline::new(GrpcConnection::connect(endpoint, None).await?, path, request))
     };
+
     let pb::RangeRequest { key, range_end, .. } = data_range();
     let watch = pb::WatchCreateRequest { key, range_end, ..Default::default() };
     let prev_kv = pb::WatchCreateRequest { prev_kv: true, ..watch.clone() };
+
     let (_watchers, errors) = match case {
         Case::ReadsReleasedTogether | Case::LargeReads => {
             let mut reads = pipeline(RANGE, get_request(&data_key(0))).await?;
@@ -196,6 +204,7 @@ async fn run_case(
             (watchers, advance_for(&mut delete, 1, plan.duration * 3).await?)
         }
     };
+
     // The server may prepare events in the background.
     sleep(plan.duration).await;
     Ok(errors)
@@ -237,6 +246,7 @@ async fn stalled_watchers(
         let socket = Box::new(TcpStream::connect(address(endpoint)).await?);
         let mut connection = GrpcConnection::over(socket, address(endpoint), DEFAULT_WINDOW);
         connection.open_stream(WATCH, &encode_watch_create(watch.clone()), false);
+
         let began = Instant::now();
         while connection.received_bytes() == 0 {
             if began.elapsed() > CREATE_TIMEOUT {

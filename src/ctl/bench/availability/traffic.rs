@@ -84,9 +84,9 @@ pub(crate) async fn poll(
     connection: &mut GrpcConnection,
     wait: Duration,
 ) -> Result<Vec<(u32, bool)>> {
-    connection.flush().await?;
     let mut events = Vec::new();
-    timeout(wait, connection.exchange(&mut events)).await.unwrap_or(Ok(()))?;
+    connection.exchange_within(wait, &mut events).await?;
+
     let ended = |event| match event {
         StreamEvent::End { stream, outcome } => Some((stream, outcome.is_ok())),
         StreamEvent::Messages { .. } => None,
@@ -121,6 +121,7 @@ impl Pipeline {
             self.connection.open_stream(self.path, &self.request, true);
             self.sent += 1;
         }
+
         let ended = poll(&mut self.connection, Duration::from_millis(1)).await?;
         self.ended += ended.len();
         self.errors += ended.iter().filter(|(_, is_ok)| !is_ok).count();
@@ -144,12 +145,14 @@ impl Latencies {
 /// time that it took.
 pub(crate) async fn call_in_turn(
     endpoint: &str,
-    (duration, pause): (Duration, Duration),
+    duration: Duration,
+    pause: Duration,
     mut next: impl FnMut(usize) -> (&'static str, Vec<u8>),
 ) -> Result<Latencies> {
     let mut connection = GrpcConnection::connect(endpoint, None).await?;
     let began = Instant::now();
     let mut latencies = Latencies::default();
+
     for number in (0..).take_while(|_| began.elapsed() < duration) {
         let (path, request) = next(number);
         let sent = Instant::now();
@@ -162,6 +165,7 @@ pub(crate) async fn call_in_turn(
                 }
             }
         };
+
         let is_ok = matches!(timeout(CALL_TIMEOUT, response).await, Ok(Ok(true)));
         latencies.histogram.record(sent.elapsed());
         if !is_ok {
@@ -179,7 +183,7 @@ pub(crate) async fn quiet_client(
     duration: Duration,
     reads: bool,
 ) -> Result<Latencies> {
-    call_in_turn(endpoint, (duration, QUIET_PAUSE), |number| match reads && number % 2 == 1 {
+    call_in_turn(endpoint, duration, QUIET_PAUSE, |number| match reads && number % 2 == 1 {
         true => (RANGE, get_request("quiet")),
         false => (PUT, put_request("quiet", 100)),
     })

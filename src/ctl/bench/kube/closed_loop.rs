@@ -35,10 +35,11 @@ enum RequestKind {
 /// other clients.
 struct Client {
     name: String,
-    /// Revisions of the lease and of the pod. 0: the object does not exist.
-    revisions: [i64; 2],
+    /// A revision is 0 while its object does not exist.
+    lease_revision: i64,
+    pod_revision: i64,
     stream: u32,
-    step: RequestKind,
+    request: RequestKind,
     start: Instant,
 }
 
@@ -46,21 +47,29 @@ struct Client {
 pub(crate) async fn run_connection(
     shared: Rc<RunState>,
     index: usize,
-    clients: usize,
+    client_count: usize,
 ) -> io::Result<()> {
     let mut wire = shared.connect(index).await?;
     wire.keeps_messages = true;
     let watches: Vec<u32> = [PODS, LEASES].map(|prefix| open_watch(&mut wire, prefix)).to_vec();
+
     let lease_value = shared.random_letters(LEASE_BYTES);
-    let mut all: Vec<Client> = Vec::new();
-    for n in 0..clients {
-        let name = format!("node-{index}-{n}");
+    let mut clients: Vec<Client> = Vec::new();
+    for number in 0..client_count {
+        let name = format!("node-{index}-{number}");
         let start = Instant::now();
-        let mut client =
-            Client { name, revisions: [0; 2], stream: 0, step: RequestKind::Renew, start };
+        let mut client = Client {
+            name,
+            lease_revision: 0,
+            pod_revision: 0,
+            stream: 0,
+            request: RequestKind::Renew,
+            start,
+        };
         client.send_next(&shared, &mut wire, &lease_value);
-        all.push(client);
+        clients.push(client);
     }
+
     let mut events = Vec::new();
     while !shared.stop.get() {
         wire.exchange(&mut events).await?;
@@ -71,13 +80,15 @@ pub(crate) async fn run_connection(
                     shared.record_events(u64::from(count));
                 }
                 StreamEvent::Messages { stream, count, last } if count > 0 => {
-                    if let Some(client) = all.iter_mut().find(|client| client.stream == stream) {
+                    if let Some(client) = clients.iter_mut().find(|client| client.stream == stream)
+                    {
                         client.record_revision(&last);
                     }
                 }
                 StreamEvent::Messages { .. } => {}
                 StreamEvent::End { stream, outcome } => {
-                    let Some(client) = all.iter_mut().find(|client| client.stream == stream) else {
+                    let Some(client) = clients.iter_mut().find(|client| client.stream == stream)
+                    else {
                         continue;
                     };
                     match outcome {
@@ -94,22 +105,23 @@ pub(crate) async fn run_connection(
 
 impl Client {
     fn send_next(&mut self, shared: &RunState, wire: &mut GrpcConnection, lease_value: &[u8]) {
-        self.step = match shared.random() % 100 {
+        self.request = match shared.random() % 100 {
             0..70 => RequestKind::Renew,
             70..90 => RequestKind::Update,
             90..97 => RequestKind::Get,
             _ => RequestKind::List,
         };
+
         let mut message = Vec::new();
-        let path = match self.step {
+        let path = match self.request {
             RequestKind::Renew => {
                 let key = format!("{LEASES}{}", self.name);
-                requests::encode(&mut message, &update_txn(&key, self.revisions[0], lease_value));
+                requests::encode(&mut message, &update_txn(&key, self.lease_revision, lease_value));
                 TXN
             }
             RequestKind::Update => {
                 let key = format!("{PODS}{}", self.name);
-                requests::encode(&mut message, &update_txn(&key, self.revisions[1], &shared.value));
+                requests::encode(&mut message, &update_txn(&key, self.pod_revision, &shared.value));
                 TXN
             }
             RequestKind::Get => {
@@ -124,17 +136,19 @@ impl Client {
                 RANGE
             }
         };
+
         self.start = Instant::now();
         self.stream = wire.open_stream(path, &message, true);
     }
 
     /// Records the object's revision from the response to an update.
     fn record_revision(&mut self, response: &[u8]) {
-        let revision = match self.step {
-            RequestKind::Renew => &mut self.revisions[0],
-            RequestKind::Update => &mut self.revisions[1],
+        let revision = match self.request {
+            RequestKind::Renew => &mut self.lease_revision,
+            RequestKind::Update => &mut self.pod_revision,
             RequestKind::Get | RequestKind::List => return,
         };
+
         let Ok(response) = pb::TxnResponse::decode(response) else { return };
         if response.succeeded {
             *revision = response.header.map_or(0, |header| header.revision);

@@ -115,6 +115,7 @@ impl Apiserver {
             wire,
             shared,
         };
+
         let Apiserver { wire, leases, nodes, pods, lease_value, node_value, .. } = &mut apiserver;
         put_all(wire, leases, lease_value).await?;
         put_all(wire, nodes, node_value).await?;
@@ -128,15 +129,17 @@ impl Apiserver {
     pub(crate) async fn run(mut self) -> io::Result<()> {
         let begin = Instant::now();
         let count = self.nodes.len() as f64;
-        let [mut renewals, mut reports, mut pods] =
-            [RENEWALS_PER_NODE, REPORTS_PER_NODE, PODS_PER_NODE]
-                .map(|rate| Pacer::new(begin, rate * count));
-        let mut events = Vec::new();
+        let mut renewals = Pacer::new(begin, RENEWALS_PER_NODE * count);
+        let mut reports = Pacer::new(begin, REPORTS_PER_NODE * count);
+        let mut pods = Pacer::new(begin, PODS_PER_NODE * count);
         let lease_every = pods::lease_interval(PODS_PER_NODE * count);
         let mut next_lease = begin + lease_every;
+
+        let mut events = Vec::new();
         while !self.shared.stop.get() || !self.in_flight.is_empty() {
             let now = Instant::now();
             let is_running = !self.shared.stop.get();
+
             while is_running
                 && let Some((number, start)) = renewals.next(now, self.can_send(LEASE_BYTES))
             {
@@ -151,14 +154,14 @@ impl Apiserver {
                 let change = Box::new(self.pods.begin_replacement());
                 self.send_next_pod_step(change, start);
             }
+
             if is_running && now >= next_lease {
                 next_lease += lease_every;
                 let grant = self.pods.next_lease().encode_to_vec();
                 self.send(GRANT, &grant, now, RequestKind::Lease);
             }
-            self.wire.flush().await?;
-            // Once everything is sent, the read can safely be cancelled.
-            timeout(POLL_INTERVAL, self.wire.exchange(&mut events)).await.unwrap_or(Ok(()))?;
+
+            self.wire.exchange_within(POLL_INTERVAL, &mut events).await?;
             for event in events.drain(..) {
                 self.handle_event(event);
             }
@@ -217,6 +220,7 @@ impl Apiserver {
                     Ok(()) => self.shared.record_success(now.duration_since(flight.start)),
                     Err(failure) => self.shared.record_failure(failure),
                 }
+
                 if let RequestKind::Pod(change) = flight.work
                     && !self.shared.stop.get()
                 {
@@ -234,15 +238,17 @@ async fn put_all(
     value: &[u8],
 ) -> io::Result<()> {
     let batch_size = (FILL_BYTES / (value.len() + 64)).clamp(1, FILL_PUTS);
-    for some in objects.chunks_mut(batch_size) {
+    for batch in objects.chunks_mut(batch_size) {
         let success =
-            some.iter().map(|object| requests::op_put(object.key.as_bytes(), value)).collect();
+            batch.iter().map(|object| requests::op_put(object.key.as_bytes(), value)).collect();
         let request = pb::TxnRequest { success, ..Default::default() }.encode_to_vec();
         let response = call(wire, TXN, &request)
             .await?
             .map_err(|failure| io::Error::other(failure.message))?;
         let revision = txn_revision(&response)?;
-        some.iter_mut().for_each(|object| object.revision = revision);
+        for object in batch {
+            object.revision = revision;
+        }
     }
     Ok(())
 }
@@ -298,6 +304,7 @@ async fn watch(shared: Rc<RunState>, index: usize, resource: &'static str) -> io
     let progress_request = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
     let progress_request =
         pb::WatchRequest { request_union: Some(progress_request) }.encode_to_vec();
+
     let mut events = Vec::new();
     let mut next = Instant::now();
     while !shared.stop.get() {
@@ -306,15 +313,15 @@ async fn watch(shared: Rc<RunState>, index: usize, resource: &'static str) -> io
             wire.send(stream, &progress_request, false);
             wire.flush().await?;
         }
+
         timeout(PROGRESS_INTERVAL, wire.exchange(&mut events)).await.unwrap_or(Ok(()))?;
         for event in events.drain(..) {
             match event {
                 StreamEvent::Messages { count, .. } => shared.record_events(u64::from(count)),
-                StreamEvent::End { outcome, .. } => shared.record_failure(
-                    outcome
-                        .err()
-                        .unwrap_or_else(|| CallFailure::new("a watch has ended".to_owned())),
-                ),
+                StreamEvent::End { outcome, .. } => {
+                    let ended = || CallFailure::new("a watch has ended".to_owned());
+                    shared.record_failure(outcome.err().unwrap_or_else(ended));
+                }
             }
         }
     }

@@ -75,11 +75,13 @@ impl Load {
             Library::Go => (&programs.go, vec![address(endpoint), "matrix"]),
             Library::Grpcio => (&programs.python, vec!["-c", GRPCIO_CLIENT, address(endpoint)]),
         };
+
         let mut command = Command::new(program);
         command.args(arguments).arg(job(plan, case).to_string());
         let spawned =
             command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true).spawn();
         let mut process = spawned.map_err(|error| format!("{}: {error}", program.display()))?;
+
         let output = BufReader::new(process.stdout.take().expect("stdout is piped")).lines();
         let line_timeout = plan.duration + 2 * CALL_TIMEOUT;
         let mut load = Load { _process: process, output, line_timeout };
@@ -123,6 +125,7 @@ fn job(plan: &Plan, case: &Case) -> Value {
         let fitting = 2.0 * rate / (f64::from(WRITES_PER_SECOND) * EVENT_BYTES);
         plan.scaled(count).min(fitting as usize)
     };
+
     let mut job = match case.workload {
         Workload::Bulk => json!({
             "kind": "puts",
@@ -147,6 +150,7 @@ fn job(plan: &Plan, case: &Case) -> Value {
             "large_every": BURST_LARGE_EVERY,
         }),
     };
+
     job["seconds"] = plan.duration.as_secs_f64().into();
     job["timeout"] = CALL_TIMEOUT.as_secs_f64().into();
     job
