@@ -33,6 +33,7 @@ impl TestCa {
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+
         let key = KeyPair::generate().expect("a key");
         let issuer = CertifiedIssuer::self_signed(params, key).expect("an authority");
         let file = write(dir, &format!("{name}.crt"), issuer.pem().as_bytes());
@@ -128,6 +129,7 @@ impl OpensslCerts {
             None if kind == "ED25519" => (kind, String::new()),
             None => ("EC", format!("ec_paramgen_curve:{kind}")),
         };
+
         let mut args = vec!["genpkey", "-algorithm", algorithm, "-out", &path];
         if !option.is_empty() {
             args.extend(["-pkeyopt", &option]);
@@ -141,6 +143,7 @@ impl OpensslCerts {
         let key = self.generate_key(name, key);
         let cert = self.path(name, "crt");
         let subject = format!("/CN={name}");
+
         let mut args = vec!["req", "-new", "-x509", "-days", "365", "-subj", &subject];
         args.extend(["-key", &key, "-out", &cert]);
         args.extend(Some(hash).filter(|hash| !hash.is_empty()));
@@ -152,6 +155,7 @@ impl OpensslCerts {
         let key = self.generate_key(name, key);
         let cert = self.path(name, "crt");
         let subject = format!("/CN={name}");
+
         let mut args = vec!["req", "-new", "-x509", "-days", "365", "-subj", &subject];
         args.extend(["-key", &key, "-out", &cert, "-addext", extension_text]);
         args.extend(["-addext", "basicConstraints=critical,CA:FALSE"]);
@@ -179,17 +183,18 @@ impl OpensslCerts {
         self.sign(name, key, issuer, &["-sha256"])
     }
 
-    fn sign(&self, name: &str, key: &str, issuer: &str, how: &[&str]) -> CertAndKey {
+    fn sign(&self, name: &str, key: &str, issuer: &str, options: &[&str]) -> CertAndKey {
         let key = self.generate_key(name, key);
         let cert = self.path(name, "crt");
         let request = self.path(name, "csr");
         let subject = format!("/CN={name}");
         self.openssl(&["req", "-new", "-key", &key, "-subj", &subject, "-out", &request]);
-        let by_cert = self.path(issuer, "crt");
-        let by_key = self.path(issuer, "key");
+
+        let issuer_cert = self.path(issuer, "crt");
+        let issuer_key = self.path(issuer, "key");
         let mut args = vec!["x509", "-req", "-days", "365", "-in", &request, "-out", &cert];
-        args.extend(["-CA", &by_cert, "-CAkey", &by_key, "-CAcreateserial"]);
-        args.extend(how.iter().filter(|word| !word.is_empty()));
+        args.extend(["-CA", &issuer_cert, "-CAkey", &issuer_key, "-CAcreateserial"]);
+        args.extend(options.iter().filter(|option| !option.is_empty()));
         self.openssl(&args);
         CertAndKey { cert, key }
     }

@@ -47,11 +47,13 @@ pub fn finish(child: Child, limit: Duration, what: &str) -> Output {
 pub fn try_finish(mut child: Child, limit: Duration) -> Result<Output, (String, String)> {
     let stdout = drain(child.stdout.take());
     let stderr = drain(child.stderr.take());
+
     let status = poll::exit_within(limit, &mut child);
     if status.is_none() {
         drop(child.kill());
         drop(child.wait());
     }
+
     let stdout = stdout.join().unwrap_or_default();
     let stderr = stderr.join().unwrap_or_default();
     match status {
@@ -111,25 +113,24 @@ pub fn norn_sim_path() -> &'static Path {
 }
 
 fn build_binary(name: &str) -> PathBuf {
-    // <target>/<profile>/deps/it-<hash> or <target>/<profile>/norn-chaos
-    let exe = std::env::current_exe().expect("the path of this program");
-    let mut profile_dir = exe.parent().expect("an executable has a parent directory");
-    if profile_dir.ends_with("deps") {
-        profile_dir = profile_dir.parent().expect("deps has a parent directory");
-    }
-    if let (Some(cargo), Some(target_dir)) = (std::env::var_os("CARGO"), profile_dir.parent()) {
-        let mut build = Command::new(cargo);
+    let profile_dir = profile_dir();
+    if let Some(cargo) = std::env::var_os("CARGO")
+        && let Some(target_dir) = profile_dir.parent()
+    {
         // The whole workspace and its tests are named so that cargo selects the same features as
         // for them, and reuses the built crates.
+        let mut build = Command::new(cargo);
         build.args(["build", "--quiet", "--workspace", "--bin", name, "--test", "it"]);
         build.arg("--manifest-path").arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../Cargo.toml"));
         build.arg("--target-dir").arg(target_dir);
         if profile_dir.ends_with("release") {
             build.arg("--release");
         }
+
         let status = build.status().expect("cargo runs");
         assert!(status.success(), "cargo could not build {name}");
     }
+
     let program = profile_dir.join(name);
     assert!(
         program.exists(),
@@ -139,10 +140,20 @@ fn build_binary(name: &str) -> PathBuf {
     program
 }
 
+/// Cargo's directory for the profile of this build. Programs are in it, and tests in its `deps`.
+fn profile_dir() -> PathBuf {
+    let mut dir = std::env::current_exe().expect("the path of this program");
+    dir.pop();
+    if dir.ends_with("deps") {
+        dir.pop();
+    }
+    dir
+}
+
 /// Whether the server under test is a real etcd. A few tests need it, where the two differ by
 /// design.
 pub fn server_is_etcd() -> bool {
-    server_path().file_name().is_some_and(|n| n.to_string_lossy().starts_with("etcd"))
+    server_path().file_name().is_some_and(|name| name.to_string_lossy().starts_with("etcd"))
 }
 
 /// Directory in which `.ci/etcd-tools` builds etcd's own programs.
@@ -155,6 +166,7 @@ pub fn find_tool(variable: &str, name: &str) -> Option<PathBuf> {
     if path.exists() {
         return Some(path);
     }
+
     crate::skip::skip(&format!(
         "{} is missing: run .ci/etcd-tools, or set {variable}",
         path.display()

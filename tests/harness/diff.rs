@@ -45,6 +45,7 @@ pub fn compare_all<C>(
     let cases = Mutex::new(cases);
     let next = || cases.lock().expect("no holder of the cases panics").next();
     let work = || std::iter::from_fn(next).map(&compare).sum::<Counts>();
+
     std::thread::scope(|scope| {
         let threads: Vec<_> = (0..jobs).map(|_| scope.spawn(work)).collect();
         threads.into_iter().map(|thread| thread.join().expect("no comparison panics")).sum()

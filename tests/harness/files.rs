@@ -99,6 +99,7 @@ impl SparseFile {
             file.write_all_at(block, *at).expect("a write");
         }
         file.set_len(self.len).expect("a length");
+
         // Makes a later write visible in `file_stamps`, however coarse the file system's clock is.
         file.set_modified(SystemTime::UNIX_EPOCH).expect("a modification time");
     }
@@ -129,6 +130,7 @@ impl DirImage {
         if let Some(Some(file)) = self.0.get(part) {
             return file.write(to);
         }
+
         fs::create_dir_all(to).expect("a directory");
         for (path, file) in &self.0 {
             match (path.strip_prefix(part), file) {

@@ -26,6 +26,7 @@ impl Forwarder {
         let port = Port::reserve().expect("a free port");
         command.arg(format!("--listen-addr={host}:{}", port.number));
         let process = ServerProcess::spawn(command).expect("the forwarder starts");
+
         let ready = process.wait_line(READY_TIMEOUT, |line| {
             line.contains("ready to proxy client requests") || line.contains("started gRPC proxy")
         });

@@ -14,7 +14,7 @@ pub struct HttpResponse {
 
 impl HttpResponse {
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|(n, _)| n == name).map(|(_, v)| v.as_str())
+        self.headers.iter().find(|(other, _)| other == name).map(|(_, value)| value.as_str())
     }
 
     pub fn text(&self) -> String {
@@ -76,6 +76,7 @@ fn send(
 ) -> std::io::Result<TcpStream> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(limit))?;
+
     let mut head = format!(
         "{method} {path} HTTP/1.1\r\nConnection: close\r\nContent-Length: {}\r\n",
         body.len()
@@ -86,6 +87,7 @@ fn send(
     for (name, value) in headers {
         head.push_str(&format!("{name}: {value}\r\n"));
     }
+
     // Send the request in one write. A server that rejects it by its headers alone has then
     // received the body too, and need not reset the connection.
     stream.write_all(&[head.as_bytes(), b"\r\n", body].concat())?;
@@ -134,6 +136,7 @@ impl JsonLines {
         let mut size = String::new();
         self.reader.read_line(&mut size)?;
         let size = usize::from_str_radix(size.trim(), 16).map_err(std::io::Error::other)?;
+
         let mut chunk = vec![0; size + 2];
         self.reader.read_exact(&mut chunk)?;
         assert_eq!(chunk.split_off(size), b"\r\n", "a chunk has another length than announced");
@@ -159,28 +162,32 @@ impl Iterator for JsonLines {
 }
 
 fn parse(raw: &[u8]) -> Option<HttpResponse> {
-    let end = raw.windows(4).position(|w| w == b"\r\n\r\n")?;
-    let head = std::str::from_utf8(&raw[..end]).ok()?;
-    let mut lines = head.split("\r\n");
+    let head_len = raw.windows(4).position(|window| window == b"\r\n\r\n")?;
+    let mut lines = std::str::from_utf8(&raw[..head_len]).ok()?.split("\r\n");
     let status = lines.next()?.split(' ').nth(1)?.parse().ok()?;
-    let headers: Vec<(String, String)> = lines
-        .filter_map(|l| l.split_once(':'))
-        .map(|(n, v)| (n.to_ascii_lowercase(), v.trim().to_owned()))
-        .collect();
-    let mut body = raw[end + 4..].to_vec();
-    if headers.iter().any(|(n, v)| n == "transfer-encoding" && v == "chunked") {
+    let headers = parse_headers(lines);
+
+    let mut body = raw[head_len + 4..].to_vec();
+    if headers.iter().any(|(name, value)| name == "transfer-encoding" && value == "chunked") {
         body = dechunk(&body)?;
     }
     Some(HttpResponse { status, headers, body })
 }
 
+/// The names, in lower case, and the values of header lines.
+pub(crate) fn parse_headers<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<(String, String)> {
+    let fields = lines.filter_map(|line| line.split_once(':'));
+    fields.map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned())).collect()
+}
+
 fn dechunk(mut raw: &[u8]) -> Option<Vec<u8>> {
     let mut body = Vec::new();
     loop {
-        let end = raw.windows(2).position(|w| w == b"\r\n")?;
+        let end = raw.windows(2).position(|window| window == b"\r\n")?;
         let size = std::str::from_utf8(&raw[..end]).ok()?.split(';').next()?;
         let size = usize::from_str_radix(size.trim(), 16).ok()?;
         raw = &raw[end + 2..];
+
         if size == 0 {
             return Some(body);
         }

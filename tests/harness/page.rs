@@ -52,6 +52,7 @@ impl Page {
     pub fn open(name: &str) -> Page {
         let dir = tempfile::Builder::new().prefix("norn-test-").tempdir().expect("a directory");
         std::fs::create_dir(dir.path().join("bin")).expect("a directory");
+
         let remaining = blocks(&read(name), "sh").into();
         let page = Page {
             remaining,
@@ -60,6 +61,7 @@ impl Page {
             ports: Vec::new(),
             prelude: String::new(),
         };
+
         page.install("nornd", server_path());
         page.install("nornctl", nornctl_path());
         page.install("nornutl", nornutl_path());
@@ -110,6 +112,7 @@ impl Page {
     pub fn sh(&mut self, commands: &str) -> String {
         let output = run(&mut self.command(commands), TIMEOUT);
         assert!(output.status.success(), "{commands}\n{output:#?}");
+
         let is_definition = |line: &&str| line.starts_with("export ") || line.contains("() {");
         self.prelude.extend(commands.lines().filter(is_definition).flat_map(|line| [line, "\n"]));
         output.stdout
@@ -120,31 +123,36 @@ impl Page {
         let (file, output) =
             tempfile::NamedTempFile::new_in(self.dir()).expect("a file").keep().expect("a file");
         let copy = File::try_clone(&file).expect("a file descriptor");
+
         let mut command = self.command(commands);
         command.stdin(Stdio::null()).stdout(file).stderr(copy).process_group(0);
         Terminal { child: command.spawn().expect("bash starts"), output }
     }
 
     pub fn command(&self, commands: &str) -> Command {
-        // One pass, so that a free port is not mistaken for one of the page.
-        let patterns: Vec<String> =
-            self.replacements.iter().map(|(from, _)| regex::escape(from)).collect();
-        let mut script = format!("{}{commands}", self.prelude);
-        if !patterns.is_empty() {
-            let pattern = regex::Regex::new(&patterns.join("|")).expect("a pattern");
-            let replacement = |found: &regex::Captures<'_>| {
-                self.replacements
-                    .iter()
-                    .find(|(from, _)| *from == found[0])
-                    .map_or("", |(_, to)| to)
-            };
-            script = pattern.replace_all(&script, replacement).into_owned();
-        }
+        let script = self.apply_replacements(&format!("{}{commands}", self.prelude));
         let path = std::env::var("PATH").unwrap_or_default();
+
         let mut command = Command::new("bash");
         command.args(["-e", "-o", "pipefail", "-c", &script]).current_dir(self.dir());
         command.env("PATH", format!("{}/bin:{path}", self.dir().display()));
         command
+    }
+
+    /// Makes all replacements in one pass, so that a free port is not mistaken for one of the page.
+    fn apply_replacements(&self, script: &str) -> String {
+        if self.replacements.is_empty() {
+            return script.to_owned();
+        }
+
+        let patterns: Vec<String> =
+            self.replacements.iter().map(|(from, _)| regex::escape(from)).collect();
+        let pattern = regex::Regex::new(&patterns.join("|")).expect("a pattern");
+        let replacement = |found: &regex::Captures<'_>| {
+            let pair = self.replacements.iter().find(|(from, _)| *from == found[0]);
+            pair.map_or("", |(_, to)| to)
+        };
+        pattern.replace_all(script, replacement).into_owned()
     }
 
     /// Goes on with a page that builds on this one, whose blocks must all have been taken.

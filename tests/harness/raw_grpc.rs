@@ -83,6 +83,7 @@ impl Connection {
         let stream = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
         // Otherwise, each small frame waits until the server has acknowledged the last one.
         stream.set_nodelay(true).map_err(|error| error.to_string())?;
+
         // A test may leave thousands of small responses unread.
         let opened = h2::client::Builder::new()
             .data_frame_budget(usize::MAX)
@@ -129,6 +130,7 @@ impl Connection {
             };
         }
         let request = request.header("te", "trailers").body(()).expect("headers that HTTP has");
+
         let mut client = self.client.clone().ready().await.expect("an open connection");
         let (head, requests) = client.send_request(request, false).expect("an open connection");
         OpenCall { requests, head, body: None, buffer: BytesMut::new(), http_status: 0 }
@@ -140,13 +142,8 @@ impl Connection {
         headers: &[(&str, &[u8])],
         frame: Bytes,
     ) -> Result<GrpcStatus, h2::Error> {
-        call_for_status(
-            self.client.clone(),
-            &format!("http://{}{path}", self.address),
-            headers,
-            frame,
-        )
-        .await
+        let url = format!("http://{}{path}", self.address);
+        call_for_status(self.client.clone(), &url, headers, frame).await
     }
 }
 
@@ -204,21 +201,32 @@ impl OpenCall {
                 self.body.insert(body)
             }
         };
+
         loop {
-            if let Some(([_, len @ ..], rest)) = self.buffer.split_first_chunk::<5>()
-                && let len = u32::from_be_bytes(*len) as usize
-                && len <= rest.len()
-            {
-                self.buffer.advance(5);
-                return Ok(self.buffer.split_to(len).freeze());
+            if let Some(message) = take_message(&mut self.buffer) {
+                return Ok(message);
             }
+
             let Some(data) = body.data().await.transpose().map_err(reset)? else {
-                return Err(status_in(&body.trailers().await.map_err(reset)?.unwrap_or_default()));
+                let trailers = body.trailers().await.map_err(reset)?;
+                return Err(status_in(&trailers.unwrap_or_default()));
             };
             let _ = body.flow_control().release_capacity(data.len());
             self.buffer.put(data);
         }
     }
+}
+
+/// Removes the first message from `buffer` if it is complete, and returns it without its prefix.
+fn take_message(buffer: &mut BytesMut) -> Option<Bytes> {
+    let ([_flag, len @ ..], rest) = buffer.split_first_chunk::<5>()?;
+    let len = u32::from_be_bytes(*len) as usize;
+    if rest.len() < len {
+        return None;
+    }
+
+    buffer.advance(5);
+    Some(buffer.split_to(len).freeze())
 }
 
 /// A message with its prefix. `flag` is 1 if it is compressed.
@@ -243,6 +251,7 @@ async fn send(
         request = request.header(*name, *value);
     }
     let request = request.body(()).expect("headers that HTTP has");
+
     let (response, mut body) = client.send_request(request, false)?;
     body.send_data(frame, true)?;
     response.await
@@ -255,23 +264,24 @@ async fn call_for_status(
     frame: Bytes,
 ) -> Result<GrpcStatus, h2::Error> {
     let (head, mut body) = send(client, url, headers, frame).await?.into_parts();
-    let mut ending = head.headers;
-    if !ending.contains_key("grpc-status") {
+    let mut trailers = head.headers;
+    if !trailers.contains_key("grpc-status") {
         while let Some(data) = body.data().await {
             let data: Bytes = data?;
             // The flow-control windows are large enough for these responses, but real clients
             // release capacity too.
             let _ = body.flow_control().release_capacity(data.len());
         }
-        ending = body.trailers().await?.unwrap_or_default();
+        trailers = body.trailers().await?.unwrap_or_default();
     }
-    Ok(status_in(&ending))
+    Ok(status_in(&trailers))
 }
 
-fn status_in(ending: &HeaderMap) -> GrpcStatus {
+fn status_in(trailers: &HeaderMap) -> GrpcStatus {
     let text = |name: &str| {
-        ending.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
+        trailers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
     };
+
     let code = text("grpc-status")
         .and_then(|code| code.parse().ok())
         .expect("every response has a grpc-status");

@@ -156,6 +156,7 @@ impl Server {
             .unwrap_or_else(|| format!("{}={}", setup.name, self.peer_port.url()));
         let client_url = self.client_url();
         let peer_url = self.peer_port.url();
+
         let mut arguments = MemberFlags {
             name: &setup.name,
             data_dir: &self.data_dir(),
@@ -167,8 +168,10 @@ impl Server {
             is_joining: setup.existing,
         }
         .arguments();
-        arguments
-            .retain(|word| !setup.omitted.iter().any(|name| word.starts_with(&format!("{name}="))));
+
+        for name in &setup.omitted {
+            arguments.retain(|argument| !argument.starts_with(&format!("{name}=")));
+        }
         arguments.extend(setup.flags.iter().cloned());
         arguments
     }
@@ -203,8 +206,9 @@ impl Server {
     /// Starts the process, and waits until it is ready or has ended.
     pub fn try_start(&mut self) -> Result<(), NotReady> {
         self.launch();
-        let status = match self.process().wait_line(READY_TIMEOUT, |line| line.contains(READY_LINE))
-        {
+
+        let ready = self.process().wait_line(READY_TIMEOUT, |line| line.contains(READY_LINE));
+        let status = match ready {
             Ok(_) => return Ok(()),
             Err(MissingLine::Exited) => Some(self.wait_exit(READY_TIMEOUT)),
             Err(MissingLine::Timeout) => None,
@@ -262,14 +266,11 @@ impl Server {
 
     /// Log lines about panics and fatal errors.
     pub fn panics(&self) -> Vec<String> {
-        let log = self.whole_log();
-        log.iter()
-            .filter(|l| {
-                let fatal = ["\"level\":\"panic\"", "\"level\":\"fatal\"", "panicked at"];
-                fatal.iter().any(|f| l.contains(f))
-            })
-            .cloned()
-            .collect()
+        let markers = ["\"level\":\"panic\"", "\"level\":\"fatal\"", "panicked at"];
+
+        let mut lines = self.whole_log();
+        lines.retain(|line| markers.iter().any(|marker| line.contains(marker)));
+        lines
     }
 
     pub fn pid(&self) -> u32 {
@@ -330,8 +331,8 @@ impl Server {
     pub fn rss_kib(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid()))
             .expect("the status of a running process");
-        let line = status.lines().find(|l| l.starts_with("VmRSS:")).expect("VmRSS");
-        line.split_whitespace().nth(1).and_then(|n| n.parse().ok()).expect("VmRSS in kB")
+        let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("VmRSS");
+        line.split_whitespace().nth(1).and_then(|kib| kib.parse().ok()).expect("VmRSS in kB")
     }
 
     /// Panics if the server has ended or panicked.

@@ -20,6 +20,7 @@ const LONG_STEP: &str = "NORN_LONG_STEP";
 pub fn skip(reason: &str) {
     let must_fail = std::env::var_os(FAIL_ON_SKIP).is_some_and(|value| !value.is_empty());
     assert!(!must_fail, "{reason}, and {FAIL_ON_SKIP} is set");
+
     let _ = summary().write_all(format!("{reason}\n").as_bytes());
     if let Some(path) = std::env::var_os("NORN_SKIP_LOG") {
         let thread = std::thread::current();

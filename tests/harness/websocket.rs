@@ -1,20 +1,24 @@
 //! A WebSocket client that can send arbitrary frames, including invalid ones.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use crate::http::HttpResponse;
+use crate::http::{HttpResponse, parse_headers};
 
 /// Time limit for each read.
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
 /// The key from the example in RFC 6455, whose accept value is known.
 const KEY: &str = "dGhlIHNhbXBsZSBub25jZQ==";
 const MASK: [u8; 4] = [1, 2, 3, 4];
+/// The bit of a frame's first byte that marks the last frame of a message.
+const FIN: u8 = 0x80;
+const CONTINUATION: u8 = 0;
 const TEXT: u8 = 1;
 const BINARY: u8 = 2;
 const CLOSE: u8 = 8;
 const PING: u8 = 9;
+const PONG: u8 = 10;
 
 #[derive(Debug)]
 pub struct WebSocket {
@@ -41,8 +45,8 @@ impl WebSocket {
             ("Sec-WebSocket-Version", "13"),
             ("Sec-WebSocket-Key", KEY),
         ];
-        let own = |name: &str| headers.iter().any(|(other, _)| *other == name);
-        let all = standard.iter().filter(|(name, _)| !own(name)).chain(headers);
+        let is_replaced = |name: &str| headers.iter().any(|(other, _)| *other == name);
+        let all = standard.iter().filter(|(name, _)| !is_replaced(name)).chain(headers);
         Self::request(address, "GET", path, &all.copied().collect::<Vec<_>>())
     }
 
@@ -55,47 +59,32 @@ impl WebSocket {
     ) -> (WebSocket, HttpResponse) {
         let mut stream = TcpStream::connect(address).expect("the server listens");
         stream.set_read_timeout(Some(READ_TIMEOUT)).expect("the timeout is valid");
+
         let mut head = format!("{method} {path} HTTP/1.1\r\nHost: {address}\r\n");
-        headers.iter().for_each(|(name, value)| head.push_str(&format!("{name}: {value}\r\n")));
+        for (name, value) in headers {
+            head.push_str(&format!("{name}: {value}\r\n"));
+        }
         stream.write_all(format!("{head}\r\n").as_bytes()).expect("the server reads");
+
         let mut reader = BufReader::new(stream);
-        let mut lines = Vec::new();
-        loop {
-            let mut line = String::new();
-            reader.read_line(&mut line).expect("the server responds");
-            match line.trim_end() {
-                "" => break,
-                line => lines.push(line.to_owned()),
-            }
-        }
-        let status = lines[0].split(' ').nth(1).and_then(|code| code.parse().ok());
-        let headers = lines[1..].iter().filter_map(|line| line.split_once(':'));
-        let headers: Vec<(String, String)> = headers
-            .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))
-            .collect();
-        let mut response =
-            HttpResponse { status: status.expect("a status"), headers, body: Vec::new() };
-        if let Some(len) = response.header("content-length").and_then(|len| len.parse().ok()) {
-            response.body = vec![0; len];
-            reader.read_exact(&mut response.body).expect("the body matches its Content-Length");
-        }
+        let response = read_response(&mut reader);
         (WebSocket { reader }, response)
     }
 
     pub fn send_text(&mut self, text: &str) {
-        self.send_frame(0x80 | TEXT, text.as_bytes());
+        self.send_frame(FIN | TEXT, text.as_bytes());
     }
 
     pub fn send_binary(&mut self, bytes: &[u8]) {
-        self.send_frame(0x80 | BINARY, bytes);
+        self.send_frame(FIN | BINARY, bytes);
     }
 
     pub fn ping(&mut self, bytes: &[u8]) {
-        self.send_frame(0x80 | PING, bytes);
+        self.send_frame(FIN | PING, bytes);
     }
 
     pub fn close(&mut self, code: u16) {
-        self.send_frame(0x80 | CLOSE, &code.to_be_bytes());
+        self.send_frame(FIN | CLOSE, &code.to_be_bytes());
     }
 
     /// Sends a frame. `first` is its first byte, with the opcode and the FIN bit.
@@ -131,19 +120,42 @@ impl WebSocket {
 
     /// `None` if the frame is a fragment of a text message, and not its last one.
     fn receive_frame(&mut self, fragments: &mut Vec<u8>) -> Option<ServerMessage> {
-        let mut head = [0; 2];
-        match self.reader.read_exact(&mut head) {
-            // If the server has not read all data, the end of the connection is a reset.
-            Err(error)
-                if matches!(
-                    error.kind(),
-                    std::io::ErrorKind::UnexpectedEof | std::io::ErrorKind::ConnectionReset
-                ) =>
-            {
-                return Some(ServerMessage::End);
-            }
-            read => read.expect("the server sends a frame"),
+        let Some((first_byte, payload)) = self.read_frame() else {
+            return Some(ServerMessage::End);
+        };
+
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let is_final = first_byte & FIN != 0;
+        let opcode = first_byte & !FIN;
+        let text_opcode = if fragments.is_empty() { TEXT } else { CONTINUATION };
+        if opcode == text_opcode {
+            fragments.extend(payload);
+            return is_final.then(|| ServerMessage::Text(text(fragments)));
         }
+
+        match opcode {
+            PONG if is_final => Some(ServerMessage::Pong(payload)),
+            CLOSE if is_final => Some(match payload.split_first_chunk() {
+                Some((code, reason)) => {
+                    ServerMessage::Close(Some(u16::from_be_bytes(*code)), text(reason))
+                }
+                None => ServerMessage::Close(None, String::new()),
+            }),
+            _ => panic!("a frame of kind {first_byte:x}: {payload:?}"),
+        }
+    }
+
+    /// The first byte and the payload of the next frame, or `None` at the end of the connection.
+    fn read_frame(&mut self) -> Option<(u8, Vec<u8>)> {
+        let mut head = [0; 2];
+        if let Err(error) = self.reader.read_exact(&mut head) {
+            // If the server has not read all data, the end of the connection is a reset.
+            let is_end =
+                matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset);
+            assert!(is_end, "the server sends a frame: {error:?}");
+            return None;
+        }
+
         let len = match head[1] {
             126 => u64::from(u16::from_be_bytes(self.read_array())),
             127 => u64::from_be_bytes(self.read_array()),
@@ -151,25 +163,7 @@ impl WebSocket {
         };
         let mut payload = vec![0; usize::try_from(len).expect("a response fits into memory")];
         self.reader.read_exact(&mut payload).expect("a frame is whole");
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        Some(match (head[0], fragments.is_empty()) {
-            (TEXT, true) | (0, false) => {
-                fragments.extend(payload);
-                return None;
-            }
-            (0x81, true) | (0x80, false) => {
-                fragments.extend(payload);
-                ServerMessage::Text(text(fragments))
-            }
-            (0x8a, _) => ServerMessage::Pong(payload),
-            (0x88, _) => match payload.split_first_chunk() {
-                Some((code, reason)) => {
-                    ServerMessage::Close(Some(u16::from_be_bytes(*code)), text(reason))
-                }
-                None => ServerMessage::Close(None, String::new()),
-            },
-            (other, _) => panic!("a frame of kind {other:x}: {payload:?}"),
-        })
+        Some((head[0], payload))
     }
 
     fn read_array<const N: usize>(&mut self) -> [u8; N] {
@@ -177,4 +171,27 @@ impl WebSocket {
         self.reader.read_exact(&mut bytes).expect("a length is whole");
         bytes
     }
+}
+
+/// Reads an HTTP response, and nothing after it: frames may follow.
+fn read_response(reader: &mut BufReader<TcpStream>) -> HttpResponse {
+    let mut lines = Vec::new();
+    loop {
+        let mut line = String::new();
+        reader.read_line(&mut line).expect("the server responds");
+        match line.trim_end() {
+            "" => break,
+            line => lines.push(line.to_owned()),
+        }
+    }
+
+    let status = lines[0].split(' ').nth(1).and_then(|code| code.parse().ok()).expect("a status");
+    let headers = parse_headers(lines[1..].iter().map(String::as_str));
+    let mut response = HttpResponse { status, headers, body: Vec::new() };
+
+    if let Some(len) = response.header("content-length").and_then(|len| len.parse().ok()) {
+        response.body = vec![0; len];
+        reader.read_exact(&mut response.body).expect("the body matches its Content-Length");
+    }
+    response
 }
