@@ -11,7 +11,7 @@ use norn_tests::mvccpb::KeyValue;
 use norn_tests::pb::WatchCreateRequest;
 use norn_tests::req::{bytes, get};
 
-use crate::clients::counters::{ClientLog, PREFIX};
+use crate::clients::counters::{ClientLog, PREFIX, parse_value};
 
 /// Key and value of every revision, as the watch of one member reports them.
 pub(crate) type Events = BTreeMap<i64, (String, u64)>;
@@ -73,10 +73,8 @@ pub(crate) fn watch_all(start_revision: i64) -> WatchCreateRequest {
     WatchCreateRequest { key, range_end, start_revision, ..Default::default() }
 }
 
-/// A value that is not a number becomes `u64::MAX`, which no client writes.
 pub(crate) fn key_and_value(kv: &KeyValue) -> (String, u64) {
-    let value = std::str::from_utf8(&kv.value).ok().and_then(|v| v.parse().ok());
-    (String::from_utf8_lossy(&kv.key).into_owned(), value.unwrap_or(u64::MAX))
+    (String::from_utf8_lossy(&kv.key).into_owned(), parse_value(kv))
 }
 
 pub(crate) fn compare_with_client_logs(
@@ -91,7 +89,8 @@ pub(crate) fn compare_with_client_logs(
             problems.push(format!("{member}: {key}={value} twice, at {before} and {revision}"));
         }
     }
-    for (key, writes) in logs.iter().flat_map(|l| &l.writes) {
+
+    for (key, writes) in logs.iter().flat_map(|log| &log.writes) {
         for write in writes {
             let found = by_write.remove(&(key.as_str(), write.value));
             if write.revision.is_some() && found != write.revision {
@@ -103,6 +102,7 @@ pub(crate) fn compare_with_client_logs(
             }
         }
     }
+
     for ((key, value), revision) in by_write {
         problems.push(format!("{member}: {key}={value} at {revision}: never written"));
     }

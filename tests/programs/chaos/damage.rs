@@ -35,6 +35,7 @@ pub(crate) fn inflict(
     let marker = target.and_then(|(_, text)| content.find(text));
     let at = marker.unwrap_or_else(|| rng.below(end.max(1)));
     let sector = at / SECTOR * SECTOR..(at / SECTOR * SECTOR + SECTOR).min(content.len);
+
     let handle = OpenOptions::new().read(true).write(true).open(dir.join(&file))?;
     let (what, at, bytes) = match shape {
         0 if target.is_none() => ("zeroed sector", sector.start, sector.map(|_| 0).collect()),
@@ -47,6 +48,7 @@ pub(crate) fn inflict(
             ("changed byte", at, vec![byte[0] ^ rng.between(1, 255) as u8])
         }
     };
+
     handle.write_all_at(&bytes, at)?;
     handle.sync_data()?;
     let description = format!("{what} at {at} of {} ({used} bytes used)", file.display());
@@ -66,6 +68,7 @@ fn choose_file(
             by_kind.entry(files::kind(&file).to_owned()).or_default().push(file);
         }
     }
+
     if let Some((kind, text)) = target {
         for file in &by_kind[kind] {
             let content = SparseFile::read(&dir.join(file))?;
@@ -75,6 +78,7 @@ fn choose_file(
         }
         return Err(io::Error::other(format!("no {kind} file has {text:?}")));
     }
+
     // The two logs are nearly all bytes of a member, so they count three times.
     let logs = ["seg", "seg", "wal", "wal"].into_iter().filter(|kind| by_kind.contains_key(*kind));
     let kinds: Vec<&str> = by_kind.keys().map(String::as_str).chain(logs).collect();

@@ -50,6 +50,7 @@ pub(crate) async fn kill_minority(run: &mut Run, targets: Targets) -> Result<Vec
     run.down = run.resolve(targets);
     let start = Instant::now();
     run.members.kill(&run.down).await;
+
     let is_timed = targets.leader && run.load == Load::Writes && run.impaired.is_empty();
     let failover = if is_timed {
         Some(run.probe.clone().time_failover(run.healthy_client(), start).await)
@@ -77,6 +78,7 @@ pub(crate) async fn kill(
         (kill_minority(run, targets).await?, Impact::None)
     };
     sleep(down).await;
+
     // A member that the quorum needs must be able to catch up.
     let resets = resets && impact == Impact::None;
     for member in &members {
@@ -160,6 +162,7 @@ pub(crate) async fn inject_disk_fault(
     if !matches!(fault.state, DiskState::Hiccup(_)) {
         run.impaired = members;
     }
+
     let client = run.healthy_client();
     tokio::spawn(async move {
         for _ in 0..BALLAST_WRITES {
@@ -180,10 +183,12 @@ pub(crate) async fn end_disk_fault(run: &mut Run, disks: BadDisks) -> Result<(),
     let BadDisks { fault, start, active } = disks;
     drop(active);
     let impaired = std::mem::take(&mut run.impaired);
+
     let was_leader_affected = match fault.state {
         DiskState::Hiccup(_) => fault.targets.leader && start.elapsed() >= SLOW_DISK_MIN,
         _ => impaired.contains(&run.leadership.leader),
     };
+
     for member in impaired {
         // etcd exits on a full disk. Its operator frees space and starts it again.
         if fault.state == DiskState::Full && !run.members.server(member).is_running() {

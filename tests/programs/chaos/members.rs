@@ -214,44 +214,66 @@ impl Members {
     /// Waits until all members but `faulty` follow one leader, and have applied what it had
     /// committed. The leader may be faulty if it responds. This sends nothing through Raft.
     pub(crate) async fn settle(&mut self, faulty: &[usize]) -> Result<Leadership, Problem> {
-        let (healthy, faulty): (Vec<usize>, Vec<usize>) =
-            (0..self.count()).partition(|member| !faulty.contains(member));
+        // The first commit index counts, because under load the members never reach the newest.
         let mut committed = None;
+
         eventually("all healthy members to follow one leader", self.timeout, async || {
-            let leads = |(_, status): &(usize, StatusResponse)| {
-                status.header.as_ref().is_some_and(|header| header.member_id == status.leader)
-            };
-            let mut statuses = Vec::new();
-            for member in &healthy {
-                statuses.push((*member, self.status(*member).await?));
-            }
-            for member in &faulty {
-                if !statuses.iter().any(leads) {
-                    let status = self.status(*member).await.ok().map(|status| (*member, status));
-                    statuses.extend(status.filter(leads));
-                }
-            }
-            let (leader, leading) = statuses.iter().find(|s| leads(s)).ok_or("there is none")?;
-            let committed = *committed.get_or_insert(leading.raft_index);
-            for (member, status) in statuses.iter().filter(|(m, _)| healthy.contains(m)) {
-                let name = member_name(*member);
-                let applied = status.raft_applied_index;
-                if (status.leader, status.raft_term) != (leading.leader, leading.raft_term) {
-                    return Err(format!("{name} does not follow {}", member_name(*leader)));
-                }
-                if applied < committed {
-                    return Err(format!("{name} has applied {applied} of {committed} entries"));
-                }
-            }
-            Ok(Leadership { leader: *leader, term: leading.raft_term })
+            self.check_settled(faulty, &mut committed).await
         })
         .await
+    }
+
+    /// The error is the reason why the members have not settled yet.
+    async fn check_settled(
+        &mut self,
+        faulty: &[usize],
+        committed: &mut Option<u64>,
+    ) -> Result<Leadership, String> {
+        let mut healthy = Vec::new();
+        for member in 0..self.count() {
+            if !faulty.contains(&member) {
+                healthy.push((member, self.status(member).await?));
+            }
+        }
+
+        let found = match healthy.iter().find(|(_, status)| is_leader(status)) {
+            Some(found) => Some(found.clone()),
+            None => self.find_leader(faulty).await,
+        };
+        let (leader, leading) = found.ok_or("there is none")?;
+        let committed = *committed.get_or_insert(leading.raft_index);
+
+        for (member, status) in healthy {
+            let name = member_name(member);
+            if status.leader != leading.leader || status.raft_term != leading.raft_term {
+                return Err(format!("{name} does not follow {}", member_name(leader)));
+            }
+
+            let applied = status.raft_applied_index;
+            if applied < committed {
+                return Err(format!("{name} has applied {applied} of {committed} entries"));
+            }
+        }
+        Ok(Leadership { leader, term: leading.raft_term })
+    }
+
+    /// The first of these members that responds as the leader, with its status.
+    async fn find_leader(&mut self, members: &[usize]) -> Option<(usize, StatusResponse)> {
+        for member in (0..self.count()).filter(|member| members.contains(member)) {
+            if let Ok(status) = self.status(member).await
+                && is_leader(&status)
+            {
+                return Some((member, status));
+            }
+        }
+        None
     }
 
     /// Checks that each member, by its own records, has exactly these members as voters.
     pub(crate) async fn check_membership(&self) -> Result<(), Problem> {
         let mut expected: Vec<String> = (0..self.count()).map(|m| self.peer_url(m)).collect();
         expected.sort();
+
         for (member, client) in self.clients.iter().enumerate() {
             let list = eventually("a member list", self.timeout, async || {
                 let mut cluster = client.cluster.clone();
@@ -259,6 +281,7 @@ impl Members {
                 let call = tokio::time::timeout(CALL_TIMEOUT, cluster.member_list(request));
                 call.await.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("no response")))
             });
+
             let voters = list.await?.into_inner().members.into_iter().filter(|m| !m.is_learner);
             let mut listed: Vec<String> = voters.flat_map(|m| m.peer_ur_ls).collect();
             listed.sort();
@@ -268,4 +291,8 @@ impl Members {
         }
         Ok(())
     }
+}
+
+fn is_leader(status: &StatusResponse) -> bool {
+    status.header.as_ref().is_some_and(|header| header.member_id == status.leader)
 }

@@ -28,6 +28,7 @@ pub(crate) async fn run(
     let others: Vec<usize> = others.take(minority(count)).collect();
     let member = others[0];
     let spares = &others[1..];
+
     run.members.kill(spares).await;
     run.down.clone_from(&others);
     if handicap == Handicap::IsCutOff {
@@ -41,6 +42,7 @@ pub(crate) async fn run(
         }
     }
     run.end_step("handicap", Impact::None).await?;
+
     let disks = inject_disk_fault(run, fault, faulty).await?;
     // etcd's operator could not replace a member without a quorum, so there it only lags.
     if handicap == Handicap::Repairs && !run.members.system.is_etcd() {
@@ -50,6 +52,7 @@ pub(crate) async fn run(
         run.start(member).await?;
     }
     run.end_step("overlap", Impact::QuorumLoss).await?;
+
     run.members.isolate(&[]);
     run.down = spares.to_vec();
     end_disk_fault(run, disks).await?;

@@ -74,6 +74,7 @@ async fn replace_stopped(run: &mut Run, member: usize, role: Role) -> Result<(),
     run.down = vec![member];
     run.members.server(member).kill();
     run.members.server(member).wipe();
+
     let client = run.healthy_client();
     let url = run.members.peer_url(member);
     eventually("the removal of a member", run.timeout, async || match find(run, &url).await? {
@@ -98,6 +99,7 @@ async fn find(run: &Run, url: &str) -> Result<Option<Member>, Status> {
 /// Adds and starts a member, and returns its ID.
 async fn add_member(run: &mut Run, member: usize, role: Role) -> Result<u64, Problem> {
     run.down = vec![member];
+
     let client = run.healthy_client();
     let url = run.members.peer_url(member);
     let is_learner = role == Role::Learner;
@@ -110,6 +112,7 @@ async fn add_member(run: &mut Run, member: usize, role: Role) -> Result<u64, Pro
         }
     })
     .await?;
+
     // The new member compares its flags with the membership of any one peer.
     run.members.settle(&[member]).await?;
     run.members.server(member).setup.existing = true;
@@ -139,6 +142,7 @@ pub(crate) async fn damage(run: &mut Run, target: Targets, seed: u64) -> Result<
     let dir = run.members.server(member).data_dir().join("member");
     let damage = damage::inflict(&dir, &mut Rng::new(seed), None);
     let damage = damage.map_err(Problem::io("damage a file"))?;
+
     if run.members.system.is_etcd() {
         replace_stopped(run, member, Role::Learner).await?;
     } else if !repair(run, member).await? {
@@ -164,6 +168,7 @@ async fn repair(run: &mut Run, member: usize) -> Result<bool, Problem> {
             if is_running { client.range(get("any")).await.map(drop) } else { Ok(()) }
         })
         .await?;
+
         let mut scrub = Command::new(run.members.system.tool("ctl"));
         let server = run.members.server(member);
         if !server.is_running() {
@@ -189,6 +194,7 @@ pub(crate) async fn restore(run: &mut Run) -> Result<(), Problem> {
         client.snapshot().await.map(|chunks| (revision, chunks))
     })
     .await?;
+
     let file = tempfile::NamedTempFile::new().map_err(Problem::io("create a snapshot file"))?;
     let blobs: Vec<&[u8]> = chunks.iter().map(|chunk| &chunk.blob[..]).collect();
     std::fs::write(&file, blobs.concat()).map_err(Problem::io("save a snapshot"))?;
@@ -208,6 +214,7 @@ pub(crate) async fn restore(run: &mut Run) -> Result<(), Problem> {
         command.args(["--name", &server.setup.name, "--data-dir"]).arg(server.data_dir());
         tool::run(&mut command, run.timeout)?;
     }
+
     // A lease may have expired after the snapshot.
     run.watches.rewind(revision);
     for member in all {

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 
 use crate::check;
 use crate::clients::counters::ClientLog;
-use crate::clients::leases::Leases;
+use crate::clients::leases::{GrantedLease, Leases};
 use crate::clients::probe::AvailabilityProber;
 use crate::clients::watches::Watches;
 use crate::clients::{Clients, Workload};
@@ -154,6 +154,7 @@ impl Run {
         self.episode += 1;
         self.load = load;
         let clients = self.members.clients.clone();
+
         if load != Load::Idle {
             let lease = self.grant_lease(true).await?;
             self.load_tasks.spawn(self.leases.clone().renew(clients.clone(), lease));
@@ -179,7 +180,7 @@ impl Run {
         Ok(())
     }
 
-    async fn grant_lease(&self, is_renewed: bool) -> Result<(String, i64), Problem> {
+    async fn grant_lease(&self, is_renewed: bool) -> Result<GrantedLease, Problem> {
         let client = self.healthy_client();
         eventually("a lease", self.timeout, async || self.leases.grant(&client, is_renewed).await)
             .await
@@ -201,13 +202,16 @@ impl Run {
             eventually("a read", self.timeout, async || client.range(get("any")).await).await?;
             self.leadership = self.members.settle(&faulty).await?;
         }
+
         let settled = Instant::now();
         if self.load != Load::Idle {
             eventually("service", self.timeout, async || self.probe.served_after(settled)).await?;
         }
+
         let now = self.now();
         let start = std::mem::replace(&mut self.mark, now);
         let end = &self.mark;
+
         // A restore resets the term.
         let elections = self.leadership.term.saturating_sub(before.term) as u32;
         let has_bad_disk = self.impaired.contains(&before.leader);
@@ -252,6 +256,7 @@ impl Run {
         let slowest = self.write_through_all().await?.saturating_sub(RESOLUTION);
         let step = self.end_step("afterwards", Impact::None).await?;
         step.outage = step.outage.max(slowest);
+
         self.load_tasks.shutdown().await;
         self.leases.abandon_all();
         self.stop_clients().await;
@@ -307,6 +312,7 @@ impl Run {
         let mut problems = self.probe.take_problems();
         problems.extend(self.watches.take_problems());
         problems.extend(self.leases.expired_early(&self.watches));
+
         for server in &self.members.cluster.servers {
             let lines = server.panics().into_iter().filter(|line| self.profile.is_crash(line));
             problems.extend(

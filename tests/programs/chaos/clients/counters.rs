@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use norn_tests::Client;
+use norn_tests::mvccpb::KeyValue;
 use norn_tests::req::{get, put};
 use norn_tests::rng::Rng;
-use norn_tests::{Client, pb};
 use tokio::time::timeout;
 
 use super::{CALL_TIMEOUT, FailoverClient, LoadState};
@@ -36,11 +37,11 @@ pub(crate) struct ClientLog {
 
 impl ClientLog {
     fn acknowledged(&self) -> usize {
-        self.writes.values().flatten().filter(|w| w.revision.is_some()).count()
+        self.writes.values().flatten().filter(|write| write.revision.is_some()).count()
     }
 
     fn unknown(&self) -> usize {
-        self.writes.values().flatten().filter(|w| w.revision.is_none()).count()
+        self.writes.values().flatten().filter(|write| write.revision.is_none()).count()
     }
 }
 
@@ -83,10 +84,11 @@ async fn write(client: &Client, key: &str, last_revision: &mut i64, log: &mut Cl
     let value = writes.len() as u64 + 1;
     let response = timeout(CALL_TIMEOUT, client.put(put(key, &value.to_string()))).await;
     let revision = match response {
-        Ok(Ok(response)) => Some(response.header.map_or(0, |h| h.revision)),
+        Ok(Ok(response)) => Some(response.header.map_or(0, |header| header.revision)),
         _ => None,
     };
     writes.push(Write { value, revision });
+
     let Some(revision) = revision else { return true };
     if revision <= *last_revision {
         log.problems.push(format!("put {key}={value}: revision {revision} after {last_revision}"));
@@ -98,33 +100,46 @@ async fn write(client: &Client, key: &str, last_revision: &mut i64, log: &mut Cl
 async fn read(client: &Client, key: &str, last_revision: &mut i64, log: &mut ClientLog) -> bool {
     let Ok(Ok(response)) = timeout(CALL_TIMEOUT, client.range(get(key))).await else { return true };
     log.reads += 1;
-    let revision = response.header.map_or(0, |h: pb::ResponseHeader| h.revision);
+
+    let revision = response.header.map_or(0, |header| header.revision);
     if revision < *last_revision {
         log.problems.push(format!("get {key}: revision {revision} after {last_revision}"));
     }
     *last_revision = revision;
+
     let writes = log.writes.get(key).map_or(&[][..], Vec::as_slice);
-    let acknowledged = writes.iter().rev().find(|w| w.revision.is_some());
-    let (value, mod_revision) = response.kvs.first().map_or((0, 0), |kv| {
-        let value = std::str::from_utf8(&kv.value).ok().and_then(|v| v.parse().ok());
-        (value.unwrap_or(u64::MAX), kv.mod_revision)
-    });
-    let problem = match (writes.iter().find(|w| w.value == value), acknowledged) {
+    if let Some(problem) = check_read(writes, response.kvs.first()) {
+        log.problems.push(format!("get {key}: {problem}"));
+    }
+    false
+}
+
+/// Compares what a read has found with all earlier writes of its key.
+fn check_read(writes: &[Write], found: Option<&KeyValue>) -> Option<String> {
+    let value = found.map_or(0, parse_value);
+    let mod_revision = found.map_or(0, |kv| kv.mod_revision);
+    let source = writes.iter().find(|write| write.value == value);
+    let acknowledged = writes.iter().rfind(|write| write.revision.is_some());
+
+    let problem = match (source, acknowledged) {
         (None, None) => (value != 0).then_some("a value that was never written"),
         (None, Some(_)) => Some("lost, or a value that was never written"),
-        (Some(w), Some(a)) if w.value == a.value => {
-            (a.revision != Some(mod_revision)).then_some("another revision than acknowledged")
+        (Some(_), None) => None,
+        (Some(source), Some(last)) if source.value == last.value => {
+            (last.revision != Some(mod_revision)).then_some("another revision than acknowledged")
         }
         // The value is not the last acknowledged one. It must come from a later write that got no
         // response.
-        (Some(w), Some(a)) => (w.revision.is_some() || mod_revision < a.revision.unwrap_or(0))
-            .then_some("older than the last acknowledged write"),
-        (Some(_), None) => None,
+        (Some(source), Some(last)) => {
+            let is_older = source.revision.is_some() || Some(mod_revision) < last.revision;
+            is_older.then_some("older than the last acknowledged write")
+        }
     };
-    if let Some(problem) = problem {
-        let acknowledged = acknowledged.copied();
-        log.problems
-            .push(format!("get {key}: {value}@{mod_revision}: {problem}: {acknowledged:?}"));
-    }
-    false
+    problem.map(|problem| format!("{value}@{mod_revision}: {problem}: {acknowledged:?}"))
+}
+
+/// A value that is not a number becomes `u64::MAX`, which no client writes.
+pub(crate) fn parse_value(kv: &KeyValue) -> u64 {
+    let text = std::str::from_utf8(&kv.value).ok();
+    text.and_then(|text| text.parse().ok()).unwrap_or(u64::MAX)
 }

@@ -40,27 +40,33 @@ struct Lease {
     refused_at: Option<Instant>,
 }
 
+pub(crate) struct GrantedLease {
+    key: String,
+    id: i64,
+}
+
 impl Leases {
     fn by_key(&self) -> MutexGuard<'_, BTreeMap<String, Lease>> {
         self.by_key.lock().expect("no holder of the leases panics")
     }
 
-    /// Returns the new lease's key and ID.
     pub(crate) async fn grant(
         &self,
         client: &Client,
         is_renewed: bool,
-    ) -> Result<(String, i64), Status> {
+    ) -> Result<GrantedLease, Status> {
         let key = format!("lease/{}", self.attempts.fetch_add(1, Relaxed));
         let valid_until = Instant::now() + TTL;
         let id = client.lease_grant(0, TTL.as_secs() as i64).await?.id;
         client.put(PutRequest { lease: id, ..put(&key, "1") }).await?;
+
         self.by_key().insert(key.clone(), Lease { valid_until, is_renewed, refused_at: None });
-        Ok((key, id))
+        Ok(GrantedLease { key, id })
     }
 
     /// Renews a lease through each member in turn, until it no longer exists.
-    pub(crate) async fn renew(self, clients: Vec<Client>, (key, id): (String, i64)) {
+    pub(crate) async fn renew(self, clients: Vec<Client>, lease: GrantedLease) {
+        let GrantedLease { key, id } = lease;
         for client in clients.iter().cycle() {
             let sent = Instant::now();
             if let Ok(Ok(reply)) = tokio::time::timeout(RENEW_TIMEOUT, client.keep_alive(id)).await
@@ -97,6 +103,7 @@ impl Leases {
             };
             let due = self.by_key().iter().find(is_due).map(|(key, _)| key.clone());
             let Some(key) = due else { return Ok(()) };
+
             let after = start.elapsed();
             if after > TTL + ELECTION_TIMEOUT + EXPIRY_SLACK + (stalls.total() - stalled_before) {
                 return Err(Problem::LeaseNotExpired { key, after });

@@ -158,11 +158,13 @@ impl Cacher {
             Ok(found) => found,
             Err(_) => return false,
         };
+
         if revision < self.revision {
             // A client refuses lists that are older than what it knows.
             self.record_problem(format!("a list at {revision}, after {}", self.revision));
             return true;
         }
+
         self.log.listed.push(self.revision + 1..=revision);
         self.cache = kvs.into_iter().map(|kv| (text(&kv.key), kv)).collect();
         self.revision = revision;
@@ -179,6 +181,7 @@ impl Cacher {
             if at == 0 {
                 at = response.header.map_or(0, |header| header.revision);
             }
+
             let has_more = (response.kvs.len() as i64) < response.count;
             if has_more != response.more {
                 self.record_problem(format!(
@@ -188,6 +191,7 @@ impl Cacher {
                     response.more
                 ));
             }
+
             all.extend(response.kvs);
             let Some(last) = all.last().filter(|_| has_more) else { return Ok((at, all)) };
             request.key = bytes([&last.key[..], b"\0"].concat());
@@ -201,27 +205,31 @@ impl Cacher {
         if let Some(status) = status {
             return Err(status);
         }
+
         let count = chunks.len();
         let mut all = Vec::new();
-        let mut reported = (0, 0);
+        let mut header_revision = 0;
+        let mut reported_count = 0;
         for (i, chunk) in chunks.into_iter().enumerate() {
             let Some(part) = chunk.range_response else { continue };
             if i + 1 == count {
-                reported = (part.header.map_or(0, |header| header.revision), part.count);
+                header_revision = part.header.map_or(0, |header| header.revision);
+                reported_count = part.count;
             } else if part.header.is_some() || part.count != 0 {
                 self.record_problem("a header before the last chunk".to_owned());
             }
             all.extend(part.kvs);
         }
-        if reported.1 != all.len() as i64 {
+
+        if reported_count != all.len() as i64 {
             self.record_problem(format!(
                 "a stream of {} keys reports a count of {}",
                 all.len(),
-                reported.1
+                reported_count
             ));
         }
         // With an explicit revision, the header has the revision at which the response began.
-        Ok((if revision == 0 { reported.0 } else { revision }, all))
+        Ok((if revision == 0 { header_revision } else { revision }, all))
     }
 
     /// Watches until the stream breaks, or all writes are known.
@@ -235,6 +243,7 @@ impl Cacher {
         };
         let create = RequestUnion::CreateRequest(create);
         let _ = requests.send(WatchRequest { request_union: Some(create) }).await;
+
         let mut request = Request::new(ReceiverStream::new(receiver));
         request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
         let mut watch = self.endpoint.client().watch;
@@ -260,11 +269,7 @@ impl Cacher {
                 response = responses.message() => {
                     let Ok(Some(response)) = response else { return WatchEnd::Broken };
                     if response.canceled {
-                        let is_compacted = response.compact_revision > 0;
-                        if is_compacted && response.cancel_reason != COMPACTED {
-                            self.record_problem(format!("compacted, but with an unexpected reason: {response:?}"));
-                        }
-                        return if is_compacted { WatchEnd::Compacted } else { WatchEnd::Broken };
+                        return self.handle_cancellation(&response);
                     }
                     self.handle_response(response);
                 }
@@ -283,6 +288,7 @@ impl Cacher {
                     }
                 },
             }
+
             if let Some(done) = reader.take_if(|reader| reader.wanted_revision <= self.revision) {
                 if self.state.is_healthy_since(done.since) {
                     self.log.waits.push(done.since.elapsed());
@@ -292,11 +298,23 @@ impl Cacher {
                     return WatchEnd::Finished;
                 }
             }
+
             if next_compare < Instant::now() {
                 self.compare(self.revision).await;
                 next_compare = Instant::now() + COMPARE_INTERVAL;
             }
         }
+    }
+
+    fn handle_cancellation(&mut self, response: &WatchResponse) -> WatchEnd {
+        if response.compact_revision <= 0 {
+            return WatchEnd::Broken;
+        }
+
+        if response.cancel_reason != COMPACTED {
+            self.record_problem(format!("compacted, but with an unexpected reason: {response:?}"));
+        }
+        WatchEnd::Compacted
     }
 
     /// Creates a reader that needs the latest state. Like kube-apiserver, it first asks the store
@@ -305,8 +323,11 @@ impl Cacher {
         let request = RangeRequest { limit: 1, ..norn_tests::req::get(&self.prefix) };
         let response = self.endpoint.client().range(request).await.ok()?;
         let now = Instant::now();
-        let wants = response.header?.revision;
-        Some(WaitingReader { wanted_revision: wants, since: now, progress_requested_at: now })
+        Some(WaitingReader {
+            wanted_revision: response.header?.revision,
+            since: now,
+            progress_requested_at: now,
+        })
     }
 
     fn handle_response(&mut self, response: WatchResponse) {
@@ -335,6 +356,7 @@ impl Cacher {
         };
         let key = text(&kv.key);
         let revision = kv.mod_revision;
+
         let before = self.cache.get(&key);
         if is_put && kv.create_revision == kv.mod_revision {
             if before.is_some() || event.prev_kv.is_some() {
@@ -345,6 +367,7 @@ impl Cacher {
             let text = format!("{key} at {revision}: {:?} before, not {before:?}", event.prev_kv);
             self.record_problem(text);
         }
+
         let observed =
             if is_put { ObservedEvent::Put(text(&kv.value)) } else { ObservedEvent::Delete };
         if revision <= self.progress_revision {
@@ -362,6 +385,7 @@ impl Cacher {
         if self.log.events.insert((revision, key.clone()), observed).is_some() {
             self.record_problem(format!("{key} at {revision} came twice"));
         }
+
         if is_put {
             self.cache.insert(key, kv);
         } else {

@@ -26,6 +26,7 @@ pub(crate) async fn run(state: Arc<LoadState>) -> usize {
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
+
         let request = txn(
             vec![compare(KEY, CompareResult::Equal, TargetUnion::Version(version))],
             vec![op_put(put(KEY, &revision.to_string()))],
@@ -40,6 +41,7 @@ pub(crate) async fn run(state: Arc<LoadState>) -> usize {
             }
             continue;
         };
+
         next += COMPACTION_INTERVAL;
         version += 1;
         let now = response.header.map_or(0, |header| header.revision);

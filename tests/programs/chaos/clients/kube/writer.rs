@@ -31,8 +31,9 @@ struct Writer {
     /// Revision of each object, as far as the writer knows. 0: it does not exist. No entry: the
     /// writer must read it first.
     known: BTreeMap<String, i64>,
-    /// Id of the current lease, and the number of its objects.
-    lease: (i64, usize),
+    /// The lease for new values, or 0 if there is none.
+    lease_id: i64,
+    objects_of_lease: usize,
     /// Whether objects have leases.
     expires: bool,
     written: WriterLog,
@@ -50,13 +51,15 @@ pub(crate) async fn run(
         rng: Rng::new(seed),
         serial: 0,
         known: BTreeMap::new(),
-        lease: (0, 0),
+        lease_id: 0,
+        objects_of_lease: 0,
         expires: resource == "events",
         written: WriterLog::new(resource),
     };
-    let mut beat = tokio::time::interval(WRITE_INTERVAL);
+
+    let mut ticks = tokio::time::interval(WRITE_INTERVAL);
     while !state.is_stopped() {
-        beat.tick().await;
+        ticks.tick().await;
         writer.step().await;
     }
     writer.written
@@ -72,7 +75,7 @@ impl Writer {
                 // A create request does not read the present object when it fails.
                 self.ensure_lease().await;
                 let value = self.unique_value(&key);
-                let put = PutRequest { lease: self.lease.0, ..put(&key, &value) };
+                let put = PutRequest { lease: self.lease_id, ..put(&key, &value) };
                 let request = txn(self.mod_revision_is(&key, 0), vec![op_put(put)], vec![]);
                 self.send(&key, request, Change::Put(value)).await;
             }
@@ -87,7 +90,7 @@ impl Writer {
             Some(revision) => {
                 self.ensure_lease().await;
                 let value = self.unique_value(&key);
-                let put = PutRequest { lease: self.lease.0, ..put(&key, &value) };
+                let put = PutRequest { lease: self.lease_id, ..put(&key, &value) };
                 let request = txn(
                     self.mod_revision_is(&key, revision),
                     vec![op_put(put)],
@@ -122,14 +125,14 @@ impl Writer {
     }
 
     async fn ensure_lease(&mut self) {
-        if !self.expires || (self.lease.0 != 0 && self.lease.1 < OBJECTS_PER_LEASE) {
-            self.lease.1 += 1;
+        if !self.expires || (self.lease_id != 0 && self.objects_of_lease < OBJECTS_PER_LEASE) {
+            self.objects_of_lease += 1;
             return;
         }
-        match self.endpoint.client().lease_grant(0, LEASE_TTL_SECONDS).await {
-            Ok(response) => self.lease = (response.id, 1),
-            Err(_) => self.lease = (0, 0),
-        }
+
+        let granted = self.endpoint.client().lease_grant(0, LEASE_TTL_SECONDS).await;
+        self.lease_id = granted.map_or(0, |response| response.id);
+        self.objects_of_lease = 1;
     }
 
     async fn send(&mut self, key: &str, request: TxnRequest, change: Change) {
@@ -138,15 +141,17 @@ impl Writer {
             Err(status) => {
                 // The lease has expired, so the write did not happen.
                 if status.message().contains("requested lease not found") {
-                    self.lease = (0, 0);
+                    self.lease_id = 0;
                     return;
                 }
+
                 self.written.record_unknown(key, change);
                 self.known.remove(key);
                 self.endpoint.fail_over().await;
                 return;
             }
         };
+
         let revision = txn_response.header.map_or(0, |header| header.revision);
         if txn_response.succeeded {
             let is_delete = matches!(change, Change::Delete);
@@ -154,6 +159,7 @@ impl Writer {
             self.written.record_acknowledged(revision, key, change);
             return;
         }
+
         // Only a lease expiry or an earlier write with an unknown outcome can cause this, because
         // no other client writes these objects.
         match txn_response.responses.first().and_then(|response| response.response.as_ref()) {
