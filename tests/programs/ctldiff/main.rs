@@ -1,7 +1,8 @@
 //! norn-ctldiff: compares etcdctl's output verbatim between a real etcd and nornd.
 //!
 //! ```text
-//! norn-ctldiff --etcd PATH/etcd --norn PATH/nornd --utl PATH/etcdutl --ctl 3.7=PATH/etcdctl --ctl 3.5=PATH2/etcdctl
+//! norn-ctldiff --etcd PATH/etcd --norn PATH/nornd --utl PATH/etcdutl \
+//!     --ctl 3.7=PATH/etcdctl --ctl 3.5=PATH2/etcdctl
 //! ```
 //!
 //! A scenario is a set of scripts ([`script`]) run on one or three fresh members. For each etcdctl,
@@ -143,6 +144,7 @@ fn compare(options: &Options, tools: &Tools, scenario: &Scenario) -> Counts {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let _entered = runtime.enter();
+
     let lines: Vec<ScriptLine> = scenario
         .scripts
         .iter()
@@ -150,6 +152,7 @@ fn compare(options: &Options, tools: &Tools, scenario: &Scenario) -> Counts {
         .flatten()
         .flat_map(|(file, text)| script::parse(file, text))
         .collect();
+
     let environment = Environment::new();
     let run = |binary: &PathBuf| {
         ScriptRunner::start(&environment, tools, &runtime, binary, scenario.nodes, scenario.flags)
@@ -163,28 +166,32 @@ fn compare(options: &Options, tools: &Tools, scenario: &Scenario) -> Counts {
     let mut compared = 0;
     let mut differing = 0;
     for (at, line) in lines.iter().enumerate() {
-        let (Some(a), Some(b)) = (etcd.outputs.get(&at), norn.outputs.get(&at)) else { continue };
-        let a = normalize_output(a, &etcd, scenario);
-        let b = normalize_output(b, &norn, scenario);
+        let Some(theirs) = etcd.outputs.get(&at) else { continue };
+        let Some(ours) = norn.outputs.get(&at) else { continue };
+        let theirs = normalize_output(theirs, &etcd, scenario);
+        let ours = normalize_output(ours, &norn, scenario);
         compared += 1;
-        let parts = [
-            ("exit", &a.code, &b.code),
-            ("stdout", &a.stdout, &b.stdout),
-            ("stderr", &a.stderr, &b.stderr),
-        ];
+
         if options.show {
             report += &format!(
                 "$ {}\n[{}, {:.1?}, {:.1?}]\n{}{}",
-                line.text, a.code, a.took, b.took, a.stdout, a.stderr
+                line.text, theirs.code, theirs.took, ours.took, theirs.stdout, theirs.stderr
             );
         }
-        let different: Vec<_> = parts.into_iter().filter(|(_, a, b)| a != b).collect();
-        differing += usize::from(!different.is_empty());
-        for (what, a, b) in different {
-            let head = format!("{title}: {}: {}: {what}", line.number, line.text);
-            report += &format!("{head}\n  etcd: {a:?}\n  norn: {b:?}\n");
+
+        let mut parts = vec![
+            ("exit", &theirs.code, &ours.code),
+            ("stdout", &theirs.stdout, &ours.stdout),
+            ("stderr", &theirs.stderr, &ours.stderr),
+        ];
+        parts.retain(|(_, theirs, ours)| theirs != ours);
+        differing += usize::from(!parts.is_empty());
+        for (part, theirs, ours) in parts {
+            let head = format!("{title}: {}: {}: {part}", line.number, line.text);
+            report += &format!("{head}\n  etcd: {theirs:?}\n  norn: {ours:?}\n");
         }
     }
+
     for (name, run) in [("etcd", &etcd), ("norn", &norn)] {
         if let Some(failure) = &run.failure {
             differing += 1;

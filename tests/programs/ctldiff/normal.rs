@@ -100,51 +100,60 @@ pub(crate) fn normalize_output(
     run: &RunResult,
     scenario: &Scenario,
 ) -> CommandOutput {
-    let joins = scenario.vary == AllowedVariation::Members;
-    let words: Vec<&str> = response.command.split(' ').collect();
-    let has = |word: &str| words.contains(&word);
-    let text = |text: &str| {
-        let mut text = text.to_owned();
-        for (name, value) in &run.captured {
-            text = replace_captured(text, name, value);
-        }
-        if has("lease") {
-            text = apply_patterns(text, &LEASE);
-        }
-        if has("lock") || has("elect") {
-            text = apply_patterns(text, &SESSION);
-        }
-        if has("snapshot") {
-            text = apply_patterns(text, &FILE);
-        }
-        if scenario.vary == AllowedVariation::Revisions {
-            text = apply_patterns(text, &REVISION);
-        }
-        text = apply_patterns(text, &ALWAYS);
-        if has("endpoint") && has("status") && !text.starts_with(['[', '"']) {
-            text = text.lines().map(|l| normalize_status_line(l) + "\n").collect();
-        }
-        let no_order =
-            // All endpoints are queried concurrently.
-            (has("endpoint") && has("health"))
-            // The id of a new member can be anywhere in the order.
-            || (joins && (has("member") || has("--cluster")))
-            // Leases are ordered by their expiry, which only the leader knows.
-            || (has("lease") && has("list") && scenario.nodes > 1)
-            // A real etcd lists the keys in the random order of a Go map.
-            || has("timetolive");
-        if no_order {
-            text = sort_output(&text);
-        }
-        text
-    };
+    let arguments: Vec<&str> = response.command.split(' ').collect();
+
     CommandOutput {
         command: response.command.clone(),
         code: response.code.clone(),
         took: response.took,
-        stdout: text(&response.stdout),
-        stderr: text(&response.stderr),
+        stdout: normalize_text(&response.stdout, &arguments, run, scenario),
+        stderr: normalize_text(&response.stderr, &arguments, run, scenario),
     }
+}
+
+fn normalize_text(text: &str, arguments: &[&str], run: &RunResult, scenario: &Scenario) -> String {
+    let has = |argument: &str| arguments.contains(&argument);
+    let mut text = text.to_owned();
+    for (name, value) in &run.captured {
+        text = replace_captured(text, name, value);
+    }
+
+    if has("lease") {
+        text = apply_patterns(text, &LEASE);
+    }
+    if has("lock") || has("elect") {
+        text = apply_patterns(text, &SESSION);
+    }
+    if has("snapshot") {
+        text = apply_patterns(text, &FILE);
+    }
+    if scenario.vary == AllowedVariation::Revisions {
+        text = apply_patterns(text, &REVISION);
+    }
+    text = apply_patterns(text, &ALWAYS);
+
+    if has("endpoint") && has("status") && !text.starts_with(['[', '"']) {
+        text = text.lines().map(|line| normalize_status_line(line) + "\n").collect();
+    }
+    if is_unordered(arguments, scenario) {
+        text = sort_output(&text);
+    }
+    text
+}
+
+/// Whether the order of a command's output may differ between two runs.
+fn is_unordered(arguments: &[&str], scenario: &Scenario) -> bool {
+    let has = |argument: &str| arguments.contains(&argument);
+    let has_new_members = scenario.vary == AllowedVariation::Members;
+
+    // All endpoints are queried concurrently.
+    (has("endpoint") && has("health"))
+        // The id of a new member can be anywhere in the order.
+        || (has_new_members && (has("member") || has("--cluster")))
+        // Leases are ordered by their expiry, which only the leader knows.
+        || (has("lease") && has("list") && scenario.nodes > 1)
+        // A real etcd lists the keys in the random order of a Go map.
+        || has("timetolive")
 }
 
 fn apply_patterns(mut text: String, patterns: &[(Regex, &str)]) -> String {
@@ -174,14 +183,9 @@ fn normalize_status_line(line: &str) -> String {
     } else {
         ','
     };
-    let cells: Vec<String> = line
-        .split(separator)
-        .map(
-            |cell| {
-                if STATUS_CELL.is_match(cell.trim()) { " N ".to_owned() } else { cell.to_owned() }
-            },
-        )
-        .collect();
+
+    let normalize = |cell| if STATUS_CELL.is_match(str::trim(cell)) { " N " } else { cell };
+    let cells: Vec<&str> = line.split(separator).map(normalize).collect();
     cells.join(&separator.to_string())
 }
 
@@ -199,24 +203,22 @@ fn sort_output(text: &str) -> String {
         sort_arrays(&mut json);
         return format!("{json}\n");
     }
-    let mut lines: Vec<String> = text
-        .lines()
-        .map(|line| {
-            if let Some(list) = line.strip_prefix("ETCD_INITIAL_CLUSTER=\"") {
-                let list = sorted_words(list.trim_end_matches('"'), ",");
-                return format!("ETCD_INITIAL_CLUSTER=\"{list}\"");
-            }
-            if let Some((head, list)) = line.split_once("attached keys([") {
-                return format!(
-                    "{head}attached keys({}",
-                    sorted_words(list.trim_end_matches("])"), " ")
-                );
-            }
-            line.to_owned()
-        })
-        .collect();
+
+    let mut lines: Vec<String> = text.lines().map(sort_list_in_line).collect();
     lines.sort_unstable();
     lines.join("\n") + "\n"
+}
+
+fn sort_list_in_line(line: &str) -> String {
+    if let Some(list) = line.strip_prefix("ETCD_INITIAL_CLUSTER=\"") {
+        let members = sorted_words(list.trim_end_matches('"'), ",");
+        return format!("ETCD_INITIAL_CLUSTER=\"{members}\"");
+    }
+    if let Some((head, list)) = line.split_once("attached keys([") {
+        let keys = sorted_words(list.trim_end_matches("])"), " ");
+        return format!("{head}attached keys({keys}");
+    }
+    line.to_owned()
 }
 
 fn sorted_words(list: &str, separator: &str) -> String {

@@ -12,7 +12,7 @@
 //! | `:await w 2 text` | waits until it has written `text` twice; `\n` stands for an end of line |
 //! | `:interrupt w` | ends `w` with SIGINT, and compares its whole output |
 //! | `:wait w` | waits until `w` ends by itself, and compares its whole output |
-//! | `:until 'text' get a` | repeats a command until its output contains the text, and compares that |
+//! | `:until 'text' get a` | repeats a command until its output has the text; compares that |
 //! | `:capture lease 1` | `{lease}` is word 1 of the last output, and differs between the servers |
 //! | `:revision then` | `{then}` is the revision at this moment |
 //! | `:settle` | waits until all members have applied all acknowledged writes |
@@ -89,10 +89,12 @@ fn parse_step(text: &str) -> Option<Step> {
         return Some(Step::Ctl { words: split_words(text), stdin });
     };
     let (verb, rest) = rest.split_once(' ').unwrap_or((rest, ""));
+
     // The text for and from a command is not split into words.
-    let mut words =
-        if matches!(verb, "feed" | "await") { vec![] } else { split_words(rest) }.into_iter();
+    let words = if matches!(verb, "feed" | "await") { Vec::new() } else { split_words(rest) };
+    let mut words = words.into_iter();
     let mut next = || words.next();
+
     Some(match verb {
         "utl" => Step::Utl { of: UtlChoice::Etcd, words: split_words(rest) },
         "own" => Step::Utl { of: UtlChoice::Own, words: split_words(rest) },

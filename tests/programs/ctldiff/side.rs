@@ -54,7 +54,7 @@ pub(crate) struct ScriptRunner<'a> {
     variables: BTreeMap<String, String>,
     background: BTreeMap<String, (String, BackgroundCommand)>,
     run: RunResult,
-    last: String,
+    last_stdout: String,
 }
 
 impl<'a> ScriptRunner<'a> {
@@ -69,25 +69,10 @@ impl<'a> ScriptRunner<'a> {
         for entry in std::fs::read_dir(environment.dir.path()).expect("the directory") {
             std::fs::remove_file(entry.expect("an entry").path()).expect("a file of the last run");
         }
+
         let servers = runtime.block_on(environment.start(binary, nodes, flags));
-        let mut variables = BTreeMap::new();
-        let mut set = |name: String, value: String| variables.insert(name, value);
-        for i in 0..MEMBERS {
-            set(format!("n{}", i + 1), environment.client_address(i));
-            set(format!("n{}.peer", i + 1), environment.peer_url(i));
-        }
-        for (i, server) in servers.iter().enumerate() {
-            let status = runtime.block_on(server.client().status()).expect("a status");
-            let id = status.header.expect("a header").member_id;
-            set(format!("n{}.id", i + 1), format!("{id:x}"));
-            set(format!("n{}.data", i + 1), server.data_dir().display().to_string());
-        }
-        // Commands go to a follower if there is one, which also tests forwarding to the leader.
-        set("main".into(), environment.client_address(usize::from(nodes > 1)));
-        let all: Vec<String> = (0..nodes).map(|i| environment.client_address(i)).collect();
-        set("all".into(), all.join(","));
-        set("dir".into(), environment.dir.path().display().to_string());
-        set("mib".into(), "m".repeat(1 << 20));
+        let variables = initial_variables(environment, runtime, &servers, nodes);
+
         let setup = servers[0].setup.clone();
         let data = |(i, server): (usize, &Server)| {
             (format!("n{}.data", i + 1), server.data_dir().display().to_string())
@@ -103,7 +88,7 @@ impl<'a> ScriptRunner<'a> {
             variables,
             background: BTreeMap::new(),
             run,
-            last: String::new(),
+            last_stdout: String::new(),
         }
     }
 
@@ -111,7 +96,7 @@ impl<'a> ScriptRunner<'a> {
         for (at, line) in lines.iter().enumerate() {
             match self.step(&line.step) {
                 Ok(Some(response)) => {
-                    self.last.clone_from(&response.stdout);
+                    self.last_stdout.clone_from(&response.stdout);
                     self.run.outputs.insert(at, response);
                 }
                 Ok(None) => {}
@@ -130,24 +115,7 @@ impl<'a> ScriptRunner<'a> {
     fn step(&mut self, step: &Step) -> Result<Option<CommandOutput>, String> {
         match step {
             Step::Ctl { words, stdin } => return self.ctl(words, stdin).map(Some),
-            Step::Utl { of, words } => {
-                let Some(utl) = &self.tools.utl else { return Ok(None) };
-                let norn_utl = &self.tools.norn_utl;
-                let is_norn = self.setup.binary.parent() == norn_utl.parent();
-                let program = match of {
-                    UtlChoice::Own if is_norn => norn_utl,
-                    UtlChoice::Other if !is_norn => norn_utl,
-                    _ => utl,
-                };
-                let words = self.expand_all(words);
-                let mut command = clean_env_command(program);
-                // nornutl prints its own name in messages. It must be etcdutl here.
-                command.arg0("etcdutl");
-                command.args(&words);
-                let mut response = run_command(command, &words, "")?;
-                response.stderr = error_lines(&response.stderr);
-                return Ok(Some(response));
-            }
+            Step::Utl { of, words } => return self.utl(of, words),
             Step::Until { text, words, stdin } => return self.until(text, words, stdin).map(Some),
             Step::Start { name, words } => {
                 let words = self.expand_all(words);
@@ -169,8 +137,9 @@ impl<'a> ScriptRunner<'a> {
             }
             Step::Wait { name } => return self.finish(name).map(Some),
             Step::Capture { name, word } => {
-                let value = self.last.split_whitespace().nth(*word);
-                let value = value.ok_or_else(|| format!("no word {word} in {:?}", self.last))?;
+                let value = self.last_stdout.split_whitespace().nth(*word);
+                let value =
+                    value.ok_or_else(|| format!("no word {word} in {:?}", self.last_stdout))?;
                 self.run.captured.push((name.clone(), value.to_owned()));
                 self.variables.insert(name.clone(), value.to_owned());
             }
@@ -186,14 +155,10 @@ impl<'a> ScriptRunner<'a> {
                 let clients: Vec<Client> = self.servers.iter().map(Server::client).collect();
                 self.runtime.block_on(wait_until_applied(&clients));
             }
-            Step::Empty { name } => {
-                let server = self.servers.iter_mut().find(|s| s.setup.name == *name);
-                server.ok_or("no such member")?.wipe();
-            }
+            Step::Empty { name } => self.member(name)?.wipe(),
             Step::Launch { name } => self.launch(name)?,
             Step::Terminate { name } => {
-                let server = self.servers.iter_mut().find(|s| s.setup.name == *name);
-                server.ok_or("no such member")?.terminate();
+                self.member(name)?.terminate();
             }
         }
         Ok(None)
@@ -201,22 +166,25 @@ impl<'a> ScriptRunner<'a> {
 
     /// Starts a member that was terminated, or a new one that joins the cluster.
     fn launch(&mut self, name: &str) -> Result<(), String> {
-        if let Some(server) = self.servers.iter_mut().find(|s| s.setup.name == name) {
+        if let Ok(server) = self.member(name) {
             server.launch();
             server.wait_ready();
             return Ok(());
         }
-        let i: usize = name[1..].parse().map_err(|_| "members are n1, n2, ...".to_owned())?;
-        let mut server =
-            self.environment.prepare(&ServerSetup { existing: true, ..self.setup.clone() }, i - 1);
+
+        let number: usize = name[1..].parse().map_err(|_| "members are n1, n2, ...".to_owned())?;
+        let mut server = self
+            .environment
+            .prepare(&ServerSetup { existing: true, ..self.setup.clone() }, number - 1);
         let list = self.runtime.block_on(self.servers[0].client().member_list());
         let list = list.map_err(|e| e.to_string())?.members;
-        let members: Vec<String> = list
-            .iter()
-            .map(|m| {
-                format!("{}={}", if m.name.is_empty() { name } else { &m.name }, m.peer_ur_ls[0])
-            })
-            .collect();
+        let mut members = Vec::new();
+        for member in &list {
+            // A member has no name until it has started.
+            let name = if member.name.is_empty() { name } else { &member.name };
+            members.push(format!("{name}={}", member.peer_ur_ls[0]));
+        }
+
         server.setup.initial_cluster = Some(members.join(","));
         server.launch();
         server.wait_ready();
@@ -228,6 +196,33 @@ impl<'a> ScriptRunner<'a> {
     fn ctl(&self, words: &[String], stdin: &str) -> Result<CommandOutput, String> {
         let words = self.expand_all(words);
         run_command(self.command(&words), &words, &self.expand_variables(stdin))
+    }
+
+    /// Runs an offline tool, unless this version of the clients has none.
+    fn utl(&self, choice: &UtlChoice, words: &[String]) -> Result<Option<CommandOutput>, String> {
+        let Some(etcd_utl) = &self.tools.utl else { return Ok(None) };
+        let norn_utl = &self.tools.norn_utl;
+        let is_norn = self.setup.binary.parent() == norn_utl.parent();
+        let program = match choice {
+            UtlChoice::Own if is_norn => norn_utl,
+            UtlChoice::Other if !is_norn => norn_utl,
+            _ => etcd_utl,
+        };
+
+        let words = self.expand_all(words);
+        let mut command = clean_env_command(program);
+        // nornutl prints its own name in messages. It must be etcdutl here.
+        command.arg0("etcdutl");
+        command.args(&words);
+
+        let mut output = run_command(command, &words, "")?;
+        output.stderr = error_lines(&output.stderr);
+        Ok(Some(output))
+    }
+
+    fn member(&mut self, name: &str) -> Result<&mut Server, String> {
+        let server = self.servers.iter_mut().find(|server| server.setup.name == name);
+        server.ok_or_else(|| "no such member".to_owned())
     }
 
     fn until(&self, text: &str, words: &[String], stdin: &str) -> Result<CommandOutput, String> {
@@ -258,7 +253,7 @@ impl<'a> ScriptRunner<'a> {
 
     fn command(&self, words: &[String]) -> Command {
         let mut command = clean_env_command(&self.tools.ctl);
-        if !words.iter().any(|w| w.starts_with("--endpoints")) {
+        if !words.iter().any(|word| word.starts_with("--endpoints")) {
             command.arg(format!("--endpoints={}", self.variables["main"]));
         }
         command.args(words);
@@ -266,7 +261,7 @@ impl<'a> ScriptRunner<'a> {
     }
 
     fn expand_all(&self, words: &[String]) -> Vec<String> {
-        words.iter().map(|w| self.expand_variables(w)).collect()
+        words.iter().map(|word| self.expand_variables(word)).collect()
     }
 
     fn expand_variables(&self, text: &str) -> String {
@@ -276,6 +271,37 @@ impl<'a> ScriptRunner<'a> {
         }
         text
     }
+}
+
+/// The values of `{name}` that every script can use.
+fn initial_variables(
+    environment: &Environment,
+    runtime: &Runtime,
+    servers: &[Server],
+    nodes: usize,
+) -> BTreeMap<String, String> {
+    let mut variables = BTreeMap::new();
+    let mut set = |name: String, value: String| variables.insert(name, value);
+
+    for member in 0..MEMBERS {
+        set(format!("n{}", member + 1), environment.client_address(member));
+        set(format!("n{}.peer", member + 1), environment.peer_url(member));
+    }
+    for (member, server) in servers.iter().enumerate() {
+        let status = runtime.block_on(server.client().status()).expect("a status");
+        let id = status.header.expect("a header").member_id;
+        set(format!("n{}.id", member + 1), format!("{id:x}"));
+        set(format!("n{}.data", member + 1), server.data_dir().display().to_string());
+    }
+
+    // Commands go to a follower if there is one, which also tests forwarding to the leader.
+    set("main".into(), environment.client_address(usize::from(nodes > 1)));
+    let addresses: Vec<String> =
+        (0..nodes).map(|member| environment.client_address(member)).collect();
+    set("all".into(), addresses.join(","));
+    set("dir".into(), environment.dir.path().display().to_string());
+    set("mib".into(), "m".repeat(1 << 20));
+    variables
 }
 
 /// An offline tool's error lines, deduplicated. Its other output is not compared.
@@ -307,10 +333,12 @@ fn run_command(
         .stderr(Stdio::piped())
         .spawn()
         .map_err(|e| format!("{command:?}: {e}"))?;
+
     let mut pipe = child.stdin.take().expect("stdin is piped");
     let stdin = stdin.to_owned();
     // An error only means that the child does not read its input.
     let writer = std::thread::spawn(move || drop(pipe.write_all(stdin.as_bytes())));
+
     let output = try_finish(child, TIMEOUT)
         .map_err(|(stdout, stderr)| format!("still runs after {TIMEOUT:?}:\n{stdout}\n{stderr}"))?;
     drop(writer.join());

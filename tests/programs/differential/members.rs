@@ -61,15 +61,16 @@ impl MemberChange {
     }
 
     pub(crate) async fn apply(self, side: &mut ServerUnderTest) -> OpResult {
-        let own = match side.client.status().await {
+        let own_id = match side.client.status().await {
             Ok(status) => status.header.map_or(0, |header| header.member_id),
             Err(status) => return OpResult::from_text(format!("no status: {status:?}")),
         };
         let id = |who| match who {
-            TargetMember::Own => own,
+            TargetMember::Own => own_id,
             TargetMember::Added => side.added,
             TargetMember::Nobody => 7,
         };
+
         let client = &side.client;
         match self {
             Self::Add(url) => {

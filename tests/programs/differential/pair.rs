@@ -71,58 +71,59 @@ pub(crate) async fn run(etcd: &Path, norn: &Path, list: &[Op], all: bool) -> Vec
     for side in &sides {
         wait_versions(side).await;
     }
+
     let mut reached = ReachedRevisions { revision: 1, compacted: 0 };
     for (at, op) in list.iter().enumerate() {
-        if let Op::Compact { .. } | Op::Progress { .. } | Op::CancelWatch { .. } = op {
-            // Watchers must have read their history before these operations. Otherwise, a
-            // compaction cancels them, they hold back progress, and they get fewer events before
-            // they are cancelled.
-            if let Some(text) = watchers_differ(&mut sides, &reached).await {
-                found.push(Difference { at, text: format!("before {op:?}: {text}") });
-                return found;
-            }
+        // Watchers must have read their history before these operations. Otherwise, a compaction
+        // cancels them, they hold back progress, and they get fewer events before they are
+        // cancelled.
+        if matches!(op, Op::Compact { .. } | Op::Progress { .. } | Op::CancelWatch { .. })
+            && let Some(text) = watchers_differ(&mut sides, &reached).await
+        {
+            found.push(Difference { at, text: format!("before {op:?}: {text}") });
+            return found;
         }
-        let mut results = Vec::new();
-        for side in &mut sides {
-            results.push(apply(side, op, &reached).await);
-        }
-        let theirs = &results[0];
-        let ours = &results[1];
+
+        let theirs = apply(&mut sides[0], op, &reached).await;
+        let ours = apply(&mut sides[1], op, &reached).await;
         if theirs.text != ours.text {
-            let died = if sides[1].server.is_running() { "" } else { " (the second server died)" };
-            let panics = sides[1].server.panics().join("\n    ");
-            let text = format!(
-                "{op:?} at {reached:?}{died}\n    etcd: {}\n    norn: {}\n    {panics}",
-                theirs.text, ours.text
-            );
-            found.push(Difference { at, text });
+            let results = describe_results(&theirs, &ours, &mut sides[1].server);
+            found.push(Difference { at, text: format!("{op:?} at {reached:?}{results}") });
             if !all || matches!(op, Op::Watch(_)) || !same_state(&sides).await {
                 return found;
             }
         }
+
         reached.revision = reached.revision.max(theirs.revision);
-        if let (Op::Compact { revision, .. }, true) = (op, theirs.accepted) {
+        if let Op::Compact { revision, .. } = op
+            && theirs.accepted
+        {
             reached.compacted = reached.resolve(*revision);
         }
-        let last = at + 1 == list.len();
-        if (last || at % OPS_PER_WATCH_CHECK == OPS_PER_WATCH_CHECK - 1)
+
+        let done = at + 1;
+        if (done == list.len() || done.is_multiple_of(OPS_PER_WATCH_CHECK))
             && let Some(text) = watchers_differ(&mut sides, &reached).await
         {
             found.push(Difference { at, text });
             return found;
         }
     }
-    let mut hashes = Vec::new();
-    for side in &sides {
-        hashes.push(render_normalized(side.client.hash_kv(0).await));
-    }
-    if hashes[0] != hashes[1] {
-        found.push(Difference {
-            at: list.len().saturating_sub(1),
-            text: format!("the hash at the end\n    etcd: {}\n    norn: {}", hashes[0], hashes[1]),
-        });
+
+    let theirs = render_normalized(sides[0].client.hash_kv(0).await);
+    let ours = render_normalized(sides[1].client.hash_kv(0).await);
+    if theirs != ours {
+        let text = format!("the hash at the end\n    etcd: {theirs}\n    norn: {ours}");
+        found.push(Difference { at: list.len().saturating_sub(1), text });
     }
     found
+}
+
+fn describe_results(theirs: &OpResult, ours: &OpResult, norn: &mut Server) -> String {
+    let died = if norn.is_running() { "" } else { " (the second server died)" };
+    let panics = norn.panics().join("\n    ");
+
+    format!("{died}\n    etcd: {}\n    norn: {}\n    {panics}", theirs.text, ours.text)
 }
 
 async fn same_state(sides: &[ServerUnderTest; 2]) -> bool {
@@ -153,6 +154,7 @@ async fn watchers_differ(
     for side in sides.iter() {
         catch_up(side.client.open_watch(), reached.compacted.max(1)).await;
     }
+
     let start = Instant::now();
     loop {
         let received: Vec<Vec<Received>> = sides
@@ -194,6 +196,7 @@ pub(crate) fn first_difference(received: &[Vec<Received>]) -> String {
             if same == theirs.len() && same == ours.len() {
                 continue;
             }
+
             let at = |list: &[String]| list.get(same).cloned().unwrap_or("(nothing)".to_owned());
             return format!(
                 "stream {stream} watch {id}: line {same} of {} and {}\n    etcd: {}\n    norn: {}",
@@ -231,17 +234,17 @@ trait HasRevision {
     fn revision(&self) -> i64;
 }
 
-macro_rules! headed {
+macro_rules! impl_has_revision {
     ($($t:ty),*) => {
         $(impl HasRevision for $t {
             fn revision(&self) -> i64 {
-                self.header.map_or(0, |h| h.revision)
+                self.header.map_or(0, |header| header.revision)
             }
         })*
     };
 }
 
-headed!(
+impl_has_revision!(
     PutResponse,
     RangeResponse,
     DeleteRangeResponse,
@@ -349,6 +352,7 @@ async fn merged_range_stream(client: &Client, request: RangeRequest) -> OpResult
     if let Some(status) = error {
         return OpResult::from_response::<RangeResponse>(Err(status));
     }
+
     let mut merged = RangeResponse::default();
     let last = chunks.len().saturating_sub(1);
     let mut broken = String::new();
@@ -367,6 +371,7 @@ async fn merged_range_stream(client: &Client, request: RangeRequest) -> OpResult
         }
         merged.kvs.extend(part.kvs);
     }
+
     let response = OpResult::from_response(Ok(merged));
     OpResult { text: broken + &response.text, ..response }
 }

@@ -82,14 +82,17 @@ impl Side {
         let setup = ServerSetup::with_binary(binary).with_short_timeouts().flag("--bcrypt-cost=4");
         let server =
             Server::start_with(setup.flag(format!("--auth-token-ttl={}", TOKEN_TTL.as_secs())));
+
         let mut command = Command::new(binary);
         command.args(["grpc-proxy", "start", "--endpoints", &server.client_address()]);
         let forwarder = Forwarder::start(command.arg("--data-dir").arg(server.dir().join("proxy")));
+
         let member = server.client();
         let proxy = Client::new(&forwarder.port.url());
         enable_auth(&proxy).await.expect("authentication is enabled through the proxy");
         let root = Token::new(&proxy, &member, "root").await;
         let alice = Token::new(&proxy, &member, "alice").await;
+
         let mut first_watch = proxy.open_watch_as(Some(&root.text));
         first_watch.create(req::watch("first")).await;
         Side {
@@ -127,6 +130,7 @@ async fn enable_auth(client: &Client) -> Result<(), Status> {
         auth.user_add(user).await?;
         auth.user_grant_role(AuthUserGrantRoleRequest { user: name.clone(), role: name }).await?;
     }
+
     let perm_type = permission::Type::Readwrite.into();
     let perm = Some(Permission { perm_type, key: "k00".into(), range_end: "k10".into() });
     let grant = AuthRoleGrantPermissionRequest { name: "alice".to_owned(), perm };
@@ -152,8 +156,11 @@ pub(crate) async fn run(etcd: &Path, norn: &Path, list: &[Op], all: bool) -> Vec
     let mut run = Run { etcd, norn, streams: Default::default(), caller: User::Root, reached };
     for stream in 0..STREAMS {
         let opened = run.open_streams(stream);
-        run.streams.iter_mut().zip(opened).for_each(|(all, opened)| all.push(opened));
+        for (streams, opened) in run.streams.iter_mut().zip(opened) {
+            streams.push(opened);
+        }
     }
+
     let mut found = Vec::new();
     for (at, op) in list.iter().enumerate() {
         // These operations end watches, which must have received the same events by then.
@@ -167,6 +174,7 @@ pub(crate) async fn run(etcd: &Path, norn: &Path, list: &[Op], all: bool) -> Vec
             found.push(Difference { at, text: format!("before {op:?}: {text}") });
             return found;
         }
+
         let [theirs, ours] = run.apply(op).await;
         if theirs != ours {
             let caller = run.caller;
@@ -180,6 +188,7 @@ pub(crate) async fn run(etcd: &Path, norn: &Path, list: &[Op], all: bool) -> Vec
             }
         }
     }
+
     let at = list.len().saturating_sub(1);
     found.extend(run.watchers_differ().await.map(|text| Difference { at, text }));
     found
@@ -200,9 +209,8 @@ impl Run {
                 let request = pair::watch_request(watch, &self.reached);
                 let mut results = Vec::new();
                 for streams in &mut self.streams {
-                    results.push(render_created(
-                        streams[watch.stream].try_create(request.clone()).await,
-                    ));
+                    let response = streams[watch.stream].try_create(request.clone()).await;
+                    results.push(render_created(response));
                 }
                 let [of_proxy, ours, of_member] = results.try_into().expect("three streams");
                 // etcd's proxy gives no reason for refusing an empty range.
@@ -214,6 +222,7 @@ impl Run {
             }
             _ => {}
         }
+
         let Run { etcd, norn, caller, reached, .. } = self;
         let reference = match op {
             Op::Range(range) if range.serializable => &etcd.member,
@@ -222,12 +231,16 @@ impl Run {
         };
         let theirs = call(reference, etcd.token(*caller), op, reached).await;
         let ours = call(&norn.proxy, norn.token(*caller), op, reached).await;
-        if let (Op::Compact { revision, .. }, Ok(_)) = (op, &theirs) {
+
+        if let Op::Compact { revision, .. } = op
+            && theirs.is_ok()
+        {
             reached.compacted = reached.resolve(*revision);
         }
         let status = with_token(etcd.token(User::Root), StatusRequest {});
         let status = etcd.member.maintenance.clone().status(status).await.expect("etcd's status");
         reached.revision = status.into_inner().header.unwrap_or_default().revision;
+
         [theirs, ours]
             .map(|result| result.unwrap_or_else(|status| render_refusal(status.message())))
     }
@@ -251,7 +264,9 @@ impl Run {
                     side.older.push(std::mem::replace(&mut side.alice, new));
                 }
                 let opened = self.open_streams(stream);
-                self.streams.iter_mut().zip(opened).for_each(|(all, opened)| all[stream] = opened);
+                for (streams, opened) in self.streams.iter_mut().zip(opened) {
+                    streams[stream] = opened;
+                }
             }
             AuthChange::SetRole(is_granted) => {
                 for (side, result) in [&self.etcd, &self.norn].into_iter().zip(&mut results) {
@@ -290,6 +305,7 @@ impl Run {
         for stream in &mut self.streams[2] {
             pair::flush_stream(stream).await;
         }
+
         let start = Instant::now();
         loop {
             let [of_proxy, ours, of_member] = self
@@ -340,6 +356,7 @@ async fn call(
     fn render<T: Normalize + std::fmt::Debug>(response: Response<T>) -> String {
         render_normalized(Ok(response.into_inner()))
     }
+
     let mut kv = client.kv.clone();
     let mut lease = client.lease.clone();
     let call = async {
@@ -385,6 +402,7 @@ async fn call(
             op => unreachable!("{op:?} is not generated for the proxies"),
         })
     };
+
     timeout(CALL_TIMEOUT, call)
         .await
         .unwrap_or_else(|_| Err(Status::unknown("no response in time")))

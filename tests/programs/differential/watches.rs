@@ -122,33 +122,36 @@ impl Collector {
             drop(self.created.send(response).await);
             return;
         }
+
         if response.canceled {
             let reason = (response.compact_revision, response.cancel_reason);
             self.record(id, format!("{CANCELED} {reason:?} header {revision}"));
             return;
         }
+
         if response.events.is_empty() {
             self.record(id, format!("progress {revision}"));
         }
-        for (i, event) in response.events.iter().enumerate() {
-            let event_revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-            if i == 0 && self.last_event.get(&id) == Some(&event_revision) && !response.fragment {
-                self.record(
-                    BROKEN,
-                    format!("watch {id}: revision {event_revision} came in two responses"),
-                );
+        self.record_events(&response, revision);
+    }
+
+    fn record_events(&mut self, response: &WatchResponse, header_revision: i64) {
+        let id = response.watch_id;
+        for (position, event) in response.events.iter().enumerate() {
+            let revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
+            let previous = self.last_event.insert(id, revision);
+            if position == 0 && previous == Some(revision) && !response.fragment {
+                let problem = format!("watch {id}: revision {revision} came in two responses");
+                self.record(BROKEN, problem);
             }
-            if event_revision > revision {
-                self.record(
-                    BROKEN,
-                    format!("watch {id}: header {revision} below event {event_revision}"),
-                );
+            if revision > header_revision {
+                let problem =
+                    format!("watch {id}: header {header_revision} below event {revision}");
+                self.record(BROKEN, problem);
             }
-            self.last_event.insert(id, event_revision);
-            self.record(
-                id,
-                format!("{} {:?} prev {:?}", format_event(event), event.kv, event.prev_kv),
-            );
+
+            let line = format!("{} {:?} prev {:?}", format_event(event), event.kv, event.prev_kv);
+            self.record(id, line);
         }
     }
 

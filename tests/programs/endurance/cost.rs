@@ -24,6 +24,13 @@ fn print_cost(what: &str, count: usize, began: Duration) {
 
 pub(crate) async fn run(endpoints: &str) -> ExitCode {
     let client = Client::new(endpoints).expect("endpoints");
+
+    measure_puts(&client).await;
+    measure_events(&client).await;
+    ExitCode::SUCCESS
+}
+
+async fn measure_puts(client: &Client) {
     let began = cpu_time();
     let tasks = (0..TASKS).map(|task| {
         let client = client.clone();
@@ -34,14 +41,19 @@ pub(crate) async fn run(endpoints: &str) -> ExitCode {
             }
         })
     });
+
     for task in tasks.collect::<Vec<_>>() {
         task.await.expect("no panic");
     }
     print_cost("a put", PUTS, began);
+}
+
+async fn measure_events(client: &Client) {
     let mut watches = Vec::new();
     for _ in 0..WATCHES {
         watches.push(client.watch("cost/event").await.expect("a watch"));
     }
+
     let began = cpu_time();
     println!("ready");
     let tasks = watches.into_iter().map(|mut watch| {
@@ -53,9 +65,9 @@ pub(crate) async fn run(endpoints: &str) -> ExitCode {
             }
         })
     });
+
     for task in tasks.collect::<Vec<_>>() {
         task.await.expect("no panic");
     }
     print_cost("an event", EVENTS * WATCHES, began);
-    ExitCode::SUCCESS
 }

@@ -80,10 +80,11 @@ fn main() -> ExitCode {
 }
 
 fn run_driver(options: &Options) -> ExitCode {
-    let own = std::env::current_exe().expect("this program");
-    let client = options.client.as_ref().unwrap_or(&own);
+    let this_program = std::env::current_exe().expect("this program");
+    let client = options.client.as_ref().unwrap_or(&this_program);
     let mut cluster = Cluster::start_with(3, &ServerSetup::with_binary(&options.server));
     let endpoints = cluster.urls().join(",");
+
     let mut command = Command::new(client);
     if options.is_cost {
         command.args(["cost", &endpoints]);
@@ -92,6 +93,7 @@ fn run_driver(options: &Options) -> ExitCode {
     }
     let mut child = command.stdout(Stdio::piped()).spawn().expect("the client's program");
     let mut lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
+
     let mut kills = 0;
     let began = Instant::now();
     // The program prints "ready" when it holds everything.
@@ -101,19 +103,19 @@ fn run_driver(options: &Options) -> ExitCode {
             program::runtime().block_on(write_events(&endpoints));
         } else if line == "ready" {
             while began.elapsed() < Duration::from_secs(options.seconds) {
-                let server = &mut cluster.servers[kills % 3];
-                server.kill();
-                server.launch();
-                server.wait_ready();
+                cluster.servers[kills % 3].crash_and_restart();
                 kills += 1;
                 std::thread::sleep(KILL_INTERVAL);
             }
         }
     }
+
     let is_good = child.wait().expect("a child").success();
     println!("members killed: {kills}");
     let problems = cluster.problems();
-    problems.iter().for_each(|problem| println!("PROBLEM: {problem}"));
+    for problem in &problems {
+        println!("PROBLEM: {problem}");
+    }
     program::exit_code(is_good && problems.is_empty())
 }
 
