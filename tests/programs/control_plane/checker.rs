@@ -85,25 +85,25 @@ fn object_name(label: &str, writer: usize) -> String {
 pub(crate) async fn start(access: &Arc<ApiserverAccess>, label: String) -> Result<Checker, String> {
     let mut api = ApiClient::new(access);
     for writer in 0..WRITERS {
-        let new = json!({"metadata": {"name": object_name(&label, writer), "labels": {"checker": label}}, "data": {"n": "0"}});
-        let response = api.post(CONFIG_MAPS, &new).await?;
+        let object = json!({
+            "metadata": {"name": object_name(&label, writer), "labels": {"checker": label}},
+            "data": {"n": "0"},
+        });
+        let response = api.post(CONFIG_MAPS, &object).await?;
         if !response.is_success() {
             return Err(response.message().to_owned());
         }
     }
+
     let stop = Arc::new(AtomicBool::new(false));
     let reported = Arc::new(AtomicU64::new(0));
     let expected = Arc::new(AtomicU64::new(u64::MAX));
-    let writers = (0..WRITERS)
-        .map(|writer| {
-            tokio::spawn(run_writer(
-                ApiClient::new(access),
-                label.clone(),
-                writer,
-                Arc::clone(&stop),
-            ))
-        })
-        .collect();
+
+    let mut writers = Vec::new();
+    for writer in 0..WRITERS {
+        let api = ApiClient::new(access);
+        writers.push(tokio::spawn(run_writer(api, label.clone(), writer, Arc::clone(&stop))));
+    }
     let watcher = tokio::spawn(run_watcher(
         Arc::clone(access),
         label.clone(),
@@ -129,12 +129,14 @@ async fn run_writer(
     let mut written = WriterLog::default();
     let mut revision = String::new();
     let mut next = 1;
-    let mut since = Instant::now();
+    let mut waiting_since = Instant::now();
+
     while !stop.load(Ordering::Relaxed) {
         if revision.is_empty() {
             // After a failure, the writer first reads the current number and revision.
             let found = api.get(&path).await.ok().filter(|response| response.is_success());
-            let Some((number, now)) = found.and_then(|response| parse_counter(&response.body))
+            let Some((number, found_revision)) =
+                found.and_then(|response| parse_counter(&response.body))
             else {
                 sleep(PAUSE_AFTER_FAILURE).await;
                 continue;
@@ -146,8 +148,9 @@ async fn run_writer(
                 );
                 written.problems.push(problem);
             }
-            revision = now;
+            revision = found_revision;
         }
+
         let change = json!({
             "metadata": {"name": object_name(&label, writer), "labels": {"checker": label}, "resourceVersion": revision},
             "data": {"n": next.to_string()},
@@ -158,12 +161,13 @@ async fn run_writer(
                 written.confirmed += 1;
                 revision =
                     parse_counter(&response.body).map_or(String::new(), |(_, revision)| revision);
-                written.longest_wait = written.longest_wait.max(since.elapsed());
+                written.longest_wait = written.longest_wait.max(waiting_since.elapsed());
                 sleep(WRITE_INTERVAL).await;
-                since = Instant::now();
+                waiting_since = Instant::now();
             }
             other => {
-                let failure = other.map_or_else(|e| e, |response| response.message().to_owned());
+                let failure =
+                    other.map_or_else(|error| error, |response| response.message().to_owned());
                 written.failure.get_or_insert(failure);
                 written.unknown.insert(next);
                 revision.clear();
@@ -172,7 +176,7 @@ async fn run_writer(
         }
         next += 1;
     }
-    written.longest_wait = written.longest_wait.max(since.elapsed());
+    written.longest_wait = written.longest_wait.max(waiting_since.elapsed());
     written
 }
 
@@ -184,10 +188,11 @@ async fn run_watcher(
     reported: Arc<AtomicU64>,
     expected: Arc<AtomicU64>,
 ) -> WatchLog {
-    let mut seen = WatchLog::default();
+    let mut watched = WatchLog::default();
     let mut api = ApiClient::new(&access);
     let selected = format!("{CONFIG_MAPS}?labelSelector=checker%3D{label}");
     let mut revision = String::new();
+
     let is_done = || reported.load(Ordering::Relaxed) >= expected.load(Ordering::Relaxed);
     while !is_done() {
         if revision.is_empty() {
@@ -196,18 +201,21 @@ async fn run_watcher(
                 sleep(PAUSE_AFTER_FAILURE).await;
                 continue;
             };
-            seen.lists += 1;
+
+            watched.lists += 1;
             revision = list.body["metadata"]["resourceVersion"].as_str().unwrap_or("0").to_owned();
             for object in list.body["items"].as_array().into_iter().flatten() {
-                seen.record(object, true);
+                watched.record(object, true);
             }
         }
+
         let path =
             format!("{selected}&watch=1&allowWatchBookmarks=true&resourceVersion={revision}");
         let Ok(mut watch) = Watch::open(&access, &path).await else {
             sleep(PAUSE_AFTER_FAILURE).await;
             continue;
         };
+
         while !is_done() {
             // If the watch is quiet, the last write may have been reported already.
             let Ok(event) = timeout(PAUSE_AFTER_FAILURE, watch.next()).await else { continue };
@@ -217,81 +225,99 @@ async fn run_watcher(
                 revision.clear();
                 break;
             }
+
             let object = &event["object"];
-            let now = object["metadata"]["resourceVersion"].as_str().unwrap_or("0");
-            if now.parse::<u64>().unwrap_or(0) < revision.parse().unwrap_or(0) {
-                seen.problems
-                    .push(format!("the watch went back from revision {revision} to {now}"));
+            let found_revision = object["metadata"]["resourceVersion"].as_str().unwrap_or("0");
+            if found_revision.parse::<u64>().unwrap_or(0) < revision.parse().unwrap_or(0) {
+                watched.problems.push(format!(
+                    "the watch went back from revision {revision} to {found_revision}"
+                ));
             }
-            revision = now.to_owned();
+            revision = found_revision.to_owned();
+
             if event["type"] != "BOOKMARK" {
-                seen.record(object, false);
+                watched.record(object, false);
             }
-            let last = seen.numbers.iter().map(|all| all.last().copied().unwrap_or(0)).sum();
+            let last = watched.numbers.iter().map(|all| all.last().copied().unwrap_or(0)).sum();
             reported.store(last, Ordering::Relaxed);
         }
     }
-    seen
+    watched
 }
 
 impl Checker {
     pub(crate) async fn finish(self) -> Result<Summary, String> {
         self.stop.store(true, Ordering::Relaxed);
-        let mut all = Vec::new();
+        let mut logs = Vec::new();
         for writer in self.writers {
-            all.push(writer.await.map_err(|e| e.to_string())?);
+            logs.push(writer.await.map_err(|error| error.to_string())?);
         }
-        let mut api = ApiClient::new(&self.access);
-        let mut stored = Vec::new();
-        for writer in 0..WRITERS {
-            let path = format!("{CONFIG_MAPS}/{}", object_name(&self.label, writer));
-            let response =
-                crate::wait_for("a response from the apiserver", SETTLE_TIMEOUT, async || {
-                    let response = api.get(&path).await?;
-                    parse_counter(&response.body).ok_or_else(|| response.message().to_owned())
-                });
-            stored.push(response.await?.0);
-        }
+
+        let stored = read_stored_numbers(&self.access, &self.label).await?;
         self.expected.store(stored.iter().sum(), Ordering::Relaxed);
-        let failure = all.iter().find_map(|written| written.failure.clone());
-        let mut problems = Vec::new();
-        let Ok(seen) = timeout(SETTLE_TIMEOUT, self.watcher).await else {
+        let Ok(watched) = timeout(SETTLE_TIMEOUT, self.watcher).await else {
             let reported = self.reported.load(Ordering::Relaxed);
             return Err(format!("the watch is stuck: it has reported {reported} of {stored:?}"));
         };
-        let seen = seen.map_err(|e| e.to_string())?;
-        problems.extend(seen.problems);
-        for (writer, written) in all.iter().enumerate() {
-            problems.extend(written.problems.clone());
-            let last = stored[writer];
-            if last != written.acknowledged && !written.unknown.contains(&last) {
-                problems.push(format!(
-                    "writer {writer}: {} was acknowledged, {last} is stored",
-                    written.acknowledged
-                ));
-            }
-            let numbers = &seen.numbers[writer];
-            if let Some(pair) = numbers.windows(2).find(|pair| pair[0] >= pair[1]) {
-                problems.push(format!(
-                    "writer {writer}: the watch reported {} after {}",
-                    pair[1], pair[0]
-                ));
-            }
-            // After a second list, the watch may have missed numbers, and only the newest one is
-            // required.
-            let reported: BTreeSet<u64> = numbers.iter().copied().collect();
-            let missing = (numbers.first().copied().unwrap_or(1)..=written.acknowledged)
-                .find(|number| !reported.contains(number) && !written.unknown.contains(number));
-            if let (Some(number), 1) = (missing, seen.lists) {
-                problems.push(format!("writer {writer}: the watch never reported {number}"));
-            }
+        let watched = watched.map_err(|error| error.to_string())?;
+
+        let mut problems = watched.problems.clone();
+        for (writer, log) in logs.iter().enumerate() {
+            problems.extend(log.problems.clone());
+            let found = log.check(stored[writer], &watched.numbers[writer], watched.lists);
+            problems.extend(found.iter().map(|problem| format!("writer {writer}: {problem}")));
         }
+
         Ok(Summary {
-            writes: all.iter().map(|written| written.confirmed).sum(),
-            failed: all.iter().map(|written| written.unknown.len()).sum(),
-            longest_wait: all.iter().map(|written| written.longest_wait).max().unwrap_or_default(),
-            failure,
+            writes: logs.iter().map(|log| log.confirmed).sum(),
+            failed: logs.iter().map(|log| log.unknown.len()).sum(),
+            longest_wait: logs.iter().map(|log| log.longest_wait).max().unwrap_or_default(),
+            failure: logs.iter().find_map(|log| log.failure.clone()),
             problems,
         })
+    }
+}
+
+/// The number that each writer's object has now.
+async fn read_stored_numbers(
+    access: &Arc<ApiserverAccess>,
+    label: &str,
+) -> Result<Vec<u64>, String> {
+    let mut api = ApiClient::new(access);
+    let mut numbers = Vec::new();
+    for writer in 0..WRITERS {
+        let path = format!("{CONFIG_MAPS}/{}", object_name(label, writer));
+        let counter =
+            crate::wait_for("a response from the apiserver", SETTLE_TIMEOUT, async || {
+                let response = api.get(&path).await?;
+                parse_counter(&response.body).ok_or_else(|| response.message().to_owned())
+            });
+
+        let (number, _) = counter.await?;
+        numbers.push(number);
+    }
+    Ok(numbers)
+}
+
+impl WriterLog {
+    /// Compares the writes with the stored number, and with those that the watch has reported.
+    fn check(&self, stored: u64, reported: &[u64], lists: u64) -> Vec<String> {
+        let mut problems = Vec::new();
+        if stored != self.acknowledged && !self.unknown.contains(&stored) {
+            problems.push(format!("{} was acknowledged, {stored} is stored", self.acknowledged));
+        }
+        if let Some(pair) = reported.windows(2).find(|pair| pair[0] >= pair[1]) {
+            problems.push(format!("the watch reported {} after {}", pair[1], pair[0]));
+        }
+
+        // After a second list, the watch may have missed numbers, and only the newest one is
+        // required.
+        if lists == 1 {
+            let first = reported.first().copied().unwrap_or(1);
+            let accounted: BTreeSet<&u64> = reported.iter().chain(&self.unknown).collect();
+            let missing = (first..=self.acknowledged).find(|number| !accounted.contains(number));
+            problems.extend(missing.map(|number| format!("the watch never reported {number}")));
+        }
+        problems
     }
 }

@@ -56,9 +56,11 @@ impl ControlPlane {
         let dir = tempfile::Builder::new().prefix("norn-test-").tempdir().expect("a directory");
         let logs = dir.path().join("logs");
         std::fs::create_dir(&logs).expect("a directory");
+
         let kubeadm = Kubeadm::prepare(&options.kubernetes, dir.path());
         let flags = [format!("--quota-backend-bytes={QUOTA_BYTES}")];
         let store = StoreCluster::new(options.store, &kubeadm, dir.path(), &logs, &flags);
+
         let program = |name: &str| {
             let binary = options.kubernetes.join(name);
             Program::new(name, 1, &binary, kubeadm.component_args(name), &logs)
@@ -69,12 +71,14 @@ impl ControlPlane {
         apiserver.set_flag("encryption-provider-config", &encryption.display().to_string());
         apiserver.set_flag("event-ttl", &format!("{EVENT_SECONDS}s"));
         apiserver.set_flag("etcd-compaction-interval", &format!("{COMPACTION_SECONDS}s"));
+
         let mut controllers = [program("kube-controller-manager"), program("kube-scheduler")];
         for controller in &mut controllers {
             // The default of 20 calls per second would slow the tests down.
             controller.set_flag("kube-api-qps", "300");
             controller.set_flag("kube-api-burst", "600");
         }
+
         let address = format!("{}:6443", machines::address(1));
         let access =
             ApiserverAccess::from_kubeconfig(&kubeadm.kubeconfig("super-admin.conf"), address);

@@ -108,6 +108,7 @@ async fn fill_and_clear_quota(cluster: &mut ControlPlane) -> Result<(), String> 
     if !refused.contains("database space exceeded") {
         return Err(format!("the full store returned: {refused}"));
     }
+
     let first = format!("{SECRETS}/{}", name(0));
     require_success(cluster.api.get(&first).await).map_err(|e| format!("reads go on: {e}"))?;
     for n in 0..written {
@@ -115,6 +116,7 @@ async fn fill_and_clear_quota(cluster: &mut ControlPlane) -> Result<(), String> 
         require_success(cluster.api.delete(&path, &json!({})).await)
             .map_err(|e| format!("deletions go on: {e}"))?;
     }
+
     block_in_place(|| {
         let store = &cluster.store;
         let header = store.ctl(&["get", "any-key", "-w", "json"]).ok();

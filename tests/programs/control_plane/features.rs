@@ -145,11 +145,13 @@ async fn check_deployment(cluster: &mut ControlPlane) -> Result<(), String> {
     let before = 5;
     let after = 12;
     create_deployment(cluster, "web", before).await?;
+
     let list = require_success(cluster.api.get(PODS).await)?;
     let revision = list.body["metadata"]["resourceVersion"].as_str().unwrap_or("0").to_owned();
     let path = format!("{PODS}?labelSelector=app%3Dweb&watch=1&resourceVersion={revision}");
     let mut watch = Watch::open(&cluster.access, &path).await?;
     scale(cluster, "web", after).await?;
+
     let mut added: BTreeMap<String, usize> = BTreeMap::new();
     let mut running = BTreeSet::new();
     let watched = async {
@@ -166,6 +168,7 @@ async fn check_deployment(cluster: &mut ControlPlane) -> Result<(), String> {
         Ok::<(), String>(())
     };
     tokio::time::timeout(SETTLE_TIMEOUT, watched).await.map_err(|_| "the watch is stuck")??;
+
     if added.len() != after - before || added.values().any(|times| *times != 1) {
         return Err(format!("the watch reported new pods: {added:?}"));
     }
@@ -222,17 +225,15 @@ async fn check_custom_resources(cluster: &mut ControlPlane) -> Result<(), String
             "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}],
         },
     });
-    require_success(
-        cluster
-            .api
-            .post("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition)
-            .await,
-    )?;
+    let definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+    require_success(cluster.api.post(definitions, &definition).await)?;
+
     let things = "/apis/norn.test/v1/namespaces/default/things";
     wait_for("the new resource", SETTLE_TIMEOUT, async || {
         require_success(cluster.api.get(things).await)
     })
     .await?;
+
     // The store accepts requests of up to 1.5 MiB.
     for (kib, fits) in [(10, true), (1400, true), (1600, false)] {
         let name = format!("t{kib}");
@@ -245,9 +246,11 @@ async fn check_custom_resources(cluster: &mut ControlPlane) -> Result<(), String
             if response.status == 404 { Err(response.message().to_owned()) } else { Ok(response) }
         })
         .await?;
-        if response.is_success() != fits
-            || (!fits && !response.message().contains("request is too large"))
-        {
+
+        let is_too_large =
+            !response.is_success() && response.message().contains("request is too large");
+        let is_expected = if fits { response.is_success() } else { is_too_large };
+        if !is_expected {
             return Err(format!("{kib} KiB: {} {}", response.status, response.message()));
         }
         if fits {
@@ -282,14 +285,15 @@ async fn check_namespace_deletion(cluster: &mut ControlPlane) -> Result<(), Stri
 /// Lists many objects in pages. Returns the `continue` token of the second page, which compactions
 /// invalidate.
 async fn check_paginated_list(cluster: &mut ControlPlane) -> Result<String, String> {
-    require_success(
-        cluster.api.post("/api/v1/namespaces", &json!({"metadata": {"name": "many"}})).await,
-    )?;
+    let namespace = json!({"metadata": {"name": "many"}});
+    require_success(cluster.api.post("/api/v1/namespaces", &namespace).await)?;
+
     let maps = "/api/v1/namespaces/many/configmaps";
     for n in 0..LIST_OBJECTS {
         let map = json!({"metadata": {"name": format!("m{n:05}")}, "data": {"n": n.to_string()}});
         require_success(cluster.api.post(maps, &map).await)?;
     }
+
     let mut names = Vec::new();
     let mut revisions = BTreeSet::new();
     let mut tokens = Vec::new();
@@ -301,21 +305,23 @@ async fn check_paginated_list(cluster: &mut ControlPlane) -> Result<String, Stri
         for item in page.body["items"].as_array().into_iter().flatten() {
             names.push(item["metadata"]["name"].as_str().unwrap_or_default().to_owned());
         }
+
         // An object that is created during the list must not appear in it.
         let new = json!({"metadata": {"name": format!("m{:05}-new", names.len())}});
         require_success(cluster.api.post(maps, &new).await)?;
-        let Some(next_token) =
-            meta["continue"].as_str().filter(|next_token| !next_token.is_empty())
-        else {
+
+        let next_token = meta["continue"].as_str().unwrap_or_default();
+        if next_token.is_empty() {
             break;
-        };
+        }
         tokens.push(next_token.to_owned());
         path = format!("{maps}?limit={PAGE}&continue={next_token}");
     }
-    let whole: Vec<String> = (0..LIST_OBJECTS).map(|n| format!("m{n:05}")).collect();
-    let ours: Vec<String> = names.into_iter().filter(|name| name != "kube-root-ca.crt").collect();
-    if ours != whole || revisions.len() != 1 {
-        return Err(format!("{} objects in pages of {} revisions", ours.len(), revisions.len()));
+
+    let expected: Vec<String> = (0..LIST_OBJECTS).map(|n| format!("m{n:05}")).collect();
+    names.retain(|name| name != "kube-root-ca.crt");
+    if names != expected || revisions.len() != 1 {
+        return Err(format!("{} objects in pages of {} revisions", names.len(), revisions.len()));
     }
     tokens.into_iter().next().ok_or_else(|| "there was one page only".to_owned())
 }

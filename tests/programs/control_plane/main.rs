@@ -86,15 +86,18 @@ async fn run(options: Options) -> Vec<String> {
     let rounds = options.rounds;
     let only = options.only.clone();
     let count = options.count;
+
     let mut cluster = ControlPlane::prepare(options);
     let mut report = Report { only, ..Report::default() };
     if report.step(&mut cluster, "the apiserver is ready", ControlPlane::start).await.is_none() {
         println!("{}", cluster.log_tails());
         return report.problems;
     }
+
     let start_nodes =
         async |cluster: &mut ControlPlane| features::start_nodes(cluster, nodes).await;
     report.step(&mut cluster, "all nodes are ready", start_nodes).await;
+
     if count > 0 {
         count::run_all(&mut cluster, &mut report, count).await;
     } else {
@@ -107,6 +110,7 @@ async fn run(options: Options) -> Vec<String> {
             recovery::run_all(&mut cluster, &mut report).await;
         }
     }
+
     if !report.problems.is_empty() {
         println!("{}", cluster.log_tails());
     }

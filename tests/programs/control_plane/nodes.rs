@@ -34,6 +34,7 @@ pub(crate) async fn start(access: &Arc<ApiserverAccess>, count: usize) -> Result
     for task in tasks {
         task.await.map_err(|e| e.to_string())??;
     }
+
     let (work, pods) = tokio::sync::mpsc::unbounded_channel();
     tokio::spawn(watch_pods(Arc::clone(access), work));
     let pods = Arc::new(tokio::sync::Mutex::new(pods));
@@ -89,6 +90,7 @@ async fn renew_leases(mut api: ApiClient, first: usize, count: usize) {
             })
         })
         .collect();
+
     let mut rounds = interval(RENEW_INTERVAL);
     loop {
         rounds.tick().await;
@@ -99,6 +101,7 @@ async fn renew_leases(mut api: ApiClient, first: usize, count: usize) {
             let is_new = lease["metadata"]["resourceVersion"].is_null();
             let renewed =
                 if is_new { api.post(LEASES, lease).await } else { api.put(&path, lease).await };
+
             match renewed {
                 Ok(response) if response.is_success() => *lease = response.body,
                 // After an error, the current state of the lease is unknown.
@@ -148,28 +151,28 @@ async fn run_pod(api: &mut ApiClient, pod: &Value) {
     let meta = &pod["metadata"];
     let path =
         format!("/api/v1/namespaces/{}/pods/{}", text(&meta["namespace"]), text(&meta["name"]));
+
     if !meta["deletionTimestamp"].is_null() {
-        drop(
-            api.delete(
-                &path,
-                &json!({"gracePeriodSeconds": 0, "preconditions": {"uid": meta["uid"]}}),
-            )
-            .await,
-        );
-        return;
+        let options = json!({"gracePeriodSeconds": 0, "preconditions": {"uid": meta["uid"]}});
+        drop(api.delete(&path, &options).await);
+    } else if pod["status"]["phase"] == "Pending" {
+        drop(api.patch(&format!("{path}/status"), &started_status(pod)).await);
     }
-    if pod["status"]["phase"] != "Pending" {
-        return;
-    }
-    let is_job = meta["ownerReferences"][0]["kind"] == "Job";
-    let (phase, ready) = if is_job { ("Succeeded", "False") } else { ("Running", "True") };
+}
+
+/// The status that a kubelet reports for a pod that it has started. A job's pod ends at once.
+fn started_status(pod: &Value) -> Value {
+    let is_job = pod["metadata"]["ownerReferences"][0]["kind"] == "Job";
+    let phase = if is_job { "Succeeded" } else { "Running" };
+    let ready = if is_job { "False" } else { "True" };
     let now = now();
     let state = if is_job {
         json!({"terminated": {"exitCode": 0, "startedAt": now, "finishedAt": now}})
     } else {
         json!({"running": {"startedAt": now}})
     };
-    let status = json!({"status": {
+
+    json!({"status": {
         "phase": phase,
         "startTime": now,
         "conditions": [
@@ -181,6 +184,5 @@ async fn run_pod(api: &mut ApiClient, pod: &Value) {
             "name": pod["spec"]["containers"][0]["name"], "image": "x", "imageID": "", "ready": !is_job,
             "started": !is_job, "restartCount": 0, "state": state,
         }],
-    }});
-    drop(api.patch(&format!("{path}/status"), &status).await);
+    }})
 }
