@@ -8,6 +8,7 @@ use tokio::time::sleep;
 
 use crate::disk::ActiveFault;
 use crate::problem::Problem;
+use crate::profiles::Profile;
 use crate::run::Run;
 use crate::schedule::{DiskFault, DiskState, ELECTION_TIMEOUT, Load, Targets, minority};
 use crate::verdict::Impact;
@@ -70,12 +71,14 @@ pub(crate) async fn kill(
     down: Duration,
     resets: bool,
 ) -> Result<(), Problem> {
-    let (members, impact) = if loses_quorum(run, targets) {
+    // Under heavy load, `down` counts from the kill, so a leader may return during the election.
+    let waits_for_others = !loses_quorum(run, targets) && run.profile != Profile::Heavy;
+    let (members, impact) = if waits_for_others {
+        (kill_minority(run, targets).await?, Impact::None)
+    } else {
         let members = run.resolve(targets);
         run.members.kill(&members).await;
-        (members, Impact::QuorumLoss)
-    } else {
-        (kill_minority(run, targets).await?, Impact::None)
+        (members, stop_impact(run, targets))
     };
     sleep(down).await;
 

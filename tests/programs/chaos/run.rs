@@ -46,7 +46,7 @@ pub(crate) struct Run {
     pub repairs: Tally,
     pub summary: Vec<String>,
     pub details: Vec<String>,
-    profile: Profile,
+    pub(crate) profile: Profile,
     leases: Leases,
     stalls: Stalls,
     /// The counters at the end of the last step.
