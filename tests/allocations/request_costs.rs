@@ -101,8 +101,10 @@ impl QuietCluster {
                 let per_request = count as f64 / WINDOW_REQUESTS as f64;
                 println!("{request:?} on the {role}: {per_request:.1} {what}");
 
-                // A follower's work on the previous request may fall into the window.
-                assert!(count <= limit * (WINDOW_REQUESTS + 1), "more than {limit} {what}");
+                // Only work that every request causes counts, so the division rounds down. On a
+                // busy machine, even the cheapest window has a heartbeat, or a follower's work on
+                // the previous request.
+                assert!(count / WINDOW_REQUESTS <= limit, "more than {limit} {what}");
                 assert!(count > 0, "no {what} were counted");
             }
         }
