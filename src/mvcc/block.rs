@@ -213,9 +213,9 @@ impl Block {
             self.ends = ends;
         }
 
-        self.suffixes.shrink_to_fit();
-        self.ends.shrink_to_fit();
-        self.slots.shrink_to_fit();
+        move_to_exact_allocation(&mut self.suffixes);
+        move_to_exact_allocation(&mut self.ends);
+        move_to_exact_allocation(&mut self.slots);
 
         self.assert_lengths();
         debug_assert_eq!(
@@ -270,6 +270,16 @@ impl Summary for Block {
 /// The length of the common prefix of two keys.
 pub(crate) fn common_prefix(left: &[u8], right: &[u8]) -> usize {
     left.iter().zip(right).take_while(|(left, right)| left == right).count()
+}
+
+/// Frees a vector's unused capacity. `Vec::shrink_to_fit` may free nothing: mimalloc keeps an
+/// allocation that stays at least half full, as the lower half of a split block does.
+fn move_to_exact_allocation<T>(items: &mut Vec<T>) {
+    if items.capacity() > items.len() {
+        let mut exact = Vec::with_capacity(items.len());
+        exact.append(items);
+        *items = exact;
+    }
 }
 
 #[cfg(test)]
