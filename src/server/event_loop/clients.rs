@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use norn_knobs::Knob;
+
 use crate::admission::account::Account;
 use crate::admission::budget::MemoryBudget;
 use crate::admission::fair_queue::Client;
@@ -12,6 +14,9 @@ use crate::admission::weak_map::WeakMap;
 use crate::config::MemberConfig;
 use crate::formats::prometheus::MetricsPage;
 use crate::log::Log;
+
+/// Size up to which a response needs no reservation, because the charge for its stream covers it.
+pub(super) const UNRESERVED_RESPONSE_BYTES: Knob<usize> = Knob::new(4 << 10, 100..=1_000);
 
 pub(crate) struct Clients {
     budget: Arc<MemoryBudget>,

@@ -126,6 +126,13 @@ mod simulation {
             let mut id = (low as u64) << 32 | high as u64;
             let mut rest = file.as_bytes();
             while let [first, tail @ ..] = rest {
+                // The directory that groups the support crates does not count, so a crate can move
+                // into it without invalidating the regression seeds.
+                if let [b's', b'u', b'p', b'p', b'o', b'r', b't', b'/', below @ ..] = rest {
+                    rest = below;
+                    continue;
+                }
+
                 id = mix(id ^ *first as u64);
                 rest = tail;
             }

@@ -3,16 +3,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use norn_knobs::Knob;
 use norn_node::{CallId, Method, Time};
 
 use super::EventLoop;
 use crate::admission::fair_queue::Client;
+use crate::event_loop::clients::UNRESERVED_RESPONSE_BYTES;
 use crate::event_loop::pending_calls::{self, PendingCalls, Waiter};
 use crate::telemetry::metrics::RequestInfo;
-
-/// Size up to which a response needs no reservation, because the charge for its stream covers it.
-const UNRESERVED_RESPONSE_BYTES: Knob<usize> = Knob::new(4 << 10, 100..=1_000);
 
 impl EventLoop {
     /// The memory to reserve for a call's response. Returns `None` if the response is small, or is
