@@ -136,7 +136,8 @@ impl<R: Reader> Inspection<R> {
     }
 
     /// Whether the WAL has every entry since the member was empty, so that a start can rebuild the
-    /// store without a peer. Reads the whole WAL, and may be called while the node runs.
+    /// store without a peer. Reads the whole WAL. While the node runs, pass
+    /// [`Node::synced_wal`].
     pub fn can_rebuild_from_wal(reader: &R, config: &Config) -> bool {
         // `u64::MAX` selects the newest snapshot.
         let log = LogOnDisk::read(reader, config, u64::MAX);

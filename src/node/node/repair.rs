@@ -7,12 +7,19 @@
 use bytes::Bytes;
 use norn_storage::scrub::{ScrubError, ScrubTarget};
 use norn_storage::snap_file::SnapName;
+use norn_storage::wal::SyncedWal;
 use norn_storage::{Disk, DiskError, DiskOp, FileName, identity};
 
 use crate::log::writes::BulkPart;
 use crate::{Node, Reader};
 
 impl<R: Reader> Node<R> {
+    /// A view of `disk` without the records of the WAL that are not synced yet. Another thread can
+    /// read the WAL through it while the node runs.
+    pub fn synced_wal<D: Reader>(&self, disk: D) -> SyncedWal<D> {
+        SyncedWal::new(disk, self.turn.config.wal_dir.clone(), self.log.work.identity.synced)
+    }
+
     /// The files that Norn or etcd would read at startup, with their expected state. Files being
     /// written or replaced are excluded.
     pub fn scrub_targets(&self) -> Vec<ScrubTarget> {

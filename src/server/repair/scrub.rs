@@ -268,7 +268,8 @@ async fn prepare_rebuild(core: &Core) -> Result<(), RepairError> {
     }
 
     let file = config.fetched_database_file();
-    let in_wal = disk::in_background(move |_| Inspection::can_rebuild_from_wal(&reader, &config));
+    let wal = core.with_node(|node| node.synced_wal(reader));
+    let in_wal = disk::in_background(move |_| Inspection::can_rebuild_from_wal(&wal, &config));
     if in_wal.await == Ok(true) {
         return Ok(());
     }

@@ -54,6 +54,7 @@ mod log;
 pub mod salvage;
 mod scan;
 mod segment;
+mod synced;
 
 use std::fmt;
 
@@ -68,6 +69,7 @@ pub use inspect::InspectedWal;
 pub use log::Wal;
 pub use scan::Record;
 pub(crate) use scan::{SegmentEnd, verify_segment};
+pub use synced::SyncedWal;
 
 #[doc(hidden)]
 pub use crate::compat::in_wal::*;

@@ -13,7 +13,7 @@ pub(super) struct SegmentName {
 }
 
 impl SegmentName {
-    fn parse(name: &str) -> Option<SegmentName> {
+    pub(super) fn parse(name: &str) -> Option<SegmentName> {
         let (sequence, index) = name.strip_suffix(".wal")?.split_once('-')?;
         let hex = |digits: &str| {
             let is_plain =

@@ -377,3 +377,28 @@ fn identity_file_that_waits_for_space_is_not_scrubbed() {
     world.run_until("the rewrite", is_scrubbed);
     assert_eq!(identity.verify(&disk), Ok(()));
 }
+
+/// A scrub reads the WAL while records are appended. It may read a sector before it is written,
+/// and the following sectors afterwards.
+#[test]
+fn concurrent_writes_do_not_hide_a_complete_wal() {
+    for segment_bytes in [8 << 10, 1 << 20] {
+        let mut world = TestCluster::new(1, |config| config.wal_segment_bytes = segment_bytes);
+        let id = world.run_until_serving();
+        put_keys(&mut world, id, 0..5);
+
+        let disk = world.disks[&id].clone();
+        let synced = world.node(id).synced_wal(disk.clone());
+        let is_segment = |file: &FileName| file.as_str().ends_with(".wal");
+        let segment = files(&disk, "member/wal").into_iter().rfind(is_segment).unwrap();
+        let end = synced.len(&segment).unwrap().unwrap();
+
+        put_keys(&mut world, id, 5..60);
+        let hole = DiskOp::Write { file: segment, offset: end, data: vec![0; 512].into() };
+        disk.clone().execute(&hole).unwrap();
+
+        let config = &world.configs[&id];
+        assert!(!Inspection::can_rebuild_from_wal(&disk, config));
+        assert!(Inspection::can_rebuild_from_wal(&synced, config));
+    }
+}
