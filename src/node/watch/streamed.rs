@@ -8,7 +8,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use norn_knobs::Knob;
+use norn_knobs::{Knob, sometimes};
 use norn_mvcc::{Event, Revision, Store, Values};
 
 use super::events::{EventFilter, encode_event, encoded_len, previous_revision, storage_error};
@@ -40,6 +40,10 @@ pub(super) struct StreamedResponse {
     message: Option<Message>,
     /// Whether a part or a fragment was sent, so that the rest cannot be withdrawn.
     has_begun: bool,
+    /// Whether an event that was measured is an [overwritten put](is_overwritten).
+    has_overwritten_put: bool,
+    /// Whether the response leaves out what a compaction at `main` removes.
+    is_compacted: bool,
 }
 
 #[derive(Debug, norn_words::Codec)]
@@ -83,6 +87,8 @@ impl StreamedResponse {
             event_bytes: 0,
             message: None,
             has_begun: false,
+            has_overwritten_put: false,
+            is_compacted: false,
         }
     }
 
@@ -95,17 +101,32 @@ impl StreamedResponse {
         if self.with_previous { self.main - 1 } else { self.main }
     }
 
-    /// Whether the response can continue although history before `purged` is gone. If only its
-    /// previous values are gone and nothing was sent yet, the response is reset to omit them, as in
-    /// etcd.
+    /// Whether the response can continue although history before `purged` is gone.
+    ///
+    /// A compaction at the response's own revision removes its previous values and its overwritten
+    /// puts. If nothing was sent yet, the response is reset to omit them, as in etcd.
     pub(super) fn survives_purge(&mut self, purged: i64) -> bool {
-        if self.oldest_main() < purged && self.main == purged && !self.has_begun {
+        if purged != self.main || self.is_compacted {
+            return purged <= self.main;
+        }
+
+        sometimes!(
+            "a compaction removes a put that a watch response has measured",
+            self.has_overwritten_put
+        );
+        if self.with_previous || self.has_overwritten_put {
+            if self.has_begun {
+                return false;
+            }
+
             self.with_previous = false;
             self.next = 0;
             self.event_bytes = 0;
             self.message = None;
         }
-        self.oldest_main() >= purged
+
+        self.is_compacted = true;
+        true
     }
 
     /// Measures some events, or encodes about `bytes_max` of them.
@@ -145,7 +166,8 @@ impl StreamedResponse {
 
             let event = Event::from_record(revision, tombstone, record).map_err(storage_error);
             let visited = event.and_then(|event| {
-                if !self.filter.matches(&event) {
+                let is_removed = self.is_compacted && is_overwritten(store, &event);
+                if is_removed || !self.filter.matches(&event) {
                     return Ok(ControlFlow::Continue(()));
                 }
                 let previous =
@@ -173,8 +195,9 @@ impl StreamedResponse {
         source: (&Store, &V),
         has_preview: bool,
     ) -> Result<Step, Error> {
-        let (_, values) = source;
+        let (store, values) = source;
         let mut bytes = self.event_bytes;
+        let mut has_overwritten_put = self.has_overwritten_put;
         let fragment_bytes = self.encoder.event_bytes_max(self.may_split);
 
         let end = self.scan(source, |event, previous| {
@@ -188,9 +211,11 @@ impl StreamedResponse {
                 return Ok(ControlFlow::Break(()));
             }
             bytes += more;
+            has_overwritten_put |= is_overwritten(store, event);
             Ok(ControlFlow::Continue(()))
         })?;
         self.event_bytes = bytes;
+        self.has_overwritten_put = has_overwritten_put;
 
         let end = match end {
             ScanEnd::Paused => return Ok(Step::default()),
@@ -341,6 +366,14 @@ impl StreamedResponse {
         }
         Ok(step)
     }
+}
+
+/// Whether an event is a put whose key the same transaction has written again, as nested
+/// transactions may. A compaction at that revision removes its record.
+fn is_overwritten(store: &Store, event: &Event) -> bool {
+    let last_put = || store.index().at(&event.key, event.revision.main);
+
+    !event.tombstone && last_put().is_none_or(|last| last.modified != event.revision)
 }
 
 /// The events of one part. The first and the last may be incomplete.
