@@ -158,20 +158,10 @@ pub(crate) fn verify_segment(
     // one in the file's first record.
     let may_be_torn = false;
     let mut reader = Reader::open(disk, file.clone(), may_be_torn, 0)?;
-    while let ReadStep::Record(record) = reader.next()? {
-        // Checksums do not cover the type of a record.
-        let data = record.data.clone();
-        let is_of_its_type = match record.kind {
-            RecordKind::Entry => {
-                frame::parse_entry(data).is_some_and(|(term, index)| term > 0 && index > 0)
-            }
-            RecordKind::State => frame::parse_state(data).is_some(),
-            RecordKind::Snapshot => frame::parse_snapshot(data).is_some(),
-            RecordKind::Metadata => record.offset < HEAD_BYTES_MAX,
-            RecordKind::Crc => true,
-        };
+    let mut types = TypeCheck::default();
 
-        if !is_of_its_type {
+    while let ReadStep::Record(record) = reader.next()? {
+        if !types.accepts(&record) {
             sometimes!("the scrub finds a WAL record of the wrong type");
             return Err(record.corrupt("a record of the wrong type"));
         }
@@ -207,8 +197,41 @@ fn first_crc(disk: &impl DiskRead, file: &FileName) -> Option<u32> {
     read_record().map(|_| crc)
 }
 
-/// The metadata record follows the checksum record, whose frame is shorter than this.
-const HEAD_BYTES_MAX: u64 = 32;
+/// Checks the types of a segment's records, which the checksums do not cover.
+#[derive(Default)]
+struct TypeCheck {
+    record_count: usize,
+    state: WalHardState,
+}
+
+impl TypeCheck {
+    /// Whether the next record has the content and the position of its type.
+    fn accepts(&mut self, record: &Record) -> bool {
+        // The metadata is the second record of every segment, after the checksum.
+        self.record_count += 1;
+        if (record.kind == RecordKind::Metadata) != (self.record_count == 2) {
+            return false;
+        }
+
+        let data = record.data.clone();
+        match record.kind {
+            RecordKind::Entry => {
+                frame::parse_entry(data).is_some_and(|(term, index)| term > 0 && index > 0)
+            }
+            RecordKind::State => frame::parse_state(data).is_some_and(|state| {
+                let before = std::mem::replace(&mut self.state, state);
+                may_follow(state, before)
+            }),
+            RecordKind::Snapshot => frame::parse_snapshot(data).is_some(),
+            RecordKind::Metadata | RecordKind::Crc => true,
+        }
+    }
+}
+
+/// Neither the term nor the commit index may decrease.
+fn may_follow(state: WalHardState, before: WalHardState) -> bool {
+    state.term >= before.term && state.commit >= before.commit
+}
 
 /// Builds a [`Replay`] from the records after a position.
 pub(super) struct ReplayBuilder {
@@ -283,16 +306,15 @@ impl ReplayBuilder {
         Ok(())
     }
 
-    /// Validates and records a hard state. Neither term nor commit index may decrease. The checksum
-    /// does not cover a record's type, so with a flipped type bit an empty entry looks like a
-    /// state, and vice versa. An entry may have a higher term than the last state, because entries
-    /// are written first and a crash can come in between.
+    /// Validates and records a hard state. The checksum does not cover a record's type, so with a
+    /// flipped type bit an empty entry looks like a state, and vice versa. An entry may have a
+    /// higher term than the last state, because entries are written first and a crash can come in
+    /// between.
     fn take_state(&mut self, record: &Record) -> Result<(), WalError> {
         let state = frame::parse_state(record.data.clone());
         let state = state.ok_or_else(|| record.corrupt("unreadable state"))?;
 
-        let before = self.state.unwrap_or_default();
-        if state.term < before.term || state.commit < before.commit {
+        if !may_follow(state, self.state.unwrap_or_default()) {
             return Err(record.corrupt("a state whose term or commit index falls"));
         }
 
