@@ -4,7 +4,7 @@
 //! fault, so a few hundred steps reach diverged logs, snapshots and many elections. Short
 //! runs begin with logs that have [`diverged`] already.
 
-mod diverged;
+pub(super) mod diverged;
 mod replica;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -61,7 +61,7 @@ enum Step {
     Report,
 }
 
-/// Each step with its weight. A run leaves out or triples some of those after the first three.
+/// Each step with its weight. A run leaves out or multiplies some of those after the first three.
 const WEIGHTS: [(Step, u64); 17] = [
     (Step::Deliver, 90),
     (Step::Write, 25),
@@ -163,7 +163,7 @@ impl Group {
     fn run(&mut self, steps: usize) -> CheckResult {
         let mut weights = WEIGHTS.map(|(_, weight)| weight);
         for weight in &mut weights[3..] {
-            *weight *= *self.rng.pick(&[0, 1, 1, 1, 3]);
+            *weight *= *self.rng.pick(&[0, 0, 1, 1, 1, 1, 1, 3, 3, 8]);
         }
 
         // The first replica may know of commits that rest on the disks of the others.

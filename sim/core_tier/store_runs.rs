@@ -14,7 +14,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use norn_storage::revlog::{GcProgress, RevLogError, RevisionLog};
 use norn_storage::scrub::ScrubTarget;
-use norn_storage::{DiskRead, FileName, MemDisk};
+use norn_storage::{DiskOp, DiskRead, FileName, MemDisk};
 
 use self::support::{Rng, execute_ops};
 use self::workload::{Workload, fresh_disk, open, scan, tables};
@@ -133,7 +133,7 @@ fn locate(
     Some((file, offset.checked_sub(RECORD_HEADER_BYTES - 16)?))
 }
 
-/// Flips a bit of a live record, and reads it in two of all the ways.
+/// Flips a bit of a live record or cuts its file there, and reads it in two of all the ways.
 fn damage_record(store: &mut Workload) {
     let (mut disk, mut log) = cold_copy(store);
     let live = store.model.live(store.model.applied, &store.model.dead);
@@ -144,7 +144,13 @@ fn damage_record(store: &mut Workload) {
     let Some((file, start)) = locate(&disk, &log, main, sub, value) else { return };
 
     let offset = start as u64 + rng.below((RECORD_HEADER_BYTES + value.len()) as u64);
-    assert!(disk.flip_bit(&file, offset, rng.below(8) as u8));
+    if rng.one_in(4) {
+        let cut = DiskOp::SetLen { file: file.clone(), len: offset };
+        execute_ops(&mut disk, &[cut]).expect("the disk works");
+    } else {
+        assert!(disk.flip_bit(&file, offset, rng.below(8) as u8));
+    }
+
     let target = ScrubTarget::for_revision_log(&log).find(|target| *target.file() == file);
     assert!(target.expect("it was found there").verify_live_revisions(&disk).is_err());
 

@@ -6,14 +6,19 @@
 
 mod catch_up;
 mod faults;
+mod histories;
+mod key_history;
 mod leases;
 mod proposals;
 mod restarts;
+mod survivors;
 // The cluster is that of the node's tests, which use more of it.
 #[allow(dead_code)]
 #[path = "../../src/node/tests/it/world.rs"]
 mod test_cluster;
+mod transactions;
 mod transfers;
+mod watch_clients;
 mod watchers;
 mod writes;
 
@@ -32,7 +37,13 @@ struct Subsystem {
     run: fn(Rng, &mut Steps),
 }
 
-const SUBSYSTEMS: [Subsystem; 6] = [
+const SUBSYSTEMS: [Subsystem; 8] = [
+    Subsystem {
+        name: "histories",
+        invariant: "Responses, events and stores agree with one order of the transactions.",
+        cases_per_seed: 8,
+        run: histories::run,
+    },
     Subsystem {
         name: "proposals",
         invariant: "A write is applied once if it is acknowledged, and never if it is refused.",
@@ -68,6 +79,12 @@ const SUBSYSTEMS: [Subsystem; 6] = [
         invariant: "A transfer resumes if its part is intact, and stores exactly what was sent.",
         cases_per_seed: 16,
         run: transfers::run,
+    },
+    Subsystem {
+        name: "survivors",
+        invariant: "After a disaster, no decision or advice gives up the newest log.",
+        cases_per_seed: 24,
+        run: survivors::run,
     },
 ];
 

@@ -28,8 +28,8 @@ pub enum NodeInput {
     Cancel {
         id: CallId,
     },
-    /// The call's deadline has passed. Unless it has its reply already, the call gets an error that
-    /// reflects what is known about its request.
+    /// The call's deadline has passed. The call gets an error that reflects what is known about its
+    /// request. If it has another reply first, even in this turn, the host must ignore that error.
     DeadlineExceeded {
         id: CallId,
     },

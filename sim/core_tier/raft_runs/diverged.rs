@@ -15,8 +15,8 @@ use crate::rng::Rng;
 pub(super) const FIRST: u64 = 1;
 
 #[derive(Clone, Debug)]
-pub(super) struct DurableLog {
-    pub(super) state: HardState,
+pub(crate) struct DurableLog {
+    pub(crate) state: HardState,
     /// The entries after the first snapshot.
     pub(super) entries: Vec<Entry>,
 }
@@ -29,7 +29,7 @@ impl Default for DurableLog {
 }
 
 impl DurableLog {
-    fn last(&self) -> (Term, Index) {
+    pub(crate) fn last(&self) -> (Term, Index) {
         let first = (Term(FIRST), Index(FIRST));
         self.entries.last().map_or(first, |entry| (entry.term, entry.index))
     }
@@ -60,7 +60,7 @@ struct NaiveGroup<'a> {
     leaving: Option<(usize, Entry)>,
 }
 
-pub(super) fn draw_logs(rng: &mut Rng, voters: usize) -> Vec<DurableLog> {
+pub(crate) fn draw_logs(rng: &mut Rng, voters: usize) -> Vec<DurableLog> {
     let leaving = (voters > 2 && rng.chance_permille(500)).then(|| draw_leaving(rng, voters));
     let last_term = FIRST + rng.between(2, 9);
     let mut group = NaiveGroup { rng, logs: vec![DurableLog::default(); voters], leaving };

@@ -16,7 +16,7 @@ const STEPS: usize = 30;
 const RECORD_HEAD_BYTES: u64 = 64;
 
 pub(super) fn run(rng: Rng, steps: &mut Steps) {
-    let faulty = &mut FaultyCluster::start(rng, steps, 3, |config| {
+    let faulty = &mut FaultyCluster::start(rng, steps, 3, |_, config| {
         config.catch_up_entries = config.catch_up_entries.min(3);
     });
     let leader = faulty.leader().expect("the cluster is settled");

@@ -1,23 +1,29 @@
 //! A cluster with small logs and short timeouts, under a random subset of all faults at once.
 
+mod disks;
+mod membership;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use norn_node::{CallId, Config, Error, Method, NodeInput};
+use norn_node::{CallId, Config, Error, Method, Node, NodeInput};
 use norn_proto::etcdserverpb as pb;
 use norn_storage::DiskQueue;
 
+use self::membership::RequestedChanges;
 use super::Steps;
-use super::test_cluster::{RunningNode, TestCluster, complete_writes};
+use super::test_cluster::{RunningNode, TestCluster};
 use crate::rng::Rng;
 use crate::workload::weighted_index;
 
 pub(super) const TICK_MS: u64 = 100;
 /// Ticks in which a healed cluster must get where it should: enough for dozens of elections.
 const RECOVERY_TICKS_MAX: usize = 600;
+/// The strict check of a membership change counts only connections of this age.
+const STABLE_CONNECTION_MS: u64 = 5_000;
 
-#[derive(Clone, Copy, Debug)]
-enum Step {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
     DeliverSome,
     DeliverAll,
     CompleteWrite,
@@ -35,10 +41,13 @@ enum Step {
     DelayTransfers,
     LoseDatabase,
     MoveLeader,
+    FillDisk,
+    FailDisk,
+    ChangeMembership,
 }
 
 /// Each step with its weight. A case leaves out or triples some of the faults.
-const WEIGHTS: [(Step, u64); 16] = [
+const WEIGHTS: [(Step, u64); 19] = [
     (Step::DeliverSome, 30),
     (Step::DeliverAll, 15),
     (Step::CompleteWrite, 10),
@@ -55,17 +64,26 @@ const WEIGHTS: [(Step, u64); 16] = [
     (Step::DelayTransfers, 2),
     (Step::LoseDatabase, 1),
     (Step::MoveLeader, 2),
+    (Step::FillDisk, 2),
+    (Step::FailDisk, 1),
+    (Step::ChangeMembership, 3),
 ];
 /// The steps before this one in [`WEIGHTS`] are not faults.
 const FIRST_FAULT: usize = 4;
 
+/// One run of a member, from its start to its crash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Process {
+    pub(super) member: u64,
+    incarnation: u64,
+}
+
 /// A call that waits for its response.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Call {
-    member: u64,
+    process: Process,
+    method: Method,
     id: CallId,
-    /// The number of times that its member had crashed.
-    incarnation: u64,
 }
 
 pub(super) enum Outcome {
@@ -84,22 +102,32 @@ pub(super) struct FaultyCluster<'a> {
     pub(super) damaged: BTreeSet<u64>,
     /// Members whose process is stopped. They get neither time nor messages.
     paused: BTreeMap<u64, RunningNode>,
-    crash_counts: BTreeMap<u64, u64>,
+    /// The number of each member's processes that have ended.
+    incarnations: BTreeMap<u64, u64>,
+    /// The queue of a slow disk that is not slow, if there is one.
+    fast_queues: BTreeMap<u64, DiskQueue>,
+    /// The members for whose disk an error is planned.
+    failing_disks: BTreeSet<u64>,
+    changes: RequestedChanges,
+    /// Calls that may have any response, but must get one.
+    unchecked_calls: Vec<Call>,
     weights: Vec<u64>,
 }
 
 impl<'a> FaultyCluster<'a> {
-    /// Starts a cluster, and waits until it serves. `tune` has the last word on the settings.
+    /// Starts a cluster, and waits until it serves. `tune` has the last word on the settings. It
+    /// gets the same random numbers for each member.
     pub(super) fn start(
         mut rng: Rng,
         steps: &'a mut Steps,
         size: u64,
-        tune: impl Fn(&mut Config),
+        tune: impl Fn(&mut Rng, &mut Config),
     ) -> FaultyCluster<'a> {
         let settings = rng.next();
         let cluster = TestCluster::new(size, |config| {
-            draw_settings(&mut Rng::new(settings), config);
-            tune(config);
+            let rng = &mut Rng::new(settings);
+            draw_settings(rng, config);
+            tune(rng, config);
         });
 
         let mut weights = WEIGHTS.map(|(_, weight)| weight).to_vec();
@@ -114,11 +142,24 @@ impl<'a> FaultyCluster<'a> {
             cluster,
             damaged: BTreeSet::new(),
             paused: BTreeMap::new(),
-            crash_counts: BTreeMap::new(),
+            incarnations: BTreeMap::new(),
+            fast_queues: BTreeMap::new(),
+            failing_disks: BTreeSet::new(),
+            changes: RequestedChanges::for_size(size),
+            unchecked_calls: Vec::new(),
             weights,
         };
+
+        faulty.report_all_connected();
+        faulty.cluster.now = faulty.cluster.now + STABLE_CONNECTION_MS;
         faulty.run_until("the first leader", FaultyCluster::is_settled);
         faulty
+    }
+
+    /// Leaves a kind of fault out of this case.
+    pub(super) fn leave_out(&mut self, fault: Step) {
+        let position = WEIGHTS.iter().position(|(step, _)| *step == fault);
+        self.weights[position.expect("every step has a weight")] = 0;
     }
 
     /// The running member that leads the latest term.
@@ -143,30 +184,61 @@ impl<'a> FaultyCluster<'a> {
 
     pub(super) fn call(&mut self, member: u64, method: Method, body: &impl prost::Message) -> Call {
         let id = self.cluster.start_call(member, method, body);
-        Call { member, id, incarnation: self.crash_count(member) }
+        Call { process: self.process(member), method, id }
+    }
+
+    /// Makes a call that may have any response.
+    pub(super) fn call_unchecked(
+        &mut self,
+        member: u64,
+        method: Method,
+        body: &impl prost::Message,
+    ) {
+        let call = self.call(member, method, body);
+        self.unchecked_calls.push(call);
+    }
+
+    /// Lets the deadline of a call pass.
+    pub(super) fn expire(&mut self, call: Call) {
+        if self.is_running(call.process) && !self.has_ended(call) {
+            self.steps.record("deadline", call.id.0);
+            self.cluster.input(call.process.member, NodeInput::DeadlineExceeded { id: call.id });
+        }
     }
 
     /// Takes the response to a call, if it has one.
     pub(super) fn poll(&mut self, call: Call) -> Outcome {
-        if self.is_lost(call) {
+        if self.has_exited(call.process) {
             return Outcome::Lost;
         }
         if !self.has_ended(call) {
             return Outcome::Pending;
         }
 
-        let response = self.cluster.take_response(call.member, call.id);
+        let response = self.cluster.take_response(call.process.member, call.id);
         self.steps.record(if response.is_ok() { "response" } else { "error" }, call.id.0);
         Outcome::Response(response)
     }
 
     pub(super) fn has_ended(&self, call: Call) -> bool {
-        let is_running = self.cluster.nodes.contains_key(&call.member);
-        self.is_lost(call) || (is_running && self.cluster.has_response(call.member, call.id))
+        let Call { process, id, .. } = call;
+        let has_response =
+            self.is_running(process) && self.cluster.has_response(process.member, id);
+
+        has_response || self.has_exited(process)
     }
 
-    fn is_lost(&self, call: Call) -> bool {
-        call.incarnation != self.crash_count(call.member)
+    pub(super) fn process(&self, member: u64) -> Process {
+        Process { member, incarnation: self.incarnations.get(&member).copied().unwrap_or(0) }
+    }
+
+    pub(super) fn has_exited(&self, process: Process) -> bool {
+        process != self.process(process.member)
+    }
+
+    /// Whether a process has neither exited nor been paused.
+    pub(super) fn is_running(&self, process: Process) -> bool {
+        !self.has_exited(process) && self.cluster.nodes.contains_key(&process.member)
     }
 
     /// Makes a call that must succeed, and waits for its response.
@@ -184,10 +256,6 @@ impl<'a> FaultyCluster<'a> {
         M::decode(response.expect("a healthy majority serves")).expect("a response is well-formed")
     }
 
-    fn crash_count(&self, member: u64) -> u64 {
-        self.crash_counts.get(&member).copied().unwrap_or(0)
-    }
-
     /// Takes one random step: some progress, or a fault.
     pub(super) fn step(&mut self) {
         let (step, _) = WEIGHTS[weighted_index(&mut self.rng, &self.weights)];
@@ -197,7 +265,7 @@ impl<'a> FaultyCluster<'a> {
 
         match step {
             Step::DeliverSome => (0..=position).for_each(|_| _ = self.cluster.deliver()),
-            Step::DeliverAll => self.cluster.deliver_all(),
+            Step::DeliverAll => self.deliver_all(),
             Step::CompleteWrite => self.complete_write(member),
             Step::Wait => self.wait_for_a_timeout(),
             Step::Reorder => self.cluster.network.rotate_left(position),
@@ -208,17 +276,22 @@ impl<'a> FaultyCluster<'a> {
                 self.cluster.blocked_links.insert((member, other));
             }
             Step::Heal => self.heal(),
-            Step::Pause if self.paused.is_empty() && self.members.len() > 1 => {
+            Step::Pause if self.paused.is_empty() && self.running().count() > 2 => {
                 self.record("pause", member);
                 self.cluster.finish_transfers();
                 self.paused.extend(self.cluster.nodes.remove_entry(&member));
             }
             Step::Pause => self.resume(),
-            Step::Crash if self.damaged.contains(&member) => {}
+            Step::Crash | Step::FailDisk if self.damaged.contains(&member) => {}
             Step::Crash => self.crash(member),
-            Step::SlowDisk => {
-                self.record("slow disk", member);
-                self.cluster.disks[&member].defer(true);
+            Step::SlowDisk => self.slow_down_disk(member),
+            Step::FillDisk => self.fill_disk(member),
+            Step::FailDisk => self.fail_disk(member),
+            Step::ChangeMembership => {
+                // The second change waits for the first, which may make it unsafe.
+                for _ in 0..self.rng.between(1, 2) {
+                    self.change_membership(member);
+                }
             }
             Step::MissPageCache => {
                 self.cluster.disks[&member].miss_page_cache(self.rng.between(1, 4));
@@ -230,8 +303,23 @@ impl<'a> FaultyCluster<'a> {
             Step::LoseDatabase => self.cluster.loses_next_database = true,
             Step::MoveLeader => {
                 self.record("move leader to", other);
-                self.call(member, Method::MoveLeader, &pb::MoveLeaderRequest { target_id: other });
+                let request = pb::MoveLeaderRequest { target_id: other };
+
+                // As in etcd, this call waits for as long as its client does.
+                self.call(member, Method::MoveLeader, &request);
             }
+        }
+
+        self.restart_failed_members();
+        self.follow_membership();
+    }
+
+    /// Delivers messages, and completes the writes that are not slow, until neither are left.
+    fn deliver_all(&mut self) {
+        self.cluster.deliver_all();
+
+        while self.complete_fast_writes() {
+            self.cluster.deliver_all();
         }
     }
 
@@ -246,36 +334,28 @@ impl<'a> FaultyCluster<'a> {
 
         let links = self.members.iter().flat_map(|other| [(member, *other), (*other, member)]);
         self.cluster.blocked_links.extend(links);
+
+        if self.rng.chance_permille(500) {
+            self.report_connections(member, false);
+        }
     }
 
-    fn crash(&mut self, member: u64) {
-        self.record("crash", member);
-
-        // A transfer reads the files of its sender.
-        self.cluster.finish_transfers();
-        self.cluster.crash(member, self.rng.next());
-        *self.crash_counts.entry(member).or_default() += 1;
-
-        // The peers of a process that has ended see its connections close.
-        if self.rng.chance_permille(500) {
-            for peer in self.running().collect::<Vec<_>>() {
-                self.cluster.input(peer, NodeInput::PeerDown { peer: member });
-            }
+    /// Tells a member and its peers whether they are connected.
+    fn report_connections(&mut self, member: u64, is_active: bool) {
+        for peer in self.running().filter(|peer| *peer != member).collect::<Vec<_>>() {
+            self.cluster.input(member, NodeInput::PeerActive { peer, is_active });
+            self.cluster.input(peer, NodeInput::PeerActive { peer: member, is_active });
         }
+    }
 
-        self.cluster.disks[&member].defer(false);
-        self.cluster.start(member);
+    fn report_all_connected(&mut self) {
+        for member in self.running().collect::<Vec<_>>() {
+            self.report_connections(member, true);
+        }
     }
 
     fn resume(&mut self) {
         self.cluster.nodes.append(&mut self.paused);
-    }
-
-    fn complete_write(&mut self, member: u64) {
-        let queue = *self.rng.pick(&[DiskQueue::Log, DiskQueue::Log, DiskQueue::Bulk]);
-
-        self.cluster.disks[&member].complete_next(queue);
-        self.cluster.input(member, NodeInput::Wake);
     }
 
     /// Waits for one of the timeouts, give or take two ticks. The races are at their ends.
@@ -294,7 +374,7 @@ impl<'a> FaultyCluster<'a> {
 
         // Messages stay in flight at the end, so that the next step can interrupt their exchange.
         for _ in 0..ticks {
-            self.cluster.deliver_all();
+            self.deliver_all();
             self.tick();
         }
     }
@@ -313,11 +393,29 @@ impl<'a> FaultyCluster<'a> {
         self.cluster.blocked_links.clear();
         self.resume();
 
-        for disk in self.cluster.disks.values() {
-            complete_writes(disk);
-            disk.defer(false);
-        }
+        self.heal_disks();
         self.cluster.finish_transfers();
+        self.restart_failed_members();
+        self.report_all_connected();
+    }
+
+    /// Runs a healed cluster until these calls have ended, and all members have applied the whole
+    /// log. Their states must then be equal.
+    pub(super) fn settle(&mut self, calls: &[Call]) {
+        for call in [calls, &std::mem::take(&mut self.unchecked_calls)].concat() {
+            let goal = format!("a response to {:?} {}", call.method, call.id.0);
+            self.run_until(&goal, |faulty| faulty.has_ended(call));
+        }
+        self.run_until("a settled cluster", FaultyCluster::is_settled);
+
+        let mut nodes = self.running().map(|id| self.cluster.node(id));
+        let expected = nodes.next().expect("a member leads").state_rows();
+
+        for rows in nodes.map(Node::state_rows) {
+            for name in rows.keys().chain(expected.keys()) {
+                assert_eq!(rows.get(name), expected.get(name), "members differ in {name:?}");
+            }
+        }
     }
 
     /// Whether a leader serves, and all members have applied its whole log.
@@ -336,6 +434,8 @@ impl<'a> FaultyCluster<'a> {
 
     pub(super) fn run_until(&mut self, goal: &str, is_done: impl Fn(&Self) -> bool) {
         for _ in 0..RECOVERY_TICKS_MAX {
+            self.follow_membership();
+            self.stop_removed_members();
             if is_done(self) {
                 return;
             }
@@ -371,4 +471,19 @@ fn draw_settings(rng: &mut Rng, config: &mut Config) {
     config.wals_max = *rng.pick(&[1, 5]);
     config.revlog_segment_bytes = *rng.pick(&[2_048, 1 << 20]);
     config.cache_bytes = *rng.pick(&[0, 1 << 16]);
+
+    config.image_debt_bytes = *rng.pick(&[1, 2_000, u64::MAX]);
+    config.image_step_bytes = *rng.pick(&[60, 4_096]);
+    config.compact_records = *rng.pick(&[2, 10, 1_000]);
+    config.compact_pause_ms = *rng.pick(&[0, 10]);
+    config.work_pause_ms = *rng.pick(&[0, 0, 5]);
+    config.lease_checkpoint = rng.chance_permille(500);
+    config.strict_reconfig_check = rng.chance_permille(500);
+
+    if rng.chance_permille(300) {
+        config.limits.unwritten_bytes = *rng.pick(&[500, 20_000]);
+        config.limits.unapplied_bytes = *rng.pick(&[2_000, 20_000]);
+        config.limits.uncommitted_bytes = *rng.pick(&[2_000, 20_000]);
+        config.limits.inflight_bytes = *rng.pick(&[500, 5_000]);
+    }
 }

@@ -29,11 +29,8 @@ struct Renewal {
     sent: Time,
 }
 
-pub(super) fn run(mut rng: Rng, steps: &mut Steps) {
-    let has_checkpoints = rng.chance_permille(500);
-    let faulty = &mut FaultyCluster::start(rng, steps, 3, |config| {
-        config.lease_checkpoint = has_checkpoints;
-    });
+pub(super) fn run(rng: Rng, steps: &mut Steps) {
+    let faulty = &mut FaultyCluster::start(rng, steps, 3, |_, _| {});
 
     let count = faulty.rng.between(2, 6).cast_signed();
     let mut leases: Vec<Lease> = (1..=count).map(|id| grant(faulty, id)).collect();

@@ -11,7 +11,7 @@ const STEPS: usize = 80;
 
 pub(super) fn run(mut rng: Rng, steps: &mut Steps) {
     let size = *rng.pick(&[3, 3, 3, 5]);
-    let faulty = &mut FaultyCluster::start(rng, steps, size, |_| {});
+    let faulty = &mut FaultyCluster::start(rng, steps, size, |_, _| {});
 
     let mut writes = Writes::default();
     for member in faulty.members.clone() {

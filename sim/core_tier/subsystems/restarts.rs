@@ -9,7 +9,7 @@ use norn_storage::wal::{Record, RecordKind, Wal};
 use norn_storage::{Disk as _, DiskOp, DiskRead as _, FileName, MemDisk};
 
 use super::Steps;
-use super::faults::{FaultyCluster, TICK_MS};
+use super::faults::{FaultyCluster, Step, TICK_MS};
 use super::test_cluster::{NodeOutputs, put_request};
 use super::writes::Writes;
 use crate::core_tier::damage::remove_store;
@@ -27,6 +27,7 @@ enum Damage {
     FlipInRecord,
     ZeroFrameHeader,
     ZeroSector,
+    ZeroRecord,
     Truncate,
     /// These are aimed at any file.
     FlipInFile,
@@ -35,29 +36,38 @@ enum Damage {
     /// One file, or the whole WAL, comes from a peer or from an earlier time.
     ForeignFile,
     ForeignWal,
+    /// The whole store comes from an earlier time.
+    EarlierStore,
     RemoveStore,
 }
 
-const DAMAGES: [(Damage, &str); 12] = [
+const DAMAGES: [(Damage, &str); 14] = [
     (Damage::None, "no damage"),
     (Damage::FlipInFrame, "flip in a frame"),
     (Damage::FlipInRecord, "flip in a record"),
     (Damage::ZeroFrameHeader, "zero a frame header"),
     (Damage::ZeroSector, "zero a sector"),
+    (Damage::ZeroRecord, "zero a record"),
     (Damage::Truncate, "truncate the WAL"),
     (Damage::FlipInFile, "flip in a file"),
     (Damage::TruncateFile, "truncate a file"),
     (Damage::RemoveFile, "remove a file"),
     (Damage::ForeignFile, "foreign file"),
     (Damage::ForeignWal, "foreign WAL"),
+    (Damage::EarlierStore, "earlier store"),
     (Damage::RemoveStore, "remove the store"),
 ];
 
 pub(super) fn run(rng: Rng, steps: &mut Steps) {
-    let faulty = &mut FaultyCluster::start(rng, steps, 3, |_| {});
+    let faulty = &mut FaultyCluster::start(rng, steps, 3, |_, _| {});
+    // The member must stay in the cluster, and no alarm may refuse the last write.
+    faulty.leave_out(Step::ChangeMembership);
+    faulty.leave_out(Step::FillDisk);
+
     let member = faulty.members[0];
     let mut writes = Writes::default();
 
+    let oldest = faulty.cluster.disks[&member].snapshot_image();
     for _ in 0..STEPS {
         writes.step(faulty);
     }
@@ -72,7 +82,8 @@ pub(super) fn run(rng: Rng, steps: &mut Steps) {
         faulty.cluster.deliver_all();
     }
 
-    let foreign = [earlier, faulty.cluster.disks[&faulty.members[1]].snapshot_image()];
+    let peer = faulty.cluster.disks[&faulty.members[1]].snapshot_image();
+    let foreign = [oldest, earlier, peer];
     for _ in 0..STARTS {
         let (damage, name) = *faulty.rng.pick(&DAMAGES);
         let draw = faulty.rng.next();
@@ -84,7 +95,8 @@ pub(super) fn run(rng: Rng, steps: &mut Steps) {
             config: &faulty.cluster.configs[&member],
             running: faulty.cluster.node(member),
         };
-        let other = start.rng.pick(&foreign);
+        let count = if damage == Damage::EarlierStore { 2 } else { foreign.len() };
+        let other = start.rng.pick(&foreign[..count]);
         start.inflict(damage, other);
         start.check(damage);
     }
@@ -118,6 +130,10 @@ impl Start<'_> {
                 self.execute(&DiskOp::Write { file: segment, offset, data });
             }
             Damage::ZeroSector => _ = self.disk.zero_sector(&segment, in_record),
+            Damage::ZeroRecord => {
+                let data = vec![0; FRAME_HEADER_BYTES as usize + data.len()].into();
+                self.execute(&DiskOp::Write { file: segment, offset, data });
+            }
             Damage::Truncate => {
                 let len = *self.rng.pick(&[offset, in_frame, in_record]);
                 self.execute(&DiskOp::SetLen { file: segment, len });
@@ -126,14 +142,8 @@ impl Start<'_> {
             Damage::TruncateFile => self.execute(&DiskOp::SetLen { file, len: in_file }),
             Damage::RemoveFile => self.execute(&DiskOp::Remove { file }),
             Damage::ForeignFile => self.copy_from(foreign, file),
-            Damage::ForeignWal => {
-                for file in files_in(&self.disk, &self.config.wal_dir) {
-                    self.execute(&DiskOp::Remove { file });
-                }
-                for file in files_in(foreign, &self.config.wal_dir) {
-                    self.copy_from(foreign, file);
-                }
-            }
+            Damage::ForeignWal => self.replace_dir(foreign, &self.config.wal_dir),
+            Damage::EarlierStore => self.replace_dir(foreign, &self.config.rev_dir),
             Damage::RemoveStore => _ = remove_store(&self.disk),
         }
     }
@@ -160,6 +170,15 @@ impl Start<'_> {
     fn dirs(&self) -> [FileName; 3] {
         let Config { wal_dir, snap_dir, rev_dir, .. } = self.config;
         [wal_dir, snap_dir, rev_dir].map(FileName::clone)
+    }
+
+    fn replace_dir(&mut self, foreign: &MemDisk, dir: &FileName) {
+        for file in files_in(&self.disk, dir) {
+            self.execute(&DiskOp::Remove { file });
+        }
+        for file in files_in(foreign, dir) {
+            self.copy_from(foreign, file);
+        }
     }
 
     fn copy_from(&mut self, foreign: &MemDisk, file: FileName) {
@@ -218,9 +237,12 @@ impl Start<'_> {
 
     /// A scrub of the running member finds the damage to the WAL that would stop its next start.
     fn check_scrub(&self, damage: Damage, refusal: &str) {
-        use Damage::{FlipInFrame, FlipInRecord, Truncate, ZeroFrameHeader, ZeroSector};
+        use Damage::{
+            FlipInFrame, FlipInRecord, Truncate, ZeroFrameHeader, ZeroRecord, ZeroSector,
+        };
 
-        if matches!(damage, FlipInFrame | FlipInRecord | ZeroFrameHeader | ZeroSector | Truncate) {
+        let of_wal = [FlipInFrame, FlipInRecord, ZeroFrameHeader, ZeroRecord, ZeroSector, Truncate];
+        if of_wal.contains(&damage) {
             let targets = self.running.scrub_targets();
             let is_found = targets.iter().any(|target| target.verify(&self.disk).is_err());
             assert!(is_found, "a scrub misses what a start refuses: {refusal}");

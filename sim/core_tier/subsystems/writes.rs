@@ -1,11 +1,12 @@
 //! Clients that write each key once and read it, and the model of what may become of their writes.
 
 use bytes::Bytes;
-use norn_node::{Error, Method};
+use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
 use super::faults::{Call, FaultyCluster, Outcome};
+use super::transactions::is_refusal;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
@@ -69,10 +70,12 @@ impl Writes {
     /// Takes one random step of a client, or of the cluster.
     pub(super) fn step(&mut self, faulty: &mut FaultyCluster) {
         let member = faulty.draw_member();
+        let last_call = self.writes.last().and_then(|write| write.pending);
 
-        match faulty.rng.below(10) {
-            0..3 => _ = self.put(faulty, member),
-            3 => self.get(faulty, member),
+        match (faulty.rng.below(30), last_call) {
+            (0..9, _) => _ = self.put(faulty, member),
+            (9..12, _) => self.get(faulty, member),
+            (12, Some(call)) => faulty.expire(call),
             _ => faulty.step(),
         }
         self.collect_responses(faulty);
@@ -108,12 +111,10 @@ impl Writes {
     /// Ends the faults, and compares the keys of every member with the fates of the writes.
     pub(super) fn check(mut self, faulty: &mut FaultyCluster) {
         faulty.heal();
-        faulty.run_until("a response to every call, and a settled cluster", |faulty| {
-            let writes = self.writes.iter().filter_map(|write| write.pending);
-            let mut calls = writes.chain(self.reads.iter().map(|read| read.call));
 
-            faulty.is_settled() && calls.all(|call| faulty.has_ended(call))
-        });
+        let writes = self.writes.iter().filter_map(|write| write.pending);
+        let pending: Vec<Call> = writes.chain(self.reads.iter().map(|read| read.call)).collect();
+        faulty.settle(&pending);
         self.collect_responses(faulty);
 
         let all = pb::RangeRequest {
@@ -148,9 +149,4 @@ impl Write {
             Fate::Acknowledged { revision } => assert_eq!(kv.mod_revision, *revision),
         }
     }
-}
-
-/// Whether an error promises that the write will never be applied, so that a client may retry it.
-fn is_refusal(error: &Error) -> bool {
-    matches!(error, Error::DeadlineExceeded | Error::ProposalDropped | Error::TooManyRequests)
 }

@@ -10,7 +10,7 @@ use norn_node::{
 };
 use norn_proto::etcdserverpb as pb;
 use norn_raft::{Message, MessageKind};
-use norn_storage::{DiskQueue, DiskRead, FileName, MemDisk};
+use norn_storage::{Disk, DiskError, DiskOp, DiskQueue, DiskRead, FileName, MemDisk};
 use prost::Message as _;
 
 pub(crate) struct TestCluster {
@@ -63,6 +63,8 @@ pub(crate) struct NodeOutputs {
     /// Why the node failed, if it has. A failure panics unless `may_fail` is set.
     pub failed: Option<String>,
     pub may_fail: bool,
+    /// The call whose deadline passes in this turn. Only its first response counts.
+    expired: Option<CallId>,
 }
 
 impl Ports for NodeOutputs {
@@ -71,6 +73,12 @@ impl Ports for NodeOutputs {
     }
 
     fn reply(&mut self, call_id: CallId, result: Result<Bytes, Error>) {
+        let has_response =
+            self.replies.contains_key(&call_id) || self.ranges.contains_key(&call_id);
+        if has_response && self.expired == Some(call_id) {
+            return;
+        }
+
         assert!(self.replies.insert(call_id, result).is_none(), "{call_id:?} got two responses");
     }
 
@@ -173,6 +181,11 @@ impl TestCluster {
 
     pub(crate) fn input(&mut self, id: u64, input: NodeInput) {
         let running = self.nodes.get_mut(&id).unwrap();
+        running.outputs.expired = match input {
+            NodeInput::DeadlineExceeded { id } => Some(id),
+            _ => None,
+        };
+
         running.host.run_turn(self.now, [input], &mut running.outputs);
         self.collect_outputs(id);
     }
@@ -220,26 +233,16 @@ impl TestCluster {
     fn transfer_snapshot(&mut self, from: u64, message: Message, file: FileName) {
         let to = message.to.0;
         let index = message.snapshot.as_ref().unwrap().index;
-        let body = self.disks[&from].read_at(&file, 0, usize::MAX).unwrap();
-        let is_ok = self.nodes.contains_key(&to)
+        let received = FileName::new(format!("member/snap/{:016x}.snap.db", index.0));
+        let is_reachable = self.nodes.contains_key(&to)
             && !self.blocked_links.contains(&(from, to))
             && !self.refuses_snapshots.contains(&to);
 
+        let is_ok = is_reachable && self.copy_database(from, &file, to, &received).is_ok();
         if is_ok {
-            use norn_storage::{Disk, DiskOp};
-            let file = FileName::new(format!("member/snap/{:016x}.snap.db", index.0));
-            let mut disk = self.disks[&to].clone();
-            complete_writes(&disk);
-            for op in [
-                DiskOp::Create { file: file.clone() },
-                DiskOp::Write { file: file.clone(), offset: 0, data: body },
-                DiskOp::Sync { file: file.clone() },
-                DiskOp::SyncDir { dir: FileName::new("member/snap") },
-            ] {
-                disk.execute(&op).unwrap();
-            }
+            let file = received;
             if std::mem::take(&mut self.loses_next_database) {
-                disk.execute(&DiskOp::Remove { file: file.clone() }).unwrap();
+                _ = self.disks[&to].clone().execute(&DiskOp::Remove { file: file.clone() });
             }
             self.input(to, NodeInput::SnapshotReceived { message, file });
         } else {
@@ -248,6 +251,34 @@ impl TestCluster {
 
         self.input(from, NodeInput::ExportDone { file });
         self.input(from, NodeInput::SnapshotSent { peer: to, is_ok });
+    }
+
+    /// Fails if either disk does. The receiver then keeps no partial file, as a server does not.
+    fn copy_database(
+        &self,
+        from: u64,
+        export: &FileName,
+        to: u64,
+        received: &FileName,
+    ) -> Result<(), DiskError> {
+        let data = self.disks[&from].read_at(export, 0, usize::MAX)?;
+        let mut disk = self.disks[&to].clone();
+        complete_writes(&disk);
+
+        let file = received.parent().join("tmp-received-1");
+        let ops = [
+            DiskOp::Create { file: file.clone() },
+            DiskOp::Write { file: file.clone(), offset: 0, data },
+            DiskOp::Sync { file: file.clone() },
+            DiskOp::Rename { from: file.clone(), to: received.clone() },
+            DiskOp::SyncDir { dir: received.parent() },
+        ];
+
+        let result = ops.iter().try_for_each(|op| disk.execute(op));
+        if result.is_err() {
+            _ = disk.execute(&DiskOp::Remove { file });
+        }
+        result
     }
 
     /// Delivers messages until there are none.
