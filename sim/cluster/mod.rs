@@ -42,6 +42,7 @@ mod rot;
 mod run;
 mod scenarios;
 mod services;
+mod snapshots;
 pub(crate) mod standalone;
 mod state;
 mod users;

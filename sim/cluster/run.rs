@@ -12,7 +12,7 @@ use super::fault::{self, ClusterFault};
 use super::state::{State, WALL_CLOCK_START, add_exact_machine};
 use super::{
     auto, clients, disaster_recovery, library, members, prober, proxy, quiet_log, recordings,
-    scenarios, services, watchers,
+    scenarios, services, snapshots, watchers,
 };
 use crate::checkers::invariants::linearizable::SearchStats;
 use crate::checkers::invariants::watch;
@@ -74,6 +74,11 @@ pub(super) fn run(options: Options, keeps_records: bool) -> Report {
     if state.options.has_components() {
         check_unless_failed(&state, || {
             services::check(&state.options, &mut state.trace.borrow_mut())
+        });
+    }
+    if snapshots::is_part_of(&state.options) {
+        check_unless_failed(&state, || {
+            snapshots::check(&state.options, &mut state.trace.borrow_mut())
         });
     }
     if auto::is_part_of(&state.options) {

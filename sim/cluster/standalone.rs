@@ -2,11 +2,12 @@
 //! runs. Their machines have seeded delays, and no faults of their own.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
+use norn_knobs::conditions;
 use norn_node::{Config, Node, NodeInput};
 use norn_raft::Message;
 use norn_server::platform::runtime::disk::Reader;
@@ -20,10 +21,10 @@ use crate::rng::Rng;
 use crate::run_plan::options::Options;
 
 /// Typical network and disk latency within one data centre, in microseconds.
-const LINK_US: u64 = 200;
-const DISK_US: u64 = 1_000;
+pub(super) const LINK_US: u64 = 200;
+pub(super) const DISK_US: u64 = 1_000;
 /// Typical retransmission delay for a message lost on a partitioned link, in microseconds.
-const RESEND_US: u64 = 100_000;
+pub(super) const RESEND_US: u64 = 100_000;
 /// Lines kept of each member's log. Later lines are dropped.
 const LINES_MAX: usize = 10_000;
 /// That of the main thread, which runs the seed's cluster.
@@ -44,17 +45,35 @@ pub(super) fn run_world<T: Send, F: Future<Output = T>>(
         std::mem::forget(runtime);
         result
     };
-    std::thread::scope(|scope| {
+
+    // Each thread records the conditions that it reaches for itself.
+    let is_recording = conditions::is_recording();
+    let run_and_record = || {
+        if !is_recording {
+            return (run(), BTreeSet::new());
+        }
+
+        let mut result = None;
+        let reached = conditions::collect(|| result = Some(run()));
+        (result.expect("it has run"), reached)
+    };
+
+    let (result, reached) = std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
-        thread.spawn_scoped(scope, run).expect("a thread").join().expect("panics are caught")
-    })
+        let thread = thread.spawn_scoped(scope, run_and_record).expect("a thread");
+        thread.join().expect("panics are caught")
+    });
+
+    reached.into_iter().for_each(conditions::record);
+    result
 }
 
-/// Starts a member of a cluster on these machines.
-pub(crate) fn start_member(member: Host, machines: Range<Host>) {
+/// The flags of a member of a cluster on these machines.
+pub(super) fn flags(member: Host, machines: Range<Host>) -> Vec<String> {
     let url = |member: usize, port: u16| format!("http://{}:{port}", address(member));
     let all: Vec<String> = machines.map(|n| format!("n{n}={}", url(n, 2380))).collect();
-    let args = vec![
+
+    vec![
         format!("--name=n{member}"),
         format!("--data-dir=n{member}"),
         format!("--listen-client-urls={}", url(member, channel::CLIENT_PORT)),
@@ -62,7 +81,13 @@ pub(crate) fn start_member(member: Host, machines: Range<Host>) {
         format!("--listen-peer-urls={}", url(member, 2380)),
         format!("--initial-advertise-peer-urls={}", url(member, 2380)),
         format!("--initial-cluster={}", all.join(",")),
-    ];
+    ]
+}
+
+/// Starts a member of a cluster on these machines.
+pub(crate) fn start_member(member: Host, machines: Range<Host>) {
+    let args = flags(member, machines);
+
     world::start(member, &format!("n{member}"), move || async move {
         if let Err(refusal) = members::run_nornd(args).await {
             panic!("a member's flags were refused: {refusal}");

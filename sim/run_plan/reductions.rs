@@ -9,13 +9,15 @@ pub(crate) const CLUSTER: &str = "cluster";
 /// The same for the two worlds of members that manage themselves.
 pub(crate) const CONTROLLER: &str = "controller";
 pub(crate) const ACCIDENTS: &str = "accidents";
+/// The same for the world in which servers transfer a snapshot.
+pub(crate) const SNAPSHOTS: &str = "snapshots";
 /// The same for the outages, and for the cluster tier's scenarios and disaster recovery. These take
 /// most of the CPU time after the fault phase.
 pub(crate) const OUTAGES: &str = "outages";
 pub(crate) const SCENARIOS: &str = "scenarios";
 pub(crate) const DISASTERS: &str = "disasters";
-pub(crate) const PARTS: [&str; 8] =
-    [CLUSTER, COMPONENTS, KNOBS, CONTROLLER, ACCIDENTS, OUTAGES, SCENARIOS, DISASTERS];
+pub(crate) const PARTS: [&str; 9] =
+    [CLUSTER, COMPONENTS, KNOBS, CONTROLLER, ACCIDENTS, SNAPSHOTS, OUTAGES, SCENARIOS, DISASTERS];
 
 /// What a run omits; by default nothing. Lists name the parts that are kept, by their index in draw
 /// order.
