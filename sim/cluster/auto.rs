@@ -36,8 +36,9 @@ use crate::run_plan::options::Options;
 use crate::run_plan::reductions::{ACCIDENTS, CLUSTER, COMPONENTS, CONTROLLER};
 use crate::workload;
 
-/// One seed in so many has this world too, which costs about as much as its cluster.
-const SEED_INTERVAL: u64 = 4;
+/// One seed in so many has these worlds too. They cost less than its cluster, and no other part
+/// reaches the conditions of a bootstrap or a recovery.
+const SEED_INTERVAL: u64 = 2;
 /// Steps before a failure that its report shows.
 const REPORTED_STEPS: usize = 40;
 /// Typical pause between two writes, in microseconds.
@@ -46,7 +47,7 @@ const WRITE_PAUSE_US: u64 = 60_000;
 /// With `--less off=cluster,components`, every seed has this world and nothing else.
 pub(super) fn is_part_of(options: &Options) -> bool {
     let is_alone = [CLUSTER, COMPONENTS].iter().all(|part| options.less.off.contains(part));
-    is_alone || (options.seed.is_multiple_of(SEED_INTERVAL) && options.overlap().is_none())
+    is_alone || options.seed.is_multiple_of(SEED_INTERVAL)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
