@@ -9,6 +9,8 @@ use crate::run_plan::focus::Focus;
 const MARKER: &str = "sometimes!(";
 /// The folders of `src` whose code the simulator runs.
 const MARKED_CRATES: [&str; 6] = ["support/advice", "mvcc", "node", "raft", "server", "storage"];
+/// The file in this package that says why an hour of seeds may not reach a condition.
+const REASONS_FILE: &str = "rare_conditions.txt";
 
 /// A marker in the source.
 #[derive(Debug)]
@@ -16,6 +18,8 @@ struct Condition {
     name: String,
     /// Relative to `src`.
     file: PathBuf,
+    /// Why a sweep may not reach it.
+    reason: Option<String>,
 }
 
 /// What one seed has cost and reached.
@@ -29,6 +33,7 @@ pub(super) struct SeedYield {
 /// reaches leaves no other trace.
 fn find_all() -> Result<Vec<Condition>, String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../src");
+    let mut reasons = read_reasons()?;
     let mut conditions = Vec::new();
 
     for entry in MARKED_CRATES.iter().flat_map(|name| walkdir::WalkDir::new(root.join(name))) {
@@ -40,10 +45,27 @@ fn find_all() -> Result<Vec<Condition>, String> {
         let source =
             fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
         let file = path.strip_prefix(&root).expect("it was found there");
-        let condition = |name: &str| Condition { name: name.to_owned(), file: file.to_owned() };
-        conditions.extend(names_in(&source).map(condition));
+
+        for name in names_in(&source) {
+            let reason = reasons.remove(name);
+            conditions.push(Condition { name: name.to_owned(), file: file.to_owned(), reason });
+        }
     }
-    Ok(conditions)
+
+    match reasons.into_keys().next() {
+        Some(name) => Err(format!("{REASONS_FILE} lists {name:?}, but no marker has that name")),
+        None => Ok(conditions),
+    }
+}
+
+/// Each line has the name of a condition, a colon, and the reason.
+fn read_reasons() -> Result<BTreeMap<String, String>, String> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(REASONS_FILE);
+    let text = fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+
+    let lines = text.lines().filter(|line| !line.starts_with('#'));
+    let reasons = lines.filter_map(|line| line.split_once(": "));
+    Ok(reasons.map(|(name, reason)| (name.to_owned(), reason.to_owned())).collect())
 }
 
 /// The name of a marker is its first string.
@@ -65,6 +87,10 @@ pub(super) fn print(yields: &[SeedYield]) {
     println!("{:>7}  condition", "seeds");
     for condition in &conditions {
         println!("{:>7}  {} ({})", seeds(condition), condition.name, condition.file.display());
+
+        if let Some(reason) = condition.reason.as_ref().filter(|_| seeds(condition) == 0) {
+            println!("{:>7}    known: {reason}", "");
+        }
     }
 
     let reached = conditions.iter().filter(|condition| seeds(condition) > 0).count();
@@ -145,7 +171,7 @@ mod tests {
     fn every_condition_has_its_own_plain_name() {
         let mut files = BTreeMap::new();
 
-        for Condition { name, file } in find_all().unwrap() {
+        for Condition { name, file, .. } in find_all().unwrap() {
             assert!(!name.contains(['\\', '\n']), "{}: {name}", file.display());
             assert_eq!(files.insert(name.clone(), file), None, "{name}");
         }
