@@ -578,7 +578,7 @@ pub const FLAGS: &[Flag] = &[
         "memory-budget",
         FlagKind::Text,
         "",
-        "Norn only: limit on the memory held for clients, such as 512MB (default: a quarter of the cgroup's or machine's memory, at most 4GiB).",
+        "Norn only: target for the memory held for clients, such as 512MB (default: a quarter of the cgroup's or machine's memory, at most 4GiB).",
     ),
     flag(
         "max-keys-per-prefix",
