@@ -374,8 +374,18 @@ impl<R: Reader> Node<R> {
     /// transfer, and while too much is uncommitted.
     fn propose(&mut self) {
         let can_forward = self.can_propose_forwarded();
-        let Node { turn, log, state, liveness, calls, membership, .. } = self;
+        let Node { turn, log, state, liveness, calls, membership, leases, .. } = self;
         membership.publish(turn, &log.raft, state, &mut calls.proposals);
+
+        // Raft reports a change of role only later in this turn, but it may already know the new
+        // leader, which must not get the revocations that this member has queued.
+        if state.lessor.is_primary() && !log.raft.is_leader() {
+            sometimes!(
+                "a leader is deposed with queued proposals",
+                calls.proposals.queued_count() > 0
+            );
+            leases.on_leadership_lost(turn, state, &mut calls.proposals);
+        }
 
         while can_forward && let Some(message) = calls.forwarded.pop(turn, &log.raft) {
             log.step_peer(turn, message);
