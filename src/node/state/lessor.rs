@@ -457,6 +457,9 @@ impl Lessor {
         let expired = self.take_from_backlog();
         for id in &expired {
             if let Some(lease) = self.leases.get_mut(id) {
+                let has_expired = lease.expires.is_some_and(|expires| expires <= now);
+                debug_assert!(has_expired, "lease {id} is revoked before {:?}", lease.expires);
+
                 schedule(&mut self.due, &mut lease.due, *id, Some(now + retry_ms));
             }
         }
