@@ -90,12 +90,16 @@ async fn pause_json_watch(member: usize) -> Result<WatchStream, CallError> {
 }
 
 async fn resume(mut paused: WatchStream) -> Result<(), CallError> {
+    let has_compactions = state().options.setting.compacts_after_s > 0;
+
     let mut events = 0;
     while events < PAUSED_EVENTS {
-        // An automatic compaction may have overtaken it, also in the middle of a response.
+        // An automatic compaction may have overtaken it, also in the middle of a response. HTTP/1.1
+        // then has no way to send a status, so the member closes the connection.
         events += match paused.recv().await {
             Ok(Some(response)) if response.compact_revision > 0 => PAUSED_EVENTS,
             Err(CallError::Status(text)) if text.contains("was compacted") => PAUSED_EVENTS,
+            Err(CallError::Silence) if has_compactions => PAUSED_EVENTS,
             received => received?.ok_or(CallError::Silence)?.events.len(),
         };
     }
