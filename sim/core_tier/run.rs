@@ -9,7 +9,7 @@ use crate::event_log::history::{CheckResult, Failure, Outcome};
 use crate::event_log::tally::EventCounts;
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;
-use crate::run_plan::reductions::CLUSTER;
+use crate::run_plan::reductions::{CLUSTER, KNOBS};
 
 /// Time in which a recovered cluster must respond to all calls, however much work it has.
 const RESPONSE_TIMEOUT_US: u64 = 300_000_000;
@@ -43,8 +43,15 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
     let mut effort = SearchStats::default();
 
     if world.options.has_components() {
-        for component in [raft_runs::run_all, store_runs::run_all, subsystems::run_all] {
-            match component(world.options.seed) {
+        let seed = world.options.seed;
+        let has_knobs = !world.options.less.off.contains(&KNOBS);
+
+        for result in [
+            raft_runs::run_all(seed),
+            store_runs::run_all(seed),
+            subsystems::run_all(seed, has_knobs),
+        ] {
+            match result {
                 Ok(hash) => world.trace.fold(hash),
                 Err(failure) => world.fail(failure),
             }

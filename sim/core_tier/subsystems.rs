@@ -28,6 +28,8 @@ use crate::rng::{Rng, mix};
 
 /// Steps before a failure that its report shows.
 const REPORTED_STEPS: usize = 40;
+/// Of 256 knobs, so many are tiny. A case is too short to reach most production values.
+const TINY_KNOBS: [u8; 4] = [64, 128, 192, 255];
 
 struct Subsystem {
     name: &'static str,
@@ -110,7 +112,7 @@ impl Steps {
 }
 
 /// Runs the cases of a seed. Returns a hash of what they did.
-pub(crate) fn run_all(seed: u64) -> Result<u64, Failure> {
+pub(crate) fn run_all(seed: u64, has_knobs: bool) -> Result<u64, Failure> {
     let mut hash = 0;
 
     for Subsystem { name, invariant, cases_per_seed, run } in SUBSYSTEMS {
@@ -118,6 +120,10 @@ pub(crate) fn run_all(seed: u64) -> Result<u64, Failure> {
         let mut rng = Rng::new(name.bytes().fold(seed, |seed, byte| mix(seed ^ u64::from(byte))));
 
         for number in 0..cases_per_seed {
+            // Each case has its own knobs, so that a few seeds try many combinations.
+            let tiny_knobs = if has_knobs { *rng.pick(&TINY_KNOBS) } else { 0 };
+            let _knobs = norn_knobs::randomize(rng.next(), tiny_knobs);
+
             let mut steps = Steps::default();
             panics::catch(|| run(rng.fork(number), &mut steps)).map_err(|problem| {
                 let last = steps.describe_last();

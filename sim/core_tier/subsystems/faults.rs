@@ -1,6 +1,7 @@
 //! A cluster with small logs and short timeouts, under a random subset of all faults at once.
 
 mod disks;
+mod leaders;
 mod membership;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use norn_node::{CallId, Config, Error, Method, Node, NodeInput};
 use norn_proto::etcdserverpb as pb;
-use norn_storage::DiskQueue;
+use norn_storage::{DiskQueue, MemDisk};
 
 use self::membership::RequestedChanges;
 use super::Steps;
@@ -44,13 +45,17 @@ pub(super) enum Step {
     FillDisk,
     FailDisk,
     ChangeMembership,
+    DeposeLeader,
+    LeaveBehind,
+    ProbePowerLoss,
+    CompareMembers,
 }
 
 /// Each step with its weight. A case leaves out or triples some of the faults.
-const WEIGHTS: [(Step, u64); 19] = [
+const WEIGHTS: [(Step, u64); 23] = [
     (Step::DeliverSome, 30),
     (Step::DeliverAll, 15),
-    (Step::CompleteWrite, 10),
+    (Step::CompleteWrite, 20),
     (Step::Wait, 20),
     (Step::Reorder, 4),
     (Step::Lose, 4),
@@ -63,10 +68,14 @@ const WEIGHTS: [(Step, u64); 19] = [
     (Step::MissPageCache, 1),
     (Step::DelayTransfers, 2),
     (Step::LoseDatabase, 1),
-    (Step::MoveLeader, 2),
+    (Step::MoveLeader, 4),
     (Step::FillDisk, 2),
     (Step::FailDisk, 1),
     (Step::ChangeMembership, 3),
+    (Step::DeposeLeader, 2),
+    (Step::LeaveBehind, 2),
+    (Step::ProbePowerLoss, 3),
+    (Step::CompareMembers, 6),
 ];
 /// The steps before this one in [`WEIGHTS`] are not faults.
 const FIRST_FAULT: usize = 4;
@@ -108,6 +117,7 @@ pub(super) struct FaultyCluster<'a> {
     fast_queues: BTreeMap<u64, DiskQueue>,
     /// The members for whose disk an error is planned.
     failing_disks: BTreeSet<u64>,
+    former_leader: Option<u64>,
     changes: RequestedChanges,
     /// Calls that may have any response, but must get one.
     unchecked_calls: Vec<Call>,
@@ -145,6 +155,7 @@ impl<'a> FaultyCluster<'a> {
             incarnations: BTreeMap::new(),
             fast_queues: BTreeMap::new(),
             failing_disks: BTreeSet::new(),
+            former_leader: None,
             changes: RequestedChanges::for_size(size),
             unchecked_calls: Vec::new(),
             weights,
@@ -180,6 +191,16 @@ impl<'a> FaultyCluster<'a> {
 
         let prefers_leader = !leaders.is_empty() && self.rng.chance_permille(500);
         *self.rng.pick(if prefers_leader { &leaders } else { &running })
+    }
+
+    /// The member that a fault hits. Half of the time it is one that is installing a snapshot.
+    fn draw_victim(&mut self) -> u64 {
+        let installing = self.running().find(|id| self.cluster.node(*id).is_installing_snapshot());
+
+        match installing {
+            Some(member) if self.rng.chance_permille(500) => member,
+            _ => self.draw_member(),
+        }
     }
 
     pub(super) fn call(&mut self, member: u64, method: Method, body: &impl prost::Message) -> Call {
@@ -259,14 +280,14 @@ impl<'a> FaultyCluster<'a> {
     /// Takes one random step: some progress, or a fault.
     pub(super) fn step(&mut self) {
         let (step, _) = WEIGHTS[weighted_index(&mut self.rng, &self.weights)];
-        let member = self.draw_member();
+        let member = self.draw_victim();
         let other = *self.rng.pick(&self.members);
         let position = self.rng.below(self.cluster.network.len().max(1) as u64) as usize;
 
         match step {
             Step::DeliverSome => (0..=position).for_each(|_| _ = self.cluster.deliver()),
             Step::DeliverAll => self.deliver_all(),
-            Step::CompleteWrite => self.complete_write(member),
+            Step::CompleteWrite => self.complete_write(),
             Step::Wait => self.wait_for_a_timeout(),
             Step::Reorder => self.cluster.network.rotate_left(position),
             Step::Lose => _ = self.cluster.network.remove(position),
@@ -301,17 +322,28 @@ impl<'a> FaultyCluster<'a> {
             }
             Step::DelayTransfers => self.cluster.delays_snapshots = true,
             Step::LoseDatabase => self.cluster.loses_next_database = true,
-            Step::MoveLeader => {
-                self.record("move leader to", other);
-                let request = pb::MoveLeaderRequest { target_id: other };
-
-                // As in etcd, this call waits for as long as its client does.
-                self.call(member, Method::MoveLeader, &request);
-            }
+            Step::MoveLeader => self.move_leader(member, other),
+            Step::DeposeLeader => self.depose_leader(),
+            Step::ProbePowerLoss => self.probe_power_loss(member),
+            Step::CompareMembers => self.compare_with_peer(self.cluster.node(member)),
+            Step::LeaveBehind => self.leave_behind(member),
         }
 
         self.restart_failed_members();
         self.follow_membership();
+        self.probe_installed_snapshots();
+    }
+
+    /// Compares a member with another one that has applied the same entries, if there is one.
+    fn compare_with_peer(&self, node: &Node<MemDisk>) {
+        let mut others = self.running().map(|id| self.cluster.node(id));
+        let is_peer = |other: &&Node<MemDisk>| {
+            other.applied() == node.applied() && !std::ptr::eq(*other, node)
+        };
+
+        if let Some(peer) = others.find(is_peer) {
+            assert_same_state(node, peer);
+        }
     }
 
     /// Delivers messages, and completes the writes that are not slow, until neither are left.
@@ -409,13 +441,8 @@ impl<'a> FaultyCluster<'a> {
         self.run_until("a settled cluster", FaultyCluster::is_settled);
 
         let mut nodes = self.running().map(|id| self.cluster.node(id));
-        let expected = nodes.next().expect("a member leads").state_rows();
-
-        for rows in nodes.map(Node::state_rows) {
-            for name in rows.keys().chain(expected.keys()) {
-                assert_eq!(rows.get(name), expected.get(name), "members differ in {name:?}");
-            }
-        }
+        let first = nodes.next().expect("a member leads");
+        nodes.for_each(|node| assert_same_state(node, first));
     }
 
     /// Whether a leader serves, and all members have applied its whole log.
@@ -452,6 +479,16 @@ impl<'a> FaultyCluster<'a> {
     }
 }
 
+/// Compares two members that have applied the same entries.
+fn assert_same_state(one: &Node<MemDisk>, other: &Node<MemDisk>) {
+    let rows = one.state_rows();
+    let other_rows = other.state_rows();
+
+    for name in rows.keys().chain(other_rows.keys()) {
+        assert_eq!(rows.get(name), other_rows.get(name), "members differ in {name:?}");
+    }
+}
+
 /// Logs so small that a member which misses a few entries needs the WAL, or a snapshot.
 fn draw_settings(rng: &mut Rng, config: &mut Config) {
     config.tick_ms = TICK_MS;
@@ -466,7 +503,7 @@ fn draw_settings(rng: &mut Rng, config: &mut Config) {
     config.snapshot_count = *rng.pick(&[4, 10, 1_000]);
     config.checkpoint_interval_ms = *rng.pick(&[0, 1_000]);
 
-    config.wal_segment_bytes = *rng.pick(&[2_048, 4_096, 16_384]);
+    config.wal_segment_bytes = *rng.pick(&[512, 2_048, 4_096, 16_384]);
     config.wal_spare_pieces = 1;
     config.wals_max = *rng.pick(&[1, 5]);
     config.revlog_segment_bytes = *rng.pick(&[2_048, 1 << 20]);
@@ -483,7 +520,7 @@ fn draw_settings(rng: &mut Rng, config: &mut Config) {
     if rng.chance_permille(300) {
         config.limits.unwritten_bytes = *rng.pick(&[500, 20_000]);
         config.limits.unapplied_bytes = *rng.pick(&[2_000, 20_000]);
-        config.limits.uncommitted_bytes = *rng.pick(&[2_000, 20_000]);
+        config.limits.uncommitted_bytes = *rng.pick(&[500, 2_000, 20_000]);
         config.limits.inflight_bytes = *rng.pick(&[500, 5_000]);
     }
 }

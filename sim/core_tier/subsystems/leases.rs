@@ -12,6 +12,8 @@ use super::faults::{Call, FaultyCluster, Outcome};
 use crate::rng::Rng;
 
 const STEPS: usize = 80;
+/// More than a leader revokes at once, if that knob is tiny.
+const LEASES_MAX: u64 = 16;
 
 struct Lease {
     id: i64,
@@ -32,13 +34,17 @@ struct Renewal {
 pub(super) fn run(rng: Rng, steps: &mut Steps) {
     let faulty = &mut FaultyCluster::start(rng, steps, 3, |_, _| {});
 
-    let count = faulty.rng.between(2, 6).cast_signed();
-    let mut leases: Vec<Lease> = (1..=count).map(|id| grant(faulty, id)).collect();
+    let count = faulty.rng.between(2, LEASES_MAX).cast_signed();
+    let ttl_max = *faulty.rng.pick(&[2, 5, 10]);
+    let mut leases: Vec<Lease> = (1..=count).map(|id| grant(faulty, id, ttl_max)).collect();
     let mut renewals = Vec::new();
 
     for _ in 0..STEPS {
         if faulty.rng.chance_permille(400) {
-            renewals.push(renew(faulty, &leases));
+            // A client that has lost its connection renews all its leases at once.
+            for _ in 0..*faulty.rng.pick(&[1, 1, leases.len()]) {
+                renewals.push(renew(faulty, &leases));
+            }
         } else {
             faulty.step();
         }
@@ -56,10 +62,10 @@ pub(super) fn run(rng: Rng, steps: &mut Steps) {
     observe(faulty, &mut leases, &mut renewals);
 }
 
-/// Grants a lease, attaches a key to it, and lets it age by a tick.
-fn grant(faulty: &mut FaultyCluster, id: i64) -> Lease {
+/// Grants a lease, attaches a key to it, and may let it age by a tick.
+fn grant(faulty: &mut FaultyCluster, id: i64, ttl_max: u64) -> Lease {
     let member = faulty.draw_member();
-    let request = pb::LeaseGrantRequest { id, ttl: faulty.rng.between(1, 5).cast_signed() };
+    let request = pb::LeaseGrantRequest { id, ttl: faulty.rng.between(1, ttl_max).cast_signed() };
 
     let sent = faulty.cluster.now;
     let granted: pb::LeaseGrantResponse =
@@ -68,8 +74,10 @@ fn grant(faulty: &mut FaultyCluster, id: i64) -> Lease {
     let put = pb::PutRequest { key: key_of(id).into(), lease: id, ..Default::default() };
     let written: pb::PutResponse = faulty.call_and_wait(member, Method::Put, &put);
 
-    faulty.tick();
-    faulty.cluster.deliver_all();
+    if faulty.rng.chance_permille(300) {
+        faulty.tick();
+        faulty.cluster.deliver_all();
+    }
 
     let revision = written.header.unwrap().revision;
     Lease { id, revision, promised_until: after_ttl(sent, granted.ttl), revoked_at: None }

@@ -24,9 +24,13 @@ const MARKERS: Range<&str> = "marker-".."marker.";
 
 #[derive(Clone, Debug)]
 enum Operation {
-    Put { key: Bytes, value: Bytes },
+    Put {
+        key: Bytes,
+        value: Bytes,
+    },
     Delete(Range<Bytes>),
-    Read(Range<Bytes>),
+    /// At a revision, or with 0 of the state that the transaction has made so far.
+    Read(Range<Bytes>, i64),
 }
 
 /// What the clients know when a call begins, or when it ends.
@@ -60,7 +64,7 @@ pub(super) struct Transactions {
 impl Transactions {
     pub(super) fn write(&mut self, faulty: &mut FaultyCluster, member: u64) {
         let number = self.writes.len();
-        let operations = draw_operations(&mut faulty.rng, number);
+        let operations = draw_operations(&mut faulty.rng, number, self.known.revision);
 
         let marker = pb::PutRequest { key: marker(number), ..Default::default() };
         let mut success = vec![request_op(Request::RequestPut(marker))];
@@ -230,7 +234,8 @@ impl Exchange<Vec<Operation>> {
         let apply = |operation: &Operation| match operation.clone() {
             Operation::Put { key, value } => Vec::from_iter(history.put(revision, key, value)),
             Operation::Delete(range) => history.delete(revision, &range),
-            Operation::Read(range) => history.read(&range, revision),
+            Operation::Read(range, 0) => history.read(&range, revision),
+            Operation::Read(range, earlier) => history.read(&range, earlier),
         };
         let expected: Vec<Vec<KeyValue>> = self.request.iter().map(apply).collect();
 
@@ -299,9 +304,10 @@ impl Operation {
                 range_end: range.end,
                 prev_kv: true,
             }),
-            Operation::Read(range) => Request::RequestRange(pb::RangeRequest {
+            Operation::Read(range, revision) => Request::RequestRange(pb::RangeRequest {
                 key: range.start,
                 range_end: range.end,
+                revision,
                 ..Default::default()
             }),
         };
@@ -311,17 +317,19 @@ impl Operation {
     }
 }
 
-/// Some of these transactions are refused, because they put a key twice or after its deletion.
-fn draw_operations(rng: &mut Rng, number: usize) -> Vec<Operation> {
+/// Some of these transactions are refused, because they put a key twice or after its deletion, or
+/// read a revision that has been compacted. `revision` is the newest one that is known.
+fn draw_operations(rng: &mut Rng, number: usize, revision: i64) -> Vec<Operation> {
     let mut operations = Vec::new();
 
     for _ in 0..rng.between(1, OPERATIONS_MAX) {
         let range = key_history::draw_range(rng);
         let value = Bytes::from(vec![number as u8; *rng.pick(&[1, 1, 100, 700])]);
 
-        operations.push(match rng.below(6) {
+        operations.push(match rng.below(7) {
             0 => Operation::Delete(range),
-            1 => Operation::Read(range),
+            1 => Operation::Read(range, 0),
+            2 => Operation::Read(range, (revision - rng.below(3).cast_signed()).max(1)),
             _ => Operation::Put { key: range.start, value },
         });
     }

@@ -1,10 +1,16 @@
 //! Disks that are slow, full or failing, and crashes, also during the next start.
 
-use norn_node::{Node, NodeInput};
+use norn_node::{Host, Node, NodeEvent, NodeInput};
+use norn_raft::Index;
 use norn_storage::DiskQueue;
 
 use super::FaultyCluster;
-use crate::core_tier::subsystems::test_cluster::complete_writes;
+use crate::core_tier::subsystems::test_cluster::{NodeOutputs, complete_writes};
+
+/// A probe takes as long as several other steps.
+const PROBE_PERMILLE: u64 = 400;
+/// Most batches are shorter.
+const BATCH_OPERATIONS_MAX: u64 = 10;
 
 impl FaultyCluster<'_> {
     /// Makes the writes of one queue, or of both, wait for [`FaultyCluster::complete_write`].
@@ -18,15 +24,71 @@ impl FaultyCluster<'_> {
         };
     }
 
-    pub(super) fn complete_write(&mut self, member: u64) {
-        let disk = &self.cluster.disks[&member];
-        let queues = [DiskQueue::Log, DiskQueue::Bulk];
-        let waiting: Vec<_> = queues.into_iter().filter(|queue| disk.waiting(*queue) > 0).collect();
-
-        if !waiting.is_empty() {
-            disk.complete_next(*self.rng.pick(&waiting));
+    /// Completes one of the batches that wait, at any member.
+    pub(super) fn complete_write(&mut self) {
+        let queues = self.running().flat_map(|id| [(id, DiskQueue::Log), (id, DiskQueue::Bulk)]);
+        let waiting: Vec<_> =
+            queues.filter(|(id, queue)| self.cluster.disks[id].waiting(*queue) > 0).collect();
+        if waiting.is_empty() {
+            return;
         }
+
+        // The states within a batch are the shortest, so a probe looks at one of them.
+        let (member, queue) = *self.rng.pick(&waiting);
+        if self.rng.chance_permille(PROBE_PERMILLE) {
+            self.begin_batch(member, queue);
+            self.probe_power_loss(member);
+        }
+
+        self.cluster.disks[&member].complete_next(queue);
         self.cluster.input(member, NodeInput::Wake);
+    }
+
+    /// Runs the first few operations that wait in a queue.
+    fn begin_batch(&mut self, member: u64, queue: DiskQueue) {
+        for _ in 0..self.rng.below(BATCH_OPERATIONS_MAX) {
+            self.cluster.disks[&member].step(queue);
+        }
+    }
+
+    /// Starts a member on a copy of its disk that has lost power. The member itself runs on, so a
+    /// case can try many more power losses than it could survive.
+    pub(super) fn probe_power_loss(&mut self, member: u64) {
+        if self.damaged.contains(&member) || self.is_removed(member) {
+            return;
+        }
+        self.record("probe power loss", member);
+
+        let mut disk = self.cluster.disks[&member].snapshot_image();
+        disk.crash(self.rng.next());
+
+        let reader = disk.clone();
+        let config = self.cluster.configs[&member].clone();
+        let opened = Node::open(&mut disk, reader, config, self.cluster.now);
+        let node = opened.expect("a member starts after a power loss");
+
+        // The first turn replays the committed entries.
+        let mut host = Host::for_large_reads(node, disk);
+        host.run_turn(self.cluster.now, [NodeInput::Wake], &mut NodeOutputs::default());
+
+        let raft = host.node().raft();
+        let indexes = (raft.first_index().0 - 1..=raft.last_index().0).map(Index);
+        assert!(indexes.filter_map(|index| raft.term_at(index)).is_sorted(), "a term falls");
+
+        self.compare_with_peer(host.node());
+    }
+
+    /// A snapshot leaves the files in a state that the next append already changes.
+    pub(super) fn probe_installed_snapshots(&mut self) {
+        let is_install = |event: &mut NodeEvent| matches!(event, NodeEvent::Log { text, .. } if *text == "applied snapshot");
+
+        for member in self.running().collect::<Vec<_>>() {
+            let events = &mut self.cluster.nodes.get_mut(&member).expect("it runs").outputs.events;
+
+            if events.extract_if(.., is_install).count() > 0 {
+                self.probe_power_loss(member);
+            }
+        }
     }
 
     /// Completes one write of each queue that is not slow. Returns whether there was any.
@@ -49,6 +111,7 @@ impl FaultyCluster<'_> {
     pub(super) fn fill_disk(&mut self, member: u64) {
         self.record("fill disk", member);
         self.allow_failure(member);
+        self.begin_batch(member, DiskQueue::Bulk);
 
         let disk = &self.cluster.disks[&member];
         let free_bytes_max = *self.rng.pick(&[0, 300, 5_000]);
