@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use norn_node::{CallId, Config, Error, Method, Node, NodeInput};
-use norn_proto::etcdserverpb as pb;
 use norn_storage::{DiskQueue, MemDisk};
 
 use self::membership::RequestedChanges;

@@ -207,11 +207,13 @@ impl StreamedResponse {
                 .map_err(storage_error)?;
             let more = field_bytes(encoded_len(event, previous_len) as u64);
 
+            // The event that ends a fragment counts too, because it promises another fragment.
+            has_overwritten_put |= is_overwritten(store, event);
+
             if bytes > 0 && bytes + more >= fragment_bytes {
                 return Ok(ControlFlow::Break(()));
             }
             bytes += more;
-            has_overwritten_put |= is_overwritten(store, event);
             Ok(ControlFlow::Continue(()))
         })?;
         self.event_bytes = bytes;
@@ -221,6 +223,7 @@ impl StreamedResponse {
             ScanEnd::Paused => return Ok(Step::default()),
             ScanEnd::WouldBlock => return Ok(Step { would_block: true, ..Step::default() }),
             ScanEnd::Complete if bytes == 0 => {
+                debug_assert!(!self.has_begun, "the last fragment has no events");
                 return Ok(Step { is_done: true, ..Step::default() });
             }
             ScanEnd::Complete => None,
