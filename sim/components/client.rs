@@ -1,6 +1,9 @@
 //! `norn-client` against generated members, which may respond to any request with any failure.
 //!
-//! The network has no latency, so the model can demand each request at an exact time and endpoint.
+//! The model checks what users rely on, and does not repeat the client's schedule: a retry comes
+//! within a bound and at the right member, and only a few attempts come without a pause. It demands
+//! an exact time only where the user sets one, such as a deadline. The network has no latency, so a
+//! step that has nothing to wait for must happen at once.
 
 mod calls;
 mod connections;
@@ -10,6 +13,7 @@ mod leases;
 mod locks;
 mod members;
 mod operations;
+mod pace;
 mod streams;
 mod watches;
 
@@ -52,9 +56,4 @@ pub(super) fn run(mut rng: Rng, steps: &mut Vec<String>) -> Check {
     // The client has been dropped, so it must send nothing more and release its resources.
     members.expect_silence(CLEANUP_TIME)?;
     members.check_released()
-}
-
-/// The documented delay before a retry that follows `earlier` delayed retries.
-fn backoff(earlier: u32) -> Duration {
-    Duration::from_millis(25 << earlier.min(4))
 }

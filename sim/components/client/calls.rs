@@ -1,4 +1,4 @@
-//! Unary calls whose attempts fail in any way. The model decides whether, when and where each is
+//! Unary calls whose attempts fail in any way. The model decides whether and where each is
 //! retried, and what its error may claim.
 
 use std::time::Duration;
@@ -9,20 +9,23 @@ use norn_grpc::Reason;
 use norn_grpc::call::{message, timeout};
 use prost::Message as _;
 
-use super::backoff;
 use super::executor::Task;
 use super::failures::{self, Effect, ErrorStatus, UNAVAILABLE, unknown};
 use super::members::{Call, Members, PASSWORD, USER};
 use super::operations::{self, FORWARDED_TOKEN, Operation, REQUEST_BYTES_MAX};
+use super::pace::{Pace, RETRY_DELAY_MAX};
 use crate::components::Check;
 use crate::rng::Rng;
 
 const RESPONSE_BYTES_MAX: usize = 100;
 const AUTH_RETRIES_MAX: u32 = 100;
 const STALLED_ROUNDS_MAX: u32 = 6;
-/// After an unanswered ping: until calls fail over, and until the connection is closed.
-const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(2);
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(6);
+/// How long a call may wait on a silent connection before the client sends a ping.
+const PING_DELAY_MAX: Duration = Duration::from_secs(8);
+/// How long after an unanswered ping a call that can fail over may still wait.
+const FAILOVER_DELAY_MAX: Duration = Duration::from_secs(5);
+/// The configured time from an unanswered ping until the connection is closed.
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(8);
 /// The slowest upload that the client waits for, in bytes per second.
 const UPLOAD_RATE_MIN: usize = 16 << 10;
 /// Longer than any failure takes to be detected.
@@ -85,17 +88,15 @@ struct Failed {
     status: ErrorStatus,
     /// Whether the transport failed, rather than the call.
     is_transport: bool,
-    /// How long the client needs to notice it.
-    delay: Duration,
 }
 
 fn transport(effect: Effect) -> Failed {
     let status = ErrorStatus { effect, ..unknown(UNAVAILABLE, "") };
-    Failed { status, is_transport: true, delay: Duration::ZERO }
+    Failed { status, is_transport: true }
 }
 
 fn responded(status: ErrorStatus) -> Failed {
-    Failed { status, is_transport: false, delay: Duration::ZERO }
+    Failed { status, is_transport: false }
 }
 
 /// The model of the client.
@@ -127,7 +128,8 @@ struct Retries {
 pub(super) fn run(members: &mut Members<'_>) -> Check {
     let has_password = members.rng.chance_permille(500);
     let token = (!has_password && members.rng.chance_permille(300)).then(|| "fixed".to_owned());
-    let wait_for_ready = *members.rng.pick(&[None, None, Some(backoff(0)), Some(backoff(9))]);
+    let wait_for_ready_ms = *members.rng.pick(&[None, None, Some(25), Some(400)]);
+    let wait_for_ready = wait_for_ready_ms.map(Duration::from_millis);
 
     let client = members.client(|mut options| {
         if has_password {
@@ -139,6 +141,7 @@ pub(super) fn run(members: &mut Members<'_>) -> Check {
         if let Some(timeout) = wait_for_ready {
             options = options.wait_for_ready_timeout(timeout);
         }
+        options = options.keep_alive(LONG_TIME, KEEPALIVE_TIMEOUT);
         options.message_limits(REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX)
     })?;
 
@@ -157,7 +160,7 @@ pub(super) fn run(members: &mut Members<'_>) -> Check {
 impl Caller {
     /// Starts a random call, and follows its attempts until it ends.
     fn call(&mut self, members: &mut Members<'_>, client: &Client) -> Check {
-        // No timeout is a multiple of a backoff, so that no retry is due exactly at the deadline.
+        // The timeouts are not round numbers, so that no retry is due exactly at the deadline.
         let timeout_ms = *members.rng.pick(&[None, Some(61), Some(1_234), Some(200_001)]);
         let timeout = timeout_ms.map(Duration::from_millis);
         let client = timeout.map_or(client.without_timeout(), |time| client.with_timeout(time));
@@ -194,29 +197,29 @@ impl Caller {
         // Some calls meet the same reaction many times in a row, to reach the limits on retries.
         let mut reaction = draw_reaction(&mut members.rng);
         let repeat_permille = *members.rng.pick(&[0, 0, 0, 0, 0, 800, 990]);
-        let mut delay = Duration::ZERO;
+        let mut pace = Pace::default();
         loop {
+            pace.check_attempt(members.now())?;
             if failed.is_none() {
-                failed = self.attempt(members, &op, &task, &retries, reaction, delay)?;
+                failed = self.attempt(members, &op, &task, &retries, reaction)?;
             }
             let Some(failure) = failed.take() else { return Ok(()) };
 
             // Once an attempt may have been applied, no error may claim otherwise.
             let status = failure.status;
-            let retry_delay = self.on_failure(members, &op, &mut retries, &failure);
+            let is_retried = self.on_failure(members, &op, &mut retries, &failure);
             let effect =
                 |otherwise| if retries.is_indeterminate { Effect::Unknown } else { otherwise };
-            let Some(retry_delay) = retry_delay else {
-                let result = members.expect_result(&task, failure.delay)?;
+            if !is_retried {
+                let result = members.expect_result(&task, Duration::ZERO)?;
                 return check_error(result, effect(status.effect), &status);
-            };
+            }
 
             // If the deadline comes before the retry, the error must name the last failure.
-            delay = failure.delay + retry_delay;
-            if let Some(time_left) = retries.time_left(members)
-                && time_left < delay
-            {
-                let result = members.expect_result(&task, time_left)?;
+            members.run_until(members.now() + RETRY_DELAY_MAX, |_| task.is_done())?;
+            if let Some(result) = task.take() {
+                require_eq!(Some(members.now()), retries.deadline);
+
                 let last = format!("context deadline exceeded, last: {}", status.text);
                 require!(result.as_ref().is_err_and(|error| error.to_string().contains(&last)));
 
@@ -224,13 +227,14 @@ impl Caller {
                 return check_error(result, effect(Effect::NotSent), &expected);
             }
 
+            require!(retries.deadline.is_none_or(|deadline| members.now() < deadline));
             if !members.rng.chance_permille(repeat_permille) {
                 reaction = draw_reaction(&mut members.rng);
             }
         }
     }
 
-    /// Expects an attempt after `delay`, and reacts to it. Returns `None` if the call has ended.
+    /// Expects an attempt, and reacts to it. Returns `None` if the call has ended.
     fn attempt(
         &mut self,
         members: &mut Members<'_>,
@@ -238,17 +242,14 @@ impl Caller {
         task: &Task<Result<(), Error>>,
         retries: &Retries,
         reaction: Reaction,
-        mut delay: Duration,
     ) -> Check<Option<Failed>> {
-        // The request for a token comes first, and the call follows it without a further delay.
-        if self.needs_token {
-            if let Some(failed) = self.authenticate(members, delay)? {
-                return Ok(Some(failed));
-            }
-            delay = Duration::ZERO;
+        if self.needs_token
+            && let Some(failed) = self.authenticate(members)?
+        {
+            return Ok(Some(failed));
         }
 
-        let mut call = members.expect_call(op.method, delay)?;
+        let mut call = members.expect_call(op.method, Duration::ZERO)?;
         self.check_request(members, &mut call, op, retries)?;
 
         let left = retries.time_left(members);
@@ -282,7 +283,11 @@ impl Caller {
                 members.close(call.link);
                 transport(Effect::Unknown)
             }
-            Reaction::Vanishes if has_time => vanish(members, &call, op, retries)?,
+            // A retry timeout counts from a failure, whose time is not known for a silent member.
+            Reaction::Vanishes if has_time && retries.retry_timeout.is_none() => {
+                vanish(members, &call, op, task, retries)?;
+                transport(Effect::Unknown)
+            }
             Reaction::NeverResponds if left.is_some() => {
                 let left = retries.time_left(members).unwrap_or_default();
                 let result = members.expect_result(task, left)?;
@@ -323,14 +328,10 @@ impl Caller {
         Ok(Some(failed))
     }
 
-    /// Expects a request for a token after `delay`, and sometimes fails it. Such a failure never
-    /// means that the call itself was applied.
-    fn authenticate(
-        &mut self,
-        members: &mut Members<'_>,
-        delay: Duration,
-    ) -> Check<Option<Failed>> {
-        let mut call = members.expect_call("Auth/Authenticate", delay)?;
+    /// Expects a request for a token, and sometimes fails it. Such a failure never means that the
+    /// call itself was applied.
+    fn authenticate(&mut self, members: &mut Members<'_>) -> Check<Option<Failed>> {
+        let mut call = members.expect_call("Auth/Authenticate", Duration::ZERO)?;
         self.link = Some(call.link);
 
         match members.rng.below(30) {
@@ -406,16 +407,16 @@ impl Caller {
         members.expect_failover();
     }
 
-    /// Returns the delay before the next attempt, or `None` if the call must fail.
+    /// Updates the model for a failed attempt, and returns whether the call must be retried.
     fn on_failure(
         &mut self,
         members: &mut Members<'_>,
         op: &Operation,
         retries: &mut Retries,
         failed: &Failed,
-    ) -> Option<Duration> {
+    ) -> bool {
         let status = failed.status;
-        let now = members.now() + failed.delay;
+        let now = members.now();
         let is_learner = status.known_as == Some(EtcdError::NotSupportedForLearner);
         if failed.is_transport || status.code == UNAVAILABLE || is_learner {
             self.abandon(members);
@@ -432,10 +433,7 @@ impl Caller {
         if status.is_token_rejection() && !op.forwards_token && (self.has_password || has_raced) {
             self.needs_token = self.has_password;
             retries.auth_retries += 1;
-
-            // The first retry with a new token has no backoff.
-            let delay = retries.auth_retries.checked_sub(2).map_or(Duration::ZERO, backoff);
-            return (has_time && retries.auth_retries < AUTH_RETRIES_MAX).then_some(delay);
+            return has_time && retries.auth_retries < AUTH_RETRIES_MAX;
         }
 
         let count = members.order.len() as u32;
@@ -460,13 +458,7 @@ impl Caller {
             Effect::Rejected => is_transient,
             Effect::Unknown => is_transient && op.idempotency != Idempotency::Never,
         };
-
-        // The client backs off only after a whole round through the members.
-        let delay = match retries.attempts % count {
-            0 => backoff(retries.attempts / count - 1),
-            _ => Duration::ZERO,
-        };
-        (is_retried && has_time).then_some(delay)
+        is_retried && has_time
     }
 }
 
@@ -476,32 +468,33 @@ impl Retries {
     }
 }
 
-/// Makes the connection silent. The client must notice by a ping that is not acknowledged.
+/// Makes the connection silent, and waits until the client has noticed by an unanswered ping.
 fn vanish(
     members: &mut Members<'_>,
     call: &Call,
     op: &Operation,
+    task: &Task<Result<(), Error>>,
     retries: &Retries,
-) -> Check<Failed> {
+) -> Check {
     let start = members.now();
-    let link = &mut members.links[call.link];
-    link.is_silent = true;
+    members.links[call.link].is_silent = true;
+    members.expect_ping(call.link, Duration::ZERO, PING_DELAY_MAX)?;
 
-    let is_recent = link.pings[1..].last().is_some_and(|at| start - *at < LONG_TIME);
-    let latest = Duration::from_secs(if is_recent { 6 } else { 2 });
-    members.expect_ping(call.link, Duration::ZERO, latest)?;
-
-    // A call that may be retried fails over early. Any other waits until the connection is closed.
-    let upload = Duration::from_secs(((op.request.len() + 5) / UPLOAD_RATE_MIN) as u64);
-    let can_fail_over = op.idempotency != Idempotency::Never && members.order.len() > 1;
-    let delay = if !can_fail_over {
-        KEEPALIVE_TIMEOUT + upload
-    } else if retries.attempts == 0 {
-        UNRESPONSIVE_AFTER
+    // A call that may be retried fails over early, but a retry first gets the time to upload. Any
+    // other call waits until the connection is closed.
+    let upload = Duration::from_secs((op.request.len() / UPLOAD_RATE_MIN) as u64);
+    let (earliest, latest) = if op.idempotency != Idempotency::Never && members.order.len() > 1 {
+        let grace = if retries.attempts > 0 { upload } else { Duration::ZERO };
+        (start + grace, members.now() + FAILOVER_DELAY_MAX)
     } else {
-        UNRESPONSIVE_AFTER.max(upload.saturating_sub(members.now() - start))
+        let closed_at = members.now() + KEEPALIVE_TIMEOUT + upload;
+        (closed_at, closed_at + RETRY_DELAY_MAX)
     };
-    Ok(Failed { delay, ..transport(Effect::Unknown) })
+
+    members.run_until(latest, |_| task.is_done())?;
+    require!(task.is_done() || members.has_request());
+    require!(members.now() >= earliest);
+    Ok(())
 }
 
 /// Checks a call's error, and what it claims about the call's effect. An empty text in `expected`

@@ -4,20 +4,21 @@ use std::time::Duration;
 
 use norn_client::{Error, Options};
 
-use super::backoff;
 use super::executor::Port;
-use super::members::{Call, Members, PASSWORD, USER};
+use super::members::{Members, PASSWORD, USER};
+use super::pace::RETRY_DELAY_MAX;
 use super::watches::created;
 use crate::components::Check;
 
-/// How long an endpoint that drops packets delays the next.
+/// The documented time for which an endpoint that drops packets delays the next.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(300);
-const REDIAL_INTERVAL: Duration = Duration::from_secs(2);
+/// How long endpoints that drop packets may delay the connection to another that is back.
+const RECONNECT_DELAY_MAX: Duration = Duration::from_secs(5);
 /// A timeout of zero stands for this one.
 const TIMEOUT_IF_ZERO: Duration = Duration::from_secs(20);
 const KEEPALIVE_TIME_MIN: Duration = Duration::from_secs(10);
-/// The client checks its connections at this interval.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How much later than configured a ping may come.
+const PING_LATENESS_MAX: Duration = Duration::from_secs(2);
 /// Long-lived streams on the connection that unary calls use.
 const PRIMARY_STREAMS_MAX: usize = 16;
 
@@ -50,27 +51,23 @@ pub(super) fn dial(members: &mut Members<'_>) -> Check {
 
     // Calls without a timeout wait until a member is back.
     let tasks = [(); 3].map(|()| members.executor.spawn(client.put("k", "v")));
-    let mut call_after_outage = None;
+    let mut delay_max = Duration::ZERO;
     if is_all_down {
-        call_after_outage = Some(end_outage(members, &ports, tasks.len(), dial_timeout)?);
+        delay_max = end_outage(members, &ports, tasks.len(), dial_timeout)?;
     }
 
     // The client skips the members that are down. Only those that drop packets cost time.
-    let mut delay = Duration::ZERO;
     while members.executor.world.lock().ports[members.order[0]] != Port::Accepts {
         if ports[members.order[0]] == Port::DropsPackets {
-            delay += ATTEMPT_DELAY;
+            delay_max += ATTEMPT_DELAY;
         }
         members.expect_failover();
     }
-    let mut call = match call_after_outage {
-        Some(call) => call,
-        None => members.expect_call("Auth/Authenticate", delay)?,
-    };
 
+    let mut call = members.expect_call("Auth/Authenticate", delay_max)?;
     let token = members.issue_token(&mut call)?;
     for _ in &tasks {
-        let mut put = members.expect_call_within("KV/Put", backoff(9))?;
+        let mut put = members.expect_call("KV/Put", RETRY_DELAY_MAX)?;
         require_eq!((put.link, put.header("token")), (call.link, Some(&token[..])));
         members.respond(&mut put, &());
     }
@@ -86,34 +83,29 @@ pub(super) fn dial(members: &mut Members<'_>) -> Check {
     Ok(())
 }
 
-/// Lets an outage of all members last for a while, and then brings one member back. Returns the
-/// first call that reaches it.
+/// Lets an outage of all members last for a while, and then brings one member back. Returns how
+/// long the client may take to dial again.
 fn end_outage(
     members: &mut Members<'_>,
     ports: &[Port],
     waiting_calls: usize,
     dial_timeout: Duration,
-) -> Check<Call> {
+) -> Check<Duration> {
     let count = ports.len();
-    let backoff_max = backoff(9);
 
     // The client must not dial in a busy loop.
     let outage = Duration::from_millis(members.rng.between(1, 10_000));
     members.expect_silence(outage)?;
-    let rounds = 20 + outage.div_duration_f32(backoff_max) as usize;
+    let rounds = 20 + outage.as_millis() as usize / 100;
     require!(members.executor.world.lock().dials <= waiting_calls * count * count * rounds);
 
     let member = members.rng.below(count as u64) as usize;
     members.executor.world.lock().ports[member] = Port::Accepts;
 
-    let longest_delay = if !ports.contains(&Port::DropsPackets) {
-        backoff_max
-    } else if count == 1 {
-        dial_timeout + backoff_max
-    } else {
-        REDIAL_INTERVAL + backoff_max + 4 * ATTEMPT_DELAY
-    };
-    members.expect_call_within("Auth/Authenticate", longest_delay)
+    if !ports.contains(&Port::DropsPackets) {
+        return Ok(RETRY_DELAY_MAX);
+    }
+    Ok(if count == 1 { dial_timeout + RETRY_DELAY_MAX } else { RECONNECT_DELAY_MAX })
 }
 
 /// Watches are spread over connections within the limits, and pings detect a silent member.
@@ -157,12 +149,12 @@ pub(super) fn keep_alive(members: &mut Members<'_>) -> Check {
     members.settle()?;
     for is_silent in [false, false, watches == 1] {
         members.links[0].is_silent = is_silent;
-        members.expect_ping(0, time, time + CHECK_INTERVAL)?;
+        members.expect_ping(0, time, time + PING_LATENESS_MAX)?;
     }
     if watches == 1 {
+        members.expect_silence(timeout - Duration::from_nanos(1))?;
         members.expect_failover();
-        let delay = if members.order.len() == 1 { backoff(0) } else { Duration::ZERO };
-        members.expect_call("Watch/Watch", timeout + delay)?;
+        members.expect_call("Watch/Watch", RETRY_DELAY_MAX)?;
     }
 
     require!(!tasks.iter().any(|task| task.is_done()));

@@ -9,26 +9,18 @@ use norn_proto::etcdserverpb as pb;
 use super::executor::Task;
 use super::failures::DENIED;
 use super::members::{Call, Members};
+use super::pace::{Pace, RETRY_DELAY_MAX};
 use crate::components::Check;
 
 pub(super) const LEASE: i64 = 0x2a;
-/// The client assumes this TTL until it learns the real one.
-const ASSUMED_TTL: Duration = Duration::from_secs(10);
-const HEDGE_DELAY_MIN: Duration = Duration::from_millis(300);
-const RETRY_DELAY: Duration = Duration::from_millis(100);
-const NANOSECOND: Duration = Duration::from_nanos(1);
+/// Until the client learns the TTL, it must meet the bounds for this one.
+const UNKNOWN_TTL: Duration = Duration::from_secs(6);
+/// The most renewals that may be in flight at once.
+const IN_FLIGHT_MAX: usize = 10;
 
 enum Handle {
     Session(Session),
     KeepAlive(LeaseKeepAlive),
-}
-
-/// A grant or renewal that a member has confirmed.
-#[derive(Clone, Copy)]
-struct Confirmed {
-    sent: Duration,
-    latency: Duration,
-    ttl: Duration,
 }
 
 /// The client's handle of the lease, and the model of what it knows.
@@ -39,8 +31,10 @@ struct Holder {
     has_lapsed: bool,
     /// Whether the client had a connection when it began the last renewal.
     was_connected: bool,
-    /// The last confirmed renewal.
-    confirmed: Option<Confirmed>,
+    ttl: Duration,
+    /// When the last confirmed grant or renewal was sent. The TTL counts from then.
+    confirmed: Option<Duration>,
+    pace: Pace,
 }
 
 /// Starts a session, whose grant takes `latency`.
@@ -68,80 +62,60 @@ pub(super) fn expect_revocation(members: &mut Members<'_>) -> Check {
 
 pub(super) fn run(members: &mut Members<'_>) -> Check {
     let client = members.client(|options| options)?;
-    let ttl = Duration::from_secs(*members.rng.pick(&[1, 6, 12]));
-    let mut holder = if members.rng.chance_permille(500) {
-        Holder::with_session(members, &client, ttl)?
-    } else {
-        Holder::with_keep_alive(members, &client)
-    };
+    let mut holder = Holder::new(members, &client)?;
 
-    let mut delay = Duration::ZERO;
     for _ in 0..members.rng.below(6) {
-        let (mut call, sent) = holder.expect_renewals(members, delay)?;
-        delay = Duration::ZERO;
-        if members.rng.chance_permille(150) {
+        let (mut call, mut sent) = holder.expect_renewals(members)?;
+
+        // Some renewals fail, at times often enough in a row that the client has to pause.
+        for _ in 0..*members.rng.pick(&[0, 0, 0, 0, 0, 0, 1, 10]) {
             members.finish(&call, 13, "internal");
-            delay = RETRY_DELAY;
-            continue;
+            (call, sent) = holder.expect_renewal(members, members.now() + RETRY_DELAY_MAX)?;
         }
 
-        holder.confirm_renewal(members, &mut call, sent, ttl)?;
-        if sent + ttl / 3 <= members.now() {
-            // The next renewal is already in flight.
-            return holder.reject_renewal(members, Duration::ZERO);
-        }
+        holder.confirm_renewal(members, &mut call, sent)?;
     }
 
+    members.settle()?;
     match members.rng.below(3) {
-        _ if holder.confirmed.is_none() || !delay.is_zero() => {
-            holder.reject_renewal(members, delay)
-        }
-        0 => holder.reject_renewal(members, delay),
+        _ if members.has_request() => holder.reject_renewal(members),
+        0 => holder.reject_renewal(members),
         1 => holder.revoke(members, client),
         _ => holder.release(members),
     }
 }
 
 impl Holder {
-    /// Starts a session, whose grant counts as the first confirmed renewal.
-    fn with_session(members: &mut Members<'_>, client: &Client, ttl: Duration) -> Check<Holder> {
-        let sent = members.now();
-        let latency = ttl / 7 * members.rng.below(3) as u32;
-        let session = start_session(members, client, ttl, latency)?;
+    /// Starts a session, whose grant counts as the first confirmed renewal. Or keeps a lease alive
+    /// that was granted elsewhere, so that the client does not know its TTL yet.
+    fn new(members: &mut Members<'_>, client: &Client) -> Check<Holder> {
+        let ttl = Duration::from_secs(*members.rng.pick(&[1, 6, 12]));
+        let is_session = members.rng.chance_permille(500);
+        let confirmed = is_session.then(|| members.now());
 
-        let watched = session.clone();
-        let lost = members.executor.spawn(async move { watched.lost().await });
-        Ok(Holder {
-            handle: Handle::Session(session),
-            lost,
-            has_lapsed: false,
-            was_connected: true,
-            confirmed: Some(Confirmed { sent, latency, ttl }),
-        })
+        let (handle, lost) = if is_session {
+            let latency = ttl / 7 * members.rng.below(3) as u32;
+            let session = start_session(members, client, ttl, latency)?;
+            let handle = Handle::Session(session.clone());
+            (handle, members.executor.spawn(async move { session.lost().await }))
+        } else {
+            let kept = client.keep_alive(LEASE);
+            let handle = Handle::KeepAlive(kept.clone());
+
+            // Dropping another handle of the same lease must not stop the renewals.
+            let other_client = client.clone();
+            drop(other_client.keep_alive(LEASE));
+            (handle, members.executor.spawn(async move { kept.lost().await }))
+        };
+
+        let pace = Pace::default();
+        let was_connected = is_session;
+        Ok(Holder { handle, lost, has_lapsed: false, was_connected, ttl, confirmed, pace })
     }
 
-    /// Keeps a lease alive that was granted elsewhere, so the client does not know its TTL yet.
-    fn with_keep_alive(members: &mut Members<'_>, client: &Client) -> Holder {
-        let kept = client.keep_alive(LEASE);
-
-        // Dropping another handle of the same lease must not stop the renewals.
-        let other_client = client.clone();
-        drop(other_client.keep_alive(LEASE));
-
-        let watched = kept.clone();
-        let lost = members.executor.spawn(async move { watched.lost().await });
-        Holder {
-            handle: Handle::KeepAlive(kept),
-            lost,
-            has_lapsed: false,
-            was_connected: false,
-            confirmed: None,
-        }
-    }
-
-    /// The TTL counts from the sending of the renewal, less a margin for clock drift.
-    fn valid_until(&self) -> Option<Duration> {
-        self.confirmed.map(|Confirmed { sent, ttl, .. }| sent + ttl - ttl / 20)
+    /// The last instant before the lease can have expired.
+    fn last_valid_instant(&self) -> Option<Duration> {
+        self.confirmed.map(|sent| sent + self.ttl - Duration::from_nanos(1))
     }
 
     fn is_alive(&self) -> bool {
@@ -151,75 +125,70 @@ impl Holder {
         }
     }
 
-    /// Checks that the handle is alive exactly while the lease is valid, and has reported any
-    /// lapse.
+    /// Checks that the handle is alive for most of the TTL, and reports a loss before the TTL ends.
     fn check(&mut self, members: &mut Members<'_>) -> Check {
         members.settle()?;
-        let is_valid = self.valid_until().map(|until| members.now() < until);
-        self.has_lapsed |= is_valid == Some(false);
+        let now = members.now();
+        if self.is_alive() {
+            require!(self.last_valid_instant().is_some_and(|instant| now < instant));
+        } else if let Some(sent) = self.confirmed {
+            require!(now >= sent + self.ttl * 9 / 10);
+            self.has_lapsed = true;
+        }
 
-        require_eq!(self.is_alive(), is_valid == Some(true));
         require_eq!(self.lost.is_done(), self.has_lapsed);
         Ok(())
     }
 
-    /// Lets all but an instant of `length` pass, and checks the handle around the lease's expiry.
-    /// Returns the rest.
-    fn wait(&mut self, members: &mut Members<'_>, length: Duration) -> Check<Duration> {
-        let start = members.now();
-        let end = members.now() + length;
-        let expiry = self.valid_until().into_iter().flat_map(|until| [until - NANOSECOND, until]);
-        for moment in expiry.filter(|moment| (start..end).contains(moment)) {
-            members.expect_silence(moment - members.now())?;
+    /// Checks the handle while time passes until `limit`. Returns whether a request came by then.
+    fn wait(&mut self, members: &mut Members<'_>, limit: Duration) -> Check<bool> {
+        let instant = self.last_valid_instant().filter(|instant| *instant < limit);
+        for stop in instant.into_iter().chain([limit]) {
+            members.run_until(stop, |_| false)?;
             self.check(members)?;
         }
-        Ok(end - members.now())
+        Ok(members.has_request())
     }
 
-    /// Demands a renewal after `delay`. Returns its call, and when it was sent.
+    /// Demands a renewal no later than `due`. Returns its call, and when it was sent.
     fn expect_renewal(
         &mut self,
         members: &mut Members<'_>,
-        delay: Duration,
+        due: Duration,
     ) -> Check<(Call, Duration)> {
-        let rest = self.wait(members, delay)?;
-        let mut call = members.expect_call("Lease/LeaseKeepAlive", rest)?;
+        self.wait(members, due)?;
+        let mut call = members.expect_call("Lease/LeaseKeepAlive", Duration::ZERO)?;
+        self.pace.check_attempt(members.now())?;
+
         require_eq!(members.read::<pb::LeaseKeepAliveRequest>(&mut call)?.id, LEASE);
         require!(!call.is_request_complete);
-        self.check(members)?;
         Ok((call, members.now()))
     }
 
-    /// Leaves some renewals unanswered, so that they are hedged. Returns any one, and its time.
-    fn expect_renewals(
-        &mut self,
-        members: &mut Members<'_>,
-        delay: Duration,
-    ) -> Check<(Call, Duration)> {
-        let (due, ttl, hedge_delay) = match self.confirmed {
-            None => (Duration::ZERO, ASSUMED_TTL, ASSUMED_TTL / 6),
-            Some(Confirmed { sent, latency, ttl }) => {
-                let hedge_delay = (latency * 3 / 2).clamp(ttl / 6, ttl / 3).max(HEDGE_DELAY_MIN);
-                (sent + ttl / 3, ttl, hedge_delay)
-            }
-        };
-        let delay = delay.max(due.saturating_sub(members.now()));
-        let mut in_flight = vec![self.expect_renewal(members, delay)?];
+    /// Demands a renewal within half of the TTL, and leaves it unanswered for a while, so that it
+    /// may be hedged. Returns any renewal in flight, and when it was sent.
+    fn expect_renewals(&mut self, members: &mut Members<'_>) -> Check<(Call, Duration)> {
+        let due = self.confirmed.map_or(members.now(), |sent| sent + self.ttl / 2);
+        let mut in_flight = vec![self.expect_renewal(members, due)?];
 
-        // The first renewal must not time out.
-        while hedge_delay * (in_flight.len() as u32 + 1) < ttl && members.rng.chance_permille(550) {
+        // The response comes within the TTL, so that the first renewal does not time out.
+        let ttl = if self.confirmed.is_some() { self.ttl } else { UNKNOWN_TTL };
+        let tenths = *members.rng.pick(&[0, 0, 1, 2, 4, 6, 9]);
+        let response_at = members.now() + ttl * tenths / 10;
+        let mut hedge_due = members.now() + ttl / 2;
+        while self.wait(members, response_at.min(hedge_due))? {
             // A renewal that had to dial is hedged on the same connection.
             if self.was_connected {
                 members.expect_failover();
             }
             self.was_connected = !self.was_connected;
-            in_flight.push(self.expect_renewal(members, hedge_delay)?);
+
+            in_flight.push(self.expect_renewal(members, hedge_due)?);
+            require!(in_flight.len() <= IN_FLIGHT_MAX);
+            hedge_due = members.now() + ttl / 2;
         }
 
-        let latency = hedge_delay / 10 * members.rng.below(10) as u32;
-        let rest = self.wait(members, latency)?;
-        members.expect_silence(rest)?;
-        self.check(members)?;
+        require!(response_at < hedge_due);
         self.was_connected = true;
 
         let answered = members.rng.below(in_flight.len() as u64) as usize;
@@ -232,13 +201,11 @@ impl Holder {
         members: &mut Members<'_>,
         call: &mut Call,
         sent: Duration,
-        ttl: Duration,
     ) -> Check {
         let renewed = self.await_renewal(members)?;
-        let response =
-            pb::LeaseKeepAliveResponse { header: None, id: LEASE, ttl: ttl.as_secs() as i64 };
-        members.send(call, &response);
-        self.confirmed = Some(Confirmed { sent, latency: members.now() - sent, ttl });
+        let ttl = self.ttl.as_secs() as i64;
+        members.send(call, &pb::LeaseKeepAliveResponse { header: None, id: LEASE, ttl });
+        self.confirmed = Some(sent);
 
         // The client ends the stream, and does not cancel it.
         members.read_bytes(call)?;
@@ -246,7 +213,7 @@ impl Holder {
         members.finish(call, 0, "");
 
         if let Some(renewed) = renewed {
-            require_eq!(members.expect_result(&renewed, Duration::ZERO)?, Ok(ttl));
+            require_eq!(members.expect_result(&renewed, Duration::ZERO)?, Ok(self.ttl));
         }
 
         self.check(members)
@@ -274,8 +241,8 @@ impl Holder {
 
     /// Responds to the next renewal that the lease has expired, or that permission is denied.
     /// Either ends the renewals.
-    fn reject_renewal(mut self, members: &mut Members<'_>, delay: Duration) -> Check {
-        let (mut call, _) = self.expect_renewals(members, delay)?;
+    fn reject_renewal(mut self, members: &mut Members<'_>) -> Check {
+        let (mut call, _) = self.expect_renewals(members)?;
         let renewed = self.await_renewal(members)?;
 
         let is_expired = members.rng.chance_permille(500);
@@ -291,7 +258,7 @@ impl Holder {
         require!(matches!(self.handle, Handle::Session(_)) || error.is_some());
         require!(error.is_none_or(|error| (error == Error::SessionLost) == is_expired));
 
-        members.expect_silence(ASSUMED_TTL)?;
+        members.expect_silence(self.ttl)?;
         self.release(members)
     }
 
@@ -310,7 +277,7 @@ impl Holder {
         members.respond(&mut call, &());
         require_eq!(members.expect_result(&task, Duration::ZERO)?, Ok(()));
         require!(!self.is_alive() && self.lost.is_done());
-        members.expect_silence(ASSUMED_TTL)
+        members.expect_silence(self.ttl)
     }
 
     /// Drops the handles, which stops the renewals. A session also revokes its lease.

@@ -8,14 +8,18 @@ use pb::request_op::Request;
 
 use super::leases::{LEASE, expect_revocation, start_session};
 use super::members::{Call, Members, header};
+use super::pace::Pace;
 use super::watches::{created, read_creation};
 use crate::components::Check;
 
 /// Long enough that no renewal is due.
 const TTL: Duration = Duration::from_secs(3_000);
-/// A dropped waiter deletes its key at this interval, and this often if it may yet be created.
-const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
-const UNCONFIRMED_DELETES_MAX: u64 = 15;
+/// The longest delay between two attempts of a dropped waiter to delete its key.
+const CLEANUP_DELAY_MAX: Duration = Duration::from_secs(2);
+/// How long after its request a member may still create a key.
+const CREATION_DELAY_MAX: Duration = Duration::from_secs(10);
+/// How long a dropped waiter may keep deleting a key that does not exist.
+const CLEANUP_TIME_MAX: Duration = Duration::from_secs(120);
 /// How far other clients advance the store's revision before each range.
 const REVISIONS_PER_RANGE: i64 = 3;
 
@@ -67,7 +71,7 @@ impl Queue {
         // A waiter that is dropped now cannot know whether its key will still be created.
         if members.rng.chance_permille(200) {
             drop(task);
-            return expect_cleanup(members, key, UNCONFIRMED_DELETES_MAX);
+            return expect_cleanup(members, key, false);
         }
 
         let token = self.enqueue(members, &mut call, key);
@@ -93,12 +97,12 @@ impl Queue {
 
                 let is_unlocked = self.lose_lock(members, lock, key, token, seen_at)?;
                 if is_unlocked {
-                    return members.expect_silence(CLEANUP_INTERVAL);
+                    return members.expect_silence(CLEANUP_DELAY_MAX);
                 }
             }
             Err(error) => require!(error == Error::SessionLost && has_lost_key),
         }
-        expect_cleanup(members, key, 1)
+        expect_cleanup(members, key, true)
     }
 
     /// Shows the waiter `count` older keys, one at a time, and lets each disappear.
@@ -145,7 +149,7 @@ impl Queue {
 
         let unlocked = members.executor.spawn(lock.unlock());
         let has_failed = members.rng.chance_permille(500);
-        expect_delete(members, key, Duration::ZERO, (!has_failed).then_some(true))?;
+        expect_delete(members, key, (!has_failed).then_some(true))?;
         let result = members.expect_result(&unlocked, Duration::ZERO)?;
         require_eq!(result.is_err(), has_failed);
         Ok(!has_failed)
@@ -181,7 +185,7 @@ impl Queue {
             let request = read_creation(members, &mut call)?;
             require_eq!((&request.key, request.start_revision), (&kv.key, seen_at + 1));
             members.send(&mut call, &created(self.revision));
-            members.expect_silence(CLEANUP_INTERVAL)?;
+            members.expect_silence(CLEANUP_DELAY_MAX)?;
 
             if members.rng.chance_permille(500) {
                 members.send(&mut call, &self.event(mvccpb::event::EventType::Delete));
@@ -215,14 +219,9 @@ fn compacted() -> pb::WatchResponse {
     pb::WatchResponse { canceled: true, compact_revision: 1, ..Default::default() }
 }
 
-/// Demands a delete of the key after `delay`. `existed` is the response, or `None` for an error.
-fn expect_delete(
-    members: &mut Members<'_>,
-    key: &str,
-    delay: Duration,
-    existed: Option<bool>,
-) -> Check {
-    let mut call = members.expect_call("KV/Txn", delay)?;
+/// Demands a delete of the key. `existed` is the response, or `None` for an error.
+fn expect_delete(members: &mut Members<'_>, key: &str, existed: Option<bool>) -> Check {
+    let mut call = members.expect_call("KV/Txn", Duration::ZERO)?;
     let request =
         members.read::<pb::TxnRequest>(&mut call)?.success.pop().and_then(|op| op.request);
     require!(matches!(request, Some(Request::RequestDeleteRange(delete)) if delete.key == key));
@@ -236,23 +235,29 @@ fn expect_delete(
     Ok(())
 }
 
-/// A dropped waiter deletes its key until it has existed, or `deletes_max` times.
-fn expect_cleanup(members: &mut Members<'_>, key: &str, deletes_max: u64) -> Check {
-    let mut delay = Duration::ZERO;
-    let mut deletes = 0;
+/// A dropped waiter deletes its key until it has existed, or can no longer be created.
+fn expect_cleanup(members: &mut Members<'_>, key: &str, was_created: bool) -> Check {
+    let start = members.now();
     let existing_permille = *members.rng.pick(&[0, 300]);
-    while deletes < deletes_max {
+    let mut pace = Pace::default();
+    loop {
+        let sent = members.now();
+        pace.check_attempt(sent)?;
+        require!(sent < start + CLEANUP_TIME_MAX);
+
         let has_failed = members.rng.chance_permille(250);
         let existed = (!has_failed).then(|| members.rng.chance_permille(existing_permille));
-        expect_delete(members, key, delay, existed)?;
-        match existed {
-            Some(true) => break,
-            Some(false) => deletes += 1,
-            None => {}
+        expect_delete(members, key, existed)?;
+        if existed.is_some_and(|existed| existed || was_created) {
+            return members.expect_silence(CLEANUP_DELAY_MAX);
         }
-        delay = CLEANUP_INTERVAL;
+
+        members.run_until(sent + CLEANUP_DELAY_MAX, |_| false)?;
+        if !members.has_request() {
+            require!(!has_failed && sent >= start + CREATION_DELAY_MAX);
+            return Ok(());
+        }
     }
-    members.expect_silence(2 * CLEANUP_INTERVAL)
 }
 
 /// An observer reports each new leader or value once, and otherwise waits for a change.
@@ -286,7 +291,7 @@ pub(super) fn observe(members: &mut Members<'_>) -> Check {
                     call
                 }
             };
-            members.expect_silence(CLEANUP_INTERVAL)?;
+            members.expect_silence(CLEANUP_DELAY_MAX)?;
 
             if members.rng.chance_permille(300) {
                 members.send(&mut call, &compacted());

@@ -220,11 +220,16 @@ impl<'a> Members<'a> {
         Ok(has_moved)
     }
 
+    /// Whether a request has arrived that the episode has not taken yet.
+    pub(super) fn has_request(&self) -> bool {
+        !self.arrived.is_empty()
+    }
+
     /// Runs until the condition holds or a request arrives, but not beyond `limit`.
     pub(super) fn run_until(&mut self, limit: Duration, is_done: impl Fn(&Self) -> bool) -> Check {
         loop {
             self.settle()?;
-            if is_done(self) || !self.arrived.is_empty() || self.now() >= limit {
+            if is_done(self) || self.has_request() || self.now() >= limit {
                 return Ok(());
             }
             self.executor.advance(limit);
@@ -240,19 +245,13 @@ impl<'a> Members<'a> {
         Ok(())
     }
 
-    /// Demands a call at the current member, exactly after `delay`.
-    pub(super) fn expect_call(&mut self, method: &str, delay: Duration) -> Check<Call> {
-        let due = self.now() + delay;
-        let call = self.expect_call_within(method, delay)?;
-        require_eq!((self.now(), call.member), (due, self.order[0]));
-        Ok(call)
-    }
-
-    /// Demands a call at any member within `timeout`, and checks the headers that every call has.
-    pub(super) fn expect_call_within(&mut self, method: &str, timeout: Duration) -> Check<Call> {
+    /// Demands a call at the current member within `timeout`, and checks the headers that every
+    /// call has.
+    pub(super) fn expect_call(&mut self, method: &str, timeout: Duration) -> Check<Call> {
         self.steps.push(format!("{:?}: {method} is due within {timeout:?}", self.now()));
         self.run_until(self.now() + timeout, |_| false)?;
         let call = self.arrived.pop_front().ok_or("the request is missing")?;
+        require_eq!(call.member, self.order[0]);
 
         require_eq!(call.header(":path"), Some(&format!("/etcdserverpb.{method}")[..]));
         require_eq!(call.header(":authority"), Some(&authority(call.member)[..]));

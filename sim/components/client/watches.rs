@@ -8,15 +8,13 @@ use norn_client::{Client, Error, EtcdError, ResumedWatch};
 use norn_proto::{etcdserverpb as pb, mvccpb};
 use pb::watch_request::RequestUnion;
 
-use super::backoff;
 use super::executor::Task;
 use super::failures::{DENIED, EXPIRED_TOKEN, NO_LEADER, UNAVAILABLE};
 use super::members::{Call, Members, PASSWORD, USER, header};
+use super::pace::{Pace, RETRY_DELAY_MAX};
 use crate::components::Check;
 use crate::rng::mix;
 
-/// Streams that end sooner are reopened with backoff.
-const STABLE_AFTER: Duration = Duration::from_secs(1);
 /// The store's revision when the watch is created.
 const FIRST_REVISION: i64 = 10;
 
@@ -43,7 +41,7 @@ struct Watcher {
     /// The last revision whose events were delivered, and the highest header revision.
     delivered: i64,
     header_revision: i64,
-    unstable_streams: u32,
+    pace: Pace,
 }
 
 /// The store's history: each revision has up to three events of the watched key range.
@@ -164,7 +162,7 @@ async fn consume_raw(
     }
 }
 
-/// Runs a watch through up to seven broken streams, and then ends it with a permanent error.
+/// Runs a watch through up to eleven broken streams, and then ends it with a permanent error.
 pub(super) fn run(members: &mut Members<'_>) -> Check {
     use Consumer::{Raw, RawWithLeader, RawWithProgress, Typed};
     let consumer = *members.rng.pick(&[Typed, Raw, RawWithProgress, RawWithLeader]);
@@ -182,29 +180,29 @@ pub(super) fn run(members: &mut Members<'_>) -> Check {
         resume_at: start,
         delivered: if start == 0 { FIRST_REVISION } else { start - 1 },
         header_revision: 0,
-        unstable_streams: 0,
+        pace: Pace::default(),
     };
     let task = members.executor.spawn(consume(client, consumer, start, watcher.received.clone()));
 
-    let mut delay = Duration::ZERO;
-    for _ in 0..members.rng.below(8) {
-        let mut call = watcher.accept(members, delay)?;
+    for _ in 0..members.rng.below(12) {
+        let mut call = watcher.accept(members)?;
         let next = watcher.stream_events(members, &mut call)?;
-        delay = watcher.break_stream(members, call, next)?;
+        watcher.break_stream(members, call, next)?;
     }
-    watcher.end(members, &task, delay)
+    watcher.end(members, &task)
 }
 
 impl Watcher {
     /// Demands a new stream, with a new token if there is none.
-    fn expect_stream(&mut self, members: &mut Members<'_>, mut delay: Duration) -> Check<Call> {
+    fn expect_stream(&mut self, members: &mut Members<'_>) -> Check<Call> {
         if self.has_password && self.token.is_none() {
-            let mut call = members.expect_call("Auth/Authenticate", delay)?;
+            let mut call = members.expect_call("Auth/Authenticate", RETRY_DELAY_MAX)?;
             self.token = Some(members.issue_token(&mut call)?);
-            delay = Duration::ZERO;
         }
 
-        let mut call = members.expect_call("Watch/Watch", delay)?;
+        let mut call = members.expect_call("Watch/Watch", RETRY_DELAY_MAX)?;
+        self.pace.check_attempt(members.now())?;
+
         let request = read_creation(members, &mut call)?;
         require_eq!((request.start_revision, request.progress_notify), (self.resume_at, true));
         require_eq!(call.header("token"), self.token.as_deref());
@@ -212,14 +210,14 @@ impl Watcher {
     }
 
     /// Demands a new stream, and confirms its watch. Sometimes it first rejects the token.
-    fn accept(&mut self, members: &mut Members<'_>, delay: Duration) -> Check<Call> {
-        let mut call = self.expect_stream(members, delay)?;
+    fn accept(&mut self, members: &mut Members<'_>) -> Check<Call> {
+        let mut call = self.expect_stream(members)?;
         if self.resume_at == 0 && self.has_password && members.rng.chance_permille(500) {
             // etcd 3.4 reports an expired token as a missing permission.
             let text = members.rng.pick(&[EXPIRED_TOKEN, DENIED]).text;
             members.send(&mut call, &pb::WatchResponse { created: true, ..canceled(text) });
             self.token = None;
-            call = self.expect_stream(members, Duration::ZERO)?;
+            call = self.expect_stream(members)?;
         }
 
         members.send(&mut call, &created(FIRST_REVISION));
@@ -272,14 +270,8 @@ impl Watcher {
         Some((self.header_revision, events))
     }
 
-    /// Ends a stream in a way that the client must recover from. Returns the delay until the next
-    /// stream is due.
-    fn break_stream(
-        &mut self,
-        members: &mut Members<'_>,
-        mut call: Call,
-        next: i64,
-    ) -> Check<Duration> {
+    /// Ends a stream in a way that the client must recover from.
+    fn break_stream(&mut self, members: &mut Members<'_>, mut call: Call, next: i64) -> Check {
         // The consumer must never see a response whose last fragment is missing.
         if members.rng.chance_permille(300) {
             let events = events(next).collect();
@@ -287,17 +279,15 @@ impl Watcher {
             members.send(&mut call, &fragment);
         }
 
-        let almost = STABLE_AFTER - Duration::from_nanos(1);
-        let age = *members.rng.pick(&[Duration::ZERO, Duration::ZERO, almost, STABLE_AFTER]);
-        members.expect_silence(age)?;
-        self.unstable_streams = if age == STABLE_AFTER { 0 } else { self.unstable_streams + 1 };
-        let delay = self.unstable_streams.checked_sub(2).map_or(Duration::ZERO, backoff);
+        // Most streams end at once, so that the client has to pause between them.
+        let age_secs = *members.rng.pick(&[0, 0, 0, 0, 2]);
+        members.expect_silence(Duration::from_secs(age_secs))?;
 
         match members.rng.below(4) {
             0 if self.has_password => {
                 members.send(&mut call, &canceled(EXPIRED_TOKEN.text));
                 self.token = None;
-                return Ok(delay);
+                return Ok(());
             }
             1 => members.close(call.link),
             2 => members.finish(&call, 0, ""),
@@ -305,27 +295,20 @@ impl Watcher {
         }
 
         members.expect_failover();
-        let failover_delay = if members.order.len() == 1 { backoff(0) } else { Duration::ZERO };
-        Ok(delay + failover_delay)
+        Ok(())
     }
 
     /// Ends the watch with an error that a new stream cannot fix.
-    fn end(
-        &mut self,
-        members: &mut Members<'_>,
-        task: &Task<Option<Error>>,
-        delay: Duration,
-    ) -> Check {
-        let mut call = self.accept(members, delay)?;
+    fn end(&mut self, members: &mut Members<'_>, task: &Task<Option<Error>>) -> Check {
+        let mut call = self.accept(members)?;
         let compacted = pb::WatchResponse { compact_revision: 99, ..canceled("") };
 
         let expected = match members.rng.below(4) {
             _ if self.consumer == Consumer::RawWithLeader => {
-                members.expect_silence(STABLE_AFTER)?;
                 for _ in 1..members.order.len() {
                     members.finish(&call, NO_LEADER.code, NO_LEADER.text);
                     members.expect_failover();
-                    call = self.expect_stream(members, Duration::ZERO)?;
+                    call = self.expect_stream(members)?;
                 }
                 members.finish(&call, NO_LEADER.code, NO_LEADER.text);
                 EtcdError::NoLeader
