@@ -197,7 +197,7 @@ impl<'a> Episode<'a> {
     }
 
     /// Waits until each member serves a linearizable read, which must have the acknowledged keys.
-    async fn check_members(&mut self) -> Check {
+    async fn check_members(&self) -> Check {
         let request =
             pb::RangeRequest { key: "key-".into(), range_end: "key.".into(), ..Default::default() };
 

@@ -30,7 +30,8 @@ pub(super) fn run(mut rng: Rng, steps: &mut Steps) {
     for own in 0..disaster.servers.len() {
         match &disaster.servers[own].directory {
             Directory::Data(data) => {
-                disaster.check_new_cluster(own, data, rng.chance_permille(500))
+                let is_forced = rng.chance_permille(500);
+                disaster.check_new_cluster(own, data, is_forced);
             }
             Directory::Empty { .. } => disaster.check_empty_server(own),
             _ => {}

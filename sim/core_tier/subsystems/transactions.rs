@@ -108,7 +108,7 @@ impl Transactions {
     }
 
     /// Lets the deadline of a pending call pass.
-    pub(super) fn expire_call(&mut self, faulty: &mut FaultyCluster) {
+    pub(super) fn expire_call(&self, faulty: &mut FaultyCluster) {
         let pending: Vec<Call> = self.pending_calls().collect();
 
         if !pending.is_empty() {

@@ -168,7 +168,8 @@ impl WatchClients {
 
             // A stream is aborted if a compaction overtakes a response that is partly sent.
             let Some(response) = response else {
-                let is_overtaken = own.any(|watcher| !watcher.has_ended && watcher.next <= compacted);
+                let is_overtaken =
+                    own.any(|watcher| !watcher.has_ended && watcher.next <= compacted);
                 assert!(is_overtaken, "{stream:?} is aborted, and needs nothing that is compacted");
                 continue;
             };
