@@ -52,8 +52,8 @@ struct Drill<'a, C> {
     covered: BTreeSet<String>,
 }
 
-/// Makes the calls in all seeds that have users or no faults, and in a few others. The calls are the
-/// same in each seed, so more seeds would find little more.
+/// Makes the calls in all seeds that have users or no faults, and in a few others. The calls are
+/// the same in each seed, so more seeds would find little more.
 pub(crate) async fn run(cluster: &mut impl Cluster) -> CheckResult {
     let options = cluster.options();
     let has_users = cluster.with_calls(CallGenerator::may_enable_authentication);

@@ -1,12 +1,51 @@
 //! Damaged records are reported, and torn ones are repaired.
 
 use bytes::Bytes;
+use norn_storage::scrub::ScrubTarget;
 use norn_storage::wal::{RecordKind, Save, Wal, WalError, WalHardState, WalPosition};
 use norn_storage::{DiskOp, DiskRead, FileName, MemDisk};
 use proptest::prelude::*;
 
 use crate::support::{execute_ops, file_name};
 use crate::wal_workload::{OPTS, START, Workload, dir, empty_entry, entry, first_file, fresh_disk};
+
+/// Checksums do not cover a record's type, but a start refuses metadata that has become a state,
+/// and a state whose commit index falls.
+#[test]
+fn scrub_finds_a_record_that_has_become_a_state() {
+    let mut disk = fresh_disk();
+    let ids = Bytes::from_static(&[0x08, 1, 0x10, 2]);
+    let mut wal = Wal::create(&mut disk, dir(), ids, OPTS).unwrap();
+
+    for index in 1..=2 {
+        let entries = [empty_entry(1, index)];
+        let state = Some(WalHardState { term: 1, vote: 1, commit: index });
+
+        let mut ops = Vec::new();
+        wal.append(&Save { entries: &entries, state, snapshot: None, sync: true }, &mut ops);
+        execute_ops(&mut disk, &ops).unwrap();
+    }
+
+    let mut records = Vec::new();
+    Wal::records(&disk, &dir(), &mut |record| {
+        records.push(record);
+        Ok(())
+    })
+    .unwrap();
+
+    let target = ScrubTarget::for_wal(&wal, wal.mark()).next().unwrap();
+    assert!(target.verify(&disk).is_ok());
+
+    // The type follows the frame's header and its own tag.
+    for (kind, bit) in [(RecordKind::Metadata, 1), (RecordKind::Entry, 0)] {
+        let record = records.iter().rfind(|record| record.kind == kind).unwrap();
+        let mut image = disk.snapshot_image();
+        assert!(image.flip_bit(&record.file, record.offset + 9, bit));
+
+        assert!(target.verify(&image).is_err(), "{kind:?}");
+        assert!(Wal::open(&mut image, dir(), START, OPTS).is_err(), "{kind:?}");
+    }
+}
 
 /// A flipped bit in a synced record never passes unnoticed, except in the record type. The format's
 /// checksums cover data only, and an entry and a state can be read as each other.
