@@ -7,9 +7,20 @@ use std::path::{Path, PathBuf};
 use crate::patch::{apply_all, load};
 use crate::{Error, files, io_error, workspace};
 
-/// What a build reads. Crates include pages of the manual as doc tests.
-const INPUTS: [&str; 9] =
-    ["Cargo.toml", "Cargo.lock", "README.md", "docs", "fuzz", "proto", "sim", "src", "tests"];
+/// What a build reads. Crates include pages of the manual as doc tests, and tests include the
+/// files for a deployment.
+const INPUTS: [&str; 10] = [
+    "Cargo.toml",
+    "Cargo.lock",
+    "README.md",
+    "deploy",
+    "docs",
+    "fuzz",
+    "proto",
+    "sim",
+    "src",
+    "tests",
+];
 /// Marks a directory as a copy, and is locked while the copy is updated.
 const MARKER: &str = ".norn-mutate";
 const DEPENDENCY: &str =
