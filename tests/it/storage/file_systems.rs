@@ -155,6 +155,10 @@ async fn start_on_a_full_disk_is_replayed() {
     assert!(traced.trace().contains("INJECTED"));
     drop(traced);
 
+    // The other state changes a member's output only once its disk is full again.
+    let is_recorded = files::file_stamps(&recording).keys().any(|path| path.ends_with("full-disk"));
+    assert!(is_recorded, "the recording lacks the failed write");
+
     let output = replay(&recording, &[]).ok();
     assert!(output.contains(AS_RECORDED), "{output}");
 }

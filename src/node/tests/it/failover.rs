@@ -319,3 +319,35 @@ fn short_lease_expires_on_time_behind_a_mass_expiry() {
     world.run(2_000);
     assert!(world.node(leader).lessor().is_empty());
 }
+
+/// A leader at its limit on uncommitted bytes keeps the revocation of an expired lease queued. Its
+/// successor extends the lease, so it must not get that revocation.
+#[test]
+fn deposed_leader_forwards_no_revocation() {
+    let mut world = TestCluster::new(3, |config| config.limits.uncommitted_bytes = 100);
+    let deposed = world.run_until_serving();
+    let others: Vec<u64> = world.nodes.keys().copied().filter(|id| *id != deposed).collect();
+
+    let grant = pb::LeaseGrantRequest { id: 7, ttl: 2 };
+    world.call::<pb::LeaseGrantResponse>(deposed, Method::LeaseGrant, &grant).unwrap();
+    world.run(1_800);
+
+    world.black_holes.insert(deposed);
+    world.start_call(deposed, Method::Put, &put_request("key", &"v".repeat(200)));
+    world.run_until("a queued revocation", |world| world.node(deposed).proposals_pending() == 2);
+
+    // The first message of the next term that reaches it must be its successor's.
+    for &other in &others {
+        world.blocked_links.extend([(deposed, other), (other, deposed)]);
+        world.input(other, NodeInput::PeerDown { peer: deposed });
+    }
+    world.run_until("a successor", |world| others.iter().any(|id| world.node(*id).is_leader()));
+    assert!(world.node(deposed).is_leader());
+
+    world.black_holes.clear();
+    world.blocked_links.clear();
+    world.run(500);
+
+    assert!(!world.node(deposed).is_leader());
+    assert!(world.node(others[0]).lessor().contains(7));
+}
