@@ -23,7 +23,6 @@ const INVARIANT: &str = "Every kind of call succeeds on a recovered cluster.";
 /// for a compaction or a snapshot.
 const CALL_TIMEOUT_US: u64 = 60_000_000;
 const RETRY_PAUSE_US: u64 = 500_000;
-const SEEDS_ONE_IN: u64 = 8;
 
 /// Refusals that end by themselves. A member must have been connected for five seconds before the
 /// membership may change, and a learner must have caught up.
@@ -52,13 +51,12 @@ struct Drill<'a, C> {
     covered: BTreeSet<String>,
 }
 
-/// Makes the calls in all seeds that have users or no faults, and in a few others. The calls are
-/// the same in each seed, so more seeds would find little more.
+/// Makes the calls in all seeds that have users or no faults, and in half of the others.
 pub(crate) async fn run(cluster: &mut impl Cluster) -> CheckResult {
     let options = cluster.options();
     let has_users = cluster.with_calls(CallGenerator::may_enable_authentication);
     let is_calm = options.profile == Profile::Calm;
-    let is_drawn = has_users || is_calm || options.rng_for("every call").below(SEEDS_ONE_IN) == 0;
+    let is_drawn = has_users || is_calm || options.rng_for("every call").below(2) == 0;
     let is_possible =
         options.has_drills && options.overlap().is_none() && options.profile != Profile::Busy;
     if !is_drawn || !is_possible || cluster.with_log(|log| log.lost_at.is_some()) {

@@ -27,13 +27,10 @@ pub(crate) enum Focus {
 
 use Focus::{Consensus, Everything, Leases, Membership, Overlap, Requests, Storage, Watches};
 
-/// A seed without an overlap picks one of these. How often a focus is listed follows the rare
-/// conditions that it reaches per CPU second, which `norn-sim coverage` prints. A changed entry
-/// changes only the seeds that pick it.
-const FOCUSES: [Focus; 16] = [
-    Everything, Consensus, Consensus, Membership, Storage, Leases, Watches, Requests, Membership,
-    Consensus, Consensus, Membership, Storage, Leases, Watches, Requests,
-];
+/// A seed without an overlap picks one of these. `norn-sim coverage` prints the rare conditions
+/// that each reaches per CPU second. `Everything` reaches the fewest, but has found real bugs.
+const FOCUSES: [Focus; 8] =
+    [Everything, Consensus, Consensus, Membership, Storage, Leases, Watches, Requests];
 /// Watchers in a few runs of the core tier. They share a few streams.
 const CROWD_OF_WATCHERS: usize = 2_000;
 /// The length of an overlap's fault phase, which begins once its activity is open.
