@@ -2,6 +2,8 @@
 //! the values that dashboards use change as expected.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
+use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
 
@@ -357,4 +359,28 @@ async fn member_ids(clients: &[norn_tests::Client]) -> Vec<String> {
         ids.push(format!("{:x}", header.member_id));
     }
     ids
+}
+
+/// Without a quorum the put waits, for far longer than this test takes.
+#[test]
+fn gateway_call_whose_client_disconnects_counts_as_canceled() {
+    let mut cluster =
+        Cluster::start_with(3, &ServerSetup::default().flag("--election-timeout=2000"));
+    cluster.servers[1].kill();
+    cluster.servers[2].kill();
+
+    let address = cluster.servers[0].client_address();
+    let wait_for = |metric: &str, labels: &[&str]| {
+        let is_counted = || MetricsPage::scrape(&address).sum(metric, labels) == 1.0;
+        until(metric, Duration::from_secs(30), || is_counted().then_some(()));
+    };
+
+    let body = r#"{"key": "YQ=="}"#;
+    let head = format!("POST /v3/kv/put HTTP/1.1\r\nHost: norn\r\nContent-Length: {}", body.len());
+    let mut connection = TcpStream::connect(&address).unwrap();
+    write!(connection, "{head}\r\n\r\n{body}").unwrap();
+    wait_for("grpc_server_started_total", &["\"Put\""]);
+
+    drop(connection);
+    wait_for("grpc_server_handled_total", &["\"Put\"", "Canceled"]);
 }

@@ -1,12 +1,13 @@
 //! A leader serves lagging members from its WAL, so its memory does not depend on them.
 
-use norn_node::{Config, Method, NodeInput};
+use norn_node::{Config, Credentials, Method, NodeInput, StreamId};
+use norn_proto::etcdserverpb as pb;
 use norn_raft::{Index, Message, MessageKind, NodeId};
 use norn_storage::{Disk, DiskOp, DiskRead, FileName};
 
 use crate::cluster::add_member;
 use crate::failover::cluster;
-use crate::world::{TestCluster, put_request};
+use crate::world::{TestCluster, put_request, watch_request};
 
 const VALUE_BYTES: usize = 1_000;
 const SEGMENT_BYTES: u64 = 20_000;
@@ -304,4 +305,34 @@ fn proposals_wait_while_too_much_is_uncommitted() {
     for (member, call) in calls {
         world.wait_for_response::<()>(member, call).unwrap();
     }
+}
+
+/// The watcher has missed nothing, although the last event that it got is compacted.
+#[test]
+fn quiet_watcher_survives_a_snapshot_with_a_later_compaction() {
+    let (mut world, leader, followers) = cluster(3, small_log);
+    let lagging = followers[0];
+
+    let stream = StreamId(1);
+    world.input(lagging, NodeInput::WatchOpen { stream, credentials: Credentials::None });
+    world.input(lagging, NodeInput::WatchRequest { stream, body: watch_request("quiet", "", 0) });
+
+    write(&mut world, leader, "before", 5);
+    wait_until_equal(&mut world, leader, lagging);
+    let revision = world.node(lagging).store().current();
+
+    world.blocked_links.extend([(leader, lagging), (lagging, leader)]);
+    let compaction = pb::CompactionRequest { revision, physical: true };
+    world.call::<pb::CompactionResponse>(leader, Method::Compact, &compaction).unwrap();
+    write(&mut world, leader, "after", 100);
+
+    world.blocked_links.clear();
+    wait_until_equal(&mut world, leader, lagging);
+    assert!(world.snapshot_count > 0);
+
+    world.put(leader, "quiet", "value");
+    world.run(500);
+
+    let responses = world.take_watch_responses(lagging);
+    assert_eq!(responses.last().unwrap().events.len(), 1, "{responses:?}");
 }
