@@ -1,6 +1,7 @@
 //! Membership, elections and the peer protocol.
 
 pub(crate) mod auto_membership;
+pub(crate) mod bootstrap_check;
 pub(crate) mod discovery;
 pub(crate) mod failover;
 pub(crate) mod gray_failures;
