@@ -139,6 +139,8 @@ pub(crate) struct ResponseCheck {
     refused: refused_writes::RefusedWrites,
     /// The times at which the last two membership changes were sent.
     changes_sent_us: Vec<u64>,
+    /// The times at which all requests were sent, in order.
+    requests_sent_us: Vec<u64>,
 }
 
 /// A token that a login has returned.
@@ -171,6 +173,7 @@ impl ResponseCheck {
     /// response.
     pub(crate) fn on_sent(&mut self, exchange: &Exchange) {
         self.refused.on_sent(exchange);
+        self.requests_sent_us.push(exchange.sent_us);
 
         if exchange.request.is_membership_change() {
             let previous = self.changes_sent_us.pop();

@@ -49,6 +49,7 @@ allowances! {
     FullDisk: "the member's disk has recently been full",
     BadDisk: "the member's disk has been damaged",
     InstalledSnapshot: "the member has replaced its state during a download or a large read",
+    FullQueue: "more calls have recently been sent than a member's queue holds",
     KeyLimit: "the request would create more keys than their prefix may have",
     EntrySize: "the request is so close to the size limit that its entry may exceed it",
 

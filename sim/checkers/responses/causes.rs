@@ -82,7 +82,7 @@ impl ResponseCheck {
             }
             Error::NoLeader if exchange.path != Path::Node => self.unavailability(call),
             Error::Stopped => self.stop(call),
-            Error::TooManyRequests => self.overload(call),
+            Error::TooManyRequests => self.overload(call).or_else(|| self.full_queue(call)),
             Error::ProposalDropped if !is_local => self.overload(call),
             Error::NoSpace if needs_space(request) => self.lack_of_space(call),
             Error::Storage(_) if error.is_key_limit() => {
@@ -236,7 +236,7 @@ impl ResponseCheck {
         states.any(|state| roles(&state.tables.members) != roles(&before.tables.members))
     }
 
-    /// Why a member may refuse or drop a proposal. Queues fill up only while nothing is applied.
+    /// Why a member may delay, refuse or drop a proposal, however few there are.
     fn overload(&self, call: &Call<'_>) -> Option<Allowance> {
         let is_change = call.exchange.request.is_membership_change();
         if is_change && self.has_concurrent_change(call) {
@@ -244,6 +244,14 @@ impl ResponseCheck {
         }
 
         self.unavailability(call)
+    }
+
+    /// Whether so many requests may have reached a member in one turn that its queue was full.
+    fn full_queue(&self, call: &Call<'_>) -> Option<Allowance> {
+        let since_us = call.exchange.sent_us.saturating_sub(SETTLING_US);
+        let recent = self.requests_sent_us.iter().rev().take_while(|sent_us| **sent_us >= since_us);
+
+        allow(Allowance::FullQueue, recent.count() > self.deployment.queued_proposals_max?)
     }
 
     /// Whether another membership change was sent so recently that it may still be in progress.

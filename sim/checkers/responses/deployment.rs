@@ -11,6 +11,8 @@ pub(crate) struct Deployment {
     /// The values of the shortest lease TTL, and of the request size limit, that members have had.
     pub ttl_minimums: BTreeSet<i64>,
     pub request_limits: BTreeSet<usize>,
+    /// The smallest limit on queued proposals that a member has had.
+    pub queued_proposals_max: Option<usize>,
     pub election_ms_max: u64,
     pub token_ttl_us: u64,
     pub drift_ppm: u64,
@@ -77,6 +79,9 @@ impl Deployment {
         self.ttl_minimums.insert(config.lease_ttl_min());
         self.request_limits.insert(config.request_bytes_max);
         self.election_ms_max = self.election_ms_max.max(config.election_ms());
+
+        let limit = config.limits.held_proposals;
+        self.queued_proposals_max = Some(self.queued_proposals_max.unwrap_or(limit).min(limit));
     }
 
     /// The most that a member's clock may advance in a real duration, unless it jumps. Members

@@ -22,7 +22,6 @@ use crate::event_log::history::Failure;
 use crate::event_log::watch_history::WatchHistory;
 use crate::rng::Rng;
 use crate::run_plan::focus::Focus;
-use crate::run_plan::options::Options;
 use crate::workload::wire::{compare_equal, txn};
 use crate::workload::{self, WatchOptions};
 
@@ -44,20 +43,13 @@ const CANCELED_KEY: &[u8] = b"given up";
 pub(super) const SCENARIO: Scenario = Scenario {
     invariant: "Every request on a shared connection gets a response.",
     runs_alone: |options| {
-        let is_drawn = options.has_part("shared connection", 4, &[Focus::Requests, Focus::Watches]);
-        is_drawn && can_queue_all_clients(options)
+        options.has_part("shared connection", 4, &[Focus::Requests, Focus::Watches])
     },
-    runs_in_rules: can_queue_all_clients,
+    runs_in_rules: |_| true,
     needs_default_limits: true,
     timeout: Duration::from_secs(40),
     run: |context| Box::pin(run(context)),
 };
-
-/// The writes of all clients may arrive in one turn. A smaller queue would refuse some of them
-/// without any fault.
-fn can_queue_all_clients(options: &Options) -> bool {
-    options.limits.held_proposals > CLIENTS
-}
 
 fn classify(error: CallError) -> Stop {
     // Some members have small limits. And for seconds after a power loss, a member's peers read
