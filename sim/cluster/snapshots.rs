@@ -20,10 +20,12 @@ use madsim::time::{sleep, timeout};
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 use norn_server::platform::runtime::simulated::{self as world, CrashKind, Host};
+use norn_storage::FileName;
 use prost::Message;
 
 use self::environment::{Observations, SlowLinks};
 use super::channel::{Channel, Rpc};
+use super::standalone::DISK_US;
 use super::state::add_exact_machine;
 use super::{members, standalone};
 use crate::components::{Check, run_episode};
@@ -44,7 +46,7 @@ const TINY_KNOBS: u8 = 192;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// A member may wait a minute for a transfer to resume, and another for a source of its repair.
+/// A member may wait two minutes for a transfer to resume, and one for a source of its repair.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// It is a component, but so short that the seeds with an overlap have it too.
@@ -82,9 +84,11 @@ struct Episode<'a> {
 impl<'a> Episode<'a> {
     fn begin(mut rng: Rng, steps: &'a mut Vec<String>) -> Episode<'a> {
         let observations = Rc::<RefCell<Observations>>::default();
-        world::begin(Box::new(SlowLinks::new(rng.fork(1), Rc::clone(&observations))));
-
         let exited = Arc::default();
+        let environment =
+            SlowLinks::new(rng.fork(1), Rc::clone(&observations), Arc::clone(&exited));
+        world::begin(Box::new(environment));
+
         for _ in 0..MEMBERS {
             add_exact_machine();
         }
@@ -111,12 +115,18 @@ impl<'a> Episode<'a> {
         self.need_snapshot().await;
 
         for _ in 0..self.rng.between(1, FAULTS_MAX) {
-            self.wait_for_bytes().await;
+            if self.rng.chance_permille(300) {
+                self.wait_for_installation().await;
+            } else {
+                self.wait_for_bytes().await;
+            }
             self.inject_fault().await;
         }
 
         self.observations.borrow_mut().link_rate = None;
+        self.observations.borrow_mut().slow_disk = None;
         self.check_members().await?;
+        check_leftover_files().await?;
 
         // What the receiver has installed must be durable.
         self.kill(self.receiver);
@@ -161,6 +171,9 @@ impl<'a> Episode<'a> {
 
         let link_rate = *self.rng.pick(&[4_000, 20_000]);
         self.observations.borrow_mut().link_rate = Some((receiver, link_rate));
+
+        let disk_us = *self.rng.pick(&[DISK_US, 20 * DISK_US, 100 * DISK_US]);
+        self.observations.borrow_mut().slow_disk = Some((receiver, disk_us));
         self.start(receiver);
     }
 
@@ -196,6 +209,15 @@ impl<'a> Episode<'a> {
         sleep(Duration::from_millis(self.rng.below(1_000))).await;
     }
 
+    /// Waits until the receiver has a whole snapshot, and has not yet replaced its state.
+    async fn wait_for_installation(&self) {
+        let deadline = world::now() + 3 * CALL_TIMEOUT;
+
+        while !self.observations.borrow().is_installing[self.receiver] && world::now() < deadline {
+            sleep(POLL_INTERVAL / 10).await;
+        }
+    }
+
     /// Waits until each member serves a linearizable read, which must have the acknowledged keys.
     async fn check_members(&self) -> Check {
         let request =
@@ -224,6 +246,28 @@ impl<'a> Episode<'a> {
         }
         Ok(())
     }
+}
+
+/// Waits until no member has a file of any transfer.
+async fn check_leftover_files() -> Check {
+    let is_of_transfer = |file: &FileName| {
+        let name = file.base();
+        name.starts_with("tmp") || name.starts_with("rev.") || name.ends_with(".snap.db")
+    };
+
+    let deadline = world::now() + RECOVERY_TIMEOUT;
+    for host in 0..MEMBERS {
+        let list = |dir| faults::files_in(&world::disk_of(host), &FileName::new(dir));
+        let all_files = || [list("member"), list("member/snap")].concat();
+
+        while let Some(file) = all_files().into_iter().find(is_of_transfer) {
+            if world::now() > deadline {
+                return Err(format!("n{host} keeps {file}"));
+            }
+            sleep(POLL_INTERVAL * 5).await;
+        }
+    }
+    Ok(())
 }
 
 /// Starts a member that retains few entries.

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use norn_node::{Config, Node};
@@ -28,7 +29,10 @@ pub(super) struct Observations {
     pub(super) member_ids: [u64; MEMBERS],
     /// The receiver, and the bytes per second of each connection to it.
     pub(super) link_rate: Option<(Host, u64)>,
+    /// The receiver, and the typical time of its writes in microseconds.
+    pub(super) slow_disk: Option<(Host, u64)>,
     pub(super) bytes_to_receiver: u64,
+    pub(super) is_installing: [bool; MEMBERS],
     leader_term: u64,
     warnings: VecDeque<String>,
 }
@@ -42,11 +46,17 @@ impl Observations {
 pub(super) struct SlowLinks {
     rng: Rng,
     observations: Rc<RefCell<Observations>>,
+    /// The machines that must be restarted.
+    exited: Arc<Mutex<Vec<Host>>>,
 }
 
 impl SlowLinks {
-    pub(super) fn new(rng: Rng, observations: Rc<RefCell<Observations>>) -> SlowLinks {
-        SlowLinks { rng, observations }
+    pub(super) fn new(
+        rng: Rng,
+        observations: Rc<RefCell<Observations>>,
+        exited: Arc<Mutex<Vec<Host>>>,
+    ) -> SlowLinks {
+        SlowLinks { rng, observations, exited }
     }
 }
 
@@ -68,8 +78,17 @@ impl Environment for SlowLinks {
         Duration::from_micros(self.rng.heavy_tailed(RESEND_US))
     }
 
-    fn disk_delay(&mut self, _: Host) -> Duration {
-        Duration::from_micros(self.rng.heavy_tailed(DISK_US))
+    fn disk_delay(&mut self, host: Host) -> Duration {
+        let typical_us = match self.observations.borrow().slow_disk {
+            Some((receiver, slow_us)) if receiver == host => slow_us,
+            _ => DISK_US,
+        };
+
+        Duration::from_micros(self.rng.heavy_tailed(typical_us))
+    }
+
+    fn disk_stopped(&mut self, host: Host) {
+        self.exited.lock().expect("no panic while it is locked").push(host);
     }
 
     fn seed(&mut self, _: Host) -> u64 {
@@ -93,6 +112,7 @@ impl Environment for SlowLinks {
     fn turned(&mut self, host: Host, node: &Node<Reader>) {
         let mut observations = self.observations.borrow_mut();
         observations.member_ids[host] = node.id();
+        observations.is_installing[host] = node.is_installing_snapshot();
 
         let term = node.raft().term().0;
         if node.is_leader() && term > observations.leader_term {
@@ -123,8 +143,7 @@ impl Environment for SlowLinks {
         panic!("at {:?}, n{to} has accepted corrupt data from n{from}", world::now());
     }
 
-    // No disk fails here, and the model needs no messages.
-    fn disk_stopped(&mut self, _: Host) {}
+    // The model needs no messages.
     fn spoilt(&mut self, _: Host, _: Host) {}
     fn sends(&mut self, _: Host, _: &[Message]) {}
 }

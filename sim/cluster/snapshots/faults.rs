@@ -26,6 +26,7 @@ enum Fault {
     RestartReceiver,
     DamageReceivedPart,
     FillReceiver,
+    FailReceiverDisk,
     RestartSender,
     DamageSender,
     MoveLeader,
@@ -33,7 +34,7 @@ enum Fault {
     RewriteSender,
 }
 
-const FAULTS: [Fault; 12] = [
+const FAULTS: [Fault; 13] = [
     Fault::ResetConnections,
     Fault::SilenceConnections,
     Fault::Partition,
@@ -42,6 +43,7 @@ const FAULTS: [Fault; 12] = [
     Fault::RestartReceiver,
     Fault::DamageReceivedPart,
     Fault::FillReceiver,
+    Fault::FailReceiverDisk,
     Fault::RestartSender,
     Fault::DamageSender,
     Fault::MoveLeader,
@@ -110,6 +112,7 @@ impl Episode<'_> {
                     world::reset_connections(sender, receiver);
                 }
             }
+            Fault::FailReceiverDisk => world::disk_of(receiver).fail_sync(self.rng.between(1, 6)),
             Fault::RestartSender => self.kill(sender),
             Fault::DamageSender => self.damage_sender(sender).await,
             Fault::MoveLeader => {
@@ -176,6 +179,6 @@ impl Episode<'_> {
     }
 }
 
-fn files_in(disk: &MemDisk, dir: &FileName) -> Vec<FileName> {
+pub(super) fn files_in(disk: &MemDisk, dir: &FileName) -> Vec<FileName> {
     disk.list(dir).unwrap_or_default().iter().map(|name| dir.join(name)).collect()
 }
