@@ -6,6 +6,7 @@
 
 mod catch_up;
 mod faults;
+mod hashes;
 mod histories;
 mod key_history;
 mod leases;
@@ -107,7 +108,7 @@ impl Steps {
         let last = &self.0[self.0.len().saturating_sub(REPORTED_STEPS)..];
         let texts: Vec<_> = last.iter().map(|(name, detail)| format!("{name} {detail}")).collect();
 
-        texts.join(", ")
+        texts.join("\n")
     }
 }
 
@@ -127,7 +128,10 @@ pub(crate) fn run_all(seed: u64, has_knobs: bool) -> Result<u64, Failure> {
             let mut steps = Steps::default();
             panics::catch(|| run(rng.fork(number), &mut steps)).map_err(|problem| {
                 let last = steps.describe_last();
-                Failure::new(invariant, format!("{problem}\nin case {number} of {name}: {last}"))
+                Failure::new(
+                    invariant,
+                    format!("{problem}\nin case {number} of {name}, after:\n{last}"),
+                )
             })?;
 
             hash = mix(hash ^ steps.hash());

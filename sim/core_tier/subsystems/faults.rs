@@ -1,5 +1,7 @@
 //! A cluster with small logs and short timeouts, under a random subset of all faults at once.
 
+mod comparison;
+mod delays;
 mod disks;
 mod leaders;
 mod membership;
@@ -7,9 +9,11 @@ mod membership;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use norn_node::{CallId, Config, Error, Method, Node, NodeInput};
-use norn_storage::{DiskQueue, MemDisk};
+use norn_node::{CallId, Config, Error, Method, NodeInput};
+use norn_raft::Message;
+use norn_storage::DiskQueue;
 
+use self::comparison::assert_same_state;
 use self::membership::RequestedChanges;
 use super::Steps;
 use super::test_cluster::{RunningNode, TestCluster};
@@ -31,6 +35,11 @@ pub(super) enum Step {
     Wait,
     Reorder,
     Lose,
+    DelayMessage,
+    DeliverLate,
+    DelayTurn,
+    /// The transport reports a failure that has not happened.
+    SuspectPeer,
     Isolate,
     CutOneWay,
     Heal,
@@ -51,13 +60,17 @@ pub(super) enum Step {
 }
 
 /// Each step with its weight. A case leaves out or triples some of the faults.
-const WEIGHTS: [(Step, u64); 23] = [
+const WEIGHTS: [(Step, u64); 27] = [
     (Step::DeliverSome, 30),
     (Step::DeliverAll, 15),
     (Step::CompleteWrite, 20),
     (Step::Wait, 20),
     (Step::Reorder, 4),
     (Step::Lose, 4),
+    (Step::DelayMessage, 6),
+    (Step::DeliverLate, 4),
+    (Step::DelayTurn, 6),
+    (Step::SuspectPeer, 2),
     (Step::Isolate, 5),
     (Step::CutOneWay, 4),
     (Step::Heal, 5),
@@ -96,7 +109,7 @@ pub(super) struct Call {
 
 pub(super) enum Outcome {
     Pending,
-    /// Its member has crashed.
+    /// Its member has crashed, or its client has cancelled it.
     Lost,
     Response(Result<Bytes, Error>),
 }
@@ -116,10 +129,15 @@ pub(super) struct FaultyCluster<'a> {
     fast_queues: BTreeMap<u64, DiskQueue>,
     /// The members for whose disk an error is planned.
     failing_disks: BTreeSet<u64>,
+    /// Messages that arrive much later, or never.
+    late_messages: Vec<Message>,
+    /// The number of steps until the delayed turns run.
+    steps_until_turn: u64,
     former_leader: Option<u64>,
     changes: RequestedChanges,
     /// Calls that may have any response, but must get one.
     unchecked_calls: Vec<Call>,
+    cancelled_calls: BTreeSet<CallId>,
     weights: Vec<u64>,
 }
 
@@ -154,9 +172,12 @@ impl<'a> FaultyCluster<'a> {
             incarnations: BTreeMap::new(),
             fast_queues: BTreeMap::new(),
             failing_disks: BTreeSet::new(),
+            late_messages: Vec::new(),
+            steps_until_turn: 0,
             former_leader: None,
             changes: RequestedChanges::for_size(size),
             unchecked_calls: Vec::new(),
+            cancelled_calls: BTreeSet::new(),
             weights,
         };
 
@@ -182,14 +203,21 @@ impl<'a> FaultyCluster<'a> {
         self.cluster.nodes.keys().copied()
     }
 
-    /// A running member. Half of the time it is one that believes that it leads.
+    /// A running member. Mostly it is one whose state is about to change: one that believes that it
+    /// leads, or one that lags.
     pub(super) fn draw_member(&mut self) -> u64 {
         let running: Vec<u64> = self.running().collect();
-        let mut leaders = running.clone();
-        leaders.retain(|id| self.cluster.node(*id).is_leader());
+        let applied = |id: &u64| self.cluster.node(*id).applied();
+        let newest = running.iter().map(applied).max();
 
-        let prefers_leader = !leaders.is_empty() && self.rng.chance_permille(500);
-        *self.rng.pick(if prefers_leader { &leaders } else { &running })
+        let mut preferred = running.clone();
+        match self.rng.below(4) {
+            0 | 1 => preferred.retain(|id| self.cluster.node(*id).is_leader()),
+            2 => preferred.retain(|id| Some(applied(id)) < newest),
+            _ => {}
+        }
+
+        *self.rng.pick(if preferred.is_empty() { &running } else { &preferred })
     }
 
     /// The member that a fault hits. Half of the time it is one that is installing a snapshot.
@@ -218,17 +246,37 @@ impl<'a> FaultyCluster<'a> {
         self.unchecked_calls.push(call);
     }
 
-    /// Lets the deadline of a call pass.
-    pub(super) fn expire(&mut self, call: Call) {
-        if self.is_running(call.process) && !self.has_ended(call) {
-            self.steps.record("deadline", call.id.0);
-            self.cluster.input(call.process.member, NodeInput::DeadlineExceeded { id: call.id });
+    /// Lets the deadline of a call pass, or cancels it.
+    pub(super) fn abandon(&mut self, call: Call) {
+        let Call { process, id, .. } = call;
+        if !self.is_running(process) || self.has_ended(call) {
+            return;
         }
+
+        if self.rng.chance_permille(600) {
+            self.steps.record("deadline", id.0);
+            self.cluster.input(process.member, NodeInput::DeadlineExceeded { id });
+        } else {
+            self.steps.record("cancel", id.0);
+            self.cancelled_calls.insert(id);
+            self.cluster.input(process.member, NodeInput::Cancel { id });
+        }
+    }
+
+    /// A large response that nobody reads would delay compactions.
+    fn drop_cancelled_responses(&mut self) {
+        for running in self.cluster.nodes.values_mut() {
+            running.outputs.ranges.retain(|id, _| !self.cancelled_calls.contains(id));
+        }
+    }
+
+    fn is_lost(&self, call: Call) -> bool {
+        self.has_exited(call.process) || self.cancelled_calls.contains(&call.id)
     }
 
     /// Takes the response to a call, if it has one.
     pub(super) fn poll(&mut self, call: Call) -> Outcome {
-        if self.has_exited(call.process) {
+        if self.is_lost(call) {
             return Outcome::Lost;
         }
         if !self.has_ended(call) {
@@ -245,7 +293,7 @@ impl<'a> FaultyCluster<'a> {
         let has_response =
             self.is_running(process) && self.cluster.has_response(process.member, id);
 
-        has_response || self.has_exited(process)
+        has_response || self.is_lost(call)
     }
 
     pub(super) fn process(&self, member: u64) -> Process {
@@ -290,6 +338,10 @@ impl<'a> FaultyCluster<'a> {
             Step::Wait => self.wait_for_a_timeout(),
             Step::Reorder => self.cluster.network.rotate_left(position),
             Step::Lose => _ = self.cluster.network.remove(position),
+            Step::DelayMessage => self.delay_message(position),
+            Step::DeliverLate => self.deliver_late_message(),
+            Step::DelayTurn => self.delay_turn(member),
+            Step::SuspectPeer => self.suspect_peer(member, other),
             Step::Isolate => self.isolate(member),
             Step::CutOneWay => {
                 self.record("cut link from", member);
@@ -324,25 +376,14 @@ impl<'a> FaultyCluster<'a> {
             Step::MoveLeader => self.move_leader(member, other),
             Step::DeposeLeader => self.depose_leader(),
             Step::ProbePowerLoss => self.probe_power_loss(member),
-            Step::CompareMembers => self.compare_with_peer(self.cluster.node(member)),
+            Step::CompareMembers => self.compare_with_peers(self.cluster.node(member)),
             Step::LeaveBehind => self.leave_behind(member),
         }
 
+        self.count_down_to_turn();
         self.restart_failed_members();
         self.follow_membership();
         self.probe_installed_snapshots();
-    }
-
-    /// Compares a member with another one that has applied the same entries, if there is one.
-    fn compare_with_peer(&self, node: &Node<MemDisk>) {
-        let mut others = self.running().map(|id| self.cluster.node(id));
-        let is_peer = |other: &&Node<MemDisk>| {
-            other.applied() == node.applied() && !std::ptr::eq(*other, node)
-        };
-
-        if let Some(peer) = others.find(is_peer) {
-            assert_same_state(node, peer);
-        }
     }
 
     /// Delivers messages, and completes the writes that are not slow, until neither are left.
@@ -377,6 +418,17 @@ impl<'a> FaultyCluster<'a> {
             self.cluster.input(member, NodeInput::PeerActive { peer, is_active });
             self.cluster.input(peer, NodeInput::PeerActive { peer: member, is_active });
         }
+    }
+
+    fn suspect_peer(&mut self, member: u64, peer: u64) {
+        if peer == member {
+            return;
+        }
+        self.record("suspect", peer);
+
+        let reports = [NodeInput::PeerUnreachable { peer }, NodeInput::PeerDown { peer }];
+        let report = self.rng.pick(&reports).clone();
+        self.cluster.input(member, report);
     }
 
     fn report_all_connected(&mut self) {
@@ -423,6 +475,7 @@ impl<'a> FaultyCluster<'a> {
         self.steps.record("heal", 0);
         self.cluster.blocked_links.clear();
         self.resume();
+        self.run_delayed_turns();
 
         self.heal_disks();
         self.cluster.finish_transfers();
@@ -437,11 +490,29 @@ impl<'a> FaultyCluster<'a> {
             let goal = format!("a response to {:?} {}", call.method, call.id.0);
             self.run_until(&goal, |faulty| faulty.has_ended(call));
         }
-        self.run_until("a settled cluster", FaultyCluster::is_settled);
+
+        // A write whose client has gone may still be applied.
+        self.cluster.deliver_all();
+        self.run_until("a settled cluster", |faulty| {
+            let has_proposals = |id| faulty.cluster.node(id).proposals_pending() > 0;
+            faulty.is_settled() && !faulty.running().any(has_proposals)
+        });
 
         let mut nodes = self.running().map(|id| self.cluster.node(id));
         let first = nodes.next().expect("a member leads");
         nodes.for_each(|node| assert_same_state(node, first));
+    }
+
+    /// Runs a cluster without clients until no member holds anything for the earlier ones.
+    pub(super) fn wait_until_idle(&mut self) {
+        self.run_until("idle members", |faulty| {
+            faulty.running().map(|id| faulty.cluster.node(id)).all(|node| {
+                let has_readers = node.export_count() > 0 || node.large_read_count() > 0;
+                let has_work = node.store().is_compacting() || node.is_installing_snapshot();
+
+                !has_readers && !has_work
+            })
+        });
     }
 
     /// Whether a leader serves, and all members have applied its whole log.
@@ -462,6 +533,7 @@ impl<'a> FaultyCluster<'a> {
         for _ in 0..RECOVERY_TICKS_MAX {
             self.follow_membership();
             self.stop_removed_members();
+            self.drop_cancelled_responses();
             if is_done(self) {
                 return;
             }
@@ -475,16 +547,6 @@ impl<'a> FaultyCluster<'a> {
             "a minute has passed without {goal}{}",
             self.running().map(status).collect::<String>()
         );
-    }
-}
-
-/// Compares two members that have applied the same entries.
-fn assert_same_state(one: &Node<MemDisk>, other: &Node<MemDisk>) {
-    let rows = one.state_rows();
-    let other_rows = other.state_rows();
-
-    for name in rows.keys().chain(other_rows.keys()) {
-        assert_eq!(rows.get(name), other_rows.get(name), "members differ in {name:?}");
     }
 }
 

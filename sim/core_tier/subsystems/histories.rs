@@ -1,13 +1,14 @@
 //! The store's history under all faults at once.
 //!
-//! Transactions, reads, watchers, compactions, defragmentations and leases all use a few keys and
-//! tiny files, so that each meets the others, and the faults, within a hundred steps.
+//! Transactions, reads, watchers, compactions, hashes, defragmentations and leases all use a few
+//! keys and tiny files, so that each meets the others, and the faults, within a hundred steps.
 
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 
 use super::Steps;
 use super::faults::FaultyCluster;
+use super::hashes::Hashes;
 use super::key_history::{self, KeyHistory};
 use super::transactions::Transactions;
 use super::watch_clients::{self, WatchClients};
@@ -26,28 +27,31 @@ enum Step {
     CollectReads,
     Watch,
     Compact,
+    Hash,
     Defragment,
     Lease,
-    ExpireCall,
+    AbandonCall,
 }
 
 /// Each step with its weight. A case leaves out or triples some of those after the first two.
-const WEIGHTS: [(Step, u64); 9] = [
+const WEIGHTS: [(Step, u64); 10] = [
     (Step::Cluster, 45),
     (Step::Write, 20),
     (Step::Read, 7),
     (Step::CollectReads, 7),
     (Step::Watch, 10),
     (Step::Compact, 5),
+    (Step::Hash, 4),
     (Step::Defragment, 2),
     (Step::Lease, 4),
-    (Step::ExpireCall, 1),
+    (Step::AbandonCall, 2),
 ];
 
 struct Case<'a> {
     faulty: FaultyCluster<'a>,
     transactions: Transactions,
     watch_clients: WatchClients,
+    hashes: Hashes,
 }
 
 pub(super) fn run(mut rng: Rng, steps: &mut Steps) {
@@ -57,10 +61,12 @@ pub(super) fn run(mut rng: Rng, steps: &mut Steps) {
         *weight *= *rng.pick(&[0, 1, 1, 3]);
     }
 
+    let mut faulty = FaultyCluster::start(rng, steps, size, watch_clients::draw_limits);
     let mut case = Case {
-        faulty: FaultyCluster::start(rng, steps, size, watch_clients::draw_limits),
-        transactions: Transactions::default(),
+        transactions: Transactions::begin(&mut faulty),
+        faulty,
         watch_clients: WatchClients::default(),
+        hashes: Hashes::default(),
     };
 
     for _ in 0..case.faulty.rng.between(0, INITIAL_WRITES_MAX) {
@@ -76,7 +82,7 @@ pub(super) fn run(mut rng: Rng, steps: &mut Steps) {
 
 impl Case<'_> {
     fn step(&mut self, step: Step) {
-        let Case { faulty, transactions, watch_clients } = self;
+        let Case { faulty, transactions, watch_clients, hashes } = self;
         let member = faulty.draw_member();
         let known = transactions.known;
 
@@ -89,27 +95,31 @@ impl Case<'_> {
                 watch_clients.step(faulty, member, [known.may_be_compacted, known.revision]);
             }
             Step::Compact => transactions.compact(faulty, member),
+            Step::Hash => hashes.request(faulty, member),
             Step::Defragment => {
                 faulty.record("defragment", member);
                 faulty.call_unchecked(member, Method::Defragment, &pb::DefragmentRequest {});
             }
             Step::Lease => use_lease(faulty, member),
-            Step::ExpireCall => transactions.expire_call(faulty),
+            Step::AbandonCall => transactions.abandon_call(faulty),
         }
 
         transactions.collect_write_responses(faulty);
+        hashes.collect_responses(faulty);
         watch_clients.collect(faulty, transactions.known.may_be_compacted);
     }
 
     fn check(self) {
-        let Case { mut faulty, mut transactions, mut watch_clients } = self;
+        let Case { mut faulty, mut transactions, mut watch_clients, mut hashes } = self;
 
         faulty.heal();
+        hashes.finish(&mut faulty);
         transactions.finish(&mut faulty);
 
         let member = faulty.members[0];
         let history = transactions.check(&mut faulty, member);
         watch_clients.drain(&mut faulty, &history, transactions.known.may_be_compacted);
+        faulty.wait_until_idle();
 
         // What a member has in memory may hide what its files lack.
         let restarted = faulty.draw_member();

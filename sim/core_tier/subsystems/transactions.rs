@@ -21,6 +21,8 @@ use crate::rng::Rng;
 
 const OPERATIONS_MAX: u64 = 4;
 const MARKERS: Range<&str> = "marker-".."marker.";
+/// The markers have a lease that outlasts the case, so every transaction also changes the lessor.
+const MARKER_LEASE: pb::LeaseGrantRequest = pb::LeaseGrantRequest { id: 1_000, ttl: 1_000_000 };
 
 #[derive(Clone, Debug)]
 enum Operation {
@@ -62,11 +64,19 @@ pub(super) struct Transactions {
 }
 
 impl Transactions {
+    pub(super) fn begin(faulty: &mut FaultyCluster) -> Transactions {
+        let member = faulty.draw_member();
+        faulty.call_and_wait::<()>(member, Method::LeaseGrant, &MARKER_LEASE);
+
+        Transactions::default()
+    }
+
     pub(super) fn write(&mut self, faulty: &mut FaultyCluster, member: u64) {
         let number = self.writes.len();
         let operations = draw_operations(&mut faulty.rng, number, self.known.revision);
 
-        let marker = pb::PutRequest { key: marker(number), ..Default::default() };
+        let lease = MARKER_LEASE.id;
+        let marker = pb::PutRequest { key: marker(number), lease, ..Default::default() };
         let mut success = vec![request_op(Request::RequestPut(marker))];
         success.extend(operations.iter().map(Operation::to_nested_request));
 
@@ -107,13 +117,12 @@ impl Transactions {
         self.compactions.push((faulty.call(member, Method::Compact, &request), revision));
     }
 
-    /// Lets the deadline of a pending call pass.
-    pub(super) fn expire_call(&self, faulty: &mut FaultyCluster) {
+    pub(super) fn abandon_call(&self, faulty: &mut FaultyCluster) {
         let pending: Vec<Call> = self.pending_calls().collect();
 
         if !pending.is_empty() {
             let call = *faulty.rng.pick(&pending);
-            faulty.expire(call);
+            faulty.abandon(call);
         }
     }
 

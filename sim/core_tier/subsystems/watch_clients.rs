@@ -69,10 +69,11 @@ impl WatchClients {
     pub(super) fn step(&mut self, faulty: &mut FaultyCluster, member: u64, revisions: [i64; 2]) {
         let Some(stream) = self.draw_stream(faulty, member) else { return };
 
-        match faulty.rng.below(10) {
+        match faulty.rng.below(11) {
             0..3 => self.create(faulty, stream, revisions),
             3 => stream.send(faulty, RequestUnion::ProgressRequest(pb::WatchProgressRequest {})),
             4 => self.cancel(faulty, stream),
+            5 => self.close(faulty, stream.id),
             _ => {
                 let count = *faulty.rng.pick(&[1, 2, usize::MAX]);
                 stream.read(faulty, count);
@@ -138,6 +139,13 @@ impl WatchClients {
         stream.send(faulty, RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id }));
     }
 
+    fn close(&mut self, faulty: &mut FaultyCluster, id: StreamId) {
+        for stream in self.open_streams.extract_if(.., |open| open.id == id) {
+            faulty.steps.record("close stream", id.0);
+            faulty.cluster.input(stream.process.member, NodeInput::WatchClose { stream: id });
+        }
+    }
+
     /// The revisions that the watchers need next, as of the last check.
     pub(super) fn next_revisions(&self) -> impl Iterator<Item = i64> {
         self.watchers.iter().filter(|watcher| !watcher.has_ended).map(|watcher| watcher.next)
@@ -147,6 +155,7 @@ impl WatchClients {
     pub(super) fn collect(&mut self, faulty: &mut FaultyCluster, compacted: i64) {
         self.open_streams.retain(|stream| !faulty.has_exited(stream.process));
 
+        let mut aborted = Vec::new();
         for running in faulty.cluster.nodes.values_mut() {
             for (stream, response) in running.outputs.watch.drain(..) {
                 faulty.steps.record("events", response.events.len() as u64);
@@ -155,9 +164,13 @@ impl WatchClients {
 
             let parts = running.outputs.watch_parts.drain(..);
             for (stream, _) in parts.filter(|(_, part)| *part == WatchPart::Abort) {
-                self.open_streams.retain(|open| open.id != stream);
                 self.unchecked.push(Received { stream, response: None, compacted });
+                aborted.push(stream);
             }
+        }
+
+        for stream in aborted {
+            self.close(faulty, stream);
         }
     }
 
@@ -184,7 +197,8 @@ impl WatchClients {
         }
     }
 
-    /// Reads from a healed cluster until each watcher has all its events, or has ended.
+    /// Reads from a healed cluster until each watcher has all its events, or has ended. Then closes
+    /// all streams.
     pub(super) fn drain(
         &mut self,
         faulty: &mut FaultyCluster,
@@ -195,6 +209,9 @@ impl WatchClients {
             self.collect(faulty, compacted);
             self.check(history);
             if self.find_waiting(history).is_none() {
+                while let Some(stream) = self.open_streams.last() {
+                    self.close(faulty, stream.id);
+                }
                 return;
             }
 

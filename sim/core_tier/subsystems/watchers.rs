@@ -46,6 +46,7 @@ pub(super) fn run(mut rng: Rng, steps: &mut Steps) {
 
     case.faulty.heal();
     case.clients.drain(&mut case.faulty, &case.history, case.compacted);
+    case.faulty.wait_until_idle();
 }
 
 impl<'a> Case<'a> {

@@ -75,7 +75,7 @@ impl Writes {
         match (faulty.rng.below(30), last_call) {
             (0..9, _) => _ = self.put(faulty, member),
             (9..12, _) => self.get(faulty, member),
-            (12, Some(call)) => faulty.expire(call),
+            (12, Some(call)) => faulty.abandon(call),
             _ => faulty.step(),
         }
         self.collect_responses(faulty);

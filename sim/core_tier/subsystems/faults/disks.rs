@@ -75,7 +75,7 @@ impl FaultyCluster<'_> {
         let indexes = (raft.first_index().0 - 1..=raft.last_index().0).map(Index);
         assert!(indexes.filter_map(|index| raft.term_at(index)).is_sorted(), "a term falls");
 
-        self.compare_with_peer(host.node());
+        self.compare_with_peers(host.node());
     }
 
     /// A snapshot leaves the files in a state that the next append already changes.
@@ -115,7 +115,13 @@ impl FaultyCluster<'_> {
 
         let disk = &self.cluster.disks[&member];
         let free_bytes_max = *self.rng.pick(&[0, 300, 5_000]);
-        disk.limit_bytes(Some(disk.used_bytes() + self.rng.between(0, free_bytes_max)));
+        let bytes = self.rng.between(0, free_bytes_max);
+        disk.limit_bytes(Some(disk.used_bytes() + bytes));
+
+        // Otherwise a write fails before the next measurement.
+        if self.rng.chance_permille(300) {
+            self.cluster.input(member, NodeInput::FreeSpace { bytes });
+        }
     }
 
     /// Makes one of the next operations fail, which must stop the member.
@@ -195,6 +201,7 @@ impl FaultyCluster<'_> {
         self.cluster.finish_transfers();
 
         self.cluster.nodes.remove(&member);
+        self.cluster.delayed_turns.remove(&member);
         self.failing_disks.remove(&member);
         *self.incarnations.entry(member).or_default() += 1;
     }

@@ -39,6 +39,8 @@ pub(crate) struct TestCluster {
     /// Credentials of the next calls and watch streams.
     pub credentials: Credentials,
     pub network: VecDeque<Message>,
+    /// The members whose turn is delayed, each with the inputs that wait for it.
+    pub delayed_turns: BTreeMap<u64, Vec<NodeInput>>,
     next_call_id: u64,
 }
 
@@ -63,8 +65,8 @@ pub(crate) struct NodeOutputs {
     /// Why the node failed, if it has. A failure panics unless `may_fail` is set.
     pub failed: Option<String>,
     pub may_fail: bool,
-    /// The call whose deadline passes in this turn. Only its first response counts.
-    expired: Option<CallId>,
+    /// The calls whose deadlines pass in this turn. Only the first response to each counts.
+    expired: Vec<CallId>,
 }
 
 impl Ports for NodeOutputs {
@@ -75,7 +77,7 @@ impl Ports for NodeOutputs {
     fn reply(&mut self, call_id: CallId, result: Result<Bytes, Error>) {
         let has_response =
             self.replies.contains_key(&call_id) || self.ranges.contains_key(&call_id);
-        if has_response && self.expired == Some(call_id) {
+        if has_response && self.expired.contains(&call_id) {
             return;
         }
 
@@ -133,6 +135,7 @@ impl TestCluster {
             snapshot_count: 0,
             credentials: Credentials::None,
             network: VecDeque::new(),
+            delayed_turns: BTreeMap::new(),
             next_call_id: 0,
         };
 
@@ -180,13 +183,22 @@ impl TestCluster {
     }
 
     pub(crate) fn input(&mut self, id: u64, input: NodeInput) {
-        let running = self.nodes.get_mut(&id).unwrap();
-        running.outputs.expired = match input {
-            NodeInput::DeadlineExceeded { id } => Some(id),
+        match self.delayed_turns.get_mut(&id) {
+            Some(waiting) => waiting.push(input),
+            None => self.run_turn(id, vec![input]),
+        }
+    }
+
+    pub(crate) fn run_turn(&mut self, id: u64, inputs: Vec<NodeInput>) {
+        let expired_call = |input: &NodeInput| match input {
+            NodeInput::DeadlineExceeded { id } => Some(*id),
             _ => None,
         };
 
-        running.host.run_turn(self.now, [input], &mut running.outputs);
+        let running = self.nodes.get_mut(&id).unwrap();
+        running.outputs.expired = inputs.iter().filter_map(expired_call).collect();
+        running.host.run_turn(self.now, inputs, &mut running.outputs);
+
         self.collect_outputs(id);
     }
 
