@@ -172,6 +172,7 @@ fn read(mut line: CommandLine) -> Result<Invocation, UsageError> {
         (None, true) => Command::Run,
         (None, false) => Command::Sweep,
     };
+
     let mut args = Args {
         command: subcommand.unwrap_or(implied),
         cases: Vec::new(),
@@ -193,6 +194,7 @@ fn read(mut line: CommandLine) -> Result<Invocation, UsageError> {
         is_quiet: line.flag("--quiet"),
         has_details: line.flag("--details"),
     };
+
     let operands = line.into_operands()?;
     match (args.command, &operands[..]) {
         (Command::Flight, []) => {
@@ -213,6 +215,7 @@ fn read(mut line: CommandLine) -> Result<Invocation, UsageError> {
     // Regression cases must pass, so they run without a mutant.
     let mutant = selection.mutant.clone().filter(|_| args.command != Command::Bugs);
     args.cases = selection.into_cases(args.command, args.file.is_some())?;
+
     if args.command == Command::Report && args.out.is_none() {
         return reject("report requires --out FILE");
     }
@@ -239,12 +242,14 @@ impl Selection {
         let has_seed = line.has("--seed");
         let has_tier = line.has("--tier");
         let Experiment { case, mutant } = read_experiment(line)?;
+
         let seeds = line.range::<u64>("--seeds")?;
         if let Some(seeds) = &seeds
             && seeds.end.saturating_sub(seeds.start) > SEEDS_MAX
         {
             return reject(format!("--seeds {seeds:?}: over {SEEDS_MAX}"));
         }
+
         let tier = has_tier.then_some(case.tier);
         let seed_file = line.value("--file")?;
         let shard = line.value::<String>("--shard")?.as_deref().map(parse_shard).transpose()?;
@@ -253,12 +258,13 @@ impl Selection {
 
     fn into_cases(self, command: Command, has_file: bool) -> Result<Vec<Case>, UsageError> {
         let Selection { case, has_seed, tier, seeds, seed_file, shard, .. } = self;
+
         let cases = match command {
             Command::Mutants | Command::Flight => vec![case],
             Command::Bugs => {
                 let file = seed_file.unwrap_or_else(|| "sim/seeds.txt".to_owned());
-                let text =
-                    norn_text::read_text_file(&file).or_else(|e| reject(format!("{file}: {e}")))?;
+                let text = norn_text::read_text_file(&file)
+                    .or_else(|error| reject(format!("{file}: {error}")))?;
                 let all = Experiment::parse_file(&text).map_err(UsageError::Rejected)?;
                 let cases = all.into_iter().map(|experiment| experiment.case);
                 cases.filter(|case| tier.is_none_or(|tier| tier == case.tier)).collect()
@@ -276,6 +282,7 @@ impl Selection {
             }
             _ => vec![case],
         };
+
         let (index, count) = shard.unwrap_or((0, 1));
         let cases: Vec<Case> = cases.into_iter().skip(index).step_by(count).collect();
         // A sweep that runs no seed must not pass for success.

@@ -130,6 +130,7 @@ impl Launcher {
         let name = self.program.display();
         let output = command.output().map_err(|error| format!("{name}: {error}"))?;
         let stdout = String::from_utf8_lossy(&output.stdout);
+
         let mut text = String::new();
         let mut stats = None;
         let mut tally = None;
@@ -145,27 +146,36 @@ impl Launcher {
                 text.push('\n');
             }
         }
+
         if output.status.signal() == Some(Signal::XCPU.as_raw()) {
-            let failure = Failure::new(
-                "Every run terminates.",
-                format!("no verdict after {CPU_SECONDS_MAX} CPU seconds"),
-            );
-            let exit = describe_failure(case.seed, Some(&failure), &mut text);
-            return Ok(CaseResult {
-                exit,
-                stats: Stats::default(),
-                tally: EventCounts::default(),
-                promise: Some(failure.promise.to_owned()),
-                text,
-            });
+            return Ok(hung_result(case.seed, text));
         }
+
         let (Some(stats), Some(tally)) = (stats, tally) else {
             let errors = String::from_utf8_lossy(&output.stderr);
             let seed = case.seed;
             return Err(format!("seed {seed}: no result, {}\n{text}{errors}", output.status));
         };
+
         let exit = output.status.code().map_or(RunStatus::Harness, RunStatus::from_code);
         Ok(CaseResult { exit, stats, tally, promise: invariant, text })
+    }
+}
+
+/// The result of a run that has used up its CPU time. `text` is its output until then.
+fn hung_result(seed: u64, mut text: String) -> CaseResult {
+    let failure = Failure::new(
+        "Every run terminates.",
+        format!("no verdict after {CPU_SECONDS_MAX} CPU seconds"),
+    );
+    let exit = describe_failure(seed, Some(&failure), &mut text);
+
+    CaseResult {
+        exit,
+        stats: Stats::default(),
+        tally: EventCounts::default(),
+        promise: Some(failure.promise.to_owned()),
+        text,
     }
 }
 
@@ -179,6 +189,7 @@ fn build(
 ) -> Result<PathBuf, String> {
     let target = builds()?.join(dir);
     let (profile, out_dir) = profile();
+
     eprintln!("building {program} (RUSTFLAGS=\"{flags}\")");
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let status = Command::new(cargo)
@@ -196,6 +207,7 @@ fn build(
         .stdout(Stdio::null())
         .status()
         .map_err(|error| format!("cargo: {error}"))?;
+
     if !status.success() {
         return Err(format!("building {program}: {status}"));
     }
@@ -207,10 +219,10 @@ fn build(
 /// short run than speed.
 fn profile() -> (&'static str, &'static str) {
     let own = std::env::current_exe().unwrap_or_default();
-    let debug = own
+    let is_debug = own
         .parent()
         .is_some_and(|out_dir| out_dir.ends_with("debug") && out_dir.join(".fingerprint").is_dir());
-    if debug { ("dev", "debug") } else { ("sim", "sim") }
+    if is_debug { ("dev", "debug") } else { ("sim", "sim") }
 }
 
 /// Directory for these builds: beside this program's own, or, for an installed program, in the
@@ -224,6 +236,7 @@ fn builds() -> Result<PathBuf, String> {
         let caches = caches.or_else(home).ok_or("neither XDG_CACHE_HOME nor HOME is set")?;
         return Ok(caches.join("norn-sim"));
     }
+
     let target = profile.parent().ok_or("no target directory")?;
     // This program may be one of these builds itself.
     let target = if target.ends_with(MUTANTS_DIR) { target.parent() } else { Some(target) };

@@ -247,26 +247,31 @@ fn median_s(trials: &[Trial]) -> f64 {
 /// Formats a mutant's row of the result table.
 fn row(mutant: &Mutant, trials: &mut [Trial]) -> String {
     trials.sort_by_key(|trial| trial.cpu_us);
+
     let mut violations: BTreeMap<&str, usize> = BTreeMap::new();
     for invariant in trials.iter().filter_map(|trial| trial.invariant.as_deref()) {
         *violations.entry(invariant).or_default() += 1;
     }
+
     let most_common =
         violations.iter().max_by_key(|(_, times)| **times).map(|(invariant, _)| *invariant);
-    let more = violations.len().saturating_sub(1);
-    let invariant = match (most_common, more) {
+    let others = violations.len().saturating_sub(1);
+    let invariant = match (most_common, others) {
         _ if !is_caught(trials) => "**NOT FOUND**".to_owned(),
         (None, _) => String::new(),
         (Some(invariant), 0) => invariant.to_owned(),
-        (Some(invariant), more) => format!("{invariant} (and {more} more)"),
+        (Some(invariant), others) => format!("{invariant} (and {others} more)"),
     };
+
     let invariant = match mutant.patch.invariant.as_deref() {
         Some(expected) if !violations.contains_key(expected) => {
             format!("{invariant} (expected: {expected})")
         }
         _ => invariant,
     };
-    let list = |of: &dyn Fn(&Trial) -> String| trials.iter().map(of).collect::<Vec<_>>().join(" ");
+
+    let list =
+        |cell: &dyn Fn(&Trial) -> String| trials.iter().map(cell).collect::<Vec<_>>().join(" ");
     let profile = mutant.patch.profile.as_deref().unwrap_or("storm");
     let tier = match mutant.patch.detector {
         Some(Detector::Cluster) => format!("cluster, {profile}"),
@@ -289,6 +294,7 @@ fn summary(all: &[Vec<Trial>]) -> RunStatus {
     let caught: Vec<&Vec<Trial>> = all.iter().filter(|trials| is_caught(trials)).collect();
     let mut medians: Vec<f64> = caught.iter().map(|trials| median_s(trials)).collect();
     medians.sort_by(f64::total_cmp);
+
     let fast = medians.iter().filter(|seconds| **seconds <= 30.0).count();
     let median = medians.get(medians.len() / 2).copied().unwrap_or(0.0);
     println!("within 30 CPU seconds: {fast}; median of all: {median:.1} CPU seconds");

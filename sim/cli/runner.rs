@@ -120,24 +120,39 @@ pub fn run_core(case: &Case, keeps_records: bool) -> (CaseResult, Option<Recordi
     let started = cpu_us(ThreadCPUTime);
     let mut report = match panics::catch(|| run(case.options(), keeps_records)) {
         Ok(report) => report,
-        Err(message) => {
-            let text = format!("FAILED seed {}: the simulator panicked\n{message}\n", case.seed);
-            let exit = RunStatus::Harness;
-            let stats = Stats::default();
-            let tally = Default::default();
-            return (CaseResult { exit, stats, tally, promise: None, text }, None);
-        }
+        Err(message) => return (panic_result(case.seed, &message), None),
     };
+
     let mut ran = summarize(&report);
     ran.stats.cpu_us = cpu_us(ThreadCPUTime) - started;
+
     let recording = report.records.take().map(|records| {
         Recording::new(&report.options, report.trace_hash, report.failure.as_ref(), records)
     });
     (ran, recording)
 }
 
+fn panic_result(seed: u64, message: &str) -> CaseResult {
+    CaseResult {
+        exit: RunStatus::Harness,
+        stats: Stats::default(),
+        tally: Default::default(),
+        promise: None,
+        text: format!("FAILED seed {seed}: the simulator panicked\n{message}\n"),
+    }
+}
+
 fn summarize(report: &Report) -> CaseResult {
     let seed = report.options.seed;
+    let given_up = match report.effort.given_up {
+        0 => String::new(),
+        count => format!(", {count} of {} keys given up", report.effort.keys),
+    };
+    let unfollowed = match report.lost_at {
+        None => String::new(),
+        Some(index) => format!(", log not followed from index {index}"),
+    };
+
     let mut text = format!(
         "seed {seed}: trace {:016x}, {} members, {:.0} s, {} operations ({} unknown), revision {}, {} terms, {}, \
          {} hashes compared{}{}\n",
@@ -150,13 +165,11 @@ fn summarize(report: &Report) -> CaseResult {
         report.terms,
         report.counts,
         report.hashes_compared,
-        match report.effort.given_up {
-            0 => String::new(),
-            n => format!(", {n} of {} keys given up", report.effort.keys),
-        },
-        report.lost_at.map_or(String::new(), |i| format!(", log not followed from index {i}")),
+        given_up,
+        unfollowed,
     );
     let exit = describe_failure(seed, report.failure.as_ref(), &mut text);
+
     let stats = Stats {
         hash: report.trace_hash,
         simulated_us: report.simulated_us,
@@ -168,6 +181,7 @@ fn summarize(report: &Report) -> CaseResult {
         drawn: report.drawn as u64,
         cpu_us: 0,
     };
+
     let invariant = report.failure.as_ref().map(|failure| failure.promise.to_owned());
     CaseResult { exit, stats, tally: report.tally.clone(), promise: invariant, text }
 }

@@ -85,24 +85,21 @@ impl<R: Fn(&Case) -> Result<CaseResult, String>> Shrinker<R> {
     /// The case violates no invariant, or cannot be run.
     pub fn new(case: &Case, budget: Budget, run: R) -> Result<Shrinker<R>, String> {
         let ran = run(case)?;
-        let Some(promise) = ran.promise else {
+        let Some(invariant) = ran.promise else {
             return Err(format!(
                 "nothing to shrink: {} violated no invariant",
                 case.command_line()
             ));
         };
-        let ops = ran.stats.ops;
-        let drawn = ran.stats.drawn;
-        let faults = ran.stats.faults as usize;
-        let best = case.clone();
+
         Ok(Shrinker {
             run,
             budget,
-            best,
-            ops,
-            drawn,
-            faults,
-            invariant: promise,
+            best: case.clone(),
+            ops: ran.stats.ops,
+            drawn: ran.stats.drawn,
+            faults: ran.stats.faults as usize,
+            invariant,
             runs: 1,
             tells: false,
         })
@@ -121,6 +118,7 @@ impl<R: Fn(&Case) -> Result<CaseResult, String>> Shrinker<R> {
         let less = &self.best.less;
         let left = |list: &Option<Vec<usize>>, all: usize| list.as_ref().map_or(all, Vec::len);
         let rates = RATES.iter().filter(|(_, off)| self.has_rate(*off)).count();
+
         CaseSize {
             nodes: options.nodes,
             clients: left(&less.clients, options.clients),
@@ -141,6 +139,7 @@ impl<R: Fn(&Case) -> Result<CaseResult, String>> Shrinker<R> {
         if !has_cluster || self.attempt(CLUSTER, |less| less.off.push(CLUSTER))? {
             return Ok(self.best.clone());
         }
+
         let late_parts: &[&str] = match self.best.tier {
             Tier::Core => &[COMPONENTS, OUTAGES],
             Tier::Cluster => &[COMPONENTS, DISASTERS, SCENARIOS, OUTAGES],
@@ -153,36 +152,57 @@ impl<R: Fn(&Case) -> Result<CaseResult, String>> Shrinker<R> {
 
         for _ in 0..ROUNDS {
             let before = self.best.clone();
-            let drawn = self.best.options().unreduced();
-            self.shrink_time()?;
-            self.shrink_op_count()?;
-            self.shrink_list("faults", |less| &mut less.faults, self.faults)?;
-            for (name, off) in RATES {
-                if !self.best.less.off.contains(&name) && self.has_rate(off) {
-                    self.attempt(name, |less| less.off.push(name))?;
-                }
-            }
-            if self.best.options().tiny_knobs() > 0 {
-                self.attempt(KNOBS, |less| less.off.push(KNOBS))?;
-            }
-            self.shrink_list("clients", |less| &mut less.clients, drawn.clients)?;
-            self.shrink_list("watchers", |less| &mut less.watchers, drawn.watchers)?;
-            self.shrink_number(1, self.best.options().keys, "keys", |less, n| less.keys = Some(n))?;
-            if self.drawn <= DELTA_OPS_MAX {
-                self.shrink_list("operations", |less| &mut less.asks, self.drawn as usize)?;
-            }
-            // Members come last. With fewer of them, the whole run differs and may violate another
-            // invariant.
-            for nodes in (1..self.best.options().nodes).filter(|nodes| nodes % 2 == 1) {
-                if self.attempt("members", |less| less.nodes = Some(nodes))? {
-                    break;
-                }
-            }
+            self.shrink_once()?;
+
             if self.best == before {
                 break;
             }
         }
         Ok(self.best.clone())
+    }
+
+    /// One pass over everything that can be reduced.
+    fn shrink_once(&mut self) -> Result<(), String> {
+        let unreduced = self.best.options().unreduced();
+
+        self.shrink_time()?;
+        self.shrink_op_count()?;
+
+        self.shrink_list("faults", |less| &mut less.faults, self.faults)?;
+        self.shrink_rates()?;
+        if self.best.options().tiny_knobs() > 0 {
+            self.attempt(KNOBS, |less| less.off.push(KNOBS))?;
+        }
+
+        self.shrink_list("clients", |less| &mut less.clients, unreduced.clients)?;
+        self.shrink_list("watchers", |less| &mut less.watchers, unreduced.watchers)?;
+        let keys = self.best.options().keys;
+        self.shrink_number(1, keys, "keys", |less, count| less.keys = Some(count))?;
+        if self.drawn <= DELTA_OPS_MAX {
+            self.shrink_list("operations", |less| &mut less.asks, self.drawn as usize)?;
+        }
+
+        // Members come last. With fewer of them, the whole run differs and may violate another
+        // invariant.
+        self.shrink_members()
+    }
+
+    fn shrink_rates(&mut self) -> Result<(), String> {
+        for (name, off) in RATES {
+            if !self.best.less.off.contains(&name) && self.has_rate(off) {
+                self.attempt(name, |less| less.off.push(name))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn shrink_members(&mut self) -> Result<(), String> {
+        for nodes in (1..self.best.options().nodes).filter(|nodes| nodes % 2 == 1) {
+            if self.attempt("members", |less| less.nodes = Some(nodes))? {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Whether the run has this rate, so that turning it off changes something.
@@ -213,6 +233,7 @@ impl<R: Fn(&Case) -> Result<CaseResult, String>> Shrinker<R> {
     ) -> Result<(), String> {
         let mut low = least;
         let mut high = most;
+
         while low < high {
             let middle = low + (high - low) / 2;
             if self.attempt(what, |less| set(less, middle))? {
@@ -220,6 +241,7 @@ impl<R: Fn(&Case) -> Result<CaseResult, String>> Shrinker<R> {
             } else {
                 low = middle + 1;
             }
+
             // The last hundredth is not worth the runs that it takes.
             if high - low <= most / 100 {
                 break;
@@ -230,18 +252,19 @@ impl<R: Fn(&Case) -> Result<CaseResult, String>> Shrinker<R> {
 
     /// Finds a smallest part of a list with which the run still fails, by delta debugging.
     fn shrink_list(&mut self, what: &str, list: ListSelector, all: usize) -> Result<(), String> {
-        let now = list(&mut self.best.less.clone()).clone();
-        let mut left = now.unwrap_or_else(|| (0..all).collect());
+        let selected = list(&mut self.best.less.clone()).clone();
+        let mut left = selected.unwrap_or_else(|| (0..all).collect());
+
         let mut chunk = left.len();
         while chunk > 0 {
-            let mut at = 0;
-            while at < left.len() {
-                let end = (at + chunk).min(left.len());
-                let without = [&left[..at], &left[end..]].concat();
+            let mut start = 0;
+            while start < left.len() {
+                let end = (start + chunk).min(left.len());
+                let without = [&left[..start], &left[end..]].concat();
                 if self.attempt(what, |less| *list(less) = Some(without.clone()))? {
                     left = without;
                 } else {
-                    at = end;
+                    start = end;
                 }
             }
             chunk = if chunk == 1 { 0 } else { chunk.div_ceil(2) };
@@ -261,8 +284,10 @@ impl<R: Fn(&Case) -> Result<CaseResult, String>> Shrinker<R> {
         if case == self.best || !self.budget.spend() {
             return Ok(false);
         }
+
         self.runs += 1;
         let ran = (self.run)(&case)?;
+
         let is_same = ran.promise.as_ref() == Some(&self.invariant);
         if is_same {
             self.ops = ran.stats.ops;

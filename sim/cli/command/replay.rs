@@ -14,18 +14,21 @@ pub(super) fn replay(args: &Args) -> Result<RunStatus, String> {
     let saved = SavedFailure::read(Path::new(file))?;
     let experiment = saved.experiment().map_err(|error| format!("{file}: {error}"))?;
     let runner = Runner::for_experiment(&experiment)?;
+
     println!(
         "{file}: {}\nsaved at commit {}, this is {}",
         experiment.command_line(),
         saved.commit,
         git_commit()
     );
+
     let ran = run_verbosely(args, &runner, &experiment.case)?;
     print!("{}", format_result(&experiment, &ran));
     if ran.stats.hash == saved.hash && ran.promise == saved.promise {
         println!("the same run as the saved one: trace {:016x}", ran.stats.hash);
         return Ok(ran.exit);
     }
+
     println!(
         "NOT THE SAME RUN: trace {:016x} ({}) was saved, and now it is {:016x} ({})",
         saved.hash,

@@ -18,9 +18,10 @@ pub(super) fn shrink(args: &Args, mutant: Option<&str>) -> Result<RunStatus, Str
     let budget = Budget::new(args.runs, args.time);
     let mut shrinker = Shrinker::new(&experiment.case, budget, |case| runner.run(case))?;
     shrinker.tells = !args.is_quiet;
-    let from = shrinker.size();
-    let small = shrinker.shrink()?;
-    let (ran, recording) = runner.record(&small)?;
+    let original_size = shrinker.size();
+    let shrunk = shrinker.shrink()?;
+
+    let (ran, recording) = runner.record(&shrunk)?;
     if ran.promise.as_deref() != Some(shrinker.invariant()) {
         let invariant = shrinker.invariant();
         let now = ran.promise.unwrap_or_default();
@@ -28,14 +29,15 @@ pub(super) fn shrink(args: &Args, mutant: Option<&str>) -> Result<RunStatus, Str
         return Ok(RunStatus::Difference);
     }
 
-    let small = runner.experiment(&small);
-    print!("{}", format_result(&small, &ran));
+    let shrunk = runner.experiment(&shrunk);
+    print!("{}", format_result(&shrunk, &ran));
     println!("injected faults:");
     print_injected(&recording.records);
-    println!("from {from}\n  to {} in {} runs", shrinker.size(), shrinker.runs());
-    let out = args.out.clone().unwrap_or_else(|| format!("{}.case", experiment.name()));
-    let out = PathBuf::from(out);
-    SavedFailure::of(&small, &ran, &git_commit()).write(&out)?;
-    println!("replay: cargo sim replay {}", out.display());
+    println!("from {original_size}\n  to {} in {} runs", shrinker.size(), shrinker.runs());
+
+    let name = args.out.clone().unwrap_or_else(|| format!("{}.case", experiment.name()));
+    let file = PathBuf::from(name);
+    SavedFailure::of(&shrunk, &ran, &git_commit()).write(&file)?;
+    println!("replay: cargo sim replay {}", file.display());
     Ok(RunStatus::Pass)
 }

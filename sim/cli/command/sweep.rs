@@ -37,6 +37,7 @@ struct SweepTotals {
 
 pub(super) fn sweep(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
     let runner = Runner::with_mutant(&args.cases, mutant)?;
+
     let first = args.cases.first();
     let last = args.cases.last();
     let (first, last) = first.zip(last).ok_or("no seeds to run")?;
@@ -48,42 +49,53 @@ pub(super) fn sweep(args: &Args, mutant: Option<&str>) -> Result<RunStatus, Stri
         first.seed,
         last.seed
     );
+
     if let Some(dir) = &args.keep {
         std::fs::create_dir_all(dir).map_err(|error| format!("{dir}: {error}"))?;
     }
+
     let started = Instant::now();
-    let sum = Mutex::new(SweepTotals::default());
+    let totals = Mutex::new(SweepTotals::default());
     let progress = Progress::new(count);
     let has_time = |_: &_| args.time.is_none_or(|time| started.elapsed() < time);
     let cases = args.cases.iter().enumerate().take_while(has_time);
-    let swept = parallel::for_each(args.jobs.min(count), cases, |(at, case)| {
-        let (ran, is_twice) = run_case(&runner, case, at)?;
-        let mut sum = sum.lock().expect("the mutex is not poisoned");
-        sum.twice += usize::from(is_twice);
-        sum.add(&ran);
+
+    let swept = parallel::for_each(args.jobs.min(count), cases, |(position, case)| {
+        let (ran, is_rerun) = run_case(&runner, case, position)?;
+
+        let mut totals = totals.lock().expect("the mutex is not poisoned");
+        totals.twice += usize::from(is_rerun);
+        totals.add(&ran);
+
         progress.clear();
         report_case(args, &runner.experiment(case), &ran)?;
-        progress.report(sum.ran, sum.ran - sum.passed);
+        progress.report(totals.ran, totals.ran - totals.passed);
+
         Ok(ran.exit == RunStatus::Pass || args.keeps_going)
     });
     progress.clear();
     swept?;
-    let sum = sum.into_inner().expect("the mutex is not poisoned");
-    sum.print(args, started.elapsed().as_secs_f64());
-    if sum.ran < count {
-        println!("{} of {count} seeds were not started", count - sum.ran);
+
+    let totals = totals.into_inner().expect("the mutex is not poisoned");
+    totals.print(args, started.elapsed().as_secs_f64());
+    if totals.ran < count {
+        println!("{} of {count} seeds were not started", count - totals.ran);
     }
-    println!("passed {} of {}", sum.passed, sum.ran);
+
+    println!("passed {} of {}", totals.passed, totals.ran);
+
     // A sweep whose time ended before any run has shown nothing, and must not pass.
-    Ok(sum.exit.unwrap_or(if sum.ran > 0 { RunStatus::Pass } else { RunStatus::Harness }))
+    let without_failure = if totals.ran > 0 { RunStatus::Pass } else { RunStatus::Harness };
+    Ok(totals.exit.unwrap_or(without_failure))
 }
 
 /// Runs a case. Also returns whether it was rerun to check determinism.
-fn run_case(runner: &Runner, case: &Case, at: usize) -> Result<(CaseResult, bool), String> {
+fn run_case(runner: &Runner, case: &Case, position: usize) -> Result<(CaseResult, bool), String> {
     let mut ran = runner.run(case)?;
-    let every = if case.tier == Tier::Core { CORE_RERUN_ONE_IN } else { RERUN_ONE_IN };
-    let is_twice = at.is_multiple_of(every);
-    if is_twice {
+
+    let one_in = if case.tier == Tier::Core { CORE_RERUN_ONE_IN } else { RERUN_ONE_IN };
+    let is_rerun = position.is_multiple_of(one_in);
+    if is_rerun {
         let again = runner.run_in_subprocess(case)?;
         if again.stats.hash != ran.stats.hash || again.promise != ran.promise {
             ran.exit = RunStatus::Difference;
@@ -93,19 +105,22 @@ fn run_case(runner: &Runner, case: &Case, at: usize) -> Result<(CaseResult, bool
             );
         }
     }
-    Ok((ran, is_twice))
+
+    Ok((ran, is_rerun))
 }
 
 fn report_case(args: &Args, experiment: &Experiment, ran: &CaseResult) -> Result<(), String> {
     let case = &experiment.case;
     let has_failed = ran.exit != RunStatus::Pass;
+
     if !args.is_quiet || has_failed {
         print!("{}", format_result(experiment, ran));
     }
     if args.command == Command::Bugs && has_failed {
         println!("(seed {} of the {} tier had failed before)", case.seed, case.tier.name());
     }
-    if let (Some(dir), true) = (&args.keep, has_failed) {
+
+    if has_failed && let Some(dir) = &args.keep {
         let file = Path::new(dir).join(format!("{}.case", experiment.name()));
         SavedFailure::of(experiment, ran, &git_commit()).write(&file)?;
         println!("kept: {}", file.display());
@@ -118,6 +133,7 @@ impl SweepTotals {
         self.stats.add(&ran.stats);
         self.tally.add(&ran.tally);
         self.ran += 1;
+
         match ran.exit {
             RunStatus::Pass => self.passed += 1,
             exit => self.exit = self.exit.max(Some(exit)),
@@ -126,7 +142,8 @@ impl SweepTotals {
 
     fn print(&self, args: &Args, seconds: f64) {
         let stats = &self.stats;
-        let cpu = (stats.cpu_us as f64 / 1e6).max(1e-6);
+        let cpu_seconds = (stats.cpu_us as f64 / 1e6).max(1e-6);
+
         println!(
             "{:.0} s simulated, {} events, {} operations in {seconds:.1} s ({:.1} seeds/s); given up: {} keys, {} logs",
             stats.simulated_us as f64 / 1e6,
@@ -138,18 +155,20 @@ impl SweepTotals {
         );
         println!(
             "per second of CPU: {:.0} s simulated, {:.0} operations",
-            stats.simulated_us as f64 / 1e6 / cpu,
-            stats.ops as f64 / cpu
+            stats.simulated_us as f64 / 1e6 / cpu_seconds,
+            stats.ops as f64 / cpu_seconds
         );
+
         let has_raft_runs =
             |case: &&Case| case.tier == Tier::Core && case.options().has_components();
-        let runs =
+        let raft_runs =
             args.cases[..self.ran].iter().filter(has_raft_runs).count() as u64 * RUNS_PER_SEED;
         println!(
-            "{:.1} seeds per second of CPU, with {runs} Raft-only runs in all",
-            self.ran as f64 / cpu
+            "{:.1} seeds per second of CPU, with {raft_runs} Raft-only runs in all",
+            self.ran as f64 / cpu_seconds
         );
         println!("run twice, in two processes, with the same trace: {}", self.twice);
+
         let is_cluster = args.cases.iter().any(|case| case.tier == Tier::Cluster);
         print!("{}", self.tally.summary(is_cluster));
         let missing = self.tally.missing(is_cluster);

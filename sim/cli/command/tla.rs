@@ -23,14 +23,17 @@ pub(super) fn write(args: &Args, dir: &str) -> Result<RunStatus, String> {
     if args.cases.iter().any(|case| case.tier != Tier::Core) {
         return Err("--tla is for the core tier".to_owned());
     }
+
     if !cfg!(feature = "raft-trace") {
         // The other build runs this function again, and goes past this point.
         let launcher = Launcher::build_traced_core()?;
-        let status = Command::new(launcher.program()).args(std::env::args_os().skip(1)).status();
-        let status =
-            status.map_err(|error| format!("{}: {error}", launcher.program().display()))?;
+        let program = launcher.program();
+
+        let status = Command::new(program).args(std::env::args_os().skip(1)).status();
+        let status = status.map_err(|error| format!("{}: {error}", program.display()))?;
         return Ok(status.code().map_or(RunStatus::Harness, RunStatus::from_code));
     }
+
     std::fs::create_dir_all(dir).map_err(|error| format!("{dir}: {error}"))?;
     write_all(args, Path::new(dir))
 }
@@ -49,18 +52,22 @@ fn write_all(args: &Args, dir: &Path) -> Result<RunStatus, String> {
     for case in &args.cases {
         let mut options = case.options();
         Reductions::parse(UNMODELED_FAULTS)?.apply(&mut options);
-        let until = options.safety_us;
+        let until_us = options.safety_us;
+
         norn_raft::trace::start(EVENTS_MAX);
         let mut world = World::new(options, false);
-        while world.now < until && world.failure.is_none() && !norn_raft::trace::is_over() {
+        while world.now < until_us && world.failure.is_none() && !norn_raft::trace::is_over() {
             world.run_until(world.now + 100_000);
         }
+
         let lines = norn_raft::trace::finish();
         events += lines.len();
+
         let file = dir.join(format!("seed-{}.ndjson", case.seed));
         std::fs::write(&file, lines.join("\n") + "\n")
             .map_err(|error| format!("{}: {error}", file.display()))?;
     }
+
     println!("{} traces with {events} events in {}", args.cases.len(), dir.display());
     Ok(RunStatus::Pass)
 }
