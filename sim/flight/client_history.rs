@@ -78,11 +78,11 @@ fn decode<M: Message + Default>(body: &Bytes) -> Option<M> {
 fn to_client_op(method: Method, body: &Bytes) -> Option<OpRequest> {
     Some(match method {
         Method::Put => {
-            let r: pb::PutRequest = decode(body)?;
-            if r.prev_kv || r.ignore_value || r.ignore_lease {
+            let put: pb::PutRequest = decode(body)?;
+            if put.prev_kv || put.ignore_value || put.ignore_lease {
                 return None;
             }
-            OpRequest::Put { key: r.key, value: r.value, lease: r.lease }
+            OpRequest::Put { key: put.key, value: put.value, lease: put.lease }
         }
         Method::Range => OpRequest::Query(decode(body)?),
         Method::DeleteRange => OpRequest::DeleteRange(decode(body)?),
@@ -114,28 +114,28 @@ impl HistoryRecorder {
         trace: &mut Trace,
     ) {
         match input {
-            NodeInput::Call { id: call_id, method, body, credentials: by }
-                if *by != Credentials::Server =>
+            NodeInput::Call { id: call_id, method, body, credentials }
+                if *credentials != Credentials::Server =>
             {
                 let Some(ask) = to_client_op(*method, body) else { return };
                 if self.history.ops.len() >= HISTORY_MAX {
                     return;
                 }
+
                 let client = self.clients.allocate();
                 let op = self.history.ops.len();
                 trace.record_with_detail(at.0, EventKind::Ask { op, client, node }, || {
                     format!("{ask:?}")
                 });
-                let outcome = Outcome::Unknown;
-                let returned = None;
+
                 self.history.ops.push(Op {
                     client,
                     node,
                     incarnation,
                     ask,
                     called: at,
-                    returned,
-                    outcome,
+                    returned: None,
+                    outcome: Outcome::Unknown,
                 });
                 self.open.insert((node, *call_id), op);
             }
@@ -167,27 +167,32 @@ impl HistoryRecorder {
     ) {
         let Some(stream) = self.streams.get_mut(&(node, stream)) else { return };
         let request = decode::<pb::WatchRequest>(body).and_then(|request| request.request_union);
-        let Some(RequestUnion::CreateRequest(r)) = request else { return };
-        let what = EventKind::Watch { watcher: stream.lane, node, start: r.start_revision };
-        trace.record_with_detail(at.0, what, || format!("{r:?}"));
-        let is_all = r.key[..] == [0] && r.range_end[..] == [0];
-        let is_judged = (is_all || r.range_end.is_empty()) && !r.fragment;
-        if !is_judged || self.history.spans.len() >= HISTORY_MAX {
+        let Some(RequestUnion::CreateRequest(create)) = request else { return };
+
+        let event = EventKind::Watch { watcher: stream.lane, node, start: create.start_revision };
+        trace.record_with_detail(at.0, event, || format!("{create:?}"));
+
+        let watches_all_keys = create.key[..] == [0] && create.range_end[..] == [0];
+        let is_checked = (watches_all_keys || create.range_end.is_empty()) && !create.fragment;
+        if !is_checked || self.history.spans.len() >= HISTORY_MAX {
             return stream.pending.push_back(None);
         }
-        if !r.prev_kv {
-            self.history.without_previous.insert(self.history.spans.len());
+
+        let span = self.history.spans.len();
+        if !create.prev_kv {
+            self.history.without_previous.insert(span);
         }
-        stream.pending.push_back(Some(self.history.spans.len()));
-        let leaves_out = |filter: FilterType| r.filters.contains(&filter.into());
+        stream.pending.push_back(Some(span));
+
+        let leaves_out = |filter: FilterType| create.filters.contains(&filter.into());
         self.history.spans.push(WatchHistory {
             node,
             incarnation,
             no_put: leaves_out(FilterType::Noput),
             no_delete: leaves_out(FilterType::Nodelete),
-            key: (!is_all).then_some(r.key),
+            key: (!watches_all_keys).then_some(create.key),
             end: Bytes::new(),
-            start: r.start_revision,
+            start: create.start_revision,
             responses: Vec::new(),
             moments: Vec::new(),
         });
@@ -205,9 +210,11 @@ impl HistoryRecorder {
         let entry = &mut self.history.ops[op];
         entry.outcome = workload::decode_outcome(&entry.ask, result);
         entry.returned = Some(at);
+
         let (end, revision) = entry.outcome.end();
-        let what = EventKind::Answer { op, client: entry.client, end, revision };
-        trace.record_with_detail(at.0, what, || format!("{:?}", entry.outcome));
+        let event = EventKind::Answer { op, client: entry.client, end, revision };
+        trace.record_with_detail(at.0, event, || format!("{:?}", entry.outcome));
+
         self.clients.free.insert(entry.client);
     }
 
@@ -223,6 +230,7 @@ impl HistoryRecorder {
     ) {
         let Some(op) = self.open.remove(&(node, call_id)) else { return };
         let client = self.history.ops[op].client;
+
         let end = if revision.is_some() { CallOutcome::Done } else { CallOutcome::Refused };
         trace.record(at.0, EventKind::Answer { op, client, end, revision: revision.unwrap_or(0) });
         self.clients.free.insert(client);
@@ -238,17 +246,20 @@ impl HistoryRecorder {
     ) {
         let Some(stream) = self.streams.get_mut(&(node, stream)) else { return };
         let Ok(response) = pb::WatchResponse::decode(response) else { return };
+
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         let watcher = stream.lane;
         let events = response.events.len();
-        let what = EventKind::Told { watcher, node, revision, events };
-        trace.record_with_detail(at.0, what, || format!("{response:?}"));
+        let event = EventKind::Told { watcher, node, revision, events };
+        trace.record_with_detail(at.0, event, || format!("{response:?}"));
+
         let id = response.watch_id;
         if response.created
             && let Some(span) = stream.pending.pop_front().flatten()
         {
             stream.spans.insert(id, span);
         }
+
         if let Some(span) = stream.spans.get(&id) {
             self.history.spans[*span].record(at, response);
         }
@@ -256,15 +267,16 @@ impl HistoryRecorder {
 
     /// Records the exit of a member's process, which closes all its connections.
     pub(super) fn on_exit(&mut self, at: Timestamp, node: usize, trace: &mut Trace) {
-        self.open.retain(|(of, _), op| {
-            let is_gone = *of == node;
+        self.open.retain(|(member, _), op| {
+            let is_gone = *member == node;
             if is_gone {
                 self.clients.free.insert(self.history.ops[*op].client);
             }
             !is_gone
         });
-        self.streams.retain(|(of, _), stream| {
-            let is_gone = *of == node;
+
+        self.streams.retain(|(member, _), stream| {
+            let is_gone = *member == node;
             if is_gone {
                 trace.record(at.0, EventKind::Unwatch { watcher: stream.lane });
                 self.watchers.free.insert(stream.lane);
@@ -278,10 +290,12 @@ impl HistoryRecorder {
     pub(super) fn take_history(&mut self) -> ClientHistory {
         let open = std::mem::take(&mut self.open);
         self.clients.free.extend(open.into_values().map(|op| self.history.ops[op].client));
+
         for stream in self.streams.values_mut() {
             stream.pending.iter_mut().for_each(|span| *span = None);
             stream.spans.clear();
         }
+
         std::mem::take(&mut self.history)
     }
 }
@@ -299,9 +313,11 @@ impl ClientHistory {
                 *at += clock_skew_us;
             }
         }
+
         revision::check(&self.ops, model)?;
-        for (at, span) in self.spans.iter().enumerate() {
-            let has_previous = !self.without_previous.contains(&at);
+
+        for (index, span) in self.spans.iter().enumerate() {
+            let has_previous = !self.without_previous.contains(&index);
             watch::check_now(span, model, watch::Expectation { until: None, has_previous })?;
         }
         Ok(())

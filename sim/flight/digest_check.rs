@@ -22,6 +22,12 @@ impl DigestCheck {
     }
 
     pub(super) fn observe(&mut self, node: usize, now: &NodeStatus) -> CheckResult {
+        self.check_single_leader(node, now)?;
+        self.check_monotonic(node, now)?;
+        self.check_revision(node, now)
+    }
+
+    fn check_single_leader(&mut self, node: usize, now: &NodeStatus) -> CheckResult {
         if now.role == Role::Leader as u8 {
             let first = *self.leaders.entry(now.term).or_insert(node);
             if first != node {
@@ -29,19 +35,29 @@ impl DigestCheck {
                 return Err(Failure::new("A term has at most one leader.", detail));
             }
         }
+        Ok(())
+    }
+
+    fn check_monotonic(&mut self, node: usize, now: &NodeStatus) -> CheckResult {
         let before = self.last.insert(node, *now).unwrap_or_default();
-        if (now.term < before.term) || now.commit < before.commit || now.applied < before.applied {
+        if now.term < before.term || now.commit < before.commit || now.applied < before.applied {
             let detail = format!("n{}: {before:?}, then {now:?}", node + 1);
             return Err(Failure::new(
                 "Term, commit index and applied index never decrease.",
                 detail,
             ));
         }
-        let (revision, by) = *self.revisions.entry(now.applied).or_insert((now.revision, node));
+        Ok(())
+    }
+
+    fn check_revision(&mut self, node: usize, now: &NodeStatus) -> CheckResult {
+        let index = now.applied;
+        let (revision, first) = *self.revisions.entry(index).or_insert((now.revision, node));
+
         if revision != now.revision {
-            let at = now.applied;
-            let now = now.revision;
-            let detail = format!("index {at}: {revision} on n{}, {now} on n{}", by + 1, node + 1);
+            let other = now.revision;
+            let detail =
+                format!("index {index}: {revision} on n{}, {other} on n{}", first + 1, node + 1);
             return Err(Failure::new("The same log gives the same revision.", detail));
         }
         Ok(())

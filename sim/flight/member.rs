@@ -67,8 +67,9 @@ impl Ports for TurnOutputs {
         if matches!(part, WatchPart::First { .. } | WatchPart::Preview { .. }) {
             self.watch_parts.insert(stream, WatchAssembler::default());
         }
-        if let Some(response) = self.watch_parts.get_mut(&stream).and_then(|parts| parts.push(part))
-        {
+
+        let assembler = self.watch_parts.get_mut(&stream);
+        if let Some(response) = assembler.and_then(|assembler| assembler.push(part)) {
             self.watch_parts.remove(&stream);
             self.watch.push((stream, response));
         }
@@ -88,25 +89,27 @@ type WalPrefixes = BTreeMap<String, Bytes>;
 
 fn read_wal_prefixes(config: &Config, files: &LayeredReader) -> Result<WalPrefixes, String> {
     let describe = |error: DiskError| error.to_string();
-    let mut heads = WalPrefixes::new();
+
+    let mut prefixes = WalPrefixes::new();
     for name in files.list(&config.wal_dir).map_err(describe)? {
         if name.ends_with(".wal") {
             let file = FileName::new(format!("{}/{name}", config.wal_dir));
-            heads.insert(name, files.read_at(&file, 0, WAL_PREFIX_BYTES).map_err(describe)?);
+            prefixes.insert(name, files.read_at(&file, 0, WAL_PREFIX_BYTES).map_err(describe)?);
         }
     }
-    Ok(heads)
+    Ok(prefixes)
 }
 
 /// Whether the files found at the next start continue those that were left. They may have more in
 /// them, because the last moments may be unrecorded.
 fn wal_continues(left: &WalPrefixes, found: &WalPrefixes) -> bool {
-    let written =
-        |head: &Bytes| head.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-    found.is_empty() == left.is_empty()
-        && found.iter().all(|(name, head)| {
-            left.get(name).is_none_or(|left| head.starts_with(&left[..written(left)]))
-        })
+    let written_len =
+        |prefix: &Bytes| prefix.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    let all_continue = found.iter().all(|(name, prefix)| {
+        left.get(name).is_none_or(|left| prefix.starts_with(&left[..written_len(left)]))
+    });
+
+    found.is_empty() == left.is_empty() && all_continue
 }
 
 /// Position in a recording.
@@ -214,6 +217,7 @@ impl RecordedMember {
             watch_parts: std::mem::take(watch_parts),
             ..TurnOutputs::default()
         };
+
         std::mem::replace(&mut self.outputs, kept)
     }
 
@@ -230,13 +234,13 @@ impl RecordedMember {
     /// more steps.
     pub(crate) fn next_step_time(&self) -> Option<u64> {
         if let Some(cursor) = &self.cursor {
-            let zero = cursor.zero_unix_us;
             return match &cursor.next {
-                Some(Ok(RunEvent::Turn(given, _))) => Some(zero + given.at_us),
+                Some(Ok(RunEvent::Turn(given, _))) => Some(cursor.zero_unix_us + given.at_us),
                 // The end of a recording, and damage in it, have no time.
                 _ => Some(0),
             };
         }
+
         let next = self.lives.front()?;
         // Open the next incarnation as soon as the member is down: its files show what the
         // recording missed.
@@ -258,6 +262,7 @@ impl RecordedMember {
             let life = self.lives.pop_front().ok_or("there is no further incarnation")?;
             return self.start(life);
         };
+
         let next = cursor.turns.read_event().map_err(|error| error.to_string()).transpose();
         let Some(event) = std::mem::replace(&mut cursor.next, next) else {
             let is_known = cursor.turns.is_whole;
@@ -265,6 +270,7 @@ impl RecordedMember {
             self.end()?;
             return Ok(ReplayStep::Ended { is_known });
         };
+
         let (given, outcome) = match event? {
             RunEvent::Turn(given, outcome) => (given, outcome),
             RunEvent::Part(part) => {
@@ -273,15 +279,18 @@ impl RecordedMember {
             }
             other => return Err(format!("{other:?} cannot be replayed")),
         };
+
         self.turns += 1;
         self.has_turned = true;
         let Some(running) = &mut self.running else {
             return Ok(ReplayStep::Shown(given, outcome.unwrap_or_default()));
         };
-        let seen = &mut self.outputs;
+
+        let outputs = &mut self.outputs;
         let turned = catch_unwind(AssertUnwindSafe(|| {
-            panics::capture(|| running.turn(&given, outcome.as_ref(), seen))
+            panics::capture(|| running.turn(&given, outcome.as_ref(), outputs))
         }));
+
         match turned {
             Err(_) => {
                 // After a panic, no code of the host may run, not even to drop it.
@@ -302,12 +311,13 @@ impl RecordedMember {
     fn end(&mut self) -> Result<(), String> {
         let Some(running) = self.running.take() else { return Ok(()) };
         let left = read_wal_prefixes(running.host.node().config(), &running.reader)?;
+
         if let Some(next) = self.lives.front() {
             let files =
                 LayeredDisk::overlay(DataDirPaths::new(&next.part.state_dir()), Path::new(""));
             let found = read_wal_prefixes(&next.begin.config, &files.reader())?;
-            let is_alone = next.begin.config.force_new_cluster;
-            self.continues_history = !is_alone && wal_continues(&left, &found);
+            let forces_new_cluster = next.begin.config.force_new_cluster;
+            self.continues_history = !forces_new_cluster && wal_continues(&left, &found);
         }
         Ok(())
     }
@@ -315,16 +325,20 @@ impl RecordedMember {
     fn start(&mut self, mut life: RecordedRun) -> Result<ReplayStep, String> {
         let unix_us = life.begin.unix_us();
         let joins = matches!(life.begin.config.start, Start::Join { .. });
+
         if !life.begin.has_digests
-            && let Some(why) = self.open(&mut life)?
+            && let Some(reason) = self.open(&mut life)?
         {
-            return Ok(ReplayStep::Refused(why));
+            return Ok(ReplayStep::Refused(reason));
         }
+
         self.life += 1;
         self.has_turned = false;
+
         let next = life.turns.read_event().map_err(|error| error.to_string()).transpose();
         let zero_unix_us = life.begin.zero_unix_us;
         self.cursor = Some(Cursor { next, turns: life.turns, zero_unix_us });
+
         Ok(ReplayStep::Started { unix_us, joins, goes_on: self.continues_history })
     }
 
@@ -335,34 +349,41 @@ impl RecordedMember {
         let files = LayeredDisk::overlay(DataDirPaths::new(&life.part.state_dir()), scratch.path());
         let mut disk = RecordedDisk::new(files);
         let reader = disk.reader();
+
         let begin = life.begin.clone();
-        let files = reader.clone();
+        let node_reader = reader.clone();
         self.outputs =
             TurnOutputs { witness: TurnObserver::resume_from(begin.sum), ..TurnOutputs::default() };
-        let node = match life.part.image().filter(|_| begin.goes_on) {
+
+        let opened = match life.part.image().filter(|_| begin.goes_on) {
             Some(image) => {
-                let bytes =
-                    std::fs::read(&image).map_err(|e| format!("{}: {e}", image.display()))?;
-                let resumed = Node::resume(reader, bytes.into());
-                let (node, readers) = resumed.map_err(|e| format!("{}: {e}", image.display()))?;
+                let bytes = std::fs::read(&image)
+                    .map_err(|error| format!("{}: {error}", image.display()))?;
+                let resumed = Node::resume(node_reader, bytes.into());
+                let (node, readers) =
+                    resumed.map_err(|error| format!("{}: {error}", image.display()))?;
+
                 disk.add_in_flight(node.writes_in_flight().cloned());
                 self.outputs.readers = readers;
                 Ok(node)
             }
             None => {
-                let mut disk = life.part.startup_disk(&mut disk).map_err(|e| e.to_string())?;
-                Node::open(&mut disk, reader, begin.config, begin.now)
+                let mut disk =
+                    life.part.startup_disk(&mut disk).map_err(|error| error.to_string())?;
+                Node::open(&mut disk, node_reader, begin.config, begin.now)
             }
         };
-        let node = match node {
+
+        let node = match opened {
             Ok(node) => node,
             Err(error) if life.turns.read_event().transpose().is_none() => {
                 return Ok(Some(error.to_string()));
             }
             Err(error) => return Err(format!("{}: {error}", life.part.state_dir().display())),
         };
+
         self.running = Some(RunningNode {
-            reader: files,
+            reader,
             host: Host::for_large_reads(node, disk),
             received: 0,
             part: life.part.clone(),
@@ -379,21 +400,24 @@ impl RunningNode {
     fn enter_part(&mut self, part: RecordingPart) -> Result<Option<bool>, String> {
         self.received = 0;
         self.part = part;
+
         let node = self.host.node();
         let Some(image) = self.part.image().filter(|_| !self.has_diverged) else { return Ok(None) };
         let describe = |error: io::Error| format!("{}: {error}", image.display());
         if !node.can_be_imaged() {
             return Ok(Some(false));
         }
-        let mut then = BufReader::new(File::open(&image).map_err(describe)?);
+
+        let mut recorded = BufReader::new(File::open(&image).map_err(describe)?);
         let mut buffer = Vec::new();
         let compared: io::Result<()> = node.image().write(|chunk| {
             buffer.resize(chunk.len(), 0);
-            then.read_exact(&mut buffer)?;
+            recorded.read_exact(&mut buffer)?;
             if buffer == chunk { Ok(()) } else { Err(io::ErrorKind::InvalidData.into()) }
         });
+
         match compared {
-            Ok(()) => then.fill_buf().map(|rest| Some(rest.is_empty())).map_err(describe),
+            Ok(()) => recorded.fill_buf().map(|rest| Some(rest.is_empty())).map_err(describe),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(Some(false)),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Some(false)),
             Err(error) => Err(describe(error)),
@@ -405,12 +429,13 @@ impl RunningNode {
         &mut self,
         given: &RecordedTurn,
         outcome: Option<&TurnOutcome>,
-        seen: &mut TurnOutputs,
+        outputs: &mut TurnOutputs,
     ) -> Result<bool, String> {
         for call_id in outcome.iter().flat_map(|outcome| &outcome.ranges_over) {
-            seen.ranges.remove(call_id);
-            seen.readers.remove(call_id);
+            outputs.ranges.remove(call_id);
+            outputs.readers.remove(call_id);
         }
+
         for input in &given.inputs {
             if let NodeInput::SnapshotReceived { file, .. } = input {
                 let from = self.part.received(self.received);
@@ -418,19 +443,24 @@ impl RunningNode {
                 copy_snapshot(&from, self.host.disk_mut(), file)?;
             }
         }
-        seen.witness.begin_turn();
+
+        outputs.witness.begin_turn();
         match outcome {
             Some(outcome) => self.host.disk_mut().begin_turn(outcome.done.clone()),
             // The completions of this turn were not recorded.
             None => self.host.disk_mut().is_free = true,
         }
-        self.host.run_turn(given.now, given.inputs.iter().cloned(), seen);
-        let now = seen.witness.end_turn(self.host.node());
-        if self.has_diverged
-            || outcome.is_none_or(|then| (now.sum, now.standing) == (then.sum, then.standing))
-        {
+
+        self.host.run_turn(given.now, given.inputs.iter().cloned(), outputs);
+        let replayed = outputs.witness.end_turn(self.host.node());
+
+        let agrees = outcome.is_none_or(|recorded| {
+            (replayed.sum, replayed.standing) == (recorded.sum, recorded.standing)
+        });
+        if self.has_diverged || agrees {
             return Ok(true);
         }
+
         self.has_diverged = true;
         self.host.disk_mut().is_free = true;
         Ok(false)
@@ -440,8 +470,10 @@ impl RunningNode {
 /// Copies a received snapshot to the file that the node reads it from.
 fn copy_snapshot(from: &Path, disk: &mut RecordedDisk, file: &FileName) -> Result<(), String> {
     let bytes = std::fs::read(from).map_err(|error| format!("{}: {error}", from.display()))?;
+
     let describe = |error| format!("{file}: {error}");
     disk.execute(&DiskOp::Create { file: file.clone() }).map_err(describe)?;
+
     let mut offset = 0;
     for chunk in bytes.chunks(CHUNK_BYTES) {
         let data = Bytes::copy_from_slice(chunk);

@@ -93,29 +93,35 @@ fn recorded_status(id: u64, standing: &norn_flight::NodeStatus) -> NodeStatus {
 type MessageKey = (u8, u64, u64, u64, u64, u64, usize);
 
 fn message_key(message: &Message) -> MessageKey {
-    let from = message.from.0;
-    let to = message.to.0;
-    let entries = message.entries.len();
-    (message.kind as u8, from, to, message.term.0, message.index.0, message.commit.0, entries)
+    (
+        message.kind as u8,
+        message.from.0,
+        message.to.0,
+        message.term.0,
+        message.index.0,
+        message.commit.0,
+        message.entries.len(),
+    )
 }
 
 /// Removes records from before the window, except starts, ends and the last state of each member.
 fn drop_records_before(records: &mut Vec<TraceRecord>, from_us: u64) {
-    let mut last = BTreeMap::new();
-    for (at, record) in records.iter().enumerate() {
+    let mut last_statuses = BTreeMap::new();
+    for (position, record) in records.iter().enumerate() {
         if let EventKind::Place { node, .. } = record.what
             && record.at < from_us
         {
-            last.insert(node, at);
+            last_statuses.insert(node, position);
         }
     }
-    let mut at = 0..;
+
+    let mut positions = 0..;
     records.retain(|record| {
-        let at = at.next();
+        let position = positions.next();
         match record.what {
             _ if record.at >= from_us => true,
             EventKind::Start { .. } | EventKind::End { .. } => true,
-            EventKind::Place { node, .. } => last.get(&node).copied() == at,
+            EventKind::Place { node, .. } => last_statuses.get(&node).copied() == position,
             _ => false,
         }
     });
@@ -158,36 +164,8 @@ pub struct Replay {
 pub fn replay(dirs: &[PathBuf], window: TimeWindow) -> Result<Summary, String> {
     let members =
         dirs.iter().map(|dir| RecordedMember::read(dir)).collect::<Result<Vec<_>, _>>()?;
-    let summary = members.iter().map(|member| MemberSummary {
-        name: member.name().unwrap_or_default().to_owned(),
-        build: member.build().unwrap_or_default().to_owned(),
-        ..MemberSummary::default()
-    });
-    let summary = summary.collect();
-    let zero_us = members.iter().filter_map(RecordedMember::next_step_time).min().unwrap_or(0);
-    let mut replay = Replay {
-        members,
-        summaries: summary,
-        window,
-        zero_us,
-        now_us: 0,
-        number: 0,
-        messages: BTreeMap::new(),
-        next_message: 0,
-        by_id: BTreeMap::new(),
-        min_latency_us: BTreeMap::new(),
-        raft: RaftCheck::for_real_members(),
-        hashes: HashCheck::default(),
-        compared_us: 0,
-        digest_check: DigestCheck::default(),
-        history: HistoryRecorder::default(),
-        calls: 0,
-        checked: 0,
-        hashes_compared: 0,
-        trace: Trace::new(true),
-        differences: Vec::new(),
-        failure: None,
-    };
+    let mut replay = Replay::new(members, window);
+
     while replay.failure.is_none()
         && let Some(node) = replay.next_member()
     {
@@ -197,14 +175,49 @@ pub fn replay(dirs: &[PathBuf], window: TimeWindow) -> Result<Summary, String> {
 }
 
 impl Replay {
+    fn new(members: Vec<RecordedMember>, window: TimeWindow) -> Replay {
+        let summarize = |member: &RecordedMember| MemberSummary {
+            name: member.name().unwrap_or_default().to_owned(),
+            build: member.build().unwrap_or_default().to_owned(),
+            ..MemberSummary::default()
+        };
+        let summaries = members.iter().map(summarize).collect();
+        let zero_us = members.iter().filter_map(RecordedMember::next_step_time).min().unwrap_or(0);
+
+        Replay {
+            members,
+            summaries,
+            window,
+            zero_us,
+            now_us: 0,
+            number: 0,
+            messages: BTreeMap::new(),
+            next_message: 0,
+            by_id: BTreeMap::new(),
+            min_latency_us: BTreeMap::new(),
+            raft: RaftCheck::for_real_members(),
+            hashes: HashCheck::default(),
+            compared_us: 0,
+            digest_check: DigestCheck::default(),
+            history: HistoryRecorder::default(),
+            calls: 0,
+            checked: 0,
+            hashes_compared: 0,
+            trace: Trace::new(true),
+            differences: Vec::new(),
+            failure: None,
+        }
+    }
+
     /// The member with the next step. `None`: all are at the end.
     fn next_member(&self) -> Option<usize> {
-        let end = self.zero_us.saturating_add(self.window.until_us);
+        let end_us = self.zero_us.saturating_add(self.window.until_us);
         let due = |(node, member): (usize, &RecordedMember)| Some((member.next_step_time()?, node));
-        let (at, earliest) = self.members.iter().enumerate().filter_map(due).min()?;
-        if at > end {
+        let (due_us, earliest) = self.members.iter().enumerate().filter_map(due).min()?;
+        if due_us > end_us {
             return None;
         }
+
         // The sender of a message must come before its receiver, and may itself wait for another
         // sender.
         let mut node = earliest;
@@ -214,6 +227,7 @@ impl Replay {
                 None => return Some(node),
             }
         }
+
         // Members wait for each other if one has a message whose sending was not recorded.
         Some(earliest)
     }
@@ -221,8 +235,9 @@ impl Replay {
     /// The member whose step must come first, because it sends a message that `node` gets in its
     /// next turn. `None`: no member.
     fn waits_for(&self, node: usize) -> Option<usize> {
-        let at = self.members[node].next_step_time()?;
-        let unsent = |input: &NodeInput| match input {
+        let due_us = self.members[node].next_step_time()?;
+
+        let sender_if_unsent = |input: &NodeInput| match input {
             // Notices of the transport are addressed to no member, and none has sent them.
             NodeInput::Message(message) if message.to != NodeId::NONE => {
                 let is_sent =
@@ -231,20 +246,22 @@ impl Replay {
             }
             _ => None,
         };
+
         let can_still_send = |sender: &usize| {
             let member = &self.members[*sender];
             let latest = if member.life > 1 && !member.has_turned {
                 // The last messages of an earlier incarnation may be unrecorded. The next one must
                 // not run ahead to look for them.
-                let took = self.min_latency_us.get(&(*sender, node)).copied().unwrap_or(0);
-                at.saturating_add_signed(-took) + STARTUP_MIN_US
+                let latency_us = self.min_latency_us.get(&(*sender, node)).copied().unwrap_or(0);
+                due_us.saturating_add_signed(-latency_us) + STARTUP_MIN_US
             } else {
-                at + CLOCK_SKEW_MAX_US
+                due_us + CLOCK_SKEW_MAX_US
             };
             *sender != node && member.next_step_time().is_some_and(|due| due <= latest)
         };
+
         let inputs = &self.members[node].next_input()?.inputs;
-        inputs.iter().filter_map(unsent).find(can_still_send)
+        inputs.iter().filter_map(sender_if_unsent).find(can_still_send)
     }
 
     fn step(&mut self, node: usize) -> Result<(), String> {
@@ -253,10 +270,12 @@ impl Replay {
         if let Some(due) = self.members[node].next_step_time().filter(|due| *due > 0) {
             self.now_us = due.saturating_sub(self.zero_us);
         }
-        let at_us = self.now_us;
+
         self.number += 1;
+        let at_us = self.now_us;
         let now = (at_us, self.number);
         let is_shown = at_us >= self.window.from_us;
+
         match self.members[node].step()? {
             ReplayStep::Started { unix_us, joins, goes_on } => {
                 // A member that joins with an empty directory continues the history of the others.
@@ -264,8 +283,8 @@ impl Replay {
                 let goes_on = goes_on || (joins && !is_alone);
                 self.on_start(unix_us.saturating_sub(self.zero_us), node, goes_on)?;
             }
-            ReplayStep::Refused(why) => {
-                self.trace.record_with_detail(now.0, EventKind::Failed { node }, || why);
+            ReplayStep::Refused(reason) => {
+                self.trace.record_with_detail(now.0, EventKind::Failed { node }, || reason);
             }
             ReplayStep::Ended { is_known } => {
                 if !is_known {
@@ -293,6 +312,7 @@ impl Replay {
                 self.failure = Some(Failure::new("A node never panics.", detail));
             }
         }
+
         if !is_shown && let Some(records) = &mut self.trace.records {
             drop_records_before(records, self.window.from_us);
         }
@@ -304,18 +324,15 @@ impl Replay {
         self.trace.record(at_us, EventKind::Start { node, life });
         self.summaries[node].lives = life;
         self.digest_check.on_start(node);
+
         if !goes_on {
-            // A new history begins, and the checks begin anew.
-            self.check_responses();
-            self.hashes_compared += std::mem::take(&mut self.hashes).compared;
-            self.raft = RaftCheck::for_real_members();
-            for node in self.members.iter().filter_map(RecordedMember::node) {
-                self.raft.observe_initial_state(node);
-            }
+            self.restart_checks();
         }
+
         let Some(started) = self.members[node].node() else { return Ok(()) };
         let id = started.id();
         self.by_id.insert(id, node);
+
         let mut others = self.members.iter().filter_map(RecordedMember::node);
         if let Some(other) = others.find(|other| other.cluster_id() != started.cluster_id()) {
             return Err(format!(
@@ -325,16 +342,29 @@ impl Replay {
                 other.cluster_id()
             ));
         }
+
         let summary = &mut self.summaries[node];
         summary.id = id;
         summary.cluster = started.cluster_id();
         summary.lives = life;
+
         self.raft.set_host(id, node);
         self.raft.on_restart(id);
         self.raft.observe_initial_state(started);
-        let seen = self.raft.observe(started);
-        self.record_verdict(seen);
+        let verdict = self.raft.observe(started);
+        self.record_verdict(verdict);
         Ok(())
+    }
+
+    /// Ends the checks of one history, and begins those of the next.
+    fn restart_checks(&mut self) {
+        self.check_responses();
+        self.hashes_compared += std::mem::take(&mut self.hashes).compared;
+
+        self.raft = RaftCheck::for_real_members();
+        for node in self.members.iter().filter_map(RecordedMember::node) {
+            self.raft.observe_initial_state(node);
+        }
     }
 
     fn record_divergence(
@@ -347,6 +377,7 @@ impl Replay {
         let member = &self.members[node];
         let Some(host) = member.node() else { return };
         let now = NodeStatus::from_node(host);
+
         self.differences.push(Divergence {
             node,
             at_us,
@@ -373,23 +404,26 @@ impl Replay {
 
     fn on_turn(&mut self, now: Timestamp, node: usize, given: &RecordedTurn) {
         self.record_inputs(now, node, given);
-        let seen = self.members[node].take_outputs();
-        for message in seen.sent {
+
+        let outputs = self.members[node].take_outputs();
+        for message in outputs.sent {
             self.record_send(now.0, node, &message);
         }
-        for (call_id, result) in seen.replies {
+        for (call_id, result) in outputs.replies {
             self.history.on_response(now, node, call_id, result, &mut self.trace);
         }
-        for (stream, response) in seen.watch {
+        for (stream, response) in outputs.watch {
             self.history.on_watch_response(now, node, stream, response, &mut self.trace);
         }
-        for event in seen.events {
+        for event in outputs.events {
             self.record_event(now.0, node, event);
         }
+
         let Some(host) = self.members[node].node() else { return };
         self.trace.record_status(now.0, node, NodeStatus::from_node(host));
-        let seen = self.raft.observe(host);
-        self.record_verdict(seen);
+        let verdict = self.raft.observe(host);
+        self.record_verdict(verdict);
+
         if now.0 >= self.compared_us + COMPARE_INTERVAL_US {
             self.compared_us = now.0;
             self.compare_hashes();
@@ -406,34 +440,30 @@ impl Replay {
     ) {
         self.summaries[node].is_only_shown = true;
         self.record_inputs(now, node, given);
+
         for message in &outcome.sent {
             self.by_id.insert(message.from.0, node);
             self.summaries[node].id = message.from.0;
             self.record_send(now.0, node, message);
         }
+
         for (call_id, is_done) in outcome.answered {
-            let revision = outcome.standing.revision;
-            self.history.on_response_digest(
-                now,
-                node,
-                call_id,
-                is_done.then_some(revision),
-                &mut self.trace,
-            );
+            let revision = is_done.then_some(outcome.standing.revision);
+            self.history.on_response_digest(now, node, call_id, revision, &mut self.trace);
         }
-        self.trace.record_status(
-            now.0,
-            node,
-            recorded_status(self.summaries[node].id, &outcome.standing),
-        );
-        let seen = self.digest_check.observe(node, &outcome.standing);
-        self.record_verdict(seen);
+
+        let status = recorded_status(self.summaries[node].id, &outcome.standing);
+        self.trace.record_status(now.0, node, status);
+
+        let verdict = self.digest_check.observe(node, &outcome.standing);
+        self.record_verdict(verdict);
     }
 
     fn record_send(&mut self, at: u64, from: usize, message: &Message) {
         self.next_message += 1;
         let id = self.next_message;
         self.messages.entry(message_key(message)).or_default().push_back((id, at));
+
         let Some(&to) = self.by_id.get(&message.to.0) else { return };
         self.trace.record(at, EventKind::sent(id, from, to, message, 1));
     }
@@ -446,12 +476,14 @@ impl Replay {
             // This copy was lost: it is older than clocks can differ.
             sent.pop_front();
         }
+
         let Some((id, sent_at)) = sent.pop_front() else { return };
         if let Some(&from) = self.by_id.get(&message.from.0) {
-            let took = at.cast_signed() - sent_at.cast_signed();
-            let quickest = self.min_latency_us.entry((from, to)).or_insert(took);
-            *quickest = took.min(*quickest);
+            let latency_us = at.cast_signed() - sent_at.cast_signed();
+            let min_latency_us = self.min_latency_us.entry((from, to)).or_insert(latency_us);
+            *min_latency_us = latency_us.min(*min_latency_us);
         }
+
         self.trace.record(at, EventKind::Arrive { id, to });
     }
 
@@ -480,20 +512,22 @@ impl Replay {
 
     /// Compares the keys of all members, at the newest revision that all of them have.
     fn compare_hashes(&mut self) {
-        let running = self.members.iter().enumerate();
+        let members = self.members.iter().enumerate();
         let running: Vec<_> =
-            running.filter_map(|(at, member)| Some((at, member.node()?))).collect();
+            members.filter_map(|(position, member)| Some((position, member.node()?))).collect();
         let Some(revision) = running.iter().map(|(_, node)| node.store().current()).min() else {
             return;
         };
-        let mut seen = Ok(());
-        for (at, node) in running {
+
+        let mut verdict = Ok(());
+        for (position, node) in running {
             // The member has compacted this revision, or has failed.
             let Ok(hash) = node.hash(revision) else { continue };
             let hashed = (hash.hash_revision, hash.compact_revision, false);
-            seen = seen.and(self.hashes.check_hash(at, hashed, hash.hash));
+            verdict = verdict.and(self.hashes.check_hash(position, hashed, hash.hash));
         }
-        self.record_verdict(seen);
+
+        self.record_verdict(verdict);
     }
 
     fn record_verdict(&mut self, verdict: CheckResult) {
@@ -506,10 +540,12 @@ impl Replay {
 
     /// Checks all client responses since the last call against the model.
     fn check_responses(&mut self) {
-        let clock_skew_us =
-            self.min_latency_us.values().map(|took| took.unsigned_abs()).max().unwrap_or(0);
+        let latencies_us = self.min_latency_us.values().map(|latency_us| latency_us.unsigned_abs());
+        let clock_skew_us = latencies_us.max().unwrap_or(0);
+
         let responses = self.history.take_history();
         self.calls += responses.len();
+
         if self.failure.is_none() && self.differences.is_empty() && self.raft.lost_at.is_none() {
             self.checked += responses.len();
             let verdict = responses.check(&self.raft.model, clock_skew_us);
@@ -520,18 +556,22 @@ impl Replay {
     fn into_summary(mut self) -> Summary {
         self.compare_hashes();
         self.check_responses();
+
         for (summary, member) in self.summaries.iter_mut().zip(&self.members) {
             summary.turns = member.turns;
         }
+
         let mut records = self.trace.records.take().unwrap_or_default();
         // Steps are not always in the order of their times, because the members' clocks differ.
         records.sort_by_key(|record| record.at);
+
         let failure = self.failure.as_ref().map(|failure| RecordedFailure {
             promise: failure.promise.to_owned(),
             detail: collapse_padding(&failure.detail),
             calls: failure.calls.clone(),
             watch: failure.watch,
         });
+
         let nodes = self.members.len();
         let recording = Recording {
             nodes,
@@ -543,6 +583,7 @@ impl Replay {
             failure,
             records,
         };
+
         Summary {
             members: self.summaries,
             differences: self.differences,
