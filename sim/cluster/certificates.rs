@@ -34,6 +34,7 @@ impl Certificates {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.serial_number = Some(1_u64.into());
         let issuer = CertifiedIssuer::self_signed(params, key()).expect("an authority");
+
         let folder = folder.to_owned();
         let mut certificates = Certificates { folder, issuer, machines, user, issued: 1 };
         certificates.write("ca.crt", &certificates.issuer.pem());
@@ -63,6 +64,7 @@ impl Certificates {
     /// A new certificate and its key, as text.
     pub(crate) fn issue(&mut self) -> (String, String) {
         self.issued += 1;
+
         let hosts = (0..self.machines).map(|host| address(host).to_string());
         let mut params = CertificateParams::new(hosts.collect::<Vec<_>>()).expect("addresses");
         params.distinguished_name = DistinguishedName::new();
@@ -71,6 +73,7 @@ impl Certificates {
         }
         // All serial numbers have the same length.
         params.serial_number = Some((0x0100_0000 + self.issued).into());
+
         let key = key();
         let certificate = params.signed_by(&key, &self.issuer).expect("a certificate");
         (certificate.pem(), key.serialize_pem())
@@ -79,12 +82,13 @@ impl Certificates {
     /// Flags of `nornd` for clients and for members.
     pub(crate) fn flags(&self) -> Vec<String> {
         let [ca, cert, key] = ["ca.crt", "node.crt", "node.key"].map(|name| self.path_string(name));
+
         let mut flags = Vec::new();
-        for whose in ["", "peer-"] {
-            flags.push(format!("--{whose}cert-file={cert}"));
-            flags.push(format!("--{whose}key-file={key}"));
-            flags.push(format!("--{whose}trusted-ca-file={ca}"));
-            flags.push(format!("--{whose}client-cert-auth"));
+        for prefix in ["", "peer-"] {
+            flags.push(format!("--{prefix}cert-file={cert}"));
+            flags.push(format!("--{prefix}key-file={key}"));
+            flags.push(format!("--{prefix}trusted-ca-file={ca}"));
+            flags.push(format!("--{prefix}client-cert-auth"));
         }
         flags
     }

@@ -119,8 +119,9 @@ impl Cluster for DrivenCluster<'_> {
 
     fn disrupt(&mut self, node: usize, how: Disruption, for_us: u64) {
         let state = self.state;
-        let until = State::now_us() + for_us;
+        let until_us = State::now_us() + for_us;
         let machines = state.options.machines();
+
         match how {
             Disruption::Kill | Disruption::PowerLoss => {
                 if world::is_running(node) {
@@ -130,7 +131,7 @@ impl Cluster for DrivenCluster<'_> {
             }
             Disruption::Pause => members::pause(state, node, for_us),
             Disruption::HangDisk => {
-                state.members.borrow_mut()[node].hung_until_us = until;
+                state.members.borrow_mut()[node].hung_until_us = until_us;
                 state.log_fault(node, MachineFault::HungDisk, for_us);
             }
             Disruption::FillDisk => members::limit_disk(node, 0, for_us),
@@ -146,7 +147,7 @@ impl Cluster for DrivenCluster<'_> {
             Disruption::Lag => {
                 state.log_fault(node, MachineFault::Stalled, for_us);
                 let links = Direction::In.links(node, machines).into_iter();
-                state.slow_links.borrow_mut().extend(links.map(|link| (link, (LAG_US, until))));
+                state.slow_links.borrow_mut().extend(links.map(|link| (link, (LAG_US, until_us))));
             }
             Disruption::LoseAppends | Disruption::HangBackgroundWrites => {
                 unreachable!("unsupported")
@@ -183,9 +184,9 @@ impl Cluster for DrivenCluster<'_> {
 
     fn lose_store(&mut self, node: usize) {
         let mut members = self.state.members.borrow_mut();
-        if scenarios::can_repair(&self.state.options)
-            && members.iter().all(|member| !member.is_rotten)
-        {
+        let is_intact = members.iter().all(|member| !member.is_rotten);
+
+        if scenarios::can_repair(&self.state.options) && is_intact {
             members[node].is_rotten = true;
             self.state.log_fault(node, MachineFault::BadDisk, OPEN_ENDED);
             self.state.counts.borrow_mut().flipped_bits += 1;
@@ -202,11 +203,8 @@ impl Cluster for DrivenCluster<'_> {
     }
 
     fn spare_machine(&mut self) -> Option<usize> {
-        self.state
-            .members
-            .borrow()
-            .iter()
-            .position(|member| !member.is_member && !member.is_retired)
+        let members = self.state.members.borrow();
+        members.iter().position(|member| !member.is_member && !member.is_retired)
     }
 
     fn peer_url(&self, node: usize) -> String {
@@ -220,6 +218,7 @@ impl Cluster for DrivenCluster<'_> {
     async fn change_address(&mut self, node: usize) {
         self.state.is_moving.set(true);
         self.state.relay.push(node, Request::ChangeAddress);
+
         while self.state.is_moving.get() && !self.has_failed() {
             self.run_for(self.options().tick_ms * 1_000).await;
         }
@@ -266,6 +265,7 @@ impl Cluster for DrivenCluster<'_> {
     fn send_held_range(&mut self, node: usize, request: pb::RangeRequest) {
         self.state.scenario_link.set(HELD_LINK);
         self.state.is_scenario_running.set(true);
+
         world::start(self.state.scenario_host.get(), "held range", move || async move {
             if let Ok(channel) = Channel::open(node, REQUEST_TIMEOUT).await {
                 // The channel checks the response.

@@ -106,7 +106,9 @@ impl SeededEnvironment {
     fn extra_delay_us(&mut self, from: Host, to: Host) -> u64 {
         let slow = self.state.slow_links.borrow().get(&(from, to)).copied();
         match slow {
-            Some((by_us, until)) if State::now_us() < until && !self.state.is_healed.get() => {
+            Some((by_us, until_us))
+                if State::now_us() < until_us && !self.state.is_healed.get() =>
+            {
                 self.slow.between(by_us / 2, by_us)
             }
             _ => 0,
@@ -119,17 +121,18 @@ impl Environment for SeededEnvironment {
         let options = &self.state.options;
         let is_tail =
             !self.state.is_healed.get() && self.link.chance_permille(options.tail_permille);
-        let tail = if is_tail { self.link.heavy_tailed(200_000) } else { 0 };
-        let delay = self.link.between(options.latency_us / 2, options.latency_us * 2);
-        Duration::from_micros(10 + delay + tail + self.extra_delay_us(from, to))
+        let tail_us = if is_tail { self.link.heavy_tailed(200_000) } else { 0 };
+        let latency_us = self.link.between(options.latency_us / 2, options.latency_us * 2);
+
+        Duration::from_micros(10 + latency_us + tail_us + self.extra_delay_us(from, to))
     }
 
     fn link_rate(&mut self, from: Host, to: Host) -> Option<u64> {
         if to == self.state.scenario_host.get() {
             return self.state.scenario_link.get().1;
         }
-        let (rate, until) = self.state.narrow_links.borrow().get(&(from, to)).copied()?;
-        (State::now_us() < until && !self.state.is_healed.get()).then_some(rate)
+        let (rate, until_us) = self.state.narrow_links.borrow().get(&(from, to)).copied()?;
+        (State::now_us() < until_us && !self.state.is_healed.get()).then_some(rate)
     }
 
     fn link_buffer(&mut self, _: Host, to: Host) -> Option<usize> {
@@ -235,6 +238,7 @@ impl Environment for SeededEnvironment {
             ("raising the alarm CORRUPT", "Only corrupt data raises the CORRUPT alarm."),
             ("a snapshot for a repair", "Only a corrupt disk needs a repair from a peer."),
         ];
+
         let is_intact = self.state.counts.borrow().flipped_bits == 0;
         for (message, invariant) in NEED_CORRUPTION {
             if is_intact && line.contains(message) {
@@ -341,6 +345,7 @@ fn record_member_status(state: &State, host: Host, node: &Node<Reader>) {
     if member.place.is_none_or(|(applied, ..)| applied != node.applied()) {
         member.report = MemberReport::of(node);
     }
+
     member.place = Some((node.applied(), node.raft().term().0, node.raft().leader().0));
     member.was_open = true;
     member.id = node.id();
@@ -356,8 +361,8 @@ fn record_member_status(state: &State, host: Host, node: &Node<Reader>) {
 /// Queues the faults that follow a turn: the pause of a slow turn, and the steps of rules.
 fn trigger_faults(state: &State, host: Host, node: &Node<Reader>) {
     let member = &state.members.borrow()[host];
-    if let Some((for_us, until)) = member.slow_turns
-        && State::now_us() < until
+    if let Some((for_us, until_us)) = member.slow_turns
+        && State::now_us() < until_us
     {
         state.in_turns.borrow_mut().push((host, for_us));
         state.turn_bell.notify_one();
@@ -388,6 +393,7 @@ fn observe_membership(state: &State, node: &Node<Reader>) {
     if node.applied() <= known.applied {
         return;
     }
+
     known.applied = node.applied();
     if node.members().iter().eq(&known.members) {
         return;

@@ -119,26 +119,27 @@ pub(super) fn draw(
     shared: &mut Rng,
     own: &mut Rng,
 ) -> (Vec<(u64, ClusterFault)>, usize) {
-    let whole = options.unreduced();
-    let mut list = draw_all(&whole, shared, own);
-    for (_, fault) in &mut list {
+    let unreduced = options.unreduced();
+    let mut faults = draw_all(&unreduced, shared, own);
+
+    for (_, fault) in &mut faults {
         // Client machines are numbered after the members'.
         if let ClusterFault::Sever { b, .. } = fault
-            && *b >= whole.nodes
+            && *b >= unreduced.nodes
         {
-            *b = *b - whole.nodes + options.nodes;
+            *b = *b - unreduced.nodes + options.nodes;
         }
     }
 
-    let count = list.len();
-    (Reductions::filter_faults(options, list, ClusterFault::node), count)
+    let count = faults.len();
+    (Reductions::filter_faults(options, faults, ClusterFault::node), count)
 }
 
 fn draw_all(options: &Options, shared: &mut Rng, own: &mut Rng) -> Vec<(u64, ClusterFault)> {
     // This tier has only one kind of bad disk, and only one build to run.
     let drawn = fault::draw(options, shared).into_iter();
     let drawn = drawn.filter(|(_, fault)| fault.kind().occurs_in_tier(true));
-    let mut list: Vec<_> = drawn.map(|(at, fault)| (at, ClusterFault::Shared(fault))).collect();
+    let mut faults: Vec<_> = drawn.map(|(at, fault)| (at, ClusterFault::Shared(fault))).collect();
 
     let nodes = options.nodes as u64;
     let clients = options.clients as u64;
@@ -150,13 +151,14 @@ fn draw_all(options: &Options, shared: &mut Rng, own: &mut Rng) -> Vec<(u64, Clu
             if mean_us == 0 {
                 return;
             }
+
             let mut at = 0;
             loop {
                 at += rng.between(mean_us / 4, mean_us * 7 / 4);
                 if at >= options.safety_us {
                     break;
                 }
-                list.push((at, make(rng)));
+                faults.push((at, make(rng)));
             }
         };
 
@@ -188,45 +190,45 @@ fn draw_all(options: &Options, shared: &mut Rng, own: &mut Rng) -> Vec<(u64, Clu
     });
 
     draw_extra_faults(options, &mut every);
-    list.sort_by_key(|(at, _)| *at);
-    list
+    faults.sort_by_key(|(at, _)| *at);
+    faults
 }
 
 type Scheduler<'a> = &'a mut dyn FnMut(u64, &mut Rng, &mut dyn FnMut(&mut Rng) -> ClusterFault);
 
 /// Uses a separate RNG, so that these faults do not change the other draws of a seed.
 fn draw_extra_faults(options: &Options, every: Scheduler<'_>) {
-    let hardships = &options.hardships;
+    let rates = &options.hardships;
     let nodes = options.nodes as u64;
     let mut rng = Rng::new(options.seed ^ 0x4e6f_6e73_656e);
 
-    every(hardships.nonsense_every_us, &mut rng, &mut |rng| {
+    every(rates.nonsense_every_us, &mut rng, &mut |rng| {
         let from = rng.below(nodes);
         let to = (from + rng.between(1, nodes.max(2) - 1)) % nodes;
         ClusterFault::Nonsense { from: from as usize, to: to as usize, draw: rng.next() }
     });
-    every(hardships.rolling_every_us, &mut rng, &mut |rng| ClusterFault::Rolling {
+    every(rates.rolling_every_us, &mut rng, &mut |rng| ClusterFault::Rolling {
         rest_us: rng.between(10_000, 800_000),
     });
-    every(hardships.long_pause_every_us, &mut rng, &mut |rng| ClusterFault::LongPause {
+    every(rates.long_pause_every_us, &mut rng, &mut |rng| ClusterFault::LongPause {
         node: rng.below(nodes) as usize,
         for_us: rng.between(2_000_000, 12_000_000),
     });
-    every(hardships.slow_links_every_us, &mut rng, &mut |rng| ClusterFault::SlowLinks {
+    every(rates.slow_links_every_us, &mut rng, &mut |rng| ClusterFault::SlowLinks {
         draw: rng.next(),
         by_us: rng.between(20_000, 600_000),
         for_us: rng.heavy_tailed(1_500_000),
     });
-    every(hardships.narrow_links_every_us, &mut rng, &mut |rng| ClusterFault::NarrowLinks {
+    every(rates.narrow_links_every_us, &mut rng, &mut |rng| ClusterFault::NarrowLinks {
         draw: rng.next(),
         rate: *rng.pick(&RATES),
         for_us: rng.heavy_tailed(1_500_000),
     });
-    every(hardships.set_back_every_us, &mut rng, &mut |rng| ClusterFault::SetBack {
+    every(rates.set_back_every_us, &mut rng, &mut |rng| ClusterFault::SetBack {
         node: rng.below(nodes) as usize,
         by_us: rng.heavy_tailed(SET_BACK_US),
     });
-    every(hardships.slow_turns_every_us, &mut rng, &mut |rng| ClusterFault::SlowTurns {
+    every(rates.slow_turns_every_us, &mut rng, &mut |rng| ClusterFault::SlowTurns {
         node: rng.below(nodes) as usize,
         turn_us: rng.between(500, 30_000),
         for_us: rng.heavy_tailed(1_500_000),

@@ -53,6 +53,7 @@ fn configure(args: &[String]) -> Result<(Rc<MemberConfig>, Rc<Log>), String> {
 pub(super) fn start(state: &State, host: usize) {
     let mut members = state.members.borrow_mut();
     let member = &mut members[host];
+
     let belongs = member.is_member || (member.is_leaving && member.was_open);
     let is_over = state.has_failed() || state.is_over.get();
     if world::is_running(host) || is_over || !belongs || member.is_replaced {
@@ -62,6 +63,7 @@ pub(super) fn start(state: &State, host: usize) {
     member.incarnation += 1;
     member.place = None;
     let incarnation = member.incarnation;
+
     let boot_syncs = std::mem::take(&mut member.boot_syncs);
     if boot_syncs > 0 && !state.is_healed.get() {
         world::disk_of(host).freeze_at_sync(boot_syncs);
@@ -92,9 +94,9 @@ pub(super) fn start_later(host: usize, after_us: u64) {
 }
 
 /// Kills the process, and restarts it after `down_us`.
-pub(super) fn crash(state: &Rc<State>, rng: &mut Rng, host: usize, death: CrashKind, down_us: u64) {
+pub(super) fn crash(state: &Rc<State>, rng: &mut Rng, host: usize, kind: CrashKind, down_us: u64) {
     let mut members = state.members.borrow_mut();
-    state.record(EventKind::Crash { node: host, power: matches!(death, CrashKind::Power) });
+    state.record(EventKind::Crash { node: host, power: matches!(kind, CrashKind::Power) });
     members[host].crash_in = None;
     members[host].may_end = false;
     members[host].place = None;
@@ -102,16 +104,16 @@ pub(super) fn crash(state: &Rc<State>, rng: &mut Rng, host: usize, death: CrashK
 
     state.counts.borrow_mut().crashes += 1;
     state.monitors.borrow_mut().overlaps.on_exit(host);
-    world::kill(host, death, rng.next());
+    world::kill(host, kind, rng.next());
     start_later(host, down_us);
 }
 
 /// Handles a process that exited by itself.
 pub(super) fn on_exit(state: &Rc<State>, rng: &mut Rng, host: usize, how: ProcessExit) {
     let is_frozen = world::disk_of(host).is_frozen();
-    let what =
+    let event =
         if is_frozen { EventKind::StartCut { node: host } } else { EventKind::End { node: host } };
-    state.record_with_detail(what, || format!("{how:?}"));
+    state.record_with_detail(event, || format!("{how:?}"));
 
     let mut counts = state.counts.borrow_mut();
     counts.ends += 1;
@@ -152,8 +154,8 @@ pub(super) fn on_exit(state: &Rc<State>, rng: &mut Rng, host: usize, how: Proces
     if may_end {
         // After a failed sync only the process restarts, and finds data in the page cache that is
         // not on disk.
-        let death = if is_frozen || is_disk_full { CrashKind::Power } else { CrashKind::Process };
-        return crash(state, rng, host, death, 100_000);
+        let kind = if is_frozen || is_disk_full { CrashKind::Power } else { CrashKind::Process };
+        return crash(state, rng, host, kind, 100_000);
     }
 
     let invariant = "A member restarts after every crash, and never exits unexpectedly.";
@@ -181,10 +183,10 @@ pub(super) fn partition(state: &Rc<State>, links: Vec<(usize, usize)>, for_us: u
 }
 
 pub(super) fn inject(state: &Rc<State>, rng: &mut Rng, fault: ClusterFault) {
-    let what = EventKind::Fault { kind: fault.kind(), node: fault.node() };
-    state.record_with_detail(what, || format!("{fault:?}"));
+    let event = EventKind::Fault { kind: fault.kind(), node: fault.node() };
+    state.record_with_detail(event, || format!("{fault:?}"));
 
-    let nodes = state.options.machines();
+    let machines = state.options.machines();
     match fault {
         ClusterFault::Shared(fault) => inject_shared(state, rng, fault),
         ClusterFault::Sever { a, b } => {
@@ -193,9 +195,11 @@ pub(super) fn inject(state: &Rc<State>, rng: &mut Rng, fault: ClusterFault) {
         }
         ClusterFault::Deaf { client, draw, for_us } => {
             let mut rng = Rng::new(draw);
-            let client = state.options.machines() + client;
-            let both_directions = (0..nodes).flat_map(|node| [(client, node), (node, client)]);
+            let client = machines + client;
+
+            let both_directions = (0..machines).flat_map(|node| [(client, node), (node, client)]);
             let links = both_directions.filter(|_| rng.chance_permille(600)).collect();
+
             partition(state, links, for_us);
         }
         ClusterFault::Jump { node, by_us } => {
@@ -231,8 +235,8 @@ pub(super) fn inject(state: &Rc<State>, rng: &mut Rng, fault: ClusterFault) {
         }
         ClusterFault::SlowTurns { node, turn_us, for_us } => {
             let node = state.pick_member(node);
-            let until = State::now_us() + for_us;
-            state.members.borrow_mut()[node].slow_turns = Some((turn_us, until));
+            let until_us = State::now_us() + for_us;
+            state.members.borrow_mut()[node].slow_turns = Some((turn_us, until_us));
         }
     }
 }
@@ -246,8 +250,8 @@ fn random_links(
 ) -> impl Iterator<Item = ((usize, usize), (u64, u64))> {
     let nodes = state.options.machines();
     let links = Network::draw_partition(&mut Rng::new(draw), nodes, state.leader());
-    let until = State::now_us() + for_us;
-    links.into_iter().map(move |link| (link, (parameter, until)))
+    let until_us = State::now_us() + for_us;
+    links.into_iter().map(move |link| (link, (parameter, until_us)))
 }
 
 /// Pauses members for the duration of their slow turns.
@@ -264,12 +268,12 @@ pub(super) async fn run_slow_turns(state: Rc<State>) {
 pub(super) fn pause(state: &Rc<State>, host: usize, for_us: u64) {
     state.log_fault(host, MachineFault::Stalled, for_us);
 
-    let until = State::now_us() + for_us;
+    let until_us = State::now_us() + for_us;
     let mut members = state.members.borrow_mut();
-    if members[host].still_until_us >= until {
+    if members[host].still_until_us >= until_us {
         return;
     }
-    members[host].still_until_us = until;
+    members[host].still_until_us = until_us;
     drop(members);
 
     world::pause(host);
@@ -277,7 +281,7 @@ pub(super) fn pause(state: &Rc<State>, host: usize, for_us: u64) {
     spawn_local(async move {
         madsim::time::sleep(Duration::from_micros(for_us)).await;
         // Another pause may have started, or all may have been ended.
-        let is_last = state.members.borrow()[host].still_until_us == until;
+        let is_last = state.members.borrow()[host].still_until_us == until_us;
         if is_last {
             world::resume(host);
         }
@@ -316,6 +320,7 @@ fn inject_shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
             if !world::is_running(node) {
                 return;
             }
+
             state.members.borrow_mut()[node].boot_syncs = boot_syncs;
             if in_batches == 0 {
                 crash(state, rng, node, crash_kind(power), down_us);
@@ -400,6 +405,7 @@ pub(super) fn maybe_break_snapshot(state: &Rc<State>, from: usize, to: usize) {
 
     let after = Duration::from_micros(rng.heavy_tailed(8 * state.options.latency_us));
     let is_silent = rng.chance_permille(400);
+
     state.log_fault(to, MachineFault::Stalled, if is_silent { SILENT_TRANSFER_US } else { 0 });
     state.log_cluster_fault(fault_log::ClusterFault::BadLinks, after.as_micros() as u64);
     state.counts.borrow_mut().severed += 1;

@@ -66,13 +66,16 @@ fn run_case() -> Result<RunStatus, String> {
 
 fn summarize(report: &Report) -> CaseResult {
     let cpu_us = crate::cli::launch::cpu_us(rustix::time::ClockId::ProcessCPUTime);
+
     let state = &report.state;
     let seed = state.options.seed;
+
     let trace = state.trace.borrow();
     let ops = state.ops.borrow();
     let unknown = ops.iter().filter(|op| matches!(op.outcome, Outcome::Unknown)).count();
     let raft = state.raft.borrow();
     let counts = *state.counts.borrow();
+
     let unsearched = report.effort.given_up;
     let unfollowed = raft.lost_at.is_some();
 

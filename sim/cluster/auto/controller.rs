@@ -87,6 +87,7 @@ pub(super) async fn install(deployment: &Deployment, rng: &mut Rng) {
     while state == "new" && !deployment.hosts(|_| true).iter().all(has_data) {
         sleep(Duration::from_millis(100)).await;
     }
+
     for tenant in deployment.tenants.borrow_mut().iter_mut() {
         tenant.spec.state = "auto";
     }
@@ -151,8 +152,9 @@ fn act(deployment: &Rc<Deployment>, action: Action, host: Host, rng: &mut Rng) {
     let kind = *rng.pick(&[CrashKind::Process, CrashKind::Power]);
     let tenant = pod.tenant;
     let listed = deployment.listed(pod.tenant);
-    let edit = |change: &dyn Fn(&mut Tenant)| change(&mut deployment.tenants.borrow_mut()[tenant]);
     let outage = Duration::from_micros(rng.below(OUTAGE_US_MAX));
+
+    let edit = |change: &dyn Fn(&mut Tenant)| change(&mut deployment.tenants.borrow_mut()[tenant]);
     let mut start = |host| deployment.start_after(host, down_time(rng));
 
     match action {
@@ -172,6 +174,7 @@ fn act(deployment: &Rc<Deployment>, action: Action, host: Host, rng: &mut Rng) {
         Action::WipeAndInterrupt => {
             let joiner = deployment.recreate(host, kind, false);
             start(joiner);
+
             spawn_local(interrupt_each_step(Rc::clone(deployment), joiner, Rng::new(rng.next())));
         }
         Action::WipeAndLeaveRunning => {
@@ -183,6 +186,7 @@ fn act(deployment: &Rc<Deployment>, action: Action, host: Host, rng: &mut Rng) {
         Action::Shrink | Action::Unlist if listed.len() == 1 => {}
         Action::Shrink | Action::Unlist => {
             edit(&|tenant| tenant.spec.list.retain(|entry| *entry != pod.entry));
+
             if matches!(action, Action::Shrink)
                 && let Some(status) = pod.status
             {
@@ -191,8 +195,10 @@ fn act(deployment: &Rc<Deployment>, action: Action, host: Host, rng: &mut Rng) {
         }
         Action::Move => {
             deployment.delete(host, kind);
+
             let host_name = format!("h{}", deployment.tenants.borrow()[tenant].records.len());
             let moved = Entry { host_name, ..pod.entry.clone() };
+
             edit(&|tenant| {
                 for entry in &mut tenant.spec.list {
                     if *entry == pod.entry {
@@ -200,13 +206,16 @@ fn act(deployment: &Rc<Deployment>, action: Action, host: Host, rng: &mut Rng) {
                     }
                 }
             });
+
             start(deployment.create(tenant, moved));
         }
         Action::SwitchToJoin => edit(&|tenant| tenant.spec.state = "join"),
         Action::Partition => {
             let others = deployment.hosts(|_| true).into_iter();
             let links = others.flat_map(|other| [(host, other), (other, host)]);
-            world::cut(links.filter(|_| rng.chance_permille(700)).collect::<Vec<_>>());
+            let cut_links: Vec<_> = links.filter(|_| rng.chance_permille(700)).collect();
+
+            world::cut(cut_links);
             after(outage, world::heal_links);
         }
         Action::Pause => {

@@ -54,13 +54,13 @@ pub(super) async fn run(connection: Connection, exchange: TransportCall) -> Resu
 
     let prefix = if style.variant % 5 == 1 { "v3beta" } else { "v3" };
     let mut head = Request::post(format!("/{prefix}/{}", rpc.path)).header("host", "norn");
-    let optional = [
+    let optional_headers = [
         ("authorization", token),
         ("grpc-timeout", deadline.map(|time| format!("{}u", time.as_micros().max(1)))),
         ("grpc-metadata-hasleader", style.requires_leader.then(|| "true".to_owned())),
         ("grpc-metadata-x-trace", style.metadata()),
     ];
-    for (name, value) in optional {
+    for (name, value) in optional_headers {
         if let Some(value) = value {
             head = head.header(name, value);
         }
@@ -79,17 +79,20 @@ pub(super) async fn run(connection: Connection, exchange: TransportCall) -> Resu
                 [message].into_iter().chain(std::iter::from_fn(|| requests.try_recv().ok()));
             let text: String =
                 ready.map(|request| to_json(&method, request, style.variant)).collect();
+
             for part in style.split(text.into()) {
                 let _ = parts.send(Ok(Frame::data(part)));
                 style.pause_between_parts().await;
             }
         }
+
         drop(parts);
         std::future::pending::<()>().await;
     };
 
     let mut sender = connection.lock().await;
     sender.ready().await.map_err(|_| CallError::Untouched)?;
+
     tokio::select! {
         biased;
         () = upload => unreachable!(),
@@ -108,6 +111,7 @@ async fn download(
 ) -> Result<(), CallError> {
     let (head, mut body) = response.into_parts();
     let mut buffer = BytesMut::new();
+
     while let Some(frame) = body.frame().await {
         let data = frame.map_err(broken)?.into_data().unwrap_or_default();
         for part in data.split_inclusive(|byte| *byte == b'\n') {
@@ -165,6 +169,7 @@ pub(super) async fn run_websocket(
 
     let upgraded = TokioIo::new(hyper::upgrade::on(response).await.map_err(broken)?);
     let mut socket = WebSocketStream::from_raw_socket(upgraded, Role::Client, None).await;
+
     loop {
         tokio::select! {
             biased;
@@ -206,6 +211,7 @@ fn accepts_websocket(response: &Response<Incoming>) -> bool {
 fn descriptor(rpc: Rpc) -> MethodDescriptor {
     static POOL: LazyLock<DescriptorPool> =
         LazyLock::new(|| DescriptorPool::decode(norn_proto::DESCRIPTORS).expect("they are valid"));
+
     let service = POOL.get_service_by_name(&format!("{}.{}", rpc.package, rpc.service));
     let method =
         service.and_then(|service| service.methods().find(|method| method.name() == rpc.method));

@@ -38,22 +38,30 @@ pub(super) async fn return_member(state: &Rc<State>, rng: &mut Rng, client_host:
     if !is_wanted || !is_stable || has_moved || voters.len() < 3 {
         return;
     }
+
     abandon_old_cluster(state, rng, client_host);
+
     // The first member of a cluster that has grown lists only itself, as with kubeadm.
     let nth = if state.options.nodes == 1 { 0 } else { rng.below(voters.len() as u64) as usize };
-    if let Err(failure) = check(state, rng, voters[nth], voters[(nth + 1) % voters.len()]).await {
+    let host = voters[nth];
+    let other = voters[(nth + 1) % voters.len()];
+
+    if let Err(failure) = check(state, rng, host, other).await {
         state.fail(failure);
     }
 }
 
 async fn check(state: &State, rng: &mut Rng, host: usize, other: usize) -> CheckResult {
-    let disk =
-        if rng.below(2) == 0 { world::disk_of(host).snapshot_image() } else { MemDisk::new() };
+    let is_older_copy = rng.below(2) == 0;
+    let disk = if is_older_copy { world::disk_of(host).snapshot_image() } else { MemDisk::new() };
+
     check_writable(other, LAST_VALUE).await?;
     madsim::time::sleep(REPLICATION_TIME).await;
+
     crash(host, CrashKind::Power, rng);
     world::install_disk(host, disk);
     start_member(host, command_line::for_member(state, host));
+
     let until_us = State::now_us() + DETECTION_TIMEOUT_US;
     let is_its_exit =
         |event: &Event| matches!(event, Event::Ended { incarnation: NEW_INCARNATION, .. });
@@ -64,12 +72,14 @@ async fn check(state: &State, rng: &mut Rng, host: usize, other: usize) -> Check
         }
         madsim::time::sleep(POLL_INTERVAL).await;
     }
+
     check_writable(other, "after its return").await
 }
 
 async fn has_last_value(host: usize) -> bool {
     let get = pb::RangeRequest { key: "probe".into(), ..Default::default() }.encode_to_vec();
     let Ok(channel) = Channel::open(host, REPLICATION_TIME).await else { return false };
+
     let response = channel.call(Method::Range, get.into(), REPLICATION_TIME, false).await;
     let response = response.ok().and_then(|response| pb::RangeResponse::decode(response).ok());
     response.is_some_and(|response| response.kvs.iter().any(|kv| kv.value == LAST_VALUE))

@@ -30,12 +30,15 @@ pub(super) const SCENARIO: Scenario = Scenario {
 async fn run(context: Context) -> Result<(), Stop> {
     let member = find_follower(&state(), context.member)?;
     let channel = Channel::open(member, REQUEST_TIMEOUT).await.or(Err(Stop::Inconclusive))?;
+
     state().log_fault(member, MachineFault::Stalled, PAUSE_DURATION.as_micros() as u64);
     world::pause(member);
     sleep(PAUSE_DURATION - WRITE_LEAD_TIME).await;
+
     let pending = spawn_local(async move { put_probe(&channel, "waits").await });
     sleep(WRITE_LEAD_TIME).await;
     world::resume(member);
+
     // After any other error, clients fail over.
     require!(!matches!(pending.await, Ok(Err(error)) if error.is_timeout()));
     Ok(())

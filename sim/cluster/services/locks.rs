@@ -73,7 +73,8 @@ impl Session {
         } else {
             let request = lock::LockRequest { name: name.clone(), lease };
             let taken = channel.request::<lock::LockResponse>(Rpc::LOCK, &request);
-            election::LeaderKey { name, key: taken.await.map_err(describe)?.key, rev: 0, lease }
+            let key = taken.await.map_err(describe)?.key;
+            election::LeaderKey { name, key, rev: 0, lease }
         };
 
         require_eq!((&key.name, lease), (&self.name, self.lease.get()));
@@ -141,34 +142,35 @@ pub(super) async fn run(mut setup: Setup) -> Check {
         };
         Rc::new(Session { queue: Rc::clone(&queue), channel, name, lease: Cell::new(0) })
     });
+
     let mut tasks: [Option<JoinHandle<Check>>; SESSIONS] = Default::default();
     let mut observer = None;
     let mut expired = Vec::new();
 
     for _ in 0..STEPS {
-        let at = setup.rng.below(SESSIONS as u64) as usize;
-        let session = &sessions[at];
+        let index = setup.rng.below(SESSIONS as u64) as usize;
+        let session = &sessions[index];
         let draw = setup.rng.below(10);
         let note = |setup: &Setup, step| {
-            setup.note(format!("session {at}, lease {}: {step}", session.lease.get()));
+            setup.note(format!("session {index}, lease {}: {step}", session.lease.get()));
         };
 
         match draw {
             // A waiter that cancels its call leaves the queue.
-            0 | 1 if tasks[at].is_some() => {
+            0 | 1 if tasks[index].is_some() => {
                 note(&setup, "cancels its call");
-                if let Some(task) = tasks[at].take() {
+                if let Some(task) = tasks[index].take() {
                     task.abort();
                 }
                 session.lease.set(0);
             }
             // So does one whose lease is revoked, although its call stays in flight. A campaign
             // would succeed then, as in etcd.
-            2 | 3 if tasks[at].is_some() && !queue.is_election => {
+            2 | 3 if tasks[index].is_some() && !queue.is_election => {
                 note(&setup, "loses its lease");
                 let revoke = pb::LeaseRevokeRequest { id: session.lease.take() };
                 call::<()>(&setup.member, Method::LeaseRevoke, &revoke).await?;
-                expired.extend(tasks[at].take());
+                expired.extend(tasks[index].take());
             }
             _ => {
                 note(&setup, "it and other idle sessions may contend");
@@ -200,6 +202,7 @@ pub(super) async fn run(mut setup: Setup) -> Check {
                 task.await.expect("it was not aborted")?;
             }
         }
+
         for task in expired.extract_if(.., |task| task.is_finished()).collect::<Vec<_>>() {
             let failure = task.await.expect("it was not aborted").err();
             require_eq!(failure.as_deref(), Some(r#"Status("mutex: session is expired")"#));

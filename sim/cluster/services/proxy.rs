@@ -70,17 +70,16 @@ pub(super) async fn run(setup: Setup) -> Check {
         let twin = open(TWIN).await;
         streams.push(StreamPair { proxied, twin, watchers: 0 });
     }
+
     let twin = connect(TWIN).await;
     write_initial_keys(&setup, &twin).await?;
 
     let mut episode =
         Episode { setup, twin, streams, revision: FIRST_REVISION, is_bypassed: false };
+
     let grant = pb::LeaseGrantRequest { id: LEASE, ttl: 10_000 };
-    episode
-        .compare(Method::LeaseGrant, grant, |response: &mut pb::LeaseGrantResponse| {
-            response.header.take()
-        })
-        .await?;
+    let take_header = |response: &mut pb::LeaseGrantResponse| response.header.take();
+    episode.compare(Method::LeaseGrant, grant, take_header).await?;
 
     for _ in 0..STEPS {
         episode.step().await?;
@@ -122,10 +121,10 @@ async fn put_and_delete(channel: &Channel) -> Check {
 
 impl Episode {
     async fn step(&mut self) -> Check {
-        let at = self.setup.rng.below(self.streams.len() as u64) as usize;
+        let stream = self.setup.rng.below(self.streams.len() as u64) as usize;
         match self.setup.rng.below(30) {
-            0..=5 => self.create_watcher(at).await,
-            6 if self.streams[at].watchers > 0 => self.cancel_watcher(at).await,
+            0..=5 => self.create_watcher(stream).await,
+            6 if self.streams[stream].watchers > 0 => self.cancel_watcher(stream).await,
             7 => self.compact().await,
             8 => self.write_while_disconnected().await,
             9 => self.list_leased_keys().await,
@@ -134,12 +133,12 @@ impl Episode {
         }
     }
 
-    async fn cancel_watcher(&mut self, at: usize) -> Check {
+    async fn cancel_watcher(&mut self, stream: usize) -> Check {
         self.settle().await?;
 
-        let id = self.setup.rng.below(self.streams[at].watchers as u64) as i64;
-        self.setup.note(format!("cancel watcher {id} of stream {at}"));
-        self.streams[at].send(&watch_cancel(id));
+        let id = self.setup.rng.below(self.streams[stream].watchers as u64) as i64;
+        self.setup.note(format!("cancel watcher {id} of stream {stream}"));
+        self.streams[stream].send(&watch_cancel(id));
         self.settle().await
     }
 
@@ -260,10 +259,11 @@ impl Episode {
         }
     }
 
-    async fn create_watcher(&mut self, at: usize) -> Check {
+    async fn create_watcher(&mut self, stream: usize) -> Check {
         let (key, range_end) = self.draw_range();
         let past = self.draw_revision();
         let rng = &mut self.setup.rng;
+
         let create = pb::WatchCreateRequest {
             key,
             range_end,
@@ -273,13 +273,13 @@ impl Episode {
             fragment: rng.chance_permille(200),
             ..Default::default()
         };
-        self.setup.note(format!("stream {at}: {create:?}"));
+        self.setup.note(format!("stream {stream}: {create:?}"));
 
         // Only a watcher with a start revision may race with the next writes.
         let begins_now = create.start_revision == 0;
         let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        self.streams[at].send(&request.encode_to_vec().into());
-        self.streams[at].watchers += 1;
+        self.streams[stream].send(&request.encode_to_vec().into());
+        self.streams[stream].watchers += 1;
         if begins_now { self.settle().await } else { Ok(()) }
     }
 
@@ -295,6 +295,7 @@ impl Episode {
         let value = Bytes::from(rng.below(1_000).to_string());
         let write = put(&written_key, &value, 0);
         let [first, second, third] = [(); 3].map(|()| Duration::from_micros(rng.below(4_000)));
+
         let rejected = pb::PutRequest { lease: LEASE + 1, ..write.clone() };
 
         let (read_result, written, _) = tokio::join!(
@@ -305,6 +306,7 @@ impl Episode {
         );
         let twin_result = call::<()>(twin, Method::Put, &write).await;
         read_result.and(written).and(twin_result)?;
+
         self.revision += 1;
         self.setup.note(format!("a race with {write:?}"));
 
@@ -319,6 +321,7 @@ impl Episode {
     /// The proxy must resume its watches without a gap, and on a member that lags without a repeat.
     async fn write_while_disconnected(&mut self) -> Check {
         self.settle().await?;
+
         let members = self.setup.members.clone();
         let links = |from: usize, to: &[usize]| {
             to.iter().flat_map(|to| [(from, *to), (*to, from)]).collect::<Vec<_>>()
@@ -330,12 +333,15 @@ impl Episode {
         let lags = chosen != MEMBER
             && status.header.is_some_and(|header| header.member_id != status.leader);
         let others: Vec<_> = members.filter(|member| !lags || *member != chosen).collect();
+
         if lags {
             self.setup.note(format!("member {chosen} lags, and becomes the proxy's only one"));
             world::reject(links(chosen, &[&others[..], &[PROXY]].concat()));
+
             sleep(RECONNECTION_TIME).await;
             self.write_directly().await?;
             sleep(SETTLING_TIME).await;
+
             world::heal_links();
             world::reject(links(chosen, &others));
         }
@@ -355,8 +361,10 @@ impl Episode {
             let key = *self.setup.rng.pick(&KEYS);
             let value = Bytes::from("direct");
             let stored = put(&self.setup.stored_key(key), &value, 0);
+
             call::<()>(&self.setup.member, Method::Put, &stored).await?;
             call::<()>(&self.twin, Method::Put, &put(&key.into(), &value, 0)).await?;
+
             self.revision += 1;
             self.is_bypassed = true;
         }

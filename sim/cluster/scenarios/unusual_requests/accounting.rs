@@ -14,8 +14,15 @@ const HANDLED: &str = "grpc_server_handled_total";
 
 /// `requests` were sent between the two scrapes.
 pub(super) fn check(before: &Metrics, after: &Metrics, requests: &[Request]) -> Result<(), String> {
+    check_counters(before, after, requests)?;
+    check_open_calls(after)?;
+    check_memory(after)
+}
+
+fn check_counters(before: &Metrics, after: &Metrics, requests: &[Request]) -> Result<(), String> {
     let lists = || requests.iter().filter(|request| request.path == LIST);
     let succeeded = lists().filter(|request| request.code == Some(0)).count();
+
     for (family, code, expected) in [
         (STARTED, "", lists().count()),
         (HANDLED, "", lists().count()),
@@ -29,16 +36,25 @@ pub(super) fn check(before: &Metrics, after: &Metrics, requests: &[Request]) -> 
             return Err(format!("{family}{{{labels}}} grew by {counted}, not by {expected}"));
         }
     }
-    for (labels, started) in after.series(STARTED) {
-        let open = started - after.sum(HANDLED, labels);
+    Ok(())
+}
+
+fn check_open_calls(metrics: &Metrics) -> Result<(), String> {
+    for (labels, started) in metrics.series(STARTED) {
+        let open = started - metrics.sum(HANDLED, labels);
         // A member does not notice that a watcher has vanished, until it has an event for it.
         let watches = if labels.contains("\"Watch\"") { state().spans.borrow().len() } else { 0 };
-        let most = if labels.contains("\"unary\"") { 0 } else { OPEN_STREAMS_MAX + watches };
-        if !(0.0..=most as f64).contains(&open) {
+        let open_max = if labels.contains("\"unary\"") { 0 } else { OPEN_STREAMS_MAX + watches };
+
+        if !(0.0..=open_max as f64).contains(&open) {
             return Err(format!("{open} calls are started and not handled: {{{labels}"));
         }
     }
-    match ["requests", "responses"].map(|what| after.budget_used(what)) {
+    Ok(())
+}
+
+fn check_memory(metrics: &Metrics) -> Result<(), String> {
+    match ["requests", "responses"].map(|what| metrics.budget_used(what)) {
         [..IN_FLIGHT_BYTES_MAX, ..IN_FLIGHT_BYTES_MAX] => Ok(()),
         held => Err(format!("an idle member holds {held:?} bytes of requests and responses")),
     }
