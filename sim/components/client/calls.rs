@@ -147,6 +147,7 @@ pub(super) fn run(members: &mut Members<'_>) -> Check {
 
     let mut caller =
         Caller { has_password, needs_token: has_password, token, wait_for_ready, link: None };
+
     for _ in 0..6 {
         if members.rng.chance_permille(100) && caller.link.take().is_some() {
             client.switch_endpoint();
@@ -163,8 +164,10 @@ impl Caller {
         // The timeouts are not round numbers, so that no retry is due exactly at the deadline.
         let timeout_ms = *members.rng.pick(&[None, Some(61), Some(1_234), Some(200_001)]);
         let timeout = timeout_ms.map(Duration::from_millis);
-        let client = timeout.map_or(client.without_timeout(), |time| client.with_timeout(time));
+        let client =
+            timeout.map_or(client.without_timeout(), |timeout| client.with_timeout(timeout));
         let mut op = operations::draw(&mut members.rng, client);
+
         members.steps.push(format!("{} is {:?}, timeout {timeout:?}", op.method, op.idempotency));
 
         // A defragmentation has no deadline. Its timeout only limits the retries.
@@ -198,6 +201,7 @@ impl Caller {
         let mut reaction = draw_reaction(&mut members.rng);
         let repeat_permille = *members.rng.pick(&[0, 0, 0, 0, 0, 800, 990]);
         let mut pace = Pace::default();
+
         loop {
             pace.check_attempt(members.now())?;
             if failed.is_none() {
@@ -210,6 +214,7 @@ impl Caller {
             let is_retried = self.on_failure(members, &op, &mut retries, &failure);
             let effect =
                 |otherwise| if retries.is_indeterminate { Effect::Unknown } else { otherwise };
+
             if !is_retried {
                 let result = members.expect_result(&task, Duration::ZERO)?;
                 return check_error(result, effect(status.effect), &status);
@@ -262,6 +267,7 @@ impl Caller {
         members.steps.push(format!("{reaction:?}"));
         let server = &mut members.links[call.link].server;
         let undecodable = |code| Failed { status: unknown(code, ""), ..transport(Effect::Unknown) };
+
         let failed = match reaction {
             Reaction::Fails(status) => {
                 members.finish(&call, status.code, status.text);
@@ -291,6 +297,7 @@ impl Caller {
             Reaction::NeverResponds if left.is_some() => {
                 let left = retries.time_left(members).unwrap_or_default();
                 let result = members.expect_result(task, left)?;
+
                 self.abandon(members);
                 check_error(result, Effect::Unknown, &unknown(DEADLINE_EXCEEDED, ""))?;
                 return Ok(None);
@@ -306,6 +313,7 @@ impl Caller {
             Reaction::SendsGarbage if !op.is_relayed => {
                 members.send_bytes(&mut call, message::framed(&[0xff]));
                 members.finish(&call, 0, "");
+
                 let result = members.expect_result(task, Duration::ZERO)?;
                 check_error(result, Effect::Unknown, &unknown(INTERNAL, ""))?;
                 return Ok(None);
@@ -345,6 +353,7 @@ impl Caller {
             }
             2 => {
                 let status = unknown(INVALID_ARGUMENT, "etcdserver: authentication failed");
+
                 members.finish(&call, status.code, status.text);
                 return Ok(Some(responded(ErrorStatus { effect: Effect::Rejected, ..status })));
             }
@@ -392,10 +401,11 @@ impl Caller {
 
         let sent =
             call.header("grpc-timeout").and_then(|text| timeout::parse(text.as_bytes()).ok());
+
         // The header has at most eight digits.
         let left = retries.time_left(members).map(|left| match left.as_secs() {
             ..100 => left,
-            seconds => Duration::from_secs(seconds),
+            whole_seconds => Duration::from_secs(whole_seconds),
         });
         require_eq!(sent, left);
         Ok(())
@@ -425,6 +435,7 @@ impl Caller {
         retries.attempts += 1;
         retries.is_indeterminate |=
             status.effect == Effect::Unknown && op.idempotency != Idempotency::Read;
+
         let failing_for = now - *retries.first_failure.get_or_insert(now);
         let has_time = retries.retry_timeout.is_none_or(|timeout| failing_for < timeout);
 
@@ -436,24 +447,24 @@ impl Caller {
             return has_time && retries.auth_retries < AUTH_RETRIES_MAX;
         }
 
-        let count = members.order.len() as u32;
+        let member_count = members.order.len() as u32;
         let is_transient = matches!(status.code, CANCELLED | DEADLINE_EXCEEDED | UNAVAILABLE);
         let is_stalled = status.known_as == Some(EtcdError::NotApplied) && op.method == "KV/Range";
         retries.stalled = if is_stalled { retries.stalled + 1 } else { 0 };
 
         let is_retried = match status.effect {
-            _ if retries.stalled >= STALLED_ROUNDS_MAX * count => false,
+            _ if retries.stalled >= STALLED_ROUNDS_MAX * member_count => false,
             Effect::NotSent => {
                 let unsent_for = now - *retries.first_unsent.get_or_insert(now);
                 self.wait_for_ready.is_none_or(|timeout| unsent_for < timeout)
             }
-            _ if is_learner => count > 1,
+            _ if is_learner => member_count > 1,
             // A proxy's client that requires a leader is told when no member has one.
             _ if status.known_as == Some(EtcdError::NoLeader)
                 && op.is_relayed
                 && op.needs_leader =>
             {
-                retries.attempts < count
+                retries.attempts < member_count
             }
             Effect::Rejected => is_transient,
             Effect::Unknown => is_transient && op.idempotency != Idempotency::Never,

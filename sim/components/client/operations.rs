@@ -64,9 +64,11 @@ pub(super) fn draw(rng: &mut Rng, client: Client) -> Operation {
 fn draw_write(rng: &mut Rng, client: &Client) -> Operation {
     // The key and the tags take 7 bytes.
     let len = *rng.pick(&[1, 40_000, REQUEST_BYTES_MAX - 7, REQUEST_BYTES_MAX - 6]);
+
     let put = client.put("k", vec![7; len]);
     let request =
         pb::PutRequest { key: "k".into(), value: vec![7; len].into(), ..Default::default() };
+
     if rng.chance_permille(500) || len > 40_000 {
         return operation("KV/Put", Never, request, put);
     }
@@ -74,6 +76,7 @@ fn draw_write(rng: &mut Rng, client: &Client) -> Operation {
     let put_op = pb::request_op::Request::RequestPut(request);
     let success = vec![pb::RequestOp { request: Some(put_op) }];
     let request = pb::TxnRequest { success, ..Default::default() };
+
     if rng.chance_permille(300) {
         operation("KV/Txn", Never, request, client.txn().then(put))
     } else {
@@ -95,9 +98,13 @@ fn draw_range(rng: &mut Rng, client: &Client) -> Operation {
     let (keys, key, end) = rng.pick(&ranges).clone();
     let serializable = rng.chance_permille(400);
 
-    let key = key.into();
-    let range_end = end.into();
-    let request = pb::RangeRequest { key, range_end, serializable, ..Default::default() };
+    let request = pb::RangeRequest {
+        key: key.into(),
+        range_end: end.into(),
+        serializable,
+        ..Default::default()
+    };
+
     let range = if serializable { client.range(keys).serializable() } else { client.range(keys) };
     Operation { needs_leader: !serializable, ..operation("KV/Range", Read, request, range) }
 }
@@ -106,6 +113,7 @@ fn draw_range(rng: &mut Rng, client: &Client) -> Operation {
 fn draw_relayed(rng: &mut Rng, client: Client) -> Operation {
     let needs_leader = rng.chance_permille(500);
     let forwards_token = rng.chance_permille(500);
+
     let mut headers = http::HeaderMap::new();
     if needs_leader {
         headers.insert("hasleader", HeaderValue::from_static("true"));
@@ -121,6 +129,7 @@ fn draw_relayed(rng: &mut Rng, client: Client) -> Operation {
     let request = "opaque".to_owned();
     let message = request.encode_to_vec();
     let call = async move { client.relay(&relayed, &message).await };
+
     Operation {
         needs_leader,
         is_relayed: true,
@@ -132,6 +141,7 @@ fn draw_relayed(rng: &mut Rng, client: Client) -> Operation {
 fn draw_administration(rng: &mut Rng, client: Client) -> Operation {
     let id = 7;
     let peer_ur_ls = vec!["url".to_owned()];
+
     match rng.below(10) {
         0 => {
             let call = async move { client.grant(Duration::from_millis(2_001)).await };

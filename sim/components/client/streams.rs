@@ -22,6 +22,7 @@ const STREAM_PAGE_KEYS: i64 = 1_000;
 pub(super) fn paginate(members: &mut Members<'_>) -> Check {
     let size = *members.rng.pick(&[0, 1, 3, STREAM_PAGE_KEYS]);
     let fixed_revision = *members.rng.pick(&[0, 4]);
+
     let client = members.client(|options| options)?;
     let range = client.range(prefix("k")).descending(SortBy::Value).at_revision(fixed_revision);
 
@@ -50,10 +51,14 @@ pub(super) fn paginate(members: &mut Members<'_>) -> Check {
     let mut expected = Vec::new();
     for page in 0.. {
         let mut call = members.expect_call("KV/Range", Duration::ZERO)?;
-        let key = start.clone();
-        let range_end = "l".into();
         let limit = size.max(1);
-        let request = pb::RangeRequest { key, range_end, limit, revision, ..Default::default() };
+        let request = pb::RangeRequest {
+            key: start.clone(),
+            range_end: "l".into(),
+            limit,
+            revision,
+            ..Default::default()
+        };
         require_eq!(members.read::<pb::RangeRequest>(&mut call)?, request);
 
         if members.rng.chance_permille(100) {
@@ -66,10 +71,10 @@ pub(super) fn paginate(members: &mut Members<'_>) -> Check {
         let count = members.rng.between(more.into(), limit.min(3) as u64);
         let keys: Vec<_> = (0..count).map(|nth| Bytes::from(format!("k{page:03}{nth}"))).collect();
         expected.extend(keys.iter().cloned().map(Some));
-        let kvs =
-            keys.iter().map(|key| mvccpb::KeyValue { key: key.clone(), ..Default::default() });
+
+        let key_value = |key: &Bytes| mvccpb::KeyValue { key: key.clone(), ..Default::default() };
+        let kvs = keys.iter().map(key_value).collect();
         let header = header(10 + page);
-        let kvs = kvs.collect();
         members.respond(&mut call, &pb::RangeResponse { header, kvs, more, count: 0 });
 
         let Some(last) = keys.last().filter(|_| more) else { break };
@@ -86,6 +91,7 @@ pub(super) fn paginate(members: &mut Members<'_>) -> Check {
 pub(super) fn download_snapshot(members: &mut Members<'_>) -> Check {
     let timeout = Duration::from_secs(2);
     let client = members.client(|options| options.timeout(Some(timeout)))?;
+
     let task = members.executor.spawn(async move {
         let mut snapshot = client.snapshot().await?;
         let mut bytes = Vec::new();
@@ -107,6 +113,7 @@ pub(super) fn download_snapshot(members: &mut Members<'_>) -> Check {
 
     let mut call = members.expect_call("Maintenance/Snapshot", Duration::ZERO)?;
     members.expect_silence(2 * timeout)?;
+
     let chunks = members.rng.between(2, 3);
     for nth in 0..chunks {
         let blob = vec![nth as u8].into();
@@ -114,6 +121,7 @@ pub(super) fn download_snapshot(members: &mut Members<'_>) -> Check {
         let chunk = pb::SnapshotResponse { header: None, remaining_bytes: 2 - nth, blob, version };
         members.send(&mut call, &chunk);
     }
+
     let code = *members.rng.pick(&[0, 0, 0, 13]);
     members.finish(&call, code, "");
 
@@ -169,6 +177,7 @@ pub(super) fn relay(members: &mut Members<'_>) -> Check {
     if code != 0 {
         expected.push((None, None));
     }
+
     expected.push((Some(None), None));
     require_eq!(members.expect_result(&task, Duration::ZERO)?, expected);
     Ok(())

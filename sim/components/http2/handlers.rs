@@ -40,11 +40,13 @@ impl Episode<'_> {
         let next = self.streams.iter_mut().find(|(_, stream)| !stream.is_dispatched);
         let request = self.server.next_request();
         require_eq!(request.as_ref().map(|(id, _)| *id), next.as_ref().map(|(id, _)| **id));
+
         let (Some((_, head)), Some((_, stream))) = (request, next) else { return Ok(()) };
         stream.is_dispatched = true;
 
         let sent = borrowed(&stream.fields);
         require_eq!(head.iter().collect::<Vec<_>>(), sent);
+
         let first =
             |wanted: &[u8]| sent.iter().find(|(name, _)| *name == wanted).map(|(_, value)| *value);
         require_eq!(Some(head.method()), first(b":method"));
@@ -56,6 +58,7 @@ impl Episode<'_> {
     pub(super) fn read_request(&mut self) -> Check {
         let Some(id) = self.pick_stream(|stream| stream.is_dispatched) else { return Ok(()) };
         self.steps.push(format!("handler {id}: reads"));
+
         let inbound = self.server.read_data(id);
         let Some(stream) = self.streams.get_mut(&id) else {
             require_eq!(inbound, Inbound::Gone);
@@ -109,6 +112,7 @@ impl Episode<'_> {
             (false, ..12) => {
                 let trailers = draw_fields(&mut self.rng);
                 stream.unsent = draw_bytes(&mut self.rng, len);
+
                 let (prefix, message) = stream.unsent.split_at(len.min(5));
                 self.server.send_unary_response(
                     id,
@@ -116,6 +120,7 @@ impl Episode<'_> {
                     [prefix, message],
                     &borrowed(&trailers),
                 );
+
                 stream.unsent_headers = Some((with_status(200, &fields), false));
                 stream.has_response = true;
                 stream.ending = Some(Ending::Trailers(trailers));
@@ -124,6 +129,7 @@ impl Episode<'_> {
             (false, drawn) => {
                 let status = *self.rng.pick(&[200, 200, 404, 503]);
                 let ends = drawn < 16;
+
                 self.server.send_headers(id, status, &borrowed(&fields), ends);
                 stream.unsent_headers = Some((with_status(status, &fields), ends));
                 stream.has_response = true;

@@ -90,6 +90,7 @@ impl Episode<'_> {
             let limit = *rng.pick(&[20, 127, 255, (free + 1).saturating_sub(name.len() + 32)]);
             let len = draw_size(rng, limit);
             let mut value = draw_bytes(rng, len);
+
             for byte in &mut value {
                 if byte.is_ascii_control() {
                     *byte = b'\t';
@@ -150,6 +151,7 @@ impl Episode<'_> {
     fn expect_request(&mut self, request: NewRequest) {
         let id = request.id;
         self.last_stream = id;
+
         if self.shutdown == Shutdown::Draining {
             return;
         }
@@ -224,9 +226,9 @@ impl Episode<'_> {
         let mut kind = HEADERS;
         let mut sent = 0;
         let (flags, payload) = loop {
-            let most = (block.len() - sent).min(PAYLOAD_MAX - HEADERS_OVERHEAD_MAX);
+            let len_max = (block.len() - sent).min(PAYLOAD_MAX - HEADERS_OVERHEAD_MAX);
             let is_split = self.rng.chance_permille(250);
-            let len = if is_split { draw_size(&mut self.rng, most) } else { most };
+            let len = if is_split { draw_size(&mut self.rng, len_max) } else { len_max };
             let mut payload = block[sent..sent + len].to_vec();
             sent += len;
 
@@ -249,6 +251,7 @@ impl Episode<'_> {
             if sent == block.len() && !is_split {
                 break (flags, payload);
             }
+
             self.partial_block_bytes = sent;
             self.send(kind, flags, id, &payload)?;
             kind = CONTINUATION;
@@ -325,6 +328,7 @@ impl Episode<'_> {
 
         self.data_bytes += data.len() as u64;
         stream.unread.extend_from_slice(data);
+
         // An empty frame is allowed in any window (RFC, section 6.9.1).
         if is_refusing && !data.is_empty() && stream.unread.len() > REFUSED_UNREAD_BYTES_MAX {
             return self.expect_reset(id, Reason::FlowControlError);

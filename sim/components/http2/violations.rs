@@ -76,17 +76,18 @@ impl Episode<'_> {
     /// Lists the byte sequences that are a connection error in the current state, each with the
     /// error code that the server must send.
     fn connection_errors(&mut self) -> Vec<(Reason, Vec<u8>)> {
-        let new = (self.last_stream + 1) | 1;
-        let idle = *self.rng.pick(&[0, 2, new]);
-        let open_block = frame(HEADERS, 0, new, &[]);
+        let new_stream = (self.last_stream + 1) | 1;
+        let idle_stream = *self.rng.pick(&[0, 2, new_stream]);
+        let open_block = frame(HEADERS, 0, new_stream, &[]);
+        let unused_index = self.encoder.first_unused_index();
+
         let settings = |id, value| frame(SETTINGS, 0, 0, &setting(id, value));
-        let block = |bytes: &[u8]| frame(HEADERS, END_HEADERS, new, bytes);
+        let block = |bytes: &[u8]| frame(HEADERS, END_HEADERS, new_stream, bytes);
         let integer = |first, prefix_bits, value| {
             let mut bytes = Vec::new();
             hpack::write_integer(&mut bytes, first, prefix_bits, value);
             bytes
         };
-        let unused = self.encoder.first_unused_index();
 
         let mut violations = vec![
             (FrameSizeError, frame(UNKNOWN_TYPE, 0, 0, &[0; PAYLOAD_MAX + 1])),
@@ -95,28 +96,31 @@ impl Episode<'_> {
             (FrameSizeError, frame(SETTINGS, ACK, 0, &[0; 6])),
             (FrameSizeError, frame(PING, 0, 0, &[0; 9])),
             (FrameSizeError, frame(WINDOW_UPDATE, 0, 0, &[1; 3])),
-            (FrameSizeError, frame(HEADERS, PRIORITIZED | END_HEADERS, new, &[0; 4])),
-            (ProtocolError, frame(DATA, 0, idle, &[])),
-            (ProtocolError, frame(RST_STREAM, 0, idle, &[0; 4])),
-            (ProtocolError, frame(WINDOW_UPDATE, 0, new, &[0, 0, 0, 1])),
+            (FrameSizeError, frame(HEADERS, PRIORITIZED | END_HEADERS, new_stream, &[0; 4])),
+            (ProtocolError, frame(DATA, 0, idle_stream, &[])),
+            (ProtocolError, frame(RST_STREAM, 0, idle_stream, &[0; 4])),
+            (ProtocolError, frame(WINDOW_UPDATE, 0, new_stream, &[0, 0, 0, 1])),
             (ProtocolError, frame(WINDOW_UPDATE, 0, 0, &[0; 4])),
-            (ProtocolError, frame(HEADERS, END_HEADERS, idle & !1, &[])),
-            (ProtocolError, frame(HEADERS, PADDED | END_HEADERS, new, &[2, 0])),
+            (ProtocolError, frame(HEADERS, END_HEADERS, idle_stream & !1, &[])),
+            (ProtocolError, frame(HEADERS, PADDED | END_HEADERS, new_stream, &[2, 0])),
             (ProtocolError, frame(PRIORITY, 0, 0, &[0, 0, 0, 1, 0])),
             (ProtocolError, frame(SETTINGS, 0, 1, &[])),
             (ProtocolError, frame(PING, 0, 1, &[0; 8])),
             (ProtocolError, frame(GOAWAY, 0, 1, &[0; 8])),
             (ProtocolError, frame(PUSH_PROMISE, END_HEADERS, 1, &[0, 0, 0, 2])),
-            (ProtocolError, frame(CONTINUATION, END_HEADERS, new, &[])),
-            (ProtocolError, [open_block.clone(), frame(CONTINUATION, 0, new + 2, &[])].concat()),
-            (ProtocolError, [open_block, frame(UNKNOWN_TYPE, 0, new, &[])].concat()),
+            (ProtocolError, frame(CONTINUATION, END_HEADERS, new_stream, &[])),
+            (
+                ProtocolError,
+                [open_block.clone(), frame(CONTINUATION, 0, new_stream + 2, &[])].concat(),
+            ),
+            (ProtocolError, [open_block, frame(UNKNOWN_TYPE, 0, new_stream, &[])].concat()),
             (ProtocolError, settings(ENABLE_PUSH, 2)),
             (ProtocolError, settings(MAX_FRAME_SIZE, (1 << 14) - 1)),
             (ProtocolError, settings(MAX_FRAME_SIZE, 1 << 24)),
             (FlowControlError, settings(INITIAL_WINDOW_SIZE, 1 << 31)),
             (CompressionError, block(&[0x80])),
-            (CompressionError, block(&integer(0x80, 7, unused))),
-            (CompressionError, block(&[&integer(0, 4, unused)[..], &[0]].concat())),
+            (CompressionError, block(&integer(0x80, 7, unused_index))),
+            (CompressionError, block(&[&integer(0, 4, unused_index)[..], &[0]].concat())),
             (CompressionError, block(&integer(0x20, 5, hpack::TABLE_BYTES + 1))),
             // A late size update, a truncated string, an overlong integer, and Huffman codes with
             // wrong padding, too much padding and the EOS symbol.
