@@ -8,31 +8,43 @@ pub(crate) fn first_difference(actual: &impl Debug, expected: &impl Debug) -> St
     let expected = format!("{expected:#?}");
     let actual: Vec<_> = actual.lines().collect();
     let expected: Vec<_> = expected.lines().collect();
-    let at = actual.iter().zip(&expected).take_while(|(one, other)| one == other).count();
-    // The lines that enclose the difference, each with the number of its items so far.
-    let mut path: Vec<(&str, usize)> = Vec::new();
-    for line in &actual[..at] {
-        let text = line.trim();
-        if !text.ends_with(['{', '[', '(']) {
-            if text.starts_with(['}', ']', ')']) {
-                path.pop();
-            }
-            path.iter_mut().next_back().into_iter().for_each(|(_, items)| *items += 1);
-        } else {
-            path.push((text, 0));
-        }
-    }
-    let name = |(line, items): &(&str, usize)| {
-        let field = line.split_once(": ").map_or(String::new(), |(field, _)| format!(".{field}"));
-        if line.ends_with('[') { format!("{field}[{items}]") } else { field }
-    };
-    let path: String = path.iter().map(name).collect();
-    let actual = item_at(&actual[at..]);
-    let expected = item_at(&expected[at..]);
+
+    let common = actual.iter().zip(&expected).take_while(|(one, other)| one == other).count();
+    let path = enclosing_path(&actual[..common]);
+    let actual = item_at(&actual[common..]);
+    let expected = item_at(&expected[common..]);
+
     format!(
         "first difference in {}\n  actual:   {actual}\n  expected: {expected}",
         if path.is_empty() { "the result" } else { &path }
     )
+}
+
+/// The fields and lists that are still open after these lines, as in `.kvs[1]`.
+fn enclosing_path(lines: &[&str]) -> String {
+    // Each line that is still open has the number of its items so far.
+    let mut open: Vec<(&str, usize)> = Vec::new();
+
+    for line in lines {
+        let text = line.trim();
+        if text.ends_with(['{', '[', '(']) {
+            open.push((text, 0));
+            continue;
+        }
+
+        if text.starts_with(['}', ']', ')']) {
+            open.pop();
+        }
+        if let Some((_, items)) = open.last_mut() {
+            *items += 1;
+        }
+    }
+
+    let name = |(line, items): &(&str, usize)| {
+        let field = line.split_once(": ").map_or(String::new(), |(field, _)| format!(".{field}"));
+        if line.ends_with('[') { format!("{field}[{items}]") } else { field }
+    };
+    open.iter().map(name).collect()
 }
 
 /// The item that begins with the first line, on one line.
@@ -40,15 +52,13 @@ fn item_at(lines: &[&str]) -> String {
     let Some(first) = lines.first().filter(|line| !line.trim().starts_with([']', '}'])) else {
         return "nothing more".to_owned();
     };
+
     let depth = |line: &str| line.len() - line.trim_start().len();
     let inner = lines[1..].iter().take_while(|line| depth(line) > depth(first)).count();
-    let item = &lines[..lines.len().min(if inner > 0 { inner + 2 } else { 1 })];
-    item.iter()
-        .map(|line| line.trim())
-        .collect::<Vec<_>>()
-        .join(" ")
-        .trim_end_matches(',')
-        .to_owned()
+    let item_len = if inner > 0 { inner + 2 } else { 1 };
+
+    let item: Vec<_> = lines.iter().take(item_len).map(|line| line.trim()).collect();
+    item.join(" ").trim_end_matches(',').to_owned()
 }
 
 #[cfg(test)]

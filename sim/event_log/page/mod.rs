@@ -73,7 +73,7 @@ type OpRow = (u64, i64, usize, usize, u8, i64, String, String);
 fn truncate_detail(detail: &str) -> String {
     let detail = collapse_padding(detail);
     match detail.char_indices().nth(TEXT_CHARS_MAX) {
-        Some((at, _)) => format!("{}...", &detail[..at]),
+        Some((end, _)) => format!("{}...", &detail[..end]),
         None => detail,
     }
 }
@@ -83,12 +83,14 @@ pub fn render(recording: &Recording, head: &PageHeader) -> String {
     let json = serde_json::to_string(&rows).expect("numbers and text");
     // A closing tag in the data would end the script element. No other text can.
     let json = json.replace("</", "<\\/");
+
     let parts = [
         ("{{title}}", head.title.clone()),
         ("{{css}}", CSS.to_owned()),
         ("{{scripts}}", SCRIPTS.join("\n")),
         ("{{rows}}", json),
     ];
+
     let mut page = HTML.to_owned();
     for (name, part) in parts {
         page = page.replacen(name, &part, 1);
@@ -133,6 +135,7 @@ fn page_data<'a>(recording: &'a Recording, head: &'a PageHeader) -> PageData<'a>
         kinds: MessageKind::ALL.iter().map(|kind| kind.name()).collect(),
         ..PageData::default()
     };
+
     let mut open = OpenIntervals::default();
     for record in &recording.records {
         open.add_record(record, &mut rows);
@@ -154,7 +157,8 @@ struct OpenIntervals {
 impl OpenIntervals {
     fn add_record(&mut self, record: &TraceRecord, rows: &mut PageData<'_>) {
         let at = record.at;
-        let ends = at.cast_signed();
+        let end_us = at.cast_signed();
+
         match record.what {
             EventKind::Send { id, from, to, kind, term, index, entries, copies } => {
                 let fate = if copies == 0 { 1 } else { 4 };
@@ -162,7 +166,7 @@ impl OpenIntervals {
                 rows.messages.push((at, -1, kind, from, to, term, index, entries, fate));
             }
             EventKind::Drop { id, is_cut } => {
-                if let Some(message) = self.messages.get(&id).map(|m| &mut rows.messages[*m]) {
+                if let Some(message) = self.messages.get(&id).map(|row| &mut rows.messages[*row]) {
                     message.8 = if is_cut { 2 } else { 3 };
                 }
             }
@@ -170,11 +174,17 @@ impl OpenIntervals {
             EventKind::Place { node, place } => {
                 self.ids.insert(place.id, node);
                 let leader = self.ids.get(&place.leader).map_or(-1, |node| *node as i64);
-                let term = place.term;
-                let commit = place.commit;
-                let applied = place.applied;
-                let role = place.role;
-                let row = (at, node, role, term, leader, commit, applied, place.revision);
+
+                let row = (
+                    at,
+                    node,
+                    place.role,
+                    place.term,
+                    leader,
+                    place.commit,
+                    place.applied,
+                    place.revision,
+                );
                 rows.places.push(row);
             }
             EventKind::Ask { op, client, node } => {
@@ -183,11 +193,13 @@ impl OpenIntervals {
                 rows.ops.push((at, -1, client, node, 2, 0, request, String::new()));
             }
             EventKind::Answer { op, end, revision, .. } => {
-                if let Some(op) = self.ops.remove(&op).map(|op| &mut rows.ops[op]) {
-                    op.1 = ends;
-                    op.4 = end as u8;
-                    op.5 = revision;
-                    op.7 = truncate_detail(&record.more);
+                if let Some(index) = self.ops.remove(&op) {
+                    let (_, response_time, _, _, outcome, row_revision, _, response) =
+                        &mut rows.ops[index];
+                    *response_time = end_us;
+                    *outcome = end as u8;
+                    *row_revision = revision;
+                    *response = truncate_detail(&record.more);
                 }
             }
             EventKind::Watch { watcher, node, start } => {
@@ -196,27 +208,23 @@ impl OpenIntervals {
             }
             EventKind::Unwatch { watcher } => {
                 if let Some(stream) = self.streams.remove(&watcher) {
-                    rows.streams[stream].1 = ends;
+                    rows.streams[stream].1 = end_us;
                 }
             }
             EventKind::Told { watcher, node, revision, events } => {
-                rows.delivered.push((
-                    at,
-                    watcher,
-                    node,
-                    revision,
-                    events,
-                    truncate_detail(&record.more),
-                ));
+                let text = truncate_detail(&record.more);
+                rows.delivered.push((at, watcher, node, revision, events, text));
             }
             EventKind::Cut { from, to } => {
                 self.cuts.entry((from, to)).or_insert(rows.cuts.len());
                 rows.cuts.push((at, -1, from, to));
             }
             EventKind::Mend => {
-                let open = std::mem::take(&mut self.cuts);
-                open.values().for_each(|cut| rows.cuts[*cut].1 = ends);
+                for cut in std::mem::take(&mut self.cuts).into_values() {
+                    rows.cuts[cut].1 = end_us;
+                }
                 rows.cuts.retain(|cut| cut.1 != -1);
+
                 rows.marks.push((at, -1, "reconnect", String::new()));
             }
             EventKind::Pause { node, for_us } => rows.pauses.push((at, at + for_us, node)),
@@ -227,14 +235,18 @@ impl OpenIntervals {
 
     /// Marks a message as arrived. The arrival of a second copy gets its own row.
     fn mark_arrived(&self, id: u64, at: u64, rows: &mut PageData<'_>) {
-        let Some(message) = self.messages.get(&id).map(|m| &mut rows.messages[*m]) else { return };
-        let mut copy = *message;
-        copy.1 = at.cast_signed();
-        copy.8 = 0;
+        let Some(message) = self.messages.get(&id).map(|row| &mut rows.messages[*row]) else {
+            return;
+        };
+
+        let mut arrived = *message;
+        arrived.1 = at.cast_signed();
+        arrived.8 = 0;
+
         if message.1 < 0 {
-            *message = copy;
+            *message = arrived;
         } else {
-            rows.messages.push(copy);
+            rows.messages.push(arrived);
         }
     }
 
@@ -257,6 +269,7 @@ impl OpenIntervals {
             EventKind::Log { node } => (Some(node), "log"),
             _ => return,
         };
+
         let detail = match record.what {
             EventKind::Fault { kind, .. } => format!("{}: {}", kind.name(), record.more),
             EventKind::Start { life, .. } => format!("incarnation {life}"),
@@ -264,6 +277,7 @@ impl OpenIntervals {
             EventKind::Hash { hash, .. } => format!("{hash:08x}"),
             _ => truncate_detail(&record.more),
         };
+
         rows.marks.push((record.at, node.map_or(-1, |node| node as i64), kind, detail));
     }
 }
