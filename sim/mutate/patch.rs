@@ -113,6 +113,7 @@ pub(crate) fn apply_all(patches: &[Patch]) -> Result<BTreeMap<PathBuf, String>, 
             by_file.entry(&edit.file).or_default().push((&patch.path, edit));
         }
     }
+
     let mutate = |(file, edits): (&Path, Vec<_>)| {
         let source = fs::read_to_string(workspace().join(file)).map_err(io_error(file))?;
         Ok((file.to_owned(), apply(&source, &edits)?))
@@ -125,7 +126,8 @@ pub(crate) fn apply_all(patches: &[Patch]) -> Result<BTreeMap<PathBuf, String>, 
 fn apply(source: &str, edits: &[(&Path, &Edit)]) -> Result<String, Error> {
     let mut located = Vec::new();
     for &(patch, edit) in edits {
-        let starts: Vec<usize> = source.match_indices(&edit.snippet).map(|(at, _)| at).collect();
+        let starts: Vec<usize> =
+            source.match_indices(&edit.snippet).map(|(start, _)| start).collect();
         let [start] = starts[..] else {
             let file = edit.file.clone();
             let snippet = edit.snippet.clone();
@@ -134,6 +136,7 @@ fn apply(source: &str, edits: &[(&Path, &Edit)]) -> Result<String, Error> {
         located.push((start, patch, edit));
     }
     located.sort_by_key(|(start, ..)| *start);
+
     let mut mutated = String::new();
     let mut end = 0;
     let mut previous = Path::new("");
@@ -143,6 +146,7 @@ fn apply(source: &str, edits: &[(&Path, &Edit)]) -> Result<String, Error> {
             let second = patch.into();
             return Err(Error::Overlap { first, second, file: edit.file.clone() });
         }
+
         mutated += &source[end..start];
         mutated += &edit.replacement.replace("mutant!(", "::norn_planted::mutant!(");
         end = start + edit.snippet.len();

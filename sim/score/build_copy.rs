@@ -23,17 +23,21 @@ pub(crate) fn build(dir: &Path, mutants: &mut Vec<Mutant>) -> anyhow::Result<Tem
     let copy = dir.join("source");
     let rejected_file = dir.join(REJECTED_FILE);
     let mut rejected = fs::read_to_string(&rejected_file).unwrap_or_default();
+
     loop {
         mutants.retain(|mutant| !rejected.lines().any(|line| line == identity(mutant)));
+
         let (mut files, positions) = mutate(mutants);
         let host = fs::read_to_string(crate::workspace().join(SWITCH_HOST)).context(SWITCH_HOST)?;
         let switch = format!("{host}pub mod generated {{\n{}}}\n", include_str!("switch.rs"));
         files.insert(SWITCH_HOST.into(), switch);
         norn_mutate::write_copy_with(&copy, files)?;
+
         let errors = compile(&copy, dir)?;
         if errors.is_empty() {
             return keep_programs(&dir.join("sim"));
         }
+
         let culprits: BTreeSet<_> =
             errors.iter().filter_map(|error| blame(error, &positions)).collect();
         if culprits.is_empty() {
@@ -41,7 +45,8 @@ pub(crate) fn build(dir: &Path, mutants: &mut Vec<Mutant>) -> anyhow::Result<Tem
                 errors.iter().filter_map(|error| error["rendered"].as_str()).collect();
             bail!("the simulator does not compile:\n{}", texts.concat());
         }
-        for mutant in culprits.into_iter().map(|at| &mutants[at]) {
+
+        for mutant in culprits.into_iter().map(|index| &mutants[index]) {
             eprintln!("does not compile: {}", mutant.describe());
             rejected += &(identity(mutant) + "\n");
         }
@@ -65,23 +70,28 @@ fn identity(mutant: &Mutant) -> String {
 
 fn mutate(mutants: &[Mutant]) -> (BTreeMap<PathBuf, String>, Positions) {
     let mut by_file: BTreeMap<&Path, Vec<usize>> = BTreeMap::new();
-    for (at, mutant) in mutants.iter().enumerate() {
-        by_file.entry(&mutant.file).or_default().push(at);
+    for (index, mutant) in mutants.iter().enumerate() {
+        by_file.entry(&mutant.file).or_default().push(index);
     }
+
     let mut files = BTreeMap::new();
     let mut positions = Positions::new();
     for (file, mut indexes) in by_file {
-        indexes.sort_by_key(|at| mutants[*at].candidate.bytes.start);
+        indexes.sort_by_key(|index| mutants[*index].candidate.bytes.start);
         let source = &mutants[indexes[0]].source;
+
         let mut text = String::new();
         let mut end = 0;
-        for at in indexes {
-            let Mutant { id, candidate, .. } = &mutants[at];
+        for index in indexes {
+            let Mutant { id, candidate, .. } = &mutants[index];
             text += &source[end..candidate.bytes.start];
-            positions.entry(file.to_owned()).or_default().push((text.split('\n').count(), at));
+            let line = text.split('\n').count();
+            positions.entry(file.to_owned()).or_default().push((line, index));
+
             text += &candidate.replacement(source, *id);
             end = candidate.bytes.end;
         }
+
         files.insert(file.to_owned(), text + &source[end..]);
     }
     (files, positions)
@@ -100,12 +110,14 @@ fn compile(copy: &Path, target: &Path) -> anyhow::Result<Vec<Value>> {
         .stderr(Stdio::piped())
         .output()
         .context("cargo")?;
+
     let stdout = String::from_utf8_lossy(&output.stdout);
     let lines = stdout.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let errors: Vec<Value> = lines
         .map(|mut line| line["message"].take())
         .filter(|message| message["level"] == "error")
         .collect();
+
     if errors.is_empty() && !output.status.success() {
         bail!("cargo: {}", String::from_utf8_lossy(&output.stderr));
     }
@@ -117,7 +129,7 @@ fn blame(error: &Value, positions: &Positions) -> Option<usize> {
     let distances = error["spans"].as_array()?.iter().filter_map(|span| {
         let line = usize::try_from(span["line_start"].as_u64()?).ok()?;
         let in_file = positions.get(Path::new(span["file_name"].as_str()?))?;
-        in_file.iter().map(|(first, at)| (first.abs_diff(line), *at)).min()
+        in_file.iter().map(|(first, index)| (first.abs_diff(line), *index)).min()
     });
-    distances.min().map(|(_, at)| at)
+    distances.min().map(|(_, index)| index)
 }

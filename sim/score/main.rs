@@ -44,7 +44,9 @@ fn parse_args(mut line: CommandLine) -> Result<Args, UsageError> {
         budget_s: line.number("--budget-s", 40)?,
         jobs: line.number::<usize>("--jobs", 2)?.max(1),
     };
-    line.check_empty().map(|()| args)
+
+    line.check_empty()?;
+    Ok(args)
 }
 
 /// Root of the checkout that this program was built from.
@@ -59,20 +61,35 @@ fn main() -> anyhow::Result<()> {
         return Ok(());
     }
     let args = parse_args(line).map_err(|error| anyhow!("{error}\n{USAGE}"))?;
+
     let target =
         std::env::var_os("CARGO_TARGET_DIR").map_or(workspace().join("target"), PathBuf::from);
     let mut mutants = sample::draw(workspace(), args.sample.into())?;
     eprintln!("building the simulator with {} mutants", mutants.len());
     let programs = build_copy::build(&std::path::absolute(target.join("score"))?, &mut mutants)?;
+
     mutants.retain(|mutant| match &args.only {
         Some(ids) => ids.contains(&mutant.id),
         None => args.ranks.contains(&(mutant.id % DRAWN_PER_CRATE)),
     });
+
     let trials = Trials::new(
         programs.path().to_owned(),
         u64::from(args.sample) * SEEDS_PER_SAMPLE,
         args.budget_s.into(),
     );
+
+    let verdicts = run_trials(&trials, &mutants, args.jobs)?;
+    print_totals(&verdicts);
+    Ok(())
+}
+
+/// Runs the trials on `jobs` threads. Returns each verdict with its mutant's crate.
+fn run_trials(
+    trials: &Trials,
+    mutants: &[Mutant],
+    jobs: usize,
+) -> anyhow::Result<Vec<(&'static str, Verdict)>> {
     let next = AtomicUsize::new(0);
     let work = || {
         let mut verdicts = Vec::new();
@@ -83,14 +100,13 @@ fn main() -> anyhow::Result<()> {
         }
         anyhow::Ok(verdicts)
     };
+
     let verdicts = std::thread::scope(|scope| {
-        let jobs: Vec<_> = (0..args.jobs).map(|_| scope.spawn(work)).collect();
-        jobs.into_iter()
-            .map(|job| job.join().expect("no panic"))
-            .collect::<anyhow::Result<Vec<_>>>()
+        let threads: Vec<_> = (0..jobs).map(|_| scope.spawn(work)).collect();
+        let results = threads.into_iter().map(|thread| thread.join().expect("no panic"));
+        results.collect::<anyhow::Result<Vec<_>>>()
     })?;
-    print_totals(&verdicts.concat());
-    Ok(())
+    Ok(verdicts.concat())
 }
 
 fn print_verdict(mutant: &Mutant, verdict: &Verdict, cpu_us: u64) {
@@ -108,11 +124,14 @@ fn print_verdict(mutant: &Mutant, verdict: &Verdict, cpu_us: u64) {
 
 fn print_totals(verdicts: &[(&str, Verdict)]) {
     println!("\n| crate | mutants | found | not reached | survived |\n|---|---|---|---|---|");
+
     for name in CRATES.into_iter().chain(["all"]) {
         let own = || verdicts.iter().filter(|(krate, _)| [*krate, "all"].contains(&name));
         let found = own().filter(|(_, verdict)| matches!(verdict, Verdict::Found { .. })).count();
         let unreached = own().filter(|(_, verdict)| *verdict == Verdict::NotReached).count();
         let all = own().count();
-        println!("| {name} | {all} | {found} | {unreached} | {} |", all - found - unreached);
+        let survived = all - found - unreached;
+
+        println!("| {name} | {all} | {found} | {unreached} | {survived} |");
     }
 }

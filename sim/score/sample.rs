@@ -81,9 +81,9 @@ impl Mutant {
     }
 
     fn overlaps(&self, other: &Mutant) -> bool {
-        let a = &self.candidate.bytes;
-        let b = &other.candidate.bytes;
-        self.file == other.file && a.start < b.end && b.start < a.end
+        let own = &self.candidate.bytes;
+        let others = &other.candidate.bytes;
+        self.file == other.file && own.start < others.end && others.start < own.end
     }
 }
 
@@ -91,23 +91,11 @@ impl Mutant {
 /// mutated text and not on its position, so most of a sample survives edits to the source.
 pub(crate) fn draw(workspace: &Path, sample: u64) -> anyhow::Result<Vec<Mutant>> {
     let mut drawn: Vec<Mutant> = Vec::new();
+
     for (nth, krate) in CRATES.into_iter().enumerate() {
-        let mut ranked = BTreeMap::new();
-        for file in simulated_files(workspace, krate)? {
-            let context = || file.display().to_string();
-            let source: Arc<str> =
-                fs::read_to_string(workspace.join(&file)).with_context(context)?.into();
-            for candidate in candidates::list(&source).with_context(context)? {
-                let text =
-                    format!("{} {} {}", context(), candidate.function, candidate.describe(&source));
-                let rank = shuffle(u64::from(crc32c::crc32c(text.as_bytes())) ^ sample << 32);
-                let file = file.clone();
-                let source = Arc::clone(&source);
-                ranked.insert(rank, Mutant { id: 0, krate, file, source, candidate });
-            }
-        }
         let first = drawn.len();
-        let mut ranked = ranked.into_values();
+        let mut ranked = rank_mutants(workspace, krate, sample)?.into_values();
+
         while drawn.len() - first < DRAWN_PER_CRATE
             && let Some(mutant) = ranked.next()
         {
@@ -117,6 +105,33 @@ pub(crate) fn draw(workspace: &Path, sample: u64) -> anyhow::Result<Vec<Mutant>>
         }
     }
     Ok(drawn)
+}
+
+/// All mutants of a crate, by their rank in the sample. They have no ID yet.
+fn rank_mutants(
+    workspace: &Path,
+    krate: &'static str,
+    sample: u64,
+) -> anyhow::Result<BTreeMap<u64, Mutant>> {
+    let mut ranked = BTreeMap::new();
+
+    for file in simulated_files(workspace, krate)? {
+        let context = || file.display().to_string();
+        let source: Arc<str> =
+            fs::read_to_string(workspace.join(&file)).with_context(context)?.into();
+
+        for candidate in candidates::list(&source).with_context(context)? {
+            let text =
+                format!("{} {} {}", context(), candidate.function, candidate.describe(&source));
+            let checksum = u64::from(crc32c::crc32c(text.as_bytes()));
+            let rank = shuffle(checksum ^ (sample << 32));
+
+            let file = file.clone();
+            let source = Arc::clone(&source);
+            ranked.insert(rank, Mutant { id: 0, krate, file, source, candidate });
+        }
+    }
+    Ok(ranked)
 }
 
 /// A permutation of all `u64`.
@@ -129,6 +144,7 @@ fn simulated_files(workspace: &Path, krate: &str) -> anyhow::Result<Vec<PathBuf>
     let walk = walkdir::WalkDir::new(workspace.join(parent).join(krate)).sort_by_file_name();
     let is_product =
         |entry: &walkdir::DirEntry| !NOT_THE_PRODUCT.iter().any(|name| entry.file_name() == *name);
+
     let mut files = Vec::new();
     for entry in walk.into_iter().filter_entry(is_product) {
         let file = entry?.path().strip_prefix(workspace)?.to_owned();

@@ -96,44 +96,53 @@ impl Trials {
             "grpc" | "server" => SERVER_LANES,
             _ => CORE_LANES,
         };
+
         let mut spent_us = vec![0; lanes.len()];
         let mut seeds = vec![self.first_seed; lanes.len()];
         let mut reached = 0;
         let mut changed = 0;
+
         while spent_us.iter().sum::<u64>() < self.budget_us {
-            let at = (0..lanes.len())
-                .min_by_key(|at| spent_us[*at] / lanes[*at].1)
+            let index = (0..lanes.len())
+                .min_by_key(|index| spent_us[*index] / lanes[*index].1)
                 .context("no lanes")?;
-            let lane = lanes[at].0;
-            let seed = seeds[at];
-            seeds[at] += 1;
-            let cell = Arc::clone(
-                self.baselines.lock().expect("no panic").entry((lane, seed)).or_default(),
-            );
+            let lane = lanes[index].0;
+            let seed = seeds[index];
+            seeds[index] += 1;
+
+            let cell = self.baseline_cell(lane, seed);
             let baseline = cell.get_or_init(|| {
                 self.run_baseline(lane, seed).map_err(|error| format!("{error:#}"))
             });
             let baseline = baseline.as_ref().map_err(|error| anyhow!("{error}"))?;
+
             if baseline.failure.is_some() || !baseline.reached.contains(&mutant.id) {
-                spent_us[at] += baseline.cpu_us;
+                spent_us[index] += baseline.cpu_us;
                 continue;
             }
+
             let limit_s = HANG_FACTOR * baseline.cpu_us / 1_000_000 + HANG_MARGIN_S;
             let run = self.run_case(lane, seed, Some(mutant.id), limit_s)?;
-            spent_us[at] += run.cpu_us;
+            spent_us[index] += run.cpu_us;
+
             let total_us = spent_us.iter().sum();
             if let Some(invariant) = run.failure.filter(|_| total_us <= self.budget_us) {
-                return Ok((
-                    Verdict::Found { invariant, case: flags(lane, seed).join(" ") },
-                    total_us,
-                ));
+                let case = flags(lane, seed).join(" ");
+                return Ok((Verdict::Found { invariant, case }, total_us));
             }
+
             reached += 1;
             changed += u64::from(run.trace != baseline.trace);
         }
+
         let verdict =
             if reached == 0 { Verdict::NotReached } else { Verdict::Survived { reached, changed } };
         Ok((verdict, self.budget_us))
+    }
+
+    fn baseline_cell(&self, lane: Lane, seed: u64) -> Baseline {
+        let mut baselines = self.baselines.lock().expect("no panic");
+        Arc::clone(baselines.entry((lane, seed)).or_default())
     }
 
     fn run_baseline(&self, lane: Lane, seed: u64) -> anyhow::Result<Run> {
@@ -147,6 +156,23 @@ impl Trials {
         Ok(run)
     }
 
+    /// The command that runs a case in a shell, which limits its CPU time and its memory.
+    fn command(&self, lane: Lane, seed: u64, mutant: Option<usize>, limit_s: u64) -> Command {
+        let limits = format!(
+            "ulimit -c 0; ulimit -St {limit_s}; ulimit -v {ADDRESS_SPACE_KB_MAX}; exec \"$@\""
+        );
+        let mut command = Command::new("sh");
+        command.args(["-c", &limits, "sh"]);
+
+        match lane.tier {
+            "core" => command.arg(self.programs.join("norn-sim")).arg("one"),
+            _ => command.arg(self.programs.join("norn-sim-cluster")),
+        };
+        command.env("NORN_GENERATED_MUTANT", mutant.map(|id| id.to_string()).unwrap_or_default());
+        command.args(flags(lane, seed));
+        command
+    }
+
     fn run_case(
         &self,
         lane: Lane,
@@ -154,33 +180,24 @@ impl Trials {
         mutant: Option<usize>,
         limit_s: u64,
     ) -> anyhow::Result<Run> {
-        let limits = format!(
-            "ulimit -c 0; ulimit -St {limit_s}; ulimit -v {ADDRESS_SPACE_KB_MAX}; exec \"$@\""
-        );
-        let mut command = Command::new("sh");
-        command.args(["-c", &limits, "sh"]);
-        match lane.tier {
-            "core" => command.arg(self.programs.join("norn-sim")).arg("one"),
-            _ => command.arg(self.programs.join("norn-sim-cluster")),
-        };
-        command.env("NORN_GENERATED_MUTANT", mutant.map(|id| id.to_string()).unwrap_or_default());
-        let output = command.args(flags(lane, seed)).output().context("sh")?;
+        let output = self.command(lane, seed, mutant, limit_s).output().context("sh")?;
+
         let stdout = String::from_utf8_lossy(&output.stdout);
         let stderr = String::from_utf8_lossy(&output.stderr);
+
         let reached = stderr
             .lines()
             .filter_map(|line| line.strip_prefix("reached mutant ")?.parse().ok())
             .collect();
-        let stats: Vec<&str> = stdout
-            .lines()
-            .find_map(|line| line.strip_prefix("stats "))
-            .unwrap_or_default()
-            .split(' ')
-            .collect();
+
+        let stats_line = stdout.lines().find_map(|line| line.strip_prefix("stats "));
+        let stats: Vec<&str> = stats_line.unwrap_or_default().split(' ').collect();
         let cpu_us = stats.last().and_then(|text| text.parse().ok()).unwrap_or(0);
+
         let invariant = stdout
             .lines()
             .find_map(|line| Some(line.strip_prefix("FAILED seed ")?.split_once(": ")?.1));
+
         let (failure, cpu_us) = match (invariant, output.status.signal()) {
             _ if output.status.success() && cpu_us > 0 => (None, cpu_us),
             (Some(invariant), _) => (Some(invariant.to_owned()), cpu_us),
