@@ -62,10 +62,11 @@ impl Service<Request<tonic::body::Body>> for Channel {
         if let Ok(uri) = Uri::from_parts(parts) {
             *request.uri_mut() = uri;
         }
+
         let Channel { member, connection } = self.clone();
         Box::pin(async move {
-            let there = connection.borrow().clone();
-            let channel = match there {
+            let existing = connection.borrow().clone();
+            let channel = match existing {
                 Some(channel) => channel,
                 None => {
                     let opened = channel::connect_http2(member, CONNECT_TIMEOUT).await;
@@ -73,6 +74,7 @@ impl Service<Request<tonic::body::Body>> for Channel {
                     connection.borrow_mut().insert(channel).clone()
                 }
             };
+
             connection::send(channel, request).await.map_err(|error| {
                 // The next call opens a new connection.
                 *connection.borrow_mut() = None;

@@ -34,27 +34,34 @@ struct ClusterInner {
     fault_rng: RefCell<Rng>,
 }
 
+/// One fault of [`Cluster::inject_faults`].
+struct RandomFault {
+    kind: u64,
+    member: usize,
+    /// The other side of a partition.
+    other: usize,
+    duration: Duration,
+    /// The time from its end to the next fault.
+    rest: Duration,
+}
+
 impl Cluster {
     pub(super) fn start(seed: u64, count: usize) -> Cluster {
         let mut rng = Rng::new(seed ^ 0x4170_706c_6963);
-        let seen = Rc::<RefCell<Observations>>::default();
-        world::begin(Box::new(SeededEnvironment::new(rng.fork(1), Rc::clone(&seen))));
-        let troubles = RefCell::new(rng.fork(2));
-        let cut = RefCell::default();
-        let paused = RefCell::default();
+        let observations = Rc::<RefCell<Observations>>::default();
+        world::begin(Box::new(SeededEnvironment::new(rng.fork(1), Rc::clone(&observations))));
+
         let cluster = Cluster(Rc::new(ClusterInner {
             count,
-            observations: seen,
-            partitions: cut,
-            paused,
-            fault_rng: troubles,
+            observations,
+            partitions: RefCell::default(),
+            paused: RefCell::default(),
+            fault_rng: RefCell::new(rng.fork(2)),
         }));
+
         for member in 0..count {
-            world::add_machine(Clock::new(
-                Duration::ZERO,
-                0,
-                Duration::from_secs(WALL_CLOCK_START_S),
-            ));
+            let clock = Clock::new(Duration::ZERO, 0, Duration::from_secs(WALL_CLOCK_START_S));
+            world::add_machine(clock);
             cluster.launch(member);
         }
         cluster
@@ -80,12 +87,13 @@ impl Cluster {
         self.crash(member, CrashKind::Power);
     }
 
-    fn crash(&self, member: usize, death: CrashKind) {
+    fn crash(&self, member: usize, kind: CrashKind) {
         self.0.paused.borrow_mut().remove(&member);
         self.0.observations.borrow_mut().standings.remove(&member);
+
         if world::is_running(member) {
             let draw = self.0.fault_rng.borrow_mut().next();
-            world::kill(member, death, draw);
+            world::kill(member, kind, draw);
         }
     }
 
@@ -114,9 +122,9 @@ impl Cluster {
 
     /// Partitions a member from all others.
     pub fn isolate(&self, member: usize) {
-        (0..self.0.count)
-            .filter(|other| *other != member)
-            .for_each(|other| self.partition(member, other));
+        for other in (0..self.0.count).filter(|other| *other != member) {
+            self.partition(member, other);
+        }
     }
 
     /// Restores all links between members.
@@ -128,13 +136,14 @@ impl Cluster {
     /// The current leader. If several members believe that they lead, the one with the highest
     /// term.
     pub fn leader(&self) -> Option<usize> {
-        let seen = self.0.observations.borrow();
+        let observations = self.0.observations.borrow();
         let paused = self.0.paused.borrow();
-        let leads = |(member, standing): (&usize, &MemberStatus)| {
-            let leads = standing.leader == standing.id && !paused.contains(member);
-            leads.then_some((standing.term, *member))
+
+        let term_if_leader = |(member, status): (&usize, &MemberStatus)| {
+            let leads = status.leader == status.id && !paused.contains(member);
+            leads.then_some((status.term, *member))
         };
-        seen.standings.iter().filter_map(leads).max().map(|(_, member)| member)
+        observations.standings.iter().filter_map(term_if_leader).max().map(|(_, member)| member)
     }
 
     /// Transfers leadership to another member.
@@ -143,8 +152,9 @@ impl Cluster {
     /// There is no leader, the target is not running, or the leader rejects the transfer.
     pub async fn move_leader(&self, to: usize) -> Result<(), Box<dyn std::error::Error>> {
         let leader = self.leader().ok_or("no member leads")?;
-        let target = self.0.observations.borrow().standings.get(&to).map(|standing| standing.id);
+        let target = self.0.observations.borrow().standings.get(&to).map(|status| status.id);
         let target_id = target.ok_or("the new leader does not run")?;
+
         let mut client = MaintenanceClient::new(self.channel(leader));
         client.move_leader(MoveLeaderRequest { target_id }).await?;
         Ok(())
@@ -169,6 +179,7 @@ impl Cluster {
             if let Some(found) = check(self).await {
                 return found;
             }
+
             assert!(
                 began.elapsed() < WAIT_TIMEOUT,
                 "timed out after {WAIT_TIMEOUT:?} waiting for {what}"
@@ -181,31 +192,41 @@ impl Cluster {
     /// paused or killed. Afterwards all members are running and connected.
     pub async fn inject_faults(&self, lasting: Duration) {
         let began = Instant::now();
+
         while began.elapsed() < lasting {
-            let (kind, member, other, for_ms, rest_ms) = {
-                let mut rng = self.0.fault_rng.borrow_mut();
-                let count = self.0.count as u64;
-                let member = rng.below(count) as usize;
-                let other = (member + 1 + rng.below(count.max(2) - 1) as usize) % self.0.count;
-                (rng.below(5), member, other, rng.heavy_tailed(2_000), rng.heavy_tailed(1_000))
-            };
-            let during = Duration::from_millis(for_ms);
+            let RandomFault { kind, member, other, duration, rest } = self.draw_fault();
+
             match kind {
                 0 | 1 => self.isolate(member),
                 2 if other != member => self.partition(member, other),
                 3 => self.pause(member),
                 _ => self.kill(member),
             }
-            sleep(during).await;
+            sleep(duration).await;
+
             match kind {
                 0..=2 => self.heal(),
                 3 => self.resume(member),
                 _ => {}
             }
+
             if !world::is_running(member) {
                 self.launch(member);
             }
-            sleep(Duration::from_millis(rest_ms)).await;
+            sleep(rest).await;
         }
+    }
+
+    fn draw_fault(&self) -> RandomFault {
+        let mut rng = self.0.fault_rng.borrow_mut();
+        let count = self.0.count as u64;
+
+        let member = rng.below(count) as usize;
+        let other = (member + 1 + rng.below(count.max(2) - 1) as usize) % self.0.count;
+        let kind = rng.below(5);
+        let duration = Duration::from_millis(rng.heavy_tailed(2_000));
+        let rest = Duration::from_millis(rng.heavy_tailed(1_000));
+
+        RandomFault { kind, member, other, duration, rest }
     }
 }

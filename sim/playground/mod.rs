@@ -75,10 +75,13 @@ impl Playground {
 
     pub fn view(&self) -> View {
         let world = &self.world;
-        let count =
-            |is: fn(&Outcome) -> bool| world.ops.iter().filter(|op| is(&op.outcome)).count();
-        let places = 0..world.members.len();
-        let pairs = places.clone().flat_map(|one| places.clone().map(move |other| (one, other)));
+        let count = |has_outcome: fn(&Outcome) -> bool| {
+            world.ops.iter().filter(|op| has_outcome(&op.outcome)).count()
+        };
+        let indexes = 0..world.members.len();
+        let pairs = indexes.clone().flat_map(|one| indexes.clone().map(move |other| (one, other)));
+        let failure = world.failure.as_ref();
+
         View {
             now_ms: world.now / 1_000,
             members: world.members.iter().map(|member| self.member_view(member)).collect(),
@@ -87,7 +90,7 @@ impl Playground {
             unanswered: count(|outcome| matches!(outcome, Outcome::Unknown)),
             compared: world.hashes.compared,
             messages: world.counts.messages,
-            failure: world.failure.as_ref().map(|f| (f.promise.to_string(), f.detail.clone())),
+            failure: failure.map(|failure| (failure.promise.to_string(), failure.detail.clone())),
         }
     }
 
@@ -103,13 +106,16 @@ impl Playground {
             revision: 0,
             log: Vec::new(),
         };
+
         let Some(host) = &member.host else { return view };
-        let place = NodeStatus::from_node(host.node());
-        view.role = format!("{:?}", place.role());
-        view.term = place.term;
-        view.commit = place.commit;
-        view.revision = place.revision;
-        view.leader = self.world.members.iter().position(|other| other.id == place.leader);
+
+        let status = NodeStatus::from_node(host.node());
+        view.role = format!("{:?}", status.role());
+        view.term = status.term;
+        view.commit = status.commit;
+        view.revision = status.revision;
+        view.leader = self.world.members.iter().position(|other| other.id == status.leader);
+
         let raft = host.node().raft();
         let last = raft.last_index().0;
         for index in last.saturating_sub(ENTRIES_SHOWN - 1).max(1)..=last {
@@ -152,14 +158,18 @@ mod tests {
     fn another_member_leads_when_the_leader_is_cut_off() {
         let mut playground = run(7, &[], 5_000);
         let first = leader(&playground).expect("a leader");
+
         for other in (0..3).filter(|other| *other != first) {
             playground.apply_action(UserAction::Cut(first, other));
         }
+
         playground.run_until_ms(15_000);
         let second = leader(&playground).expect("another leader");
         assert_ne!(first, second);
+
         let view = playground.view();
         assert!(view.failure.is_none() && view.cut.len() == 2 && view.answered > 10);
+
         for other in (0..3).filter(|other| *other != first) {
             playground.apply_action(UserAction::Mend(other, first));
         }
@@ -173,9 +183,11 @@ mod tests {
     fn paused_leader_follows_its_successor() {
         let mut playground = run(5, &[], 5_000);
         let first = leader(&playground).expect("a leader");
+
         playground.apply_action(UserAction::Pause(first));
         playground.run_until_ms(12_000);
         assert_ne!(leader(&playground), Some(first));
+
         playground.apply_action(UserAction::Resume(first));
         playground.run_until_ms(14_000);
         let members = playground.view().members;
@@ -203,12 +215,14 @@ mod tests {
             (9_500, "fill-1"),
         ];
         let whole = run(3, &actions, 20_000);
+
         let mut steps = Playground::new(3, 3);
         for ms in (0..=20_000).step_by(100) {
             steps.run_until_ms(ms);
             let now = actions.iter().filter(|(at, _)| *at == ms);
             now.for_each(|(_, action)| steps.apply_action(action.parse().expect("a valid action")));
         }
+
         let text =
             |playground: &Playground| serde_json::to_string(&playground.view()).expect("JSON");
         assert_eq!(text(&whole), text(&steps));
