@@ -34,11 +34,12 @@ fn simulated_disks_satisfy_the_disk_contract() {
     let open = || SimDisk::new(false);
     contract::check_operations(open);
     contract::check_batches(open, |disk| disk.poll().unwrap());
+
     let mut dirs = Vec::new();
     let mut open = || {
         dirs.push(tempfile::tempdir().unwrap());
-        let place = DataDirPaths::new(dirs.last().unwrap().path());
-        RecordedDisk::new(LayeredDisk::plain(place))
+        let paths = DataDirPaths::new(dirs.last().unwrap().path());
+        RecordedDisk::new(LayeredDisk::plain(paths))
     };
     // This disk's batches complete as recorded, so they are not tested here.
     contract::check_operations(&mut open);
@@ -97,21 +98,22 @@ fn regression_seeds_pass() {
 
 #[test]
 fn the_same_seed_is_the_same_run() {
-    for n in [3, 7, 10, 21, 34] {
-        let a = run_seed(n, Profile::Storm, None);
-        let b = run_seed(n, Profile::Storm, None);
-        assert_eq!(a.trace_hash, b.trace_hash, "seed {n}");
-        assert_ne!(a.trace_hash, run_seed(n + 1, Profile::Storm, None).trace_hash);
+    for seed in [3, 7, 10, 21, 34] {
+        let first = run_seed(seed, Profile::Storm, None);
+        let second = run_seed(seed, Profile::Storm, None);
+
+        assert_eq!(first.trace_hash, second.trace_hash, "seed {seed}");
+        assert_ne!(first.trace_hash, run_seed(seed + 1, Profile::Storm, None).trace_hash);
     }
 }
 
 #[test]
 fn resuming_from_an_image_gives_the_same_trace() {
     let mut images = 0;
-    for n in 0..8 {
+    for seed in 0..8 {
         // An image does not include the cache, so the disk reads differ and disk faults would hit
         // at other times.
-        let options = Options::draw(n, Profile::Storm, None);
+        let options = Options::draw(seed, Profile::Storm, None);
         let options = Options {
             unreadable_every_us: 0,
             rot_every_us: 0,
@@ -119,12 +121,15 @@ fn resuming_from_an_image_gives_the_same_trace() {
             stray_every_us: 0,
             ..options
         };
+
         let plain = run(Options { image_every_turns: 0, ..options.clone() }, false);
         let imaged = run(Options { image_every_turns: 101, ..options }, false);
+
         assert_passed(&imaged);
-        assert_eq!(plain.trace_hash, imaged.trace_hash, "seed {n}");
+        assert_eq!(plain.trace_hash, imaged.trace_hash, "seed {seed}");
         images += imaged.counts.images;
     }
+
     assert!(images > 200, "{images}");
 }
 
@@ -133,7 +138,8 @@ fn resuming_from_an_image_gives_the_same_trace() {
 #[test]
 fn planted_bugs_are_caught() {
     for (name, bug) in BUGS {
-        let caught = (0..30).find(|n| run_seed(*n, Profile::Swarm, Some(bug)).failure.is_some());
+        let caught =
+            (0..30).find(|seed| run_seed(*seed, Profile::Swarm, Some(bug)).failure.is_some());
         assert!(caught.is_some(), "{name} went unnoticed");
     }
 }

@@ -19,9 +19,9 @@ fn run_sim(args: &[&str], dir: &Path) -> Output {
 }
 
 fn combined_output(output: &Output) -> String {
-    let out = &output.stdout;
-    let err = &output.stderr;
-    format!("{}{}", String::from_utf8_lossy(out), String::from_utf8_lossy(err))
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    format!("{stdout}{stderr}")
 }
 
 fn last_line(output: &Output) -> String {
@@ -29,11 +29,8 @@ fn last_line(output: &Output) -> String {
 }
 
 fn assert_output(output: &Output, code: i32, words: &str) {
-    assert!(
-        output.status.code() == Some(code) && combined_output(output).contains(words),
-        "{}",
-        combined_output(output)
-    );
+    let text = combined_output(output);
+    assert!(output.status.code() == Some(code) && text.contains(words), "{text}");
 }
 
 /// An empty directory for one test.
@@ -59,6 +56,7 @@ fn failure_is_saved_shrunk_replayed_and_reported() {
     let sweep =
         ["sweep", "--seeds", "29..60", "--bug", "stale-read", "--quiet", "--keep", "failures"];
     let swept = run_sim(&sweep, &dir);
+
     // Which seed fails first changes with the generator.
     let kept = std::fs::read_dir(dir.join("failures")).unwrap().next().unwrap().unwrap().path();
     let seed = SavedFailure::read(&kept).unwrap().case().unwrap().seed;
@@ -70,6 +68,7 @@ fn failure_is_saved_shrunk_replayed_and_reported() {
     let shrunk = run_sim(&["shrink", kept, "--out", "small.case", "--quiet"], &dir);
     assert_output(&shrunk, 0, "replay: cargo sim replay small.case");
     assert_eq!(violated_invariant(&shrunk), violated_invariant(&swept));
+
     let case = SavedFailure::read(&dir.join("small.case")).unwrap().case().unwrap();
     let asks = case.less.asks.clone().unwrap();
     let faults = case.less.faults.clone().unwrap();
@@ -86,13 +85,15 @@ fn failure_is_saved_shrunk_replayed_and_reported() {
     let page = std::fs::read_to_string(dir.join("small.html")).unwrap();
     assert!(page.contains(&violated_invariant(&swept)) && !page.contains("{{"));
     assert_eq!(page.matches("</script>").count(), 2, "data must not end its element");
+
     let rows = page.split("id=\"rows\">").nth(1).and_then(|rest| rest.split("</script>").next());
     let rows: serde_json::Value = serde_json::from_str(rows.unwrap()).unwrap();
     let count = |name: &str| rows[name].as_array().unwrap().len();
     assert!(count("ops") <= asks.len() && count("calls") > 0);
     assert!(count("messages") > 100 && count("places") > 10);
+
+    let code = page.split("application/json").next().unwrap_or_default();
     for outside in ["http://", "https://", "src=", "@import"] {
-        let code = page.split("application/json").next().unwrap_or_default();
         assert!(!code.contains(outside), "the page must stand alone: {outside}");
     }
 }
@@ -123,6 +124,7 @@ fn sweep_reports_its_seed_counts() {
     let swept = run_sim(&["sweep", "--seeds", "0..9", "--shard", "2/4", "--quiet"], &dir);
     assert_output(&swept, 0, "run twice, in two processes, with the same trace: 1");
     assert_eq!(last_line(&swept), "passed 2 of 2");
+
     assert_output(&run_sim(&["sweep", "--seeds", "4..4"], &dir), 6, "no seeds to run");
     assert_output(&run_sim(&["sweep", "--seeds", "0..9", "--time", "0"], &dir), 6, "passed 0 of 0");
 }
@@ -139,6 +141,7 @@ fn removing_parts_of_a_case_keeps_the_other_faults() {
         let case = Case { seed: 2, profile: Profile::Storm, less, ..Case::default() };
         let (ran, recording) = runner::run_core(&case, true);
         assert_eq!(ran.promise, None, "{}", ran.text);
+
         let records = recording.unwrap().records.into_iter();
         // Damaged messages are left out: they depend on the messages that are sent.
         let is_listed =
@@ -146,14 +149,18 @@ fn removing_parts_of_a_case_keeps_the_other_faults() {
         let faults = records.filter(|record| is_listed(record.what));
         faults.map(|record| (record.at, record.more)).collect()
     };
+
     let all = faults(Reductions::default());
     assert!(all.len() > 3, "a storm has faults");
+
     let quiet =
         Reductions { clients: Some(vec![]), watchers: Some(vec![]), ..Reductions::default() };
     assert_eq!(faults(quiet), all);
+
     let left = faults(Reductions { faults: Some(vec![0, 1]), ..Reductions::default() });
     assert_eq!(left.len(), 2);
     assert!(left.iter().all(|fault| all.contains(fault)), "{left:?}");
+
     let less = Reductions::parse("ops=5:off=inspector,guests").unwrap();
     let case = Case { seed: 2, profile: Profile::Storm, less, ..Case::default() };
     assert_eq!(runner::run_core(&case, false).0.stats.drawn, 5);
