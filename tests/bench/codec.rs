@@ -33,6 +33,7 @@ fn put_request() -> pb::PutRequest {
 fn txn_request() -> pb::TxnRequest {
     use pb::compare::{CompareTarget, TargetUnion};
     use pb::request_op::Request;
+
     let op = |request| pb::RequestOp { request: Some(request) };
     let compare = pb::Compare {
         target: CompareTarget::Mod.into(),
@@ -41,6 +42,7 @@ fn txn_request() -> pb::TxnRequest {
         ..Default::default()
     };
     let read = pb::RangeRequest { key: key(), ..Default::default() };
+
     pb::TxnRequest {
         compare: vec![compare],
         success: vec![op(Request::RequestPut(put_request()))],
@@ -63,106 +65,126 @@ fn command_header() -> CommandHeader {
     CommandHeader { id: 1 << 60, username: String::new(), auth_revision: 0 }
 }
 
-fn bench_request_decode(c: &mut Criterion) {
-    let mut group = c.benchmark_group("codec/request_decode");
+fn bench_request_decode(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("codec/request_decode");
+
     let put = Bytes::from(put_request().encode_to_vec());
-    group.bench_function("put", |b| {
-        b.iter(|| black_box(pb::PutRequest::decode(black_box(put.clone()))));
+    group.bench_function("put", |bencher| {
+        bencher.iter(|| black_box(pb::PutRequest::decode(black_box(put.clone()))));
     });
+
     let txn = Bytes::from(txn_request().encode_to_vec());
-    group.bench_function("txn", |b| {
-        b.iter(|| black_box(pb::TxnRequest::decode(black_box(txn.clone()))));
+    group.bench_function("txn", |bencher| {
+        bencher.iter(|| black_box(pb::TxnRequest::decode(black_box(txn.clone()))));
     });
+
     group.finish();
 }
 
 /// Encodes replies as the node does: directly, without a message struct, and with stored key-values
 /// copied as they are.
-fn bench_reply_encode(c: &mut Criterion) {
+fn bench_reply_encode(criterion: &mut Criterion) {
     let header =
         Header { cluster_id: 1 << 62, member_id: 1 << 61, revision: 1 << 40, raft_term: 9 };
-    let mut group = c.benchmark_group("codec/reply_encode");
-    group.bench_function("put", |b| {
-        b.iter(|| {
-            let mut w = Writer::with_capacity(64);
-            w.header(black_box(&header));
-            w.finish()
+    let mut group = criterion.benchmark_group("codec/reply_encode");
+
+    group.bench_function("put", |bencher| {
+        bencher.iter(|| {
+            let mut writer = Writer::with_capacity(64);
+            writer.header(black_box(&header));
+            writer.finish()
         });
     });
+
     let kvs: Vec<Bytes> = (0..KEYS).map(|_| key_value().encode()).collect();
     let bytes = kvs.iter().map(|kv| kv.len() + 8).sum::<usize>();
     group.throughput(Throughput::Elements(KEYS));
-    group.bench_function("range_of_1000", |b| {
-        b.iter(|| {
-            let mut w = Writer::with_capacity(bytes + 64);
-            w.header(&header);
+    group.bench_function("range_of_1000", |bencher| {
+        bencher.iter(|| {
+            let mut writer = Writer::with_capacity(bytes + 64);
+            writer.header(&header);
             for kv in black_box(&kvs) {
-                w.message(2, kv);
+                writer.message(2, kv);
             }
-            w.int(4, KEYS as i64);
-            w.finish()
+            writer.int(4, KEYS as i64);
+            writer.finish()
         });
     });
+
     group.finish();
 }
 
 /// Encodes the records of a put: a command in an entry of the log, and a key-value in the revision
 /// log.
-fn bench_log_records(c: &mut Criterion) {
-    let mut group = c.benchmark_group("codec/log");
+fn bench_log_records(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("codec/log");
+
     let command = Command::Put(put_request());
-    let head = command_header();
-    group.bench_function("command_encode", |b| b.iter(|| black_box(&command).encode(&head)));
-    let encoded = command.encode(&head);
-    group.bench_function("command_decode", |b| {
-        b.iter(|| black_box(Command::decode(black_box(encoded.clone()))));
+    let header = command_header();
+    group.bench_function("command_encode", |bencher| {
+        bencher.iter(|| black_box(&command).encode(&header));
     });
+    let encoded = command.encode(&header);
+    group.bench_function("command_decode", |bencher| {
+        bencher.iter(|| black_box(Command::decode(black_box(encoded.clone()))));
+    });
+
     let entry = entry(7, encoded);
-    group.bench_function("entry_encode", |b| b.iter(|| codec::encode_entry(black_box(&entry))));
+    group.bench_function("entry_encode", |bencher| {
+        bencher.iter(|| codec::encode_entry(black_box(&entry)));
+    });
     let encoded = codec::encode_entry(&entry);
-    group.bench_function("entry_decode", |b| {
-        b.iter(|| black_box(codec::decode_entry(black_box(encoded.clone()))));
+    group.bench_function("entry_decode", |bencher| {
+        bencher.iter(|| black_box(codec::decode_entry(black_box(encoded.clone()))));
     });
+
     let kv = key_value();
-    group.bench_function("key_value_encode", |b| b.iter(|| black_box(&kv).encode()));
+    group.bench_function("key_value_encode", |bencher| bencher.iter(|| black_box(&kv).encode()));
     let encoded = kv.encode();
-    group.bench_function("key_value_decode", |b| {
-        b.iter(|| black_box(KeyValue::decode(black_box(&encoded))));
+    group.bench_function("key_value_decode", |bencher| {
+        bencher.iter(|| black_box(KeyValue::decode(black_box(&encoded))));
     });
+
     group.finish();
 }
 
 /// Encodes batches of the revision log. Segments are cut as usual, and dropped at once.
-fn bench_revlog_batches(c: &mut Criterion) {
-    let mut group = c.benchmark_group("codec/revlog_batch_encode");
+fn bench_revlog_batches(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("codec/revlog_batch_encode");
     let value = key_value().encode();
+
     for count in [1, 100] {
         let mut disk = MemDisk::new();
         let reader = disk.clone();
         let dir = FileName::new("revlog");
         let (mut log, _) = RevisionLog::open(&mut disk, reader, dir, RevLogOptions::default())
             .expect("an empty disk");
+
         let mut index = 1;
         let mut ops = Vec::new();
         let mut records: Vec<RevisionRecord> = (0..count)
             .map(|_| RevisionRecord { main: 0, sub: 0, tombstone: false, value: value.clone() })
             .collect();
+
         group.throughput(Throughput::Elements(count));
-        group.bench_function(format!("records_{count}"), |b| {
-            b.iter(|| {
+        group.bench_function(format!("records_{count}"), |bencher| {
+            bencher.iter(|| {
                 for (record, main) in records.iter_mut().zip(index as i64 + 1..) {
                     record.main = main;
                 }
                 index += count;
+
                 let batch =
                     Batch { applied_index: index, term: 1, revisions: &records, tables: &[] };
                 let append = log.append(&batch, &mut ops);
+
                 black_box(&ops);
                 ops.clear();
                 log.mark_written(append);
             });
         });
     }
+
     group.finish();
 }
 
@@ -178,7 +200,7 @@ fn append_message(after: u64, count: u64, data: &Bytes) -> Message {
         term: Term(3),
         log_term: Term(3),
         index: Index(after),
-        entries: (1..=count).map(|i| entry(after + i, data.clone())).collect(),
+        entries: (1..=count).map(|offset| entry(after + offset, data.clone())).collect(),
         commit: Index(after),
         ..Message::default()
     }
@@ -191,9 +213,10 @@ fn encoded(encoder: &mut Encoder, message: &Message) -> Vec<Bytes> {
     chunks.into_chunks()
 }
 
-fn bench_peer_stream(c: &mut Criterion) {
-    let mut group = c.benchmark_group("codec/peer_stream");
+fn bench_peer_stream(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("codec/peer_stream");
     let data = Command::Put(put_request()).encode(&command_header());
+
     for count in [1, ENTRIES] {
         // The first append on a stream states its position. Later ones that continue it are
         // shorter, and the usual case.
@@ -201,45 +224,51 @@ fn bench_peer_stream(c: &mut Criterion) {
         let mut message = append_message(7, count, &data);
         let first = encoded(&mut encoder, &message).concat();
         message.index.0 += count;
-        let out = encoded(&mut encoder, &message).concat();
-        assert_eq!(out[0], 1, "the short form");
+        let short_form = encoded(&mut encoder, &message).concat();
+        assert_eq!(short_form[0], 1, "the short form");
+
         group.throughput(Throughput::Elements(count));
-        group.bench_function(format!("append_encode/entries_{count}"), |b| {
-            b.iter(|| {
+        group.bench_function(format!("append_encode/entries_{count}"), |bencher| {
+            bencher.iter(|| {
                 message.index.0 += count;
                 encoded(&mut encoder, &message)
             });
         });
+
         let mut decoder = Decoder::new(StreamKind::MsgApp, 1, 2);
         decoder.push(&first);
         decoder.next_message().expect("what was encoded");
-        group.bench_function(format!("append_decode/entries_{count}"), |b| {
-            b.iter(|| {
-                decoder.push(&out);
+        group.bench_function(format!("append_decode/entries_{count}"), |bencher| {
+            bencher.iter(|| {
+                decoder.push(&short_form);
                 let message = decoder.next_message().expect("what was encoded");
                 assert!(message.is_some());
                 message
             });
         });
     }
+
     let response = Message {
         kind: MessageKind::AppResp,
         entries: Vec::new(),
         ..append_message(1 << 30, 0, &Bytes::new())
     };
     group.throughput(Throughput::Elements(1));
+
     let mut encoder = Encoder::new(StreamKind::Message);
-    let out = encoded(&mut encoder, &response).concat();
-    group.bench_function("answer_encode", |b| {
-        b.iter(|| encoded(&mut encoder, black_box(&response)));
+    let bytes = encoded(&mut encoder, &response).concat();
+    group.bench_function("answer_encode", |bencher| {
+        bencher.iter(|| encoded(&mut encoder, black_box(&response)));
     });
+
     let mut decoder = Decoder::new(StreamKind::Message, 1, 2);
-    group.bench_function("answer_decode", |b| {
-        b.iter(|| {
-            decoder.push(&out);
+    group.bench_function("answer_decode", |bencher| {
+        bencher.iter(|| {
+            decoder.push(&bytes);
             decoder.next_message().expect("what was encoded")
         });
     });
+
     group.finish();
 }
 

@@ -34,35 +34,39 @@ fn sample_keys(keys: u64) -> Vec<Bytes> {
 }
 
 /// The next element, wrapping around.
-fn next_cyclic<'a, T>(drawn: &'a [T], at: &mut usize) -> &'a T {
-    *at = (*at + 1) % drawn.len();
-    &drawn[*at]
+fn next_cyclic<'a, T>(drawn: &'a [T], position: &mut usize) -> &'a T {
+    *position = (*position + 1) % drawn.len();
+    &drawn[*position]
 }
 
 /// Measures reads before writes. The blocks of a cloned index are shared, and the first write to
 /// each would copy it, so writes go to the original. Its history grows, but only briefly.
-fn bench_store(c: &mut Criterion) {
+fn bench_store(criterion: &mut Criterion) {
     for (keys, size) in SIZES {
         let (mut store, records) = store(keys, 1);
-        let mut group = c.benchmark_group(format!("mvcc/{size}"));
+        let mut group = criterion.benchmark_group(format!("mvcc/{size}"));
         bench_ranges(&mut group, &store, &records, keys);
+
         let drawn = sample_keys(keys);
-        let mut at = 0;
+        let mut position = 0;
         group.warm_up_time(WRITE_MEASUREMENT_TIME).measurement_time(WRITE_MEASUREMENT_TIME);
-        group.bench_function("put", |b| {
-            b.iter(|| {
+        group.bench_function("put", |bencher| {
+            bencher.iter(|| {
                 let mut txn = store.write();
-                txn.put(next_cyclic(&drawn, &mut at).clone(), value(), 0);
+                txn.put(next_cyclic(&drawn, &mut position).clone(), value(), 0);
                 txn.finish()
             });
         });
+
         let txns: Vec<TxnRequest> = drawn.iter().map(compare_and_put).collect();
-        group.bench_function("txn_compare_put", |b| {
-            b.iter(|| {
-                let done = next_cyclic(&txns, &mut at).apply(&mut store, &records, &|_| true, true);
+        group.bench_function("txn_compare_put", |bencher| {
+            bencher.iter(|| {
+                let done =
+                    next_cyclic(&txns, &mut position).apply(&mut store, &records, &|_| true, true);
                 done.expect("nothing to refuse")
             });
         });
+
         group.finish();
     }
 }
@@ -74,20 +78,22 @@ fn bench_ranges(
     keys: u64,
 ) {
     let drawn = sample_keys(keys);
-    let mut at = 0;
-    group.bench_function("range_one", |b| {
-        b.iter(|| {
+    let mut position = 0;
+
+    group.bench_function("range_one", |bencher| {
+        bencher.iter(|| {
             let request =
-                RangeRequest::for_range(KeyRange::Key(next_cyclic(&drawn, &mut at).clone()));
+                RangeRequest::for_range(KeyRange::Key(next_cyclic(&drawn, &mut position).clone()));
             black_box(store.range(records, &request))
         });
     });
+
     // These start keys have at least a thousand keys after them.
     let mut rng = Rng::new(1);
     let starts: Vec<Bytes> = (0..SAMPLE_KEYS).map(|_| key(rng.below(keys - 1000))).collect();
-    group.bench_function("range_limit_1000", |b| {
-        b.iter(|| {
-            let range = KeyRange::From(next_cyclic(&starts, &mut at).clone());
+    group.bench_function("range_limit_1000", |bencher| {
+        bencher.iter(|| {
+            let range = KeyRange::From(next_cyclic(&starts, &mut position).clone());
             let request = RangeRequest { limit: 1000, ..RangeRequest::for_range(range) };
             let result = store.range(records, &request).expect("a revision that is kept");
             assert_eq!(result.kvs.len(), 1000);
@@ -107,16 +113,19 @@ fn compare_and_put(key: &Bytes) -> TxnRequest {
     TxnRequest { compare: vec![compare], success: vec![Op::Put(put)], failure: Vec::new() }
 }
 
-fn bench_compaction(c: &mut Criterion) {
+fn bench_compaction(criterion: &mut Criterion) {
     const KEYS: u64 = 10_000;
-    let mut group = c.benchmark_group("mvcc/10k");
+
+    let mut group = criterion.benchmark_group("mvcc/10k");
     group.sample_size(10).measurement_time(WRITE_MEASUREMENT_TIME);
     group.throughput(Throughput::Elements(KEYS));
-    group.bench_function("compact_10k_overwritten", |b| {
-        b.iter_batched_ref(
+
+    group.bench_function("compact_10k_overwritten", |bencher| {
+        bencher.iter_batched_ref(
             || store(KEYS, 2),
             |(store, records)| {
                 store.compact(store.current()).expect("a revision that exists");
+
                 let mut dead = 0;
                 loop {
                     let step = store.compact_step(records, COMPACT_RECORDS, &mut |_| dead += 1);
@@ -129,37 +138,43 @@ fn bench_compaction(c: &mut Criterion) {
             BatchSize::PerIteration,
         );
     });
+
     group.finish();
 }
 
-fn bench_index(c: &mut Criterion) {
+fn bench_index(criterion: &mut Criterion) {
     for (keys, size) in SIZES {
         let mut index = KeyIndex::new();
-        for n in 0..keys {
-            index.put(&key(n), Revision::new(2 + n as i64, 0));
+        for number in 0..keys {
+            index.put(&key(number), Revision::new(2 + number as i64, 0));
         }
+
         let drawn = sample_keys(keys);
-        let mut at = 0;
-        let mut group = c.benchmark_group(format!("index/{size}"));
-        group.bench_function("get", |b| {
-            b.iter(|| black_box(index.live(next_cyclic::<Bytes>(&drawn, &mut at))));
+        let mut position = 0;
+        let mut group = criterion.benchmark_group(format!("index/{size}"));
+
+        group.bench_function("get", |bencher| {
+            bencher.iter(|| black_box(index.live(next_cyclic::<Bytes>(&drawn, &mut position))));
         });
+
         let mut rng = Rng::new(2);
         let ranges: Vec<KeyRange> = (0..SAMPLE_KEYS)
             .map(|_| (rng.below(keys), rng.below(keys)))
-            .map(|(a, b)| KeyRange::Between(key(a.min(b)), key(a.max(b))))
+            .map(|(one, other)| KeyRange::Between(key(one.min(other)), key(one.max(other))))
             .collect();
-        group.bench_function("count", |b| {
-            b.iter(|| black_box(index.count_live(next_cyclic(&ranges, &mut at))));
+        group.bench_function("count", |bencher| {
+            bencher.iter(|| black_box(index.count_live(next_cyclic(&ranges, &mut position))));
         });
+
         group.warm_up_time(WRITE_MEASUREMENT_TIME).measurement_time(WRITE_MEASUREMENT_TIME);
         let mut main = 2 + keys as i64;
-        group.bench_function("put", |b| {
-            b.iter(|| {
+        group.bench_function("put", |bencher| {
+            bencher.iter(|| {
                 main += 1;
-                index.put(next_cyclic::<Bytes>(&drawn, &mut at), Revision::new(main, 0))
+                index.put(next_cyclic::<Bytes>(&drawn, &mut position), Revision::new(main, 0))
             });
         });
+
         group.finish();
     }
 }

@@ -67,22 +67,26 @@ impl SingleNode {
         let mut config = Config::new("n1", url);
         config.start = Start::New { members: vec![member], token: "t".into() };
         config.snapshot_count = SNAPSHOT_COUNT;
+
         let mut disk = MemDisk::new();
         let reader = disk.clone();
         let now = Time::from_ms(1);
         let node = Node::open(&mut disk, reader, config, now).expect("an empty disk");
+
         let mut single = SingleNode {
             host: Host::for_large_reads(node, disk),
             sink: Sink::default(),
             now,
             call_id: 0,
         };
+
         while !single.host.node().lessor().is_primary() {
             single.now = single.now + 10;
             single.host.run_turn(single.now, [NodeInput::Wake], &mut single.sink);
         }
-        for n in 0..KEYS {
-            single.run_calls(Method::Put, [put(n)]);
+
+        for number in 0..KEYS {
+            single.run_calls(Method::Put, [put(number)]);
         }
         single
     }
@@ -95,6 +99,7 @@ impl SingleNode {
             NodeInput::Call { id: CallId(*call_id), method, body, credentials: Credentials::None }
         });
         self.host.run_turn(self.now, inputs, &mut self.sink);
+
         for mut range in self.sink.ranges.drain(..) {
             while !matches!(range.next(self.host.node()).expect("a chunk"), RangeStep::Over) {}
             self.sink.replies += 1;
@@ -103,25 +108,27 @@ impl SingleNode {
     }
 }
 
-fn put(n: u64) -> Bytes {
-    pb::PutRequest { key: key(n), value: value(), ..Default::default() }.encode_to_vec().into()
+fn put(number: u64) -> Bytes {
+    pb::PutRequest { key: key(number), value: value(), ..Default::default() }.encode_to_vec().into()
 }
 
-fn range(n: u64, end: u64) -> Bytes {
+fn range(start: u64, end: u64) -> Bytes {
     let range_end = if end == 0 { Bytes::new() } else { key(end) };
-    let request = pb::RangeRequest { key: key(n), range_end, ..Default::default() };
+    let request = pb::RangeRequest { key: key(start), range_end, ..Default::default() };
     request.encode_to_vec().into()
 }
 
-fn bench_turns(c: &mut Criterion) {
+fn bench_turns(criterion: &mut Criterion) {
     let mut single = SingleNode::new();
     let mut rng = Rng::new(7);
     let drawn: Vec<u64> = (0..KEYS).map(|_| rng.below(KEYS)).collect();
-    let puts: Vec<Bytes> = drawn.iter().map(|n| put(*n)).collect();
-    let gets: Vec<Bytes> = drawn.iter().map(|n| range(*n, 0)).collect();
+
+    let puts: Vec<Bytes> = drawn.iter().map(|number| put(*number)).collect();
+    let gets: Vec<Bytes> = drawn.iter().map(|number| range(*number, 0)).collect();
     let lists: Vec<Bytes> =
-        (0..100).map(|_| rng.below(KEYS - 1000)).map(|n| range(n, n + 1000)).collect();
-    let mut group = c.benchmark_group("node");
+        (0..100).map(|_| rng.below(KEYS - 1000)).map(|start| range(start, start + 1000)).collect();
+
+    let mut group = criterion.benchmark_group("node");
     for (name, method, bodies, batch) in [
         ("get/1", Method::Range, &gets, 1),
         ("get/64", Method::Range, &gets, BATCH),
@@ -129,18 +136,19 @@ fn bench_turns(c: &mut Criterion) {
         ("put/1", Method::Put, &puts, 1),
         ("put/64", Method::Put, &puts, BATCH),
     ] {
-        let mut at = 0;
+        let mut position = 0;
         group.throughput(Throughput::Elements(batch));
-        group.bench_function(name, |b| {
-            b.iter(|| {
+        group.bench_function(name, |bencher| {
+            bencher.iter(|| {
                 let requests = (0..batch).map(|_| {
-                    at = (at + 1) % bodies.len();
-                    bodies[at].clone()
+                    position = (position + 1) % bodies.len();
+                    bodies[position].clone()
                 });
                 single.run_calls(method, requests);
             });
         });
     }
+
     group.finish();
 }
 

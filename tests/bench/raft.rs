@@ -23,6 +23,7 @@ fn member(id: u64, voters: u64) -> RawNode {
     let snapshot = Snapshot { index: Index(1), term: Term(1), data: Bytes::new(), conf_state };
     let hard_state = HardState { term: Term(1), commit: Index(1), ..HardState::default() };
     let storage = MemStorage::recovered(snapshot, hard_state, Vec::new());
+
     let config = Config { check_quorum: false, pre_vote: false, ..Config::new(NodeId(id), id) };
     RawNode::new(config, storage).expect("a valid configuration")
 }
@@ -36,6 +37,7 @@ fn persist(node: &mut RawNode) -> Ready {
     }
     storage.append(std::mem::take(&mut ready.entries));
     node.advance();
+
     let applied = node.applied();
     let storage = node.storage_mut();
     if applied.0 >= storage.first_index().0 + LOG_ENTRIES_MAX {
@@ -59,12 +61,14 @@ fn leader(voters: u64) -> RawNode {
     let mut node = member(1, voters);
     node.campaign();
     drain_ready(&mut node);
+
     if voters > 1 {
         let vote = response(2, &node, MessageKind::VoteResp, Index::ZERO);
         node.step(vote).expect("a member's vote");
         drain_ready(&mut node);
         acknowledge(&mut node, voters);
     }
+
     assert!(node.is_leader());
     assert_eq!(node.applied(), node.last_index());
     node
@@ -80,15 +84,16 @@ fn acknowledge(node: &mut RawNode, voters: u64) {
     drain_ready(node);
 }
 
-fn bench_leader(c: &mut Criterion) {
+fn bench_leader(criterion: &mut Criterion) {
     let payload = Bytes::from(vec![7; PAYLOAD_BYTES]);
-    let mut group = c.benchmark_group("raft/propose_to_commit");
+    let mut group = criterion.benchmark_group("raft/propose_to_commit");
+
     for voters in [1, 3] {
         for count in [1, 100] {
             let mut node = leader(voters);
             group.throughput(Throughput::Elements(count));
-            group.bench_function(format!("voters_{voters}/entries_{count}"), |b| {
-                b.iter(|| {
+            group.bench_function(format!("voters_{voters}/entries_{count}"), |bencher| {
+                bencher.iter(|| {
                     let batch = vec![payload.clone(); count as usize];
                     node.propose_batch(batch).expect("a leader takes proposals");
                     drain_ready(&mut node);
@@ -98,21 +103,24 @@ fn bench_leader(c: &mut Criterion) {
             assert_eq!(node.applied(), node.last_index());
         }
     }
+
     group.finish();
 }
 
-fn bench_follower(c: &mut Criterion) {
-    let mut group = c.benchmark_group("raft/follower_append");
+fn bench_follower(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("raft/follower_append");
+
     for count in [1, 100] {
         let mut node = member(2, 3);
         let entry =
             Entry { term: Term(2), data: vec![7; PAYLOAD_BYTES].into(), ..Entry::default() };
+
         group.throughput(Throughput::Elements(count));
-        group.bench_function(format!("entries_{count}"), |b| {
-            b.iter(|| {
+        group.bench_function(format!("entries_{count}"), |bencher| {
+            bencher.iter(|| {
                 let last = node.last_index();
-                let entries =
-                    (1..=count).map(|i| Entry { index: Index(last.0 + i), ..entry.clone() });
+                let entries = (1..=count)
+                    .map(|offset| Entry { index: Index(last.0 + offset), ..entry.clone() });
                 let append = Message {
                     kind: MessageKind::App,
                     from: NodeId(1),
@@ -124,12 +132,14 @@ fn bench_follower(c: &mut Criterion) {
                     commit: last,
                     ..Message::default()
                 };
+
                 node.step(append).expect("the leader's message");
                 assert_eq!(node.last_index().0, last.0 + count);
                 drain_ready(&mut node);
             });
         });
     }
+
     group.finish();
 }
 

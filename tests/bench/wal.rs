@@ -25,9 +25,10 @@ struct Log {
 impl Log {
     fn new(count: u64) -> Log {
         let mut disk = MemDisk::new();
-        let opts = WalOptions { segment_bytes: SEGMENT_BYTES, spare_pieces: 1 };
-        let wal = Wal::create(&mut disk, FileName::new("wal"), Bytes::new(), opts)
+        let options = WalOptions { segment_bytes: SEGMENT_BYTES, spare_pieces: 1 };
+        let wal = Wal::create(&mut disk, FileName::new("wal"), Bytes::new(), options)
             .expect("an empty disk");
+
         let data = Bytes::from(vec![7; ENTRY_BYTES]);
         let entries = (1..=count).map(|index| WalEntry { term: 1, index, data: data.clone() });
         Log { disk, wal, ops: Vec::new(), entries: entries.collect() }
@@ -39,9 +40,11 @@ impl Log {
         for (entry, index) in self.entries.iter_mut().zip(commit + 1..) {
             entry.index = index;
         }
+
         let state = WalHardState { term: 1, vote: 1, commit };
         let save = Save { entries: &self.entries, state: Some(state), snapshot: None, sync: true };
         self.wal.append(&save, &mut self.ops);
+
         if self.wal.segment_count() > SEGMENTS_MAX {
             self.wal.release_to(commit);
             self.wal.purge(SEGMENTS_MAX, &mut self.ops);
@@ -55,26 +58,30 @@ impl Log {
     }
 }
 
-fn bench_append(c: &mut Criterion) {
-    let mut group = c.benchmark_group("wal");
+fn bench_append(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("wal");
+
     for count in [1, 10, 100] {
         group.throughput(Throughput::Elements(count));
+
         let mut log = Log::new(count);
-        group.bench_function(format!("encode/entries_{count}"), |b| {
-            b.iter(|| {
+        group.bench_function(format!("encode/entries_{count}"), |bencher| {
+            bencher.iter(|| {
                 log.append();
                 black_box(&log.ops);
                 log.ops.clear();
             });
         });
+
         let mut log = Log::new(count);
-        group.bench_function(format!("append_and_sync/entries_{count}"), |b| {
-            b.iter(|| {
+        group.bench_function(format!("append_and_sync/entries_{count}"), |bencher| {
+            bencher.iter(|| {
                 log.append();
                 log.execute_ops();
             });
         });
     }
+
     group.finish();
 }
 

@@ -30,9 +30,10 @@ fn watchers(request: impl Fn(u64) -> pb::WatchCreateRequest) -> Watchers {
         ..WatchLimits::default()
     };
     let mut watchers = Watchers::new(FRAGMENT_BYTES, PROGRESS_MS, limits);
-    for n in 0..WATCHERS {
-        watchers.open(StreamId(n), Credentials::None, Time::from_ms(0), 0);
-        watchers.create(StreamId(n), &request(n), None, &header(1));
+
+    for number in 0..WATCHERS {
+        watchers.open(StreamId(number), Credentials::None, Time::from_ms(0), 0);
+        watchers.create(StreamId(number), &request(number), None, &header(1));
     }
     watchers.take_outputs();
     watchers
@@ -64,33 +65,36 @@ fn events(keys: &[Bytes], main: i64) -> Vec<Event> {
     keys.iter().enumerate().map(event).collect()
 }
 
-fn bench_fan_out(c: &mut Criterion) {
+fn bench_fan_out(criterion: &mut Criterion) {
     let keys: Vec<Bytes> = (0..WATCHERS).map(key).collect();
-    let one = |_| watch_key(keys[500].clone());
-    let each = |n: u64| watch_key(keys[n as usize].clone());
+    let same_key = |_| watch_key(keys[500].clone());
+    let own_key = |number: u64| watch_key(keys[number as usize].clone());
     // The ranges overlap with none of the changed keys: this measures the search through them.
-    let ranges = |n: u64| {
-        let start = key(n);
-        let mut end = key(n).to_vec();
+    let own_range = |number: u64| {
+        let start = key(number);
+        let mut end = key(number).to_vec();
         end.push(0);
         pb::WatchCreateRequest { key: start, range_end: end.into(), ..Default::default() }
     };
-    let request: [(&str, Watchers, &[Bytes], u64); 4] = [
-        ("1000_watchers_of_one_key/put", watchers(one), &keys[500..501], WATCHERS),
-        ("1000_keys_with_a_watcher/put", watchers(each), &keys[500..501], 1),
-        ("1000_keys_with_a_watcher/txn_of_all", watchers(each), &keys, WATCHERS),
-        ("1000_ranges_with_a_watcher/put", watchers(ranges), &keys[500..501], 1),
+
+    let cases: [(&str, Watchers, &[Bytes], u64); 4] = [
+        ("1000_watchers_of_one_key/put", watchers(same_key), &keys[500..501], WATCHERS),
+        ("1000_keys_with_a_watcher/put", watchers(own_key), &keys[500..501], 1),
+        ("1000_keys_with_a_watcher/txn_of_all", watchers(own_key), &keys, WATCHERS),
+        ("1000_ranges_with_a_watcher/put", watchers(own_range), &keys[500..501], 1),
     ];
+
     let store = Store::new();
     let records = Records::default();
-    let mut group = c.benchmark_group("watch");
-    for (name, mut watchers, changed, responses) in request {
+    let mut group = criterion.benchmark_group("watch");
+
+    for (name, mut watchers, changed, responses) in cases {
         // Each round needs a new revision, because a watcher is notified of each revision only
         // once.
         let mut main = 1;
         group.throughput(Throughput::Elements(responses));
-        group.bench_function(name, |b| {
-            b.iter_batched(
+        group.bench_function(name, |bencher| {
+            bencher.iter_batched(
                 || {
                     main += 1;
                     (events(changed, main), header(main))
@@ -98,22 +102,25 @@ fn bench_fan_out(c: &mut Criterion) {
                 |(events, header)| {
                     let notified = watchers.notify(events, &header, &store, &records);
                     notified.expect("values that are there");
-                    let out = watchers.take_outputs();
-                    assert_eq!(out.len() as u64, responses);
-                    out
+
+                    let outputs = watchers.take_outputs();
+                    assert_eq!(outputs.len() as u64, responses);
+                    outputs
                 },
                 BatchSize::SmallInput,
             );
         });
     }
+
     group.finish();
 }
 
 /// Measures a single watcher that starts a thousand revisions ago.
-fn bench_catch_up(c: &mut Criterion) {
+fn bench_catch_up(criterion: &mut Criterion) {
     let (store, records) = store(1000, 1);
     let header = header(store.current());
-    let mut watchers = watchers(|n| watch_key(key(n)));
+    let mut watchers = watchers(|number| watch_key(key(number)));
+
     let everything = pb::WatchCreateRequest {
         key: Bytes::from_static(&[0]),
         range_end: Bytes::from_static(&[0]),
@@ -121,17 +128,20 @@ fn bench_catch_up(c: &mut Criterion) {
         watch_id: 7,
         ..Default::default()
     };
-    let mut group = c.benchmark_group("watch");
+
+    let mut group = criterion.benchmark_group("watch");
     group.throughput(Throughput::Elements(1000));
-    group.bench_function("catch_up_1000_revisions", |b| {
-        b.iter(|| {
+    group.bench_function("catch_up_1000_revisions", |bencher| {
+        bencher.iter(|| {
             watchers.create(StreamId(0), &everything, None, &header);
             while watchers.catch_up(&header, &store, &records).expect("values that are there") {}
             assert_eq!(watchers.catching_up_count(), 0);
+
             watchers.cancel(StreamId(0), everything.watch_id, &header);
             black_box(watchers.take_outputs())
         });
     });
+
     group.finish();
 }
 
