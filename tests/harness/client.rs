@@ -57,6 +57,7 @@ impl Client {
         let endpoint = Endpoint::from_shared(url.to_owned()).expect("a URL");
         let channel =
             endpoint.connect_timeout(Duration::from_secs(2)).tcp_nodelay(true).connect_lazy();
+
         Self {
             kv: KvClient::new(channel.clone()).max_decoding_message_size(usize::MAX),
             watch: WatchClient::new(channel.clone()).max_decoding_message_size(usize::MAX),
@@ -118,6 +119,7 @@ impl Client {
         let mut lease = self.lease.clone();
         let requests = tokio_stream::iter([LeaseKeepAliveRequest { id }]);
         let mut responses = self.with_deadline(lease.lease_keep_alive(requests)).await?;
+
         match timeout(self.call_timeout, responses.message()).await {
             Ok(Ok(Some(response))) => Ok(response),
             Ok(Ok(None)) => Err(Status::unknown("the keepalive stream ended without a response")),
@@ -136,6 +138,7 @@ impl Client {
             Ok(stream) => stream,
             Err(status) => return (chunks, Some(status)),
         };
+
         loop {
             match timeout(self.call_timeout, stream.message()).await {
                 Ok(Ok(Some(chunk))) => chunks.push(chunk),
@@ -188,6 +191,7 @@ impl Client {
     pub async fn snapshot(&self) -> Result<Vec<SnapshotResponse>, Status> {
         let mut stream =
             self.with_deadline(self.maintenance.clone().snapshot(SnapshotRequest {})).await?;
+
         let mut messages = Vec::new();
         while let Some(message) = stream.message().await? {
             messages.push(message);
@@ -209,6 +213,7 @@ impl Client {
         let mut watch = self.watch.clone();
         let request = with_token(token, ReceiverStream::new(receiver));
         let opening = tokio::spawn(async move { watch.watch(request).await });
+
         WatchStream {
             requests,
             responses: WatchResponses::Opening(opening),
@@ -254,6 +259,7 @@ impl WatchResponses {
             let opened = opening.await.expect("opening a stream does not panic")?;
             *self = Self::Open(Box::new(opened.into_inner()));
         }
+
         match self {
             Self::Open(responses) => responses.message().await,
             Self::Opening(_) => unreachable!("opened above"),
@@ -325,6 +331,7 @@ pub fn format_event(event: &norn_proto::mvccpb::Event) -> String {
     let kv = event.kv.clone().unwrap_or_default();
     let key = String::from_utf8_lossy(&kv.key).into_owned();
     let value = String::from_utf8_lossy(&kv.value).into_owned();
+
     match event.r#type {
         0 => format!("PUT {key}={value}@{}", kv.mod_revision),
         1 => format!("DELETE {key}@{}", kv.mod_revision),

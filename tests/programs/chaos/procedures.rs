@@ -34,6 +34,7 @@ async fn restart_member(
     if run.members.server(member).is_running() {
         run.members.server(member).terminate();
     }
+
     run.start(member).await?;
     run.end_step(step, impact).await.map(drop)
 }
@@ -42,8 +43,10 @@ async fn restart_member(
 pub(crate) async fn rolling_restart(run: &mut Run, settings: Settings) -> Result<(), Problem> {
     run.members.settings = Some(settings);
     run.members.binary = run.members.system.binary.clone();
+
     let mut order: Vec<usize> = (0..run.members.count()).collect();
     order.sort_by_key(|member| *member == run.leadership.leader);
+
     for (member, number) in order.into_iter().zip(1..) {
         let leads = member == run.leadership.leader;
         let impact = if leads { Impact::LeaderFault } else { Impact::None };
@@ -58,6 +61,7 @@ pub(crate) async fn grow(run: &mut Run, learners: usize) -> Result<(), Problem> 
         let member = run.members.provision()?;
         ids.push(add_member(run, member, Role::Learner).await?);
     }
+
     for id in ids {
         promote(run, id).await?;
     }
@@ -107,7 +111,8 @@ async fn add_member(run: &mut Run, member: usize, role: Role) -> Result<u64, Pro
         match find(run, &url).await? {
             Some(added) => Ok(added.id),
             None => {
-                client.member_add(&url, is_learner).await.map(|r| r.member.unwrap_or_default().id)
+                let response = client.member_add(&url, is_learner).await;
+                response.map(|response| response.member.unwrap_or_default().id)
             }
         }
     })
@@ -127,7 +132,8 @@ async fn promote(run: &Run, id: u64) -> Result<(), Problem> {
         match client.member_promote(id).await {
             Err(status) if status.code() == Code::FailedPrecondition => {
                 let members = client.member_list().await?.members;
-                members.iter().any(|m| m.id == id && !m.is_learner).then_some(()).ok_or(status)
+                let is_voter = members.iter().any(|member| member.id == id && !member.is_learner);
+                if is_voter { Ok(()) } else { Err(status) }
             }
             other => other.map(drop),
         }
@@ -154,6 +160,7 @@ pub(crate) async fn damage(run: &mut Run, target: Targets, seed: u64) -> Result<
         }
         replace_stopped(run, member, Role::Learner).await?;
     }
+
     run.end_step("repair", Impact::None).await.map(drop)
 }
 
@@ -161,6 +168,7 @@ pub(crate) async fn damage(run: &mut Run, target: Targets, seed: u64) -> Result<
 async fn repair(run: &mut Run, member: usize) -> Result<bool, Problem> {
     for _ in 0..STARTS_AFTER_DAMAGE {
         run.start(member).await?;
+
         // The read needs the leader, which detects entries that the member has lost.
         let client = run.members.clients[member].clone();
         eventually("a damaged member to serve or exit", run.timeout, async || {
@@ -174,6 +182,7 @@ async fn repair(run: &mut Run, member: usize) -> Result<bool, Problem> {
         if !server.is_running() {
             continue;
         }
+
         scrub.args(["--endpoints", &server.client_url(), "scrub"]);
         match tool::run(&mut scrub, run.timeout) {
             Ok(()) => return Ok(true),
@@ -202,15 +211,19 @@ pub(crate) async fn restore(run: &mut Run) -> Result<(), Problem> {
     let all: Vec<usize> = (0..run.members.count()).collect();
     run.members.kill(&all).await;
     run.members.restores += 1;
+
     for member in all.iter().copied() {
         run.watches.stop(member).await;
+
         let mut command = Command::new(run.members.system.tool("utl"));
         command.args(["snapshot", "restore"]).arg(file.path());
         command.args(run.members.identity_flags(member));
+
         let server = run.members.server(member);
         server.kill();
         server.wipe();
         server.setup.existing = false;
+
         command.args(["--name", &server.setup.name, "--data-dir"]).arg(server.data_dir());
         tool::run(&mut command, run.timeout)?;
     }

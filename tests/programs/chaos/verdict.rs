@@ -70,6 +70,7 @@ impl Step {
         if self.elections == 0 || !self.has_leader_fault() {
             return self.stall;
         }
+
         // Two election timers that start together differ by less than one timeout. When a quorum
         // returns, they have been running, and expire after anything up to two.
         let timers = u32::from(self.impact == Impact::QuorumLoss)
@@ -83,23 +84,29 @@ pub(crate) fn differences(subject: &[Step], reference: &[Step]) -> Vec<Differenc
     let mut found = Vec::new();
     // A leader may resign for its slow disk just as that step ends.
     let mut is_election_due = false;
+
     for (ours, theirs) in subject.iter().zip(reference) {
         assert_eq!(ours.name, theirs.name, "the schedule alone determines the steps");
+
         let limit = theirs.outage + ELECTION_TIMEOUT + ours.allowance();
         if ours.outage > limit {
-            let step = ours.name.clone();
-            let subject = ours.outage;
-            let reference = theirs.outage;
-            found.push(Difference::Outage { step, subject, reference, limit });
+            found.push(Difference::Outage {
+                step: ours.name.clone(),
+                subject: ours.outage,
+                reference: theirs.outage,
+                limit,
+            });
         }
-        if ours.elections > theirs.elections + u32::from(is_election_due)
-            && !ours.has_leader_fault()
-        {
-            let step = ours.name.clone();
-            let subject = ours.elections;
-            let reference = theirs.elections;
-            found.push(Difference::Elections { step, subject, reference });
+
+        let elections_max = theirs.elections + u32::from(is_election_due);
+        if ours.elections > elections_max && !ours.has_leader_fault() {
+            found.push(Difference::Elections {
+                step: ours.name.clone(),
+                subject: ours.elections,
+                reference: theirs.elections,
+            });
         }
+
         is_election_due = ours.impact == Impact::LeaderFault && ours.elections == 0;
     }
     found

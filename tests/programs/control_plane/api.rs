@@ -53,34 +53,40 @@ impl ApiserverAccess {
         kubeconfig: &Path,
         address: String,
     ) -> Result<Arc<ApiserverAccess>, String> {
-        let text = std::fs::read_to_string(kubeconfig).map_err(|e| e.to_string())?;
+        let text = std::fs::read_to_string(kubeconfig).map_err(|error| error.to_string())?;
         let file = |key: &str| -> Result<Vec<u8>, String> {
             let line = text.lines().find_map(|line| line.trim().strip_prefix(key));
             let data = line.ok_or_else(|| format!("{kubeconfig:?} has no {key}"))?;
-            BASE64_STANDARD.decode(data.trim()).map_err(|e| format!("{key} {e}"))
+            BASE64_STANDARD.decode(data.trim()).map_err(|error| format!("{key} {error}"))
         };
+
         let mut roots = rustls::RootCertStore::empty();
         let authority = CertificateDer::from_pem_slice(&file("certificate-authority-data:")?);
-        roots.add(authority.map_err(|e| e.to_string())?).map_err(|e| e.to_string())?;
+        let authority = authority.map_err(|error| error.to_string())?;
+        roots.add(authority).map_err(|error| error.to_string())?;
+
         let certificate = CertificateDer::from_pem_slice(&file("client-certificate-data:")?);
         let key = PrivateKeyDer::from_pem_slice(&file("client-key-data:")?);
+        let certificate = certificate.map_err(|error| error.to_string())?;
+        let key = key.map_err(|error| error.to_string())?;
+
         let config = ClientConfig::builder()
             .with_root_certificates(roots)
-            .with_client_auth_cert(
-                vec![certificate.map_err(|e| e.to_string())?],
-                key.map_err(|e| e.to_string())?,
-            )
-            .map_err(|e| e.to_string())?;
+            .with_client_auth_cert(vec![certificate], key)
+            .map_err(|error| error.to_string())?;
+
         Ok(Arc::new(ApiserverAccess { address, tls: TlsConnector::from(Arc::new(config)) }))
     }
 
     async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, String> {
-        let stream = TcpStream::connect(&self.address).await.map_err(|e| e.to_string())?;
+        let stream = TcpStream::connect(&self.address).await.map_err(|error| error.to_string())?;
+
         let host = self.address.rsplit_once(':').map_or("", |(host, _)| host).to_owned();
-        let name = ServerName::try_from(host).map_err(|e| e.to_string())?;
-        let stream = self.tls.connect(name, stream).await.map_err(|e| e.to_string())?;
+        let name = ServerName::try_from(host).map_err(|error| error.to_string())?;
+        let stream = self.tls.connect(name, stream).await.map_err(|error| error.to_string())?;
+
         let (sender, connection) =
-            http1::handshake(TokioIo::new(stream)).await.map_err(|e| e.to_string())?;
+            http1::handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
         tokio::spawn(connection);
         Ok(sender)
     }
@@ -122,18 +128,21 @@ impl ApiClient {
         &mut self,
         method: Method,
         path: &str,
-        kind: &str,
+        content_type: &str,
         body: &Value,
     ) -> Result<ApiResponse, String> {
         let whole = async {
-            let response = self.send(method, path, kind, body).await?;
+            let response = self.send(method, path, content_type, body).await?;
             let status = response.status().as_u16();
-            let body = response.into_body().collect().await.map_err(|e| e.to_string())?.to_bytes();
+            let body = response.into_body().collect().await;
+            let body = body.map_err(|error| error.to_string())?.to_bytes();
+
             // Some paths, such as /readyz, respond in plain text.
             let body = serde_json::from_slice(&body)
                 .unwrap_or_else(|_| Value::from(String::from_utf8_lossy(&body).into_owned()));
             Ok(ApiResponse { status, body })
         };
+
         let result = timeout(CALL_TIMEOUT, whole)
             .await
             .unwrap_or_else(|_| Err(format!("no response within {CALL_TIMEOUT:?}")));
@@ -147,23 +156,25 @@ impl ApiClient {
         &mut self,
         method: Method,
         path: &str,
-        kind: &str,
+        content_type: &str,
         body: &Value,
     ) -> Result<Response<Incoming>, String> {
         if self.sender.as_ref().is_none_or(SendRequest::is_closed) {
             self.sender = Some(self.access.connect().await?);
         }
+
         let sender = self.sender.as_mut().expect("it was just made");
-        sender.ready().await.map_err(|e| e.to_string())?;
+        sender.ready().await.map_err(|error| error.to_string())?;
+
         let text = if body.is_null() { String::new() } else { body.to_string() };
         let request = Request::builder()
             .method(method)
             .uri(path)
             .header("host", &self.access.address)
-            .header("content-type", kind)
+            .header("content-type", content_type)
             .body(Full::new(Bytes::from(text)))
-            .map_err(|e| e.to_string())?;
-        sender.send_request(request).await.map_err(|e| e.to_string())
+            .map_err(|error| error.to_string())?;
+        sender.send_request(request).await.map_err(|error| error.to_string())
     }
 }
 
@@ -180,11 +191,12 @@ impl Watch {
     pub(crate) async fn open(access: &Arc<ApiserverAccess>, path: &str) -> Result<Watch, String> {
         let mut api = ApiClient::new(access);
         let opened = timeout(CALL_TIMEOUT, api.send(Method::GET, path, JSON, &Value::Null)).await;
-        let response = opened.map_err(|e| e.to_string())??;
+        let response = opened.map_err(|error| error.to_string())??;
+
         let status = response.status();
         let mut body = response.into_body();
         if !status.is_success() {
-            let text = body.frame().await.and_then(|f| f.ok()?.into_data().ok());
+            let text = body.frame().await.and_then(|frame| frame.ok()?.into_data().ok());
             return Err(format!(
                 "{status}: {}",
                 String::from_utf8_lossy(&text.unwrap_or_default())
@@ -200,6 +212,7 @@ impl Watch {
                 let line: Vec<u8> = self.text.drain(..=end).collect();
                 return serde_json::from_slice(&line).ok();
             }
+
             let data = self.body.frame().await?.ok()?.into_data().ok()?;
             self.text.extend_from_slice(&data);
         }

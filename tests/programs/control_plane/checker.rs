@@ -60,6 +60,7 @@ impl WatchLog {
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
         let writer = name.rsplit_once('-').and_then(|(_, writer)| writer.parse::<usize>().ok());
         let (Some(writer), Some((number, _))) = (writer, parse_counter(object)) else { return };
+
         let numbers = &mut self.numbers[writer];
         if !is_from_list || numbers.last().is_none_or(|last| *last < number) {
             numbers.push(number);
@@ -110,6 +111,7 @@ pub(crate) async fn start(access: &Arc<ApiserverAccess>, label: String) -> Resul
         Arc::clone(&reported),
         Arc::clone(&expected),
     ));
+
     Ok(Checker { access: Arc::clone(access), label, stop, writers, watcher, reported, expected })
 }
 
@@ -141,6 +143,7 @@ async fn run_writer(
                 sleep(PAUSE_AFTER_FAILURE).await;
                 continue;
             };
+
             if number < written.acknowledged {
                 let problem = format!(
                     "writer {writer}: {number} after {} was acknowledged",
@@ -148,6 +151,7 @@ async fn run_writer(
                 );
                 written.problems.push(problem);
             }
+
             revision = found_revision;
         }
 
@@ -162,6 +166,7 @@ async fn run_writer(
                 revision =
                     parse_counter(&response.body).map_or(String::new(), |(_, revision)| revision);
                 written.longest_wait = written.longest_wait.max(waiting_since.elapsed());
+
                 sleep(WRITE_INTERVAL).await;
                 waiting_since = Instant::now();
             }
@@ -170,12 +175,14 @@ async fn run_writer(
                     other.map_or_else(|error| error, |response| response.message().to_owned());
                 written.failure.get_or_insert(failure);
                 written.unknown.insert(next);
+
                 revision.clear();
                 sleep(PAUSE_AFTER_FAILURE).await;
             }
         }
         next += 1;
     }
+
     written.longest_wait = written.longest_wait.max(waiting_since.elapsed());
     written
 }
@@ -238,8 +245,9 @@ async fn run_watcher(
             if event["type"] != "BOOKMARK" {
                 watched.record(object, false);
             }
-            let last = watched.numbers.iter().map(|all| all.last().copied().unwrap_or(0)).sum();
-            reported.store(last, Ordering::Relaxed);
+
+            let last_number = |numbers: &Vec<u64>| numbers.last().copied().unwrap_or(0);
+            reported.store(watched.numbers.iter().map(last_number).sum(), Ordering::Relaxed);
         }
     }
     watched
@@ -248,6 +256,7 @@ async fn run_watcher(
 impl Checker {
     pub(crate) async fn finish(self) -> Result<Summary, String> {
         self.stop.store(true, Ordering::Relaxed);
+
         let mut logs = Vec::new();
         for writer in self.writers {
             logs.push(writer.await.map_err(|error| error.to_string())?);

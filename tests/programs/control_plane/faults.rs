@@ -27,16 +27,19 @@ pub(crate) async fn run_all(cluster: &mut ControlPlane, report: &mut Report) {
         cluster.store.members[leader - 1].start();
     })
     .await;
+
     fault_under_load(cluster, report, "a follower is paused", async |cluster| {
         let follower = cluster.store.leader() % COUNT + 1;
         pause(cluster, follower).await;
     })
     .await;
+
     fault_under_load(cluster, report, "the leader is paused", async |cluster| {
         let leader = cluster.store.leader();
         pause(cluster, leader).await;
     })
     .await;
+
     fault_under_load(
         cluster,
         report,
@@ -47,6 +50,7 @@ pub(crate) async fn run_all(cluster: &mut ControlPlane, report: &mut Report) {
         },
     )
     .await;
+
     report
         .step(cluster, "the quota fills, and is cleared as documented", fill_and_clear_quota)
         .await;
@@ -71,10 +75,12 @@ async fn fault_under_load(
         let checker = checker::start(&cluster.access, label).await?;
         fault(cluster).await;
         let summary = checker.finish().await?;
+
         let replicas = if summary.writes % 2 == 0 { 6 } else { 9 };
         scale(cluster, "web", replicas).await?;
         Ok(summary)
     });
+
     if let Some(summary) = summary.await {
         let Summary { writes, failed, longest_wait, failure, problems } = summary;
         let failure = failure.map_or_else(String::new, |message| format!(" ({message})"));
@@ -89,8 +95,9 @@ async fn fault_under_load(
 /// docs/operating/runbooks.md. Each secret has its own name: the apiserver compacts in the
 /// meantime, and would free the old values of a single name.
 async fn fill_and_clear_quota(cluster: &mut ControlPlane) -> Result<(), String> {
-    let name = |n: u64| format!("large-{n}");
+    let name = |number: u64| format!("large-{number}");
     let mut written = 0;
+
     let refused = loop {
         let secret = json!({
             "metadata": {"name": name(written)},
@@ -100,6 +107,7 @@ async fn fill_and_clear_quota(cluster: &mut ControlPlane) -> Result<(), String> 
         if !response.is_success() {
             break response.message().to_owned();
         }
+
         written += 1;
         if written > 3 * QUOTA_BYTES / LARGE_BYTES {
             return Err(format!("{written} secrets of {LARGE_BYTES} bytes did not fill the quota"));
@@ -110,22 +118,30 @@ async fn fill_and_clear_quota(cluster: &mut ControlPlane) -> Result<(), String> 
     }
 
     let first = format!("{SECRETS}/{}", name(0));
-    require_success(cluster.api.get(&first).await).map_err(|e| format!("reads go on: {e}"))?;
-    for n in 0..written {
-        let path = format!("{SECRETS}/{}", name(n));
+    require_success(cluster.api.get(&first).await)
+        .map_err(|error| format!("reads go on: {error}"))?;
+
+    for number in 0..written {
+        let path = format!("{SECRETS}/{}", name(number));
         require_success(cluster.api.delete(&path, &json!({})).await)
-            .map_err(|e| format!("deletions go on: {e}"))?;
+            .map_err(|error| format!("deletions go on: {error}"))?;
     }
 
-    block_in_place(|| {
-        let store = &cluster.store;
-        let header = store.ctl(&["get", "any-key", "-w", "json"]).ok();
-        let header: serde_json::Value = serde_json::from_str(&header).unwrap_or_default();
-        store.ctl(&["compaction", &header["header"]["revision"].to_string()]).ok();
-        store.ctl(&["defrag"]).ok();
-        store.ctl(&["alarm", "disarm"]).ok();
-    });
+    block_in_place(|| free_space(cluster));
+
     scale(cluster, "web", 10).await
+}
+
+/// Compacts, defragments, and disarms the alarm.
+fn free_space(cluster: &ControlPlane) {
+    let store = &cluster.store;
+    let response = store.ctl(&["get", "any-key", "-w", "json"]).ok();
+    let response: serde_json::Value = serde_json::from_str(&response).unwrap_or_default();
+    let revision = response["header"]["revision"].to_string();
+
+    store.ctl(&["compaction", &revision]).ok();
+    store.ctl(&["defrag"]).ok();
+    store.ctl(&["alarm", "disarm"]).ok();
 }
 
 /// Incompressible random data, as base64 text.

@@ -23,6 +23,7 @@ pub(crate) async fn start_nodes(cluster: &mut ControlPlane, count: usize) -> Res
         cluster.restart_exited();
         let list = require_success(cluster.api.get("/api/v1/nodes").await)?;
         let nodes = list.body["items"].as_array().cloned().unwrap_or_default();
+
         // The controller manager removes this taint when it has seen the node's lease.
         let ready = nodes.iter().filter(|node| node["spec"]["taints"].is_null()).count();
         if ready == count { Ok(()) } else { Err(format!("{ready} of {count}")) }
@@ -41,6 +42,7 @@ pub(crate) async fn join_members(cluster: &mut ControlPlane) -> Result<(), Strin
 
 pub(crate) async fn run_all(cluster: &mut ControlPlane, report: &mut Report) {
     let event = report.step(cluster, "an event is written", write_event).await;
+
     report
         .step(cluster, "a deployment grows, and its watch reports each pod once", check_deployment)
         .await;
@@ -54,6 +56,7 @@ pub(crate) async fn run_all(cluster: &mut ControlPlane, report: &mut Report) {
     report
         .step(cluster, "a namespace is deleted with all that is in it", check_namespace_deletion)
         .await;
+
     let token =
         report.step(cluster, "a list in pages shows one revision", check_paginated_list).await;
     report.step(cluster, "secrets are encrypted in the store", check_secret_encryption).await;
@@ -64,6 +67,7 @@ pub(crate) async fn run_all(cluster: &mut ControlPlane, report: &mut Report) {
             check_consistent_list_from_cache,
         )
         .await;
+
     if event.is_some() {
         report.step(cluster, "the event expires", check_event_expires).await;
     }
@@ -126,6 +130,7 @@ pub(crate) async fn scale(
 ) -> Result<(), String> {
     let path = format!("{DEPLOYMENTS}/{name}");
     let change = json!({"spec": {"replicas": replicas}});
+
     let status = wait_for("a write", SETTLE_TIMEOUT, async || {
         let response = cluster.api.patch(&path, &change).await?;
         if response.status == 404 {
@@ -135,6 +140,7 @@ pub(crate) async fn scale(
         }
     })
     .await?;
+
     if status == 404 {
         return create_deployment(cluster, name, replicas).await;
     }
@@ -180,6 +186,7 @@ async fn check_job(cluster: &mut ControlPlane) -> Result<(), String> {
     let pod =
         json!({"spec": {"restartPolicy": "Never", "containers": [{"name": "c", "image": "x"}]}});
     let job = json!({"metadata": {"name": "once"}, "spec": {"template": pod}});
+
     require_success(cluster.api.post(jobs, &job).await)?;
     cluster.wait_field(&format!("{jobs}/once"), "/status/succeeded", &json!(1)).await
 }
@@ -200,6 +207,7 @@ async fn check_runaway_client(cluster: &mut ControlPlane) -> Result<(), String> 
             break;
         }
     }
+
     let (created, error) = rejection.ok_or("no creation was rejected")?;
     if created < POD_TEMPLATES_MAX || !error.contains("too many keys under the prefix") {
         return Err(format!("after {created} objects: {error}"));
@@ -253,6 +261,7 @@ async fn check_custom_resources(cluster: &mut ControlPlane) -> Result<(), String
         if !is_expected {
             return Err(format!("{kib} KiB: {} {}", response.status, response.message()));
         }
+
         if fits {
             let stored = require_success(cluster.api.get(&format!("{things}/{name}")).await)?;
             if stored.body["data"] != thing["data"] {
@@ -264,19 +273,22 @@ async fn check_custom_resources(cluster: &mut ControlPlane) -> Result<(), String
 }
 
 async fn check_namespace_deletion(cluster: &mut ControlPlane) -> Result<(), String> {
-    require_success(
-        cluster.api.post("/api/v1/namespaces", &json!({"metadata": {"name": "gone"}})).await,
-    )?;
-    for n in 0..20 {
-        let map = json!({"metadata": {"name": format!("m{n}")}, "data": {"n": n.to_string()}});
+    let namespace = json!({"metadata": {"name": "gone"}});
+    require_success(cluster.api.post("/api/v1/namespaces", &namespace).await)?;
+
+    for number in 0..20 {
+        let map =
+            json!({"metadata": {"name": format!("m{number}")}, "data": {"n": number.to_string()}});
         require_success(cluster.api.post("/api/v1/namespaces/gone/configmaps", &map).await)?;
     }
+
     require_success(cluster.api.delete("/api/v1/namespaces/gone", &Value::Null).await)?;
     wait_for("the end of the namespace", SETTLE_TIMEOUT, async || {
         let response = cluster.api.get("/api/v1/namespaces/gone").await?;
         if response.status == 404 { Ok(()) } else { Err(response.body["status"].to_string()) }
     })
     .await?;
+
     let left =
         cluster.store.ctl(&["get", "--prefix", "--keys-only", "/registry/configmaps/gone/"]).ok();
     if left.trim().is_empty() { Ok(()) } else { Err(format!("left in the store: {left}")) }
@@ -289,8 +301,9 @@ async fn check_paginated_list(cluster: &mut ControlPlane) -> Result<String, Stri
     require_success(cluster.api.post("/api/v1/namespaces", &namespace).await)?;
 
     let maps = "/api/v1/namespaces/many/configmaps";
-    for n in 0..LIST_OBJECTS {
-        let map = json!({"metadata": {"name": format!("m{n:05}")}, "data": {"n": n.to_string()}});
+    for number in 0..LIST_OBJECTS {
+        let name = format!("m{number:05}");
+        let map = json!({"metadata": {"name": name}, "data": {"n": number.to_string()}});
         require_success(cluster.api.post(maps, &map).await)?;
     }
 
@@ -298,6 +311,7 @@ async fn check_paginated_list(cluster: &mut ControlPlane) -> Result<String, Stri
     let mut revisions = BTreeSet::new();
     let mut tokens = Vec::new();
     let mut path = format!("{maps}?limit={PAGE}");
+
     loop {
         let page = require_success(cluster.api.get(&path).await)?;
         let meta = &page.body["metadata"];
@@ -318,7 +332,7 @@ async fn check_paginated_list(cluster: &mut ControlPlane) -> Result<String, Stri
         path = format!("{maps}?limit={PAGE}&continue={next_token}");
     }
 
-    let expected: Vec<String> = (0..LIST_OBJECTS).map(|n| format!("m{n:05}")).collect();
+    let expected: Vec<String> = (0..LIST_OBJECTS).map(|number| format!("m{number:05}")).collect();
     names.retain(|name| name != "kube-root-ca.crt");
     if names != expected || revisions.len() != 1 {
         return Err(format!("{} objects in pages of {} revisions", names.len(), revisions.len()));
@@ -331,8 +345,8 @@ async fn check_continue_token_expires(
     token: &str,
 ) -> Result<(), String> {
     let path = format!("/api/v1/namespaces/many/configmaps?limit={PAGE}&continue={token}");
-    let limit = Duration::from_secs(COMPACTION_SECONDS * 4);
-    wait_for("a refusal", limit, async || {
+    let timeout = Duration::from_secs(COMPACTION_SECONDS * 4);
+    wait_for("a refusal", timeout, async || {
         let response = cluster.api.get(&path).await?;
         if response.status == 410 { Ok(()) } else { Err(response.status.to_string()) }
     })
@@ -343,10 +357,12 @@ async fn check_secret_encryption(cluster: &mut ControlPlane) -> Result<(), Strin
     let secrets = "/api/v1/namespaces/default/secrets";
     let secret = json!({"metadata": {"name": "password"}, "data": {"word": "aHVudGVyMg=="}});
     require_success(cluster.api.post(secrets, &secret).await)?;
+
     let found = require_success(cluster.api.get(&format!("{secrets}/password")).await)?;
     if found.body["data"] != secret["data"] {
         return Err(format!("read back: {}", found.body["data"]));
     }
+
     let key = "/registry/secrets/default/password";
     let stored = cluster.store.ctl(&["get", "--print-value-only", key]).ok();
     if stored.starts_with("k8s:enc:aescbc:v1:key1:") {
@@ -360,11 +376,13 @@ async fn check_consistent_list_from_cache(cluster: &mut ControlPlane) -> Result<
     require_success(cluster.api.get("/api/v1/namespaces/many/configmaps").await)?;
     let metrics = require_success(cluster.api.get("/metrics").await)?;
     let text = metrics.body.as_str().unwrap_or_default();
-    let of_maps = |line: &&str| {
+
+    let is_about_config_maps = |line: &&str| {
         line.starts_with("apiserver_watch_cache_consistent_read_total")
             && line.contains("\"configmaps\"")
     };
-    let lines: Vec<&str> = text.lines().filter(of_maps).collect();
+    let lines: Vec<&str> = text.lines().filter(is_about_config_maps).collect();
+
     // If the store ignores progress requests, the cache passes lists through to it.
     let from_cache = lines
         .iter()

@@ -20,10 +20,12 @@ pub(crate) fn create_network() {
     ip("link add br0 type bridge");
     ip("addr add 10.77.0.254/24 dev br0");
     ip("link set br0 up");
+
     for machine in 1..=COUNT {
         ip(&format!("netns add m{machine}"));
         ip(&format!("link add v{machine} type veth peer name eth0 netns m{machine}"));
         ip(&format!("link set v{machine} master br0 up"));
+
         ip(&format!("-n m{machine} addr add {}/24 dev eth0", address(machine)));
         ip(&format!("-n m{machine} link set lo up"));
         ip(&format!("-n m{machine} link set eth0 up"));

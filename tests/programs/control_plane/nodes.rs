@@ -17,6 +17,13 @@ const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(200);
 
 /// Registers the nodes, and keeps them alive until the program ends.
 pub(crate) async fn start(access: &Arc<ApiserverAccess>, count: usize) -> Result<(), String> {
+    register(access, count).await?;
+    start_running_pods(access);
+    Ok(())
+}
+
+/// Creates the nodes, and starts the renewal of their leases.
+async fn register(access: &Arc<ApiserverAccess>, count: usize) -> Result<(), String> {
     let mut tasks = Vec::new();
     for first in 0..CONNECTIONS {
         let mut api = ApiClient::new(access);
@@ -27,16 +34,22 @@ pub(crate) async fn start(access: &Arc<ApiserverAccess>, count: usize) -> Result
                     return Err(format!("node {node}: {}", response.message()));
                 }
             }
+
             tokio::spawn(renew_leases(api, first, count));
             Ok(())
         }));
     }
-    for task in tasks {
-        task.await.map_err(|e| e.to_string())??;
-    }
 
+    for task in tasks {
+        task.await.map_err(|error| error.to_string())??;
+    }
+    Ok(())
+}
+
+fn start_running_pods(access: &Arc<ApiserverAccess>) {
     let (work, pods) = tokio::sync::mpsc::unbounded_channel();
     tokio::spawn(watch_pods(Arc::clone(access), work));
+
     let pods = Arc::new(tokio::sync::Mutex::new(pods));
     for _ in 0..CONNECTIONS {
         let mut api = ApiClient::new(access);
@@ -49,7 +62,6 @@ pub(crate) async fn start(access: &Arc<ApiserverAccess>, count: usize) -> Result
             }
         });
     }
-    Ok(())
 }
 
 /// The current time in Kubernetes' format.
@@ -96,6 +108,7 @@ async fn renew_leases(mut api: ApiClient, first: usize, count: usize) {
         rounds.tick().await;
         for lease in &mut leases {
             lease["spec"]["renewTime"] = now().into();
+
             let path =
                 format!("{LEASES}/{}", lease["metadata"]["name"].as_str().unwrap_or_default());
             let is_new = lease["metadata"]["resourceVersion"].is_null();
@@ -121,6 +134,7 @@ async fn renew_leases(mut api: ApiClient, first: usize, count: usize) {
 async fn watch_pods(access: Arc<ApiserverAccess>, work: tokio::sync::mpsc::UnboundedSender<Value>) {
     const PODS: &str = "/api/v1/pods?fieldSelector=spec.nodeName!%3D";
     let mut api = ApiClient::new(&access);
+
     loop {
         let Ok(list) = api.get(PODS).await else {
             sleep(PAUSE_AFTER_FAILURE).await;
@@ -129,6 +143,7 @@ async fn watch_pods(access: Arc<ApiserverAccess>, work: tokio::sync::mpsc::Unbou
         for pod in list.body["items"].as_array().into_iter().flatten() {
             drop(work.send(pod.clone()));
         }
+
         let revision = list.body["metadata"]["resourceVersion"].as_str().unwrap_or("0").to_owned();
         let path = format!("{PODS}&watch=1&resourceVersion={revision}");
         if let Ok(mut watch) = Watch::open(&access, &path).await {
@@ -140,6 +155,7 @@ async fn watch_pods(access: Arc<ApiserverAccess>, work: tokio::sync::mpsc::Unbou
                 }
             }
         }
+
         sleep(PAUSE_AFTER_FAILURE).await;
     }
 }

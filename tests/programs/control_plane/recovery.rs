@@ -42,22 +42,11 @@ impl Operator {
         page.install("nornbackup", nornbackup_path());
         page.install("kubectl", &cluster.kubectl);
         page.install("kubeadm", &cluster.kubectl.with_file_name("kubeadm"));
-        let path = |file| cluster.path(file).display().to_string();
-        page.replace("/etc/kubernetes/pki", &path("pki"));
-        page.replace("/etc/kubernetes/admin.conf", &path("conf/super-admin.conf"));
-        page.replace("s3://my-bucket/my-cluster", "backup");
-        page.replace("/root/backup.key", "backup.key");
-        page.replace("/var/tmp/", "");
-        page.replace("127.0.0.1", &address(1));
-        for machine in 1..=COUNT {
-            page.replace(&format!("10.0.0.{machine}"), &address(machine));
-            let manifests = page.dir().join(format!("cp{machine}/manifests"));
-            std::fs::create_dir_all(&manifests).expect("a directory");
-            for name in COMPONENTS {
-                std::fs::write(manifests.join(format!("{name}.yaml")), "").expect("a file");
-            }
-        }
+
+        adapt_examples(&mut page, cluster);
+        create_manifests(&page);
         std::fs::write(page.dir().join("backup.key"), "5a".repeat(32)).expect("a file");
+
         page.sh("export HOME=$PWD");
         page.run("export BACKUP");
         let follower = page.spawn(&format!(
@@ -66,21 +55,25 @@ impl Operator {
             cluster.store.credentials.join(" ")
         ));
         follower.wait_for("saved a snapshot");
+
         Operator { page, _follower: follower }
     }
 
     /// Runs the next block on each machine, and then acts as the kubelets would.
     fn on_every_node(&mut self, cluster: &mut ControlPlane, block: &str) {
         block_in_place(|| {
-            for n in 1..=COUNT {
-                let local = (block.replace("/etc/kubernetes/", &format!("cp{n}/")))
-                    .replace("/var/lib/etcd", &cluster.store.data_dir(n).display().to_string())
-                    .replace("--name cp1", &format!("--name cp{n}"));
+            for machine in 1..=COUNT {
+                let data_dir = cluster.store.data_dir(machine).display().to_string();
+                let local = block
+                    .replace("/etc/kubernetes/", &format!("cp{machine}/"))
+                    .replace("/var/lib/etcd", &data_dir)
+                    .replace("--name cp1", &format!("--name cp{machine}"));
                 self.page.sh(&local);
             }
+
             let dir = self.page.dir();
-            cluster.run_static_pods(|n, name| {
-                dir.join(format!("cp{n}/manifests/{name}.yaml")).exists()
+            cluster.run_static_pods(|machine, name| {
+                dir.join(format!("cp{machine}/manifests/{name}.yaml")).exists()
             });
         });
     }
@@ -104,13 +97,42 @@ impl Operator {
         let parse = |text: &str| serde_json::from_str::<Value>(text).unwrap_or_default();
         let header = block_in_place(|| cluster.store.ctl(&["get", "any-key", "-w", "json"]).ok());
         let revision = parse(&header)["header"]["revision"].as_i64();
+
         wait_for("the backup", SETTLE_TIMEOUT, async || {
             let status = self.try_run(STATUS)?;
             let is_saved = parse(&status)["latest"]["revision"].as_i64() >= revision;
             is_saved.then_some(()).ok_or(status)
         })
         .await?;
+
         Ok(self.try_run("date '+%F %T.%N'")?.trim().to_owned())
+    }
+}
+
+/// Replaces the page's paths and addresses with those of this cluster.
+fn adapt_examples(page: &mut Page, cluster: &ControlPlane) {
+    let path = |file| cluster.path(file).display().to_string();
+    page.replace("/etc/kubernetes/pki", &path("pki"));
+    page.replace("/etc/kubernetes/admin.conf", &path("conf/super-admin.conf"));
+    page.replace("s3://my-bucket/my-cluster", "backup");
+    page.replace("/root/backup.key", "backup.key");
+    page.replace("/var/tmp/", "");
+
+    page.replace("127.0.0.1", &address(1));
+    for machine in 1..=COUNT {
+        page.replace(&format!("10.0.0.{machine}"), &address(machine));
+    }
+}
+
+/// Creates an empty manifest for each component on each machine.
+fn create_manifests(page: &Page) {
+    for machine in 1..=COUNT {
+        let manifests = page.dir().join(format!("cp{machine}/manifests"));
+        std::fs::create_dir_all(&manifests).expect("a directory");
+
+        for name in COMPONENTS {
+            std::fs::write(manifests.join(format!("{name}.yaml")), "").expect("a file");
+        }
     }
 }
 
@@ -122,6 +144,7 @@ async fn pods(
 ) -> Result<BTreeSet<String>, String> {
     let path = format!("/api/v1/namespaces/{namespace}/pods?labelSelector=app%3D{query}");
     let list = require_success(cluster.api.get(&path).await)?;
+
     let pods = list.body["items"].as_array().into_iter().flatten();
     let alive = pods.filter(|pod| pod["metadata"]["deletionTimestamp"].is_null());
     Ok(alive.map(|pod| pod["metadata"]["uid"].to_string()).collect())
@@ -151,8 +174,10 @@ async fn undo_namespace(cluster: &mut ControlPlane, operator: &mut Operator) -> 
     let deployments = WEB.trim_end_matches("/web");
     require_success(cluster.api.post(deployments, &deployment("web", 3)).await)?;
     cluster.wait_field(WEB, "/status/availableReplicas", &json!(3)).await?;
+
     let before = pods(cluster, "shop", "web").await?;
     let time = operator.wait_saved(cluster).await?;
+
     require_success(cluster.api.delete(SHOP, &Value::Null).await)?;
     require_success(cluster.api.post("/api/v1/namespaces", &namespace("shop-canary")).await)?;
     wait_until_gone(cluster, SHOP).await?;
@@ -164,9 +189,11 @@ async fn undo_namespace(cluster: &mut ControlPlane, operator: &mut Operator) -> 
     if !diff.contains("- \"/registry/namespaces/shop\"\n") {
         return Err(format!("the diff lacks the namespace: {diff}"));
     }
+
     let undo = operator.page.take("nornbackup undo").replace(TIME, &time);
     operator.try_run(&format!("echo y | {undo}"))?;
     operator.move_manifests(cluster);
+
     let check = operator.page.take("kubectl --namespace shop");
     operator.try_run(&check)?;
 
@@ -182,13 +209,16 @@ async fn restore_cluster(
     operator: &mut Operator,
 ) -> Result<(), String> {
     create_deployment(cluster, "kept", 6).await?;
+
     let before = pods(cluster, "default", "kept").await?;
     let time = operator.wait_saved(cluster).await?;
+
     let kept = "/apis/apps/v1/namespaces/default/deployments/kept";
     require_success(cluster.api.delete(kept, &json!({})).await)?;
     create_deployment(cluster, "later", 4).await?;
-    let old = require_success(cluster.api.get("/api/v1/namespaces/default/pods").await)?;
-    let old = old.body["metadata"]["resourceVersion"].as_str().unwrap_or("0").to_owned();
+
+    let list = require_success(cluster.api.get("/api/v1/namespaces/default/pods").await)?;
+    let old_revision = list.body["metadata"]["resourceVersion"].as_str().unwrap_or("0").to_owned();
     operator.wait_saved(cluster).await?;
 
     let build = operator.page.take("nornbackup restore").replace(TIME, &time);
@@ -199,15 +229,18 @@ async fn restore_cluster(
     let recover = operator.page.take("nornutl recover");
     let recover =
         format!("echo yes | {} $(tail -n 1 printed) > output; mv output printed", recover.trim());
+
     operator.try_run("touch printed")?;
     operator.on_every_node(cluster, &recover);
     operator.move_manifests(cluster);
+
     let check = operator.page.take("nornctl endpoint health");
     wait_for("the apiserver", SETTLE_TIMEOUT, async || {
         cluster.restart_exited();
         operator.try_run(&check)
     })
     .await?;
+
     operator.move_manifests(cluster);
     let status = operator.page.take("nornbackup status");
     wait_for("a new timeline", SETTLE_TIMEOUT, async || {
@@ -218,6 +251,7 @@ async fn restore_cluster(
 
     wait_for_garbage_collector(cluster).await?;
     wait_deployment(cluster, "kept", 6).await?;
+
     // The first list is of the apiserver's cache.
     for query in ["&resourceVersion=0", ""] {
         let kept = pods(cluster, "default", &format!("kept{query}")).await?;
@@ -226,18 +260,26 @@ async fn restore_cluster(
             return Err(format!("the pods {before:?} became {kept:?}, with the later {later:?}"));
         }
     }
-    // A client that resumes its watch is told to relist.
-    let path = format!("/api/v1/namespaces/default/pods?watch=1&resourceVersion={old}");
+
+    check_old_watch_is_rejected(cluster, &old_revision).await?;
+
+    scale(cluster, "web", 7).await
+}
+
+/// A client that resumes its watch is told to relist.
+async fn check_old_watch_is_rejected(cluster: &ControlPlane, revision: &str) -> Result<(), String> {
+    let path = format!("/api/v1/namespaces/default/pods?watch=1&resourceVersion={revision}");
     let first = match &mut crate::api::Watch::open(&cluster.access, &path).await {
         Ok(watch) => {
             watch.next().await.map_or_else(String::new, |event| event["object"]["code"].to_string())
         }
         Err(refused) => refused.clone(),
     };
+
     if !first.contains("410") {
         return Err(format!("a watch from before the restore began with {first}"));
     }
-    scale(cluster, "web", 7).await
+    Ok(())
 }
 
 /// Only the member of the first machine is lost, because the one apiserver runs there too.
@@ -254,8 +296,10 @@ async fn replace_first_node(
     // The lost member may have been the leader.
     let members = wait_for("a leader", SETTLE_TIMEOUT, async || operator.try_run(list)).await?;
     let lost = members.lines().find(|line| line.contains(", cp1, ")).ok_or(members.clone())?;
+
     let id = lost.split(',').next().unwrap_or_default();
     operator.try_run(&remove.replace(" ID ", &format!(" {id} ")))?;
+
     // kubeadm's defaults are the files under /etc/kubernetes, and a version that it downloads.
     let config = cluster.path("kubeadm-2.yaml");
     let flags = format!("--config {} --kubeconfig $KUBECONFIG", config.display());
@@ -265,6 +309,7 @@ async fn replace_first_node(
     if !printed.contains("Using certificate key:") || !printed.contains("kubeadm join ") {
         return Err(format!("kubeadm printed no key or no command: {printed}"));
     }
+
     block_in_place(|| cluster.store.join(1));
     operator.page.finish();
 
@@ -275,6 +320,7 @@ async fn replace_first_node(
         is_replaced.then_some(()).ok_or(members)
     })
     .await?;
+
     wait_until_gone(cluster, "/api/v1/nodes/cp1").await?;
     operator.wait_saved(cluster).await.map(drop)
 }

@@ -62,6 +62,7 @@ impl StoreCluster {
         let help = Command::new(&programs.server).arg("--help").output().expect("the server runs");
         let has_key_limit =
             String::from_utf8_lossy(&[help.stdout, help.stderr].concat()).contains(KEY_LIMIT_FLAG);
+
         let mut flags = flags.to_vec();
         if has_key_limit {
             flags.push(format!(
@@ -75,6 +76,7 @@ impl StoreCluster {
                 Program::new(&format!("cp{machine}"), machine, &programs.server, arguments, logs)
             })
             .collect();
+
         let credentials = vec![
             format!("--cacert={}", kubeadm.pki("etcd/ca.crt")),
             format!("--cert={}", kubeadm.pki("etcd/healthcheck-client.crt")),
@@ -104,17 +106,22 @@ impl StoreCluster {
             .collect();
         let endpoints: Vec<String> = others.iter().map(|other| client_url(*other)).collect();
         let endpoints = endpoints.join(",");
+
         let name = format!("cp{machine}");
         let peer = format!("--peer-urls={}", peer_url(machine));
         // The addition is rejected for five seconds after the last membership change.
         self.ctl_until_done(&endpoints, &["member", "add", &name, &peer, "--learner"]);
+
         let mut all = others;
         all.push(machine);
-        let cluster: Vec<String> = all.iter().map(|n| format!("cp{n}={}", peer_url(*n))).collect();
+        let cluster: Vec<String> =
+            all.iter().map(|machine| format!("cp{machine}={}", peer_url(*machine))).collect();
+
         let member = self.member(machine);
         member.set_flag("initial-cluster", &cluster.join(","));
         member.set_flag("initial-cluster-state", "existing");
         member.start();
+
         let id = self.id(&endpoints, machine).expect("the member was just added");
         // The promotion is refused until the learner has caught up.
         self.ctl_until_done(&endpoints, &["member", "promote", &id]);
@@ -128,6 +135,7 @@ impl StoreCluster {
             if output.status.success() {
                 return;
             }
+
             assert!(start.elapsed() < JOIN_TIMEOUT, "{args:?}: {}", output.stderr);
             std::thread::sleep(RETRY_PAUSE);
         }
@@ -150,6 +158,7 @@ impl StoreCluster {
     /// Replaces a machine that lost its disk: removes its member, and adds a new one.
     pub fn replace(&mut self, machine: usize) {
         self.lose(machine);
+
         let other = client_url(machine % machines::COUNT + 1);
         let id = self.id(&other, machine).expect("a member");
         self.ctl_at(&other, &["member", "remove", &id]).ok();
@@ -170,6 +179,7 @@ impl StoreCluster {
             if let Some(machine) = found {
                 return machine;
             }
+
             assert!(start.elapsed() < CTL_TIMEOUT, "the store has no leader");
         }
     }

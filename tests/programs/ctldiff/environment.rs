@@ -26,12 +26,12 @@ impl Environment {
         Self { ports, dir: TempDir::with_prefix("norn-ctldiff-").expect("a directory") }
     }
 
-    pub(crate) fn client_address(&self, i: usize) -> String {
-        self.ports[i].0.address()
+    pub(crate) fn client_address(&self, member: usize) -> String {
+        self.ports[member].0.address()
     }
 
-    pub(crate) fn peer_url(&self, i: usize) -> String {
-        self.ports[i].1.url()
+    pub(crate) fn peer_url(&self, member: usize) -> String {
+        self.ports[member].1.url()
     }
 
     /// Starts the first members and waits until they are ready. The first one is the leader.
@@ -44,12 +44,14 @@ impl Environment {
         let mut setup =
             if nodes == 1 { ServerSetup::single_member() } else { ServerSetup::default() };
         setup.binary.clone_from(binary);
-        setup.flags.extend(flags.iter().map(|f| (*f).to_owned()));
-        let servers = (0..nodes).map(|i| self.prepare(&setup, i)).collect();
+        setup.flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
+
+        let servers = (0..nodes).map(|member| self.prepare(&setup, member)).collect();
         let mut cluster = norn_tests::Cluster::bootstrap(servers);
         for server in &cluster.servers {
             wait_for_storage_version(server).await;
         }
+
         let leader = cluster.leader().await;
         if leader != 0 {
             let clients = cluster.clients();
@@ -60,9 +62,9 @@ impl Environment {
         cluster.servers
     }
 
-    pub(crate) fn prepare(&self, setup: &ServerSetup, i: usize) -> Server {
-        let setup = ServerSetup { name: format!("n{}", i + 1), ..setup.clone() };
-        let (client, peer) = self.ports[i].clone();
+    pub(crate) fn prepare(&self, setup: &ServerSetup, member: usize) -> Server {
+        let setup = ServerSetup { name: format!("n{}", member + 1), ..setup.clone() };
+        let (client, peer) = self.ports[member].clone();
         Server::prepare_at(setup, client, peer)
     }
 }

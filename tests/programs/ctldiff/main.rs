@@ -127,14 +127,16 @@ fn install_sigint_handler() {
 fn main() -> ExitCode {
     install_sigint_handler();
     let options = program::parse_options(USAGE, parse_options);
+
     let cases = SCENARIOS
         .iter()
-        .filter(|s| options.only.as_ref().is_none_or(|only| only == s.name))
-        .flat_map(|s| options.tools.iter().map(move |t| (t, s)));
+        .filter(|scenario| options.only.as_ref().is_none_or(|only| only == scenario.name))
+        .flat_map(|scenario| options.tools.iter().map(move |tools| (tools, scenario)));
     let Counts { compared, differing } =
         diff::compare_all(cases, options.jobs, |(tools, scenario)| {
             compare(&options, tools, scenario)
         });
+
     println!("norn-ctldiff: {compared} outputs compared, {differing} differ");
     program::exit_code(differing == 0 && compared > 0)
 }
@@ -165,9 +167,10 @@ fn compare(options: &Options, tools: &Tools, scenario: &Scenario) -> Counts {
     let mut report = String::new();
     let mut compared = 0;
     let mut differing = 0;
-    for (at, line) in lines.iter().enumerate() {
-        let Some(theirs) = etcd.outputs.get(&at) else { continue };
-        let Some(ours) = norn.outputs.get(&at) else { continue };
+
+    for (position, line) in lines.iter().enumerate() {
+        let Some(theirs) = etcd.outputs.get(&position) else { continue };
+        let Some(ours) = norn.outputs.get(&position) else { continue };
         let theirs = normalize_output(theirs, &etcd, scenario);
         let ours = normalize_output(ours, &norn, scenario);
         compared += 1;
@@ -198,6 +201,7 @@ fn compare(options: &Options, tools: &Tools, scenario: &Scenario) -> Counts {
             report += &format!("{title}: {name} gave up at {failure}\n");
         }
     }
+
     println!("{report}{title}: {compared} outputs, {differing} differ");
     Counts { compared, differing }
 }
@@ -207,6 +211,7 @@ fn parse_options(args: &mut CommandLine) -> Result<Options, UsageError> {
     let utl = args.value::<PathBuf>("--utl")?.filter(|path| path.exists());
     let servers = Servers::parse(args)?;
     let norn_utl = servers.norn.with_file_name("nornutl");
+
     let tool = |text: &String| {
         let invalid = || UsageError::InvalidValue { flag: "--ctl", value: text.clone() };
         let (label, ctl) = text.split_once('=').ok_or_else(invalid)?;
@@ -221,6 +226,7 @@ fn parse_options(args: &mut CommandLine) -> Result<Options, UsageError> {
     if tools.is_empty() {
         return Err(UsageError::MissingFlag("--ctl"));
     }
+
     Ok(Options {
         servers,
         tools,

@@ -60,25 +60,28 @@ pub(crate) struct ScriptLine {
 /// Parses a script. Panics on an invalid line, because the scripts are part of this program.
 pub(crate) fn parse(file: &str, text: &str) -> Vec<ScriptLine> {
     let mut lines: Vec<ScriptLine> = Vec::new();
-    for (i, text) in text.lines().enumerate() {
+
+    for (number, text) in (1..).zip(text.lines()) {
         let text = text.trim_start();
         if text.is_empty() || text.starts_with('#') {
             continue;
         }
-        let bad = || format!("{file}:{}: cannot read {text:?}", i + 1);
+
+        let invalid = || format!("{file}:{number}: cannot read {text:?}");
         if let Some(input) = text.strip_prefix('|') {
-            let last = lines.last_mut().unwrap_or_else(|| panic!("{}", bad()));
+            let last = lines.last_mut().unwrap_or_else(|| panic!("{}", invalid()));
             match &mut last.step {
                 Step::Ctl { stdin, .. } | Step::Until { stdin, .. } => {
                     stdin.push_str(input.strip_prefix(' ').unwrap_or(input));
                     stdin.push('\n');
                 }
-                _ => panic!("{}", bad()),
+                _ => panic!("{}", invalid()),
             }
             continue;
         }
-        let step = parse_step(text).unwrap_or_else(|| panic!("{}", bad()));
-        lines.push(ScriptLine { number: format!("{file}:{}", i + 1), text: text.to_owned(), step });
+
+        let step = parse_step(text).unwrap_or_else(|| panic!("{}", invalid()));
+        lines.push(ScriptLine { number: format!("{file}:{number}"), text: text.to_owned(), step });
     }
     lines
 }
@@ -127,17 +130,19 @@ fn split_words(text: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word = None::<String>;
     let mut quote = None;
-    for c in text.chars() {
+
+    for character in text.chars() {
         match quote {
-            Some(q) if c == q => quote = None,
-            None if c == '\'' || c == '"' => {
-                quote = Some(c);
+            Some(opening) if character == opening => quote = None,
+            None if character == '\'' || character == '"' => {
+                quote = Some(character);
                 word.get_or_insert_default();
             }
-            None if c == ' ' => words.extend(word.take()),
-            _ => word.get_or_insert_default().push(c),
+            None if character == ' ' => words.extend(word.take()),
+            _ => word.get_or_insert_default().push(character),
         }
     }
+
     assert!(quote.is_none(), "a quote stays open: {text}");
     words.extend(word);
     words

@@ -74,11 +74,12 @@ impl<'a> ScriptRunner<'a> {
         let variables = initial_variables(environment, runtime, &servers, nodes);
 
         let setup = servers[0].setup.clone();
-        let data = |(i, server): (usize, &Server)| {
-            (format!("n{}.data", i + 1), server.data_dir().display().to_string())
+        let data_variable = |(member, server): (usize, &Server)| {
+            (format!("n{}.data", member + 1), server.data_dir().display().to_string())
         };
-        let captured = servers.iter().enumerate().map(data).collect();
+        let captured = servers.iter().enumerate().map(data_variable).collect();
         let run = RunResult { outputs: BTreeMap::new(), captured, failure: None };
+
         Self {
             environment,
             tools,
@@ -93,11 +94,11 @@ impl<'a> ScriptRunner<'a> {
     }
 
     pub(crate) fn run(mut self, lines: &[ScriptLine]) -> RunResult {
-        for (at, line) in lines.iter().enumerate() {
+        for (position, line) in lines.iter().enumerate() {
             match self.step(&line.step) {
-                Ok(Some(response)) => {
-                    self.last_stdout.clone_from(&response.stdout);
-                    self.run.outputs.insert(at, response);
+                Ok(Some(output)) => {
+                    self.last_stdout.clone_from(&output.stdout);
+                    self.run.outputs.insert(position, output);
                 }
                 Ok(None) => {}
                 Err(problem) => {
@@ -119,8 +120,8 @@ impl<'a> ScriptRunner<'a> {
             Step::Until { text, words, stdin } => return self.until(text, words, stdin).map(Some),
             Step::Start { name, words } => {
                 let words = self.expand_all(words);
-                let child =
-                    BackgroundCommand::start(self.command(&words)).map_err(|e| e.to_string())?;
+                let child = BackgroundCommand::start(self.command(&words))
+                    .map_err(|error| error.to_string())?;
                 self.background.insert(name.clone(), (words.join(" "), child));
             }
             Step::Feed { name, text } => {
@@ -136,21 +137,8 @@ impl<'a> ScriptRunner<'a> {
                 return self.finish(name).map(Some);
             }
             Step::Wait { name } => return self.finish(name).map(Some),
-            Step::Capture { name, word } => {
-                let value = self.last_stdout.split_whitespace().nth(*word);
-                let value =
-                    value.ok_or_else(|| format!("no word {word} in {:?}", self.last_stdout))?;
-                self.run.captured.push((name.clone(), value.to_owned()));
-                self.variables.insert(name.clone(), value.to_owned());
-            }
-            Step::Revision { name } => {
-                let client = self.servers[0].client();
-                let response =
-                    self.runtime.block_on(client.range(norn_tests::req::get("no such key")));
-                let header = response.map_err(|e| e.to_string())?.header;
-                let revision = header.ok_or("no header")?.revision;
-                self.variables.insert(name.clone(), revision.to_string());
-            }
+            Step::Capture { name, word } => self.capture_word(name, *word)?,
+            Step::Revision { name } => self.capture_revision(name)?,
             Step::Settle => {
                 let clients: Vec<Client> = self.servers.iter().map(Server::client).collect();
                 self.runtime.block_on(wait_until_applied(&clients));
@@ -164,6 +152,27 @@ impl<'a> ScriptRunner<'a> {
         Ok(None)
     }
 
+    /// Sets a variable to a word of the last output.
+    fn capture_word(&mut self, name: &str, word: usize) -> Result<(), String> {
+        let value = self.last_stdout.split_whitespace().nth(word);
+        let value = value.ok_or_else(|| format!("no word {word} in {:?}", self.last_stdout))?;
+
+        self.run.captured.push((name.to_owned(), value.to_owned()));
+        self.variables.insert(name.to_owned(), value.to_owned());
+        Ok(())
+    }
+
+    /// Sets a variable to the current revision.
+    fn capture_revision(&mut self, name: &str) -> Result<(), String> {
+        let client = self.servers[0].client();
+        let response = self.runtime.block_on(client.range(norn_tests::req::get("no such key")));
+        let header = response.map_err(|error| error.to_string())?.header;
+        let revision = header.ok_or("no header")?.revision;
+
+        self.variables.insert(name.to_owned(), revision.to_string());
+        Ok(())
+    }
+
     /// Starts a member that was terminated, or a new one that joins the cluster.
     fn launch(&mut self, name: &str) -> Result<(), String> {
         if let Ok(server) = self.member(name) {
@@ -173,11 +182,11 @@ impl<'a> ScriptRunner<'a> {
         }
 
         let number: usize = name[1..].parse().map_err(|_| "members are n1, n2, ...".to_owned())?;
-        let mut server = self
-            .environment
-            .prepare(&ServerSetup { existing: true, ..self.setup.clone() }, number - 1);
+        let setup = ServerSetup { existing: true, ..self.setup.clone() };
+        let mut server = self.environment.prepare(&setup, number - 1);
+
         let list = self.runtime.block_on(self.servers[0].client().member_list());
-        let list = list.map_err(|e| e.to_string())?.members;
+        let list = list.map_err(|error| error.to_string())?.members;
         let mut members = Vec::new();
         for member in &list {
             // A member has no name until it has started.
@@ -228,13 +237,14 @@ impl<'a> ScriptRunner<'a> {
     fn until(&self, text: &str, words: &[String], stdin: &str) -> Result<CommandOutput, String> {
         let text = self.expand_variables(text);
         let start = Instant::now();
+
         loop {
-            let response = self.ctl(words, stdin)?;
-            if response.stdout.contains(&text) || response.stderr.contains(&text) {
-                return Ok(response);
+            let output = self.ctl(words, stdin)?;
+            if output.stdout.contains(&text) || output.stderr.contains(&text) {
+                return Ok(output);
             }
             if start.elapsed() > TIMEOUT {
-                return Err(format!("never {text:?}: {response:?}"));
+                return Err(format!("never {text:?}: {output:?}"));
             }
         }
     }
@@ -316,7 +326,7 @@ fn clean_env_command(program: &Path) -> Command {
     let mut command = Command::new(program);
     command.env_clear();
     for name in ["PATH", "HOME"] {
-        command.envs(std::env::var_os(name).map(|v| (name, v)));
+        command.envs(std::env::var_os(name).map(|value| (name, value)));
     }
     command
 }
@@ -332,7 +342,7 @@ fn run_command(
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .map_err(|e| format!("{command:?}: {e}"))?;
+        .map_err(|error| format!("{command:?}: {error}"))?;
 
     let mut pipe = child.stdin.take().expect("stdin is piped");
     let stdin = stdin.to_owned();
@@ -342,6 +352,7 @@ fn run_command(
     let output = try_finish(child, TIMEOUT)
         .map_err(|(stdout, stderr)| format!("still runs after {TIMEOUT:?}:\n{stdout}\n{stderr}"))?;
     drop(writer.join());
+
     Ok(CommandOutput {
         command: words.join(" "),
         code: exit_code(output.status),

@@ -57,12 +57,14 @@ const USAGE: &str = "usage: norn-diff --etcd PATH --norn PATH [--seeds A..B] [--
 fn main() -> ExitCode {
     let options = program::parse_options(USAGE, parse_options);
     let runtime = program::runtime();
+
     let Counts { compared, differing } =
         diff::compare_all(options.seeds.clone(), options.jobs, |seed| {
             let (report, differs) = runtime.block_on(run_seed(&options, seed));
             print!("{report}");
             Counts { compared: 1, differing: differs.into() }
         });
+
     let ops = options.ops;
     println!("norn-diff: {compared} seeds of {ops} operations, {differing} with a difference");
     program::exit_code(differing == 0)
@@ -73,22 +75,26 @@ async fn run_seed(options: &Options, seed: u64) -> (String, bool) {
     let generate = if options.proxy { proxied_ops::generate } else { ops::generate };
     let list = generate(seed, options.ops);
     let found = options.compare(&list, options.all).await;
+
     let mut report = String::new();
-    for one in &found {
-        let _ = writeln!(report, "seed {seed}: operation {}: {}", one.at, one.text);
+    for difference in &found {
+        let _ = writeln!(report, "seed {seed}: operation {}: {}", difference.at, difference.text);
     }
+
     let Some(first) = found.into_iter().next() else {
         return (format!("seed {seed}: no difference\n"), false);
     };
     if options.all {
         return (report, true);
     }
+
     let mut prefix = list;
     prefix.truncate(first.at + 1);
-    let (small, last) = shrink::shrink(options, prefix, first).await;
-    let _ = writeln!(report, "seed {seed}: shrunk to {} operations:", small.len());
-    for (i, op) in small.iter().enumerate() {
-        let _ = writeln!(report, "  {i}: {op:?}");
+    let (shrunk, last) = shrink::shrink(options, prefix, first).await;
+
+    let _ = writeln!(report, "seed {seed}: shrunk to {} operations:", shrunk.len());
+    for (position, op) in shrunk.iter().enumerate() {
+        let _ = writeln!(report, "  {position}: {op:?}");
     }
     let _ = writeln!(report, "  at {}: {}\n", last.at, last.text);
     (report, true)

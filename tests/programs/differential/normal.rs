@@ -61,10 +61,10 @@ impl Normalize for TxnResponse {
         self.header.normal();
         for response in &mut self.responses {
             match &mut response.response {
-                Some(Response::ResponseRange(r)) => r.normal(),
-                Some(Response::ResponsePut(r)) => r.normal(),
-                Some(Response::ResponseDeleteRange(r)) => r.normal(),
-                Some(Response::ResponseTxn(r)) => r.normal(),
+                Some(Response::ResponseRange(inner)) => inner.normal(),
+                Some(Response::ResponsePut(inner)) => inner.normal(),
+                Some(Response::ResponseDeleteRange(inner)) => inner.normal(),
+                Some(Response::ResponseTxn(inner)) => inner.normal(),
                 None => {}
             }
         }
@@ -83,14 +83,14 @@ impl Normalize for LeaseTimeToLiveResponse {
 impl Normalize for LeaseLeasesResponse {
     fn normal(&mut self) {
         self.header.normal();
-        self.leases.sort_by_key(|l| l.id);
+        self.leases.sort_by_key(|lease| lease.id);
     }
 }
 
 impl Normalize for AlarmResponse {
     fn normal(&mut self) {
         self.header.normal();
-        self.alarms.sort_by_key(|a| (a.member_id, a.alarm));
+        self.alarms.sort_by_key(|alarm| (alarm.member_id, alarm.alarm));
     }
 }
 
@@ -99,13 +99,16 @@ impl Normalize for StatusResponse {
         self.header.normal();
         self.leader = u64::from(self.leader != 0);
         self.raft_term = u64::from(self.raft_term != 0);
+
         // Norn reports an earlier patch release, as documented.
         self.version.truncate(self.version.rfind('.').unwrap_or(0));
+
         // Sizes and raft's indexes may differ.
         self.db_size = 0;
         self.db_size_in_use = 0;
         self.raft_index = 0;
         self.raft_applied_index = 0;
+
         // Protobuf's text format varies its spaces on purpose.
         for error in &mut self.errors {
             *error = error.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -126,6 +129,7 @@ fn normalize_members(members: &mut [Member]) {
             }
         }
     }
+
     members.sort_by_key(|member| (member.is_learner, member.name.clone()));
 }
 

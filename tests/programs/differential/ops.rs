@@ -67,6 +67,7 @@ impl fmt::Debug for Range {
         if self.revision != Rev::Exactly(0) {
             write!(f, " revision {:?}", self.revision)?;
         }
+
         for (name, value) in
             [("limit", self.limit), ("order", self.order.into()), ("target", self.target.into())]
         {
@@ -74,6 +75,7 @@ impl fmt::Debug for Range {
                 write!(f, " {name} {value}")?;
             }
         }
+
         for (name, value) in [
             ("serializable", self.serializable),
             ("keys_only", self.keys_only),
@@ -83,6 +85,7 @@ impl fmt::Debug for Range {
                 write!(f, " {name}")?;
             }
         }
+
         if self.filters != [Rev::Exactly(0); 4] {
             write!(f, " mod and create filters {:?}", self.filters)?;
         }
@@ -236,30 +239,33 @@ impl Op {
 impl Txn {
     fn shrink_candidates(&self) -> Vec<Self> {
         let mut all = Vec::new();
+
         // Halves of long lists are removed first.
         for part in [Self::compares_without, Self::success_without, Self::failure_without] {
             for (from, to) in [(0, 64), (64, 129), (1, 129)] {
                 all.extend(part(self, from, to));
             }
-            for at in 0..8 {
-                all.extend(part(self, at, at + 1));
+            for index in 0..8 {
+                all.extend(part(self, index, index + 1));
             }
         }
-        for (at, op) in self.success.iter().enumerate().take(8) {
+
+        for (index, op) in self.success.iter().enumerate().take(8) {
             let TxnOp::Txn(inner) = op else { continue };
             all.push(*inner.clone());
             for inner in inner.shrink_candidates() {
                 let mut txn = self.clone();
-                txn.success[at] = TxnOp::Txn(Box::new(inner));
+                txn.success[index] = TxnOp::Txn(Box::new(inner));
                 all.push(txn);
             }
         }
-        for (at, op) in self.failure.iter().enumerate().take(8) {
+
+        for (index, op) in self.failure.iter().enumerate().take(8) {
             let TxnOp::Txn(inner) = op else { continue };
             all.push(*inner.clone());
             for inner in inner.shrink_candidates() {
                 let mut txn = self.clone();
-                txn.failure[at] = TxnOp::Txn(Box::new(inner));
+                txn.failure[index] = TxnOp::Txn(Box::new(inner));
                 all.push(txn);
             }
         }
@@ -312,6 +318,7 @@ impl OpGenerator {
             self.alarm = None;
             return Op::Alarm { action: 2, member, alarm };
         }
+
         match self.rng.below(1000) {
             0..260 => Op::Put(self.put()),
             260..430 => Op::Range(self.range()),
@@ -357,9 +364,10 @@ impl OpGenerator {
             0..4 => (key, DebugBytes(Vec::new())),
             4..7 => {
                 let width = self.rng.between(-1, 9);
-                let n = self.rng.below(KEYS) as i64;
-                let to = |n: i64| DebugBytes(format!("k{:02}", n.max(0)).into_bytes());
-                (to(n), to(n + width))
+                let first = self.rng.below(KEYS) as i64;
+                let key_of =
+                    |number: i64| DebugBytes(format!("k{:02}", number.max(0)).into_bytes());
+                (key_of(first), key_of(first + width))
             }
             7 => (DebugBytes(b"k".to_vec()), DebugBytes(b"l".to_vec())),
             8 => (key, DebugBytes(vec![0])),
@@ -374,7 +382,7 @@ impl OpGenerator {
             2 => (0..=255).collect(),
             // A length around the limit for requests.
             3 if self.rng.chance(1) => vec![b'y'; 1_572_700 + self.rng.below(200) as usize],
-            n => format!("v{n}-{}", self.rng.below(4)).into_bytes(),
+            number => format!("v{number}-{}", self.rng.below(4)).into_bytes(),
         })
     }
 
@@ -420,19 +428,11 @@ impl OpGenerator {
             count_only: self.rng.chance(10),
             filters: [Rev::Exactly(0); 4],
         };
+
         if self.rng.chance(30) {
-            range.order = self.rng.between(0, 2) as i32;
-            // Other targets are used only for few keys, because etcd's sort is not stable for many.
-            let few = range.end.0.is_empty() || (range.end.0.len() == 3 && range.key.0.len() == 3);
-            if few {
-                range.target = self.rng.between(0, 4) as i32;
-            }
-            if self.rng.chance(5) {
-                range.order = *self.rng.pick(&[3, -1]);
-            } else if self.rng.chance(5) {
-                range.target = *self.rng.pick(&[5, -1]);
-            }
+            self.draw_sort(&mut range);
         }
+
         if self.rng.chance(15) {
             let which = self.rng.below(4) as usize;
             range.filters[which] = self.revision();
@@ -444,6 +444,24 @@ impl OpGenerator {
         range
     }
 
+    /// Draws the sort order and its target. A few are invalid.
+    fn draw_sort(&mut self, range: &mut Range) {
+        range.order = self.rng.between(0, 2) as i32;
+
+        // Other targets are used only for few keys, because etcd's sort is not stable for many.
+        let has_few_keys =
+            range.end.0.is_empty() || (range.end.0.len() == 3 && range.key.0.len() == 3);
+        if has_few_keys {
+            range.target = self.rng.between(0, 4) as i32;
+        }
+
+        if self.rng.chance(5) {
+            range.order = *self.rng.pick(&[3, -1]);
+        } else if self.rng.chance(5) {
+            range.target = *self.rng.pick(&[5, -1]);
+        }
+    }
+
     fn put(&mut self) -> Put {
         let mut put = Put {
             key: self.key(),
@@ -453,6 +471,7 @@ impl OpGenerator {
             ignore_value: self.rng.chance(10),
             ignore_lease: self.rng.chance(10),
         };
+
         if put.ignore_value && self.rng.chance(80) {
             put.value.0.clear();
         }
@@ -473,6 +492,7 @@ impl OpGenerator {
         } else {
             (self.key(), DebugBytes(Vec::new()))
         };
+
         let target = self.rng.between(0, 4) as i32;
         let mut wanted = match target {
             0 => CompareOperand::Version(self.rng.between(-1, 4)),
@@ -481,50 +501,55 @@ impl OpGenerator {
             3 => CompareOperand::Value(self.value()),
             _ => CompareOperand::Lease(self.lease()),
         };
+
         if self.rng.chance(4) {
             wanted = CompareOperand::Missing;
         } else if self.rng.chance(4) {
             wanted = CompareOperand::Version(1);
         }
+
         let result = if self.rng.chance(2) { 7 } else { self.rng.between(0, 3) as i32 };
-        Compare { key, end, result, target: if self.rng.chance(2) { 9 } else { target }, wanted }
+        let target = if self.rng.chance(2) { 9 } else { target };
+        Compare { key, end, result, target, wanted }
     }
 
     fn txn(&mut self, depth: u64) -> Txn {
         // A transaction has either puts or deletions from a key on. The top of this file says why.
-        let puts = self.rng.chance(75);
-        self.txn_tree(depth, puts)
+        let has_puts = self.rng.chance(75);
+        self.txn_tree(depth, has_puts)
     }
 
-    fn txn_tree(&mut self, depth: u64, puts: bool) -> Txn {
+    fn txn_tree(&mut self, depth: u64, has_puts: bool) -> Txn {
         let count = if self.rng.chance(2) { 129 } else { self.rng.below(3) };
         let compares = (0..count).map(|_| self.compare()).collect();
+
         let read_only = self.rng.chance(15);
         let mut branch = || {
             let count = if self.rng.chance(1) { 129 } else { self.rng.below(5) };
-            (0..count).map(|_| self.txn_op(depth, puts, read_only)).collect()
+            (0..count).map(|_| self.txn_op(depth, has_puts, read_only)).collect()
         };
         let success = branch();
         let failure = branch();
         Txn { compares, success, failure }
     }
 
-    fn txn_op(&mut self, depth: u64, puts: bool, read_only: bool) -> TxnOp {
+    fn txn_op(&mut self, depth: u64, has_puts: bool, read_only: bool) -> TxnOp {
         if read_only {
             return TxnOp::Range(self.range());
         }
+
         match self.rng.below(100) {
             0 if self.rng.chance(30) => TxnOp::Nothing,
-            0..45 if puts => TxnOp::Put(self.put()),
+            0..45 if has_puts => TxnOp::Put(self.put()),
             0..75 => TxnOp::Range(self.range()),
             75..90 => {
                 let mut delete = self.delete();
-                if puts && delete.end.0 == [0] {
+                if has_puts && delete.end.0 == [0] {
                     delete.end = DebugBytes(b"l".to_vec());
                 }
                 TxnOp::Delete(delete)
             }
-            _ if depth < 3 => TxnOp::Txn(Box::new(self.txn_tree(depth + 1, puts))),
+            _ if depth < 3 => TxnOp::Txn(Box::new(self.txn_tree(depth + 1, has_puts))),
             _ => TxnOp::Range(self.range()),
         }
     }
@@ -533,6 +558,7 @@ impl OpGenerator {
         let member = *self.rng.pick(&[0, 1, 7]);
         let alarm = self.rng.between(0, 2) as i32;
         let action = self.rng.between(0, 2) as i32;
+
         if action == 1 && alarm != 0 {
             if let Some((member, alarm)) = self.alarm.take() {
                 return Op::Alarm { action: 2, member, alarm };
@@ -552,6 +578,7 @@ impl OpGenerator {
             3 => vec![5],
             _ => vec![],
         };
+
         Watch {
             stream: self.stream(),
             key,

@@ -39,6 +39,7 @@ impl ServerUnderTest {
         let mut server = Server::prepare(ServerSetup::with_binary(binary).with_short_timeouts());
         server.launch();
         server.wait_ready();
+
         let client = server.client();
         let streams = (0..STREAMS).map(|_| RecordedWatchStream::new(client.open_watch())).collect();
         Self { server, client, streams, added: 0 }
@@ -56,9 +57,9 @@ pub(crate) struct ReachedRevisions {
 impl ReachedRevisions {
     pub(crate) fn resolve(&self, revision: Rev) -> i64 {
         match revision {
-            Rev::Exactly(n) => n,
-            Rev::Now(n) => self.revision + n,
-            Rev::Compacted(n) => self.compacted + n,
+            Rev::Exactly(revision) => revision,
+            Rev::Now(offset) => self.revision + offset,
+            Rev::Compacted(offset) => self.compacted + offset,
         }
     }
 }
@@ -168,17 +169,17 @@ async fn watchers_differ(
         if start.elapsed() > WATCH_TIMEOUT {
             return Some(first_difference(&received));
         }
+
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
 async fn cancel_compacted(sides: &mut [ServerUnderTest; 2], received: &[Received]) {
-    for (i, stream) in received.iter().enumerate() {
+    for (index, stream) in received.iter().enumerate() {
         for watch_id in RecordedWatchStream::compacted(stream) {
             for side in sides.iter_mut() {
                 let cancel = RequestUnion::CancelRequest(WatchCancelRequest { watch_id });
-                side.streams[i].send(cancel).await;
-                flush_stream(&mut side.streams[i]).await;
+                send_and_flush(&mut side.streams[index], cancel).await;
             }
         }
     }
@@ -192,18 +193,19 @@ pub(crate) fn first_difference(received: &[Vec<Received>]) -> String {
             let none = Vec::new();
             let theirs = theirs.get(&id).unwrap_or(&none);
             let ours = ours.get(&id).unwrap_or(&none);
-            let same = theirs.iter().zip(ours).take_while(|(a, b)| a == b).count();
-            if same == theirs.len() && same == ours.len() {
+            let common = theirs.iter().zip(ours).take_while(|(one, other)| one == other).count();
+            if common == theirs.len() && common == ours.len() {
                 continue;
             }
 
-            let at = |list: &[String]| list.get(same).cloned().unwrap_or("(nothing)".to_owned());
+            let first_other_line =
+                |list: &[String]| list.get(common).cloned().unwrap_or("(nothing)".to_owned());
             return format!(
-                "stream {stream} watch {id}: line {same} of {} and {}\n    etcd: {}\n    norn: {}",
+                "stream {stream} watch {id}: line {common} of {} and {}\n    etcd: {}\n    norn: {}",
                 theirs.len(),
                 ours.len(),
-                at(theirs),
-                at(ours)
+                first_other_line(theirs),
+                first_other_line(ours)
             );
         }
     }
@@ -313,18 +315,21 @@ async fn apply(side: &mut ServerUnderTest, op: &Op, reached: &ReachedRevisions) 
             OpResult::from_text(side.streams[watch.stream].create(request).await)
         }
         Op::CancelWatch { stream, id } => {
-            let cancel = WatchCancelRequest { watch_id: *id };
-            side.streams[*stream].send(RequestUnion::CancelRequest(cancel)).await;
-            flush_stream(&mut side.streams[*stream]).await;
+            let request = RequestUnion::CancelRequest(WatchCancelRequest { watch_id: *id });
+            send_and_flush(&mut side.streams[*stream], request).await;
             OpResult::from_text(String::new())
         }
         Op::Progress { stream } => {
             let request = RequestUnion::ProgressRequest(WatchProgressRequest {});
-            side.streams[*stream].send(request).await;
-            flush_stream(&mut side.streams[*stream]).await;
+            send_and_flush(&mut side.streams[*stream], request).await;
             OpResult::from_text(String::new())
         }
     }
+}
+
+async fn send_and_flush(stream: &mut RecordedWatchStream, request: RequestUnion) {
+    stream.send(request).await;
+    flush_stream(stream).await;
 }
 
 /// Waits until the server has handled all requests on a stream. Some requests have no response, so
@@ -356,15 +361,16 @@ async fn merged_range_stream(client: &Client, request: RangeRequest) -> OpResult
     let mut merged = RangeResponse::default();
     let last = chunks.len().saturating_sub(1);
     let mut broken = String::new();
-    for (i, chunk) in chunks.into_iter().enumerate() {
+
+    for (index, chunk) in chunks.into_iter().enumerate() {
         let Some(part) = chunk.range_response else {
             broken.push_str("a chunk without content; ");
             continue;
         };
-        if i < last && (part.header.is_some() || part.more || part.count != 0) {
+        if index < last && (part.header.is_some() || part.more || part.count != 0) {
             broken.push_str("an early chunk with a header, more or count; ");
         }
-        if i == last {
+        if index == last {
             merged.header = part.header;
             merged.more = part.more;
             merged.count = part.count;
@@ -377,7 +383,8 @@ async fn merged_range_stream(client: &Client, request: RangeRequest) -> OpResult
 }
 
 pub(crate) fn range_request(range: &ops::Range, reached: &ReachedRevisions) -> RangeRequest {
-    let [min_mod, max_mod, min_create, max_create] = range.filters.map(|r| reached.resolve(r));
+    let [min_mod, max_mod, min_create, max_create] =
+        range.filters.map(|filter| reached.resolve(filter));
     RangeRequest {
         key: req::bytes(&range.key),
         range_end: req::bytes(&range.end),
@@ -417,7 +424,7 @@ pub(crate) fn delete_request(delete: &ops::Delete) -> DeleteRangeRequest {
 pub(crate) fn txn_request(txn: &ops::Txn, reached: &ReachedRevisions) -> TxnRequest {
     let branch = |list: &[TxnOp]| list.iter().map(|op| txn_op(op, reached)).collect();
     TxnRequest {
-        compare: txn.compares.iter().map(|c| compare_request(c, reached)).collect(),
+        compare: txn.compares.iter().map(|compare| compare_request(compare, reached)).collect(),
         success: branch(&txn.success),
         failure: branch(&txn.failure),
     }
@@ -435,10 +442,12 @@ fn txn_op(op: &TxnOp, reached: &ReachedRevisions) -> RequestOp {
 
 fn compare_request(compare: &ops::Compare, reached: &ReachedRevisions) -> Compare {
     let target_union = match &compare.wanted {
-        CompareOperand::Version(n) => Some(TargetUnion::Version(*n)),
-        CompareOperand::Create(r) => Some(TargetUnion::CreateRevision(reached.resolve(*r))),
-        CompareOperand::Mod(r) => Some(TargetUnion::ModRevision(reached.resolve(*r))),
-        CompareOperand::Value(v) => Some(TargetUnion::Value(req::bytes(v))),
+        CompareOperand::Version(version) => Some(TargetUnion::Version(*version)),
+        CompareOperand::Create(revision) => {
+            Some(TargetUnion::CreateRevision(reached.resolve(*revision)))
+        }
+        CompareOperand::Mod(revision) => Some(TargetUnion::ModRevision(reached.resolve(*revision))),
+        CompareOperand::Value(value) => Some(TargetUnion::Value(req::bytes(value))),
         CompareOperand::Lease(id) => Some(TargetUnion::Lease(*id)),
         CompareOperand::Missing => None,
     };

@@ -50,8 +50,9 @@ impl Drop for Token {
 impl Token {
     async fn new(proxy: &Client, member: &Client, name: &str) -> Token {
         let request = AuthenticateRequest { name: name.to_owned(), password: name.to_owned() };
-        let text =
-            proxy.auth.clone().authenticate(request).await.expect("a token").into_inner().token;
+        let response = proxy.auth.clone().authenticate(request).await;
+        let text = response.expect("a token").into_inner().token;
+
         let mut member = member.maintenance.clone();
         let token = text.clone();
         let keeper = tokio::spawn(async move {
@@ -60,6 +61,7 @@ impl Token {
                 drop(member.status(with_token(Some(&token), StatusRequest {})).await);
             }
         });
+
         Token { text, keeper }
     }
 }
@@ -95,6 +97,7 @@ impl Side {
 
         let mut first_watch = proxy.open_watch_as(Some(&root.text));
         first_watch.create(req::watch("first")).await;
+
         Side {
             _processes: (forwarder, server),
             member,
@@ -123,8 +126,9 @@ impl Side {
 async fn enable_auth(client: &Client) -> Result<(), Status> {
     let mut auth = client.auth.clone();
     for name in ["root", "alice"] {
-        let password = name.to_owned();
         let name = name.to_owned();
+        let password = name.clone();
+
         auth.role_add(AuthRoleAddRequest { name: name.clone() }).await?;
         let user = AuthUserAddRequest { name: name.clone(), password, ..Default::default() };
         auth.user_add(user).await?;
@@ -152,6 +156,7 @@ struct Run {
 pub(crate) async fn run(etcd: &Path, norn: &Path, list: &[Op], all: bool) -> Vec<Difference> {
     let etcd = Side::start(etcd).await;
     let norn = Side::start(norn).await;
+
     let reached = ReachedRevisions { revision: 1, compacted: 0 };
     let mut run = Run { etcd, norn, streams: Default::default(), caller: User::Root, reached };
     for stream in 0..STREAMS {
@@ -205,17 +210,8 @@ impl Run {
     async fn apply(&mut self, op: &Op) -> [String; 2] {
         match op {
             Op::Auth(change) => return self.change_auth(*change).await,
-            Op::Watch(watch) => {
-                let request = pair::watch_request(watch, &self.reached);
-                let mut results = Vec::new();
-                for streams in &mut self.streams {
-                    let response = streams[watch.stream].try_create(request.clone()).await;
-                    results.push(render_created(response));
-                }
-                let [of_proxy, ours, of_member] = results.try_into().expect("three streams");
-                // etcd's proxy gives no reason for refusing an empty range.
-                return [if of_proxy == render_refusal("") { of_member } else { of_proxy }, ours];
-            }
+            Op::Watch(watch) => return self.create_watch(watch).await,
+
             Op::CancelWatch { stream, id } => {
                 self.cancel(*stream, *id).await;
                 return Default::default();
@@ -237,12 +233,28 @@ impl Run {
         {
             reached.compacted = reached.resolve(*revision);
         }
+
         let status = with_token(etcd.token(User::Root), StatusRequest {});
         let status = etcd.member.maintenance.clone().status(status).await.expect("etcd's status");
         reached.revision = status.into_inner().header.unwrap_or_default().revision;
 
         [theirs, ours]
             .map(|result| result.unwrap_or_else(|status| render_refusal(status.message())))
+    }
+
+    async fn create_watch(&mut self, watch: &crate::ops::Watch) -> [String; 2] {
+        let request = pair::watch_request(watch, &self.reached);
+
+        let mut results = Vec::new();
+        for streams in &mut self.streams {
+            let response = streams[watch.stream].try_create(request.clone()).await;
+            results.push(render_created(response));
+        }
+        let [of_proxy, ours, of_member] = results.try_into().expect("three streams");
+
+        // etcd's proxy gives no reason for refusing an empty range.
+        let theirs = if of_proxy == render_refusal("") { of_member } else { of_proxy };
+        [theirs, ours]
     }
 
     async fn change_auth(&mut self, change: AuthChange) -> [String; 2] {
@@ -254,15 +266,17 @@ impl Run {
                     side.alice.keeper.abort();
                     side.older.clear();
                 }
+
                 // Checking a token would renew it.
                 sleep(TOKEN_TTL + EXPIRY_DELAY).await;
             }
             AuthChange::LogIn { stream } => {
                 for side in [&mut self.etcd, &mut self.norn] {
-                    let new = Token::new(&side.proxy, &side.member, "alice").await;
+                    let token = Token::new(&side.proxy, &side.member, "alice").await;
                     // Her other streams still use the old token, which must not expire by chance.
-                    side.older.push(std::mem::replace(&mut side.alice, new));
+                    side.older.push(std::mem::replace(&mut side.alice, token));
                 }
+
                 let opened = self.open_streams(stream);
                 for (streams, opened) in self.streams.iter_mut().zip(opened) {
                     streams[stream] = opened;
@@ -274,6 +288,7 @@ impl Run {
                     let root = side.token(User::Root);
                     let name = "alice".to_owned();
                     let role = "alice".to_owned();
+
                     let error = if is_granted {
                         let request = AuthUserGrantRoleRequest { user: name, role };
                         auth.user_grant_role(with_token(root, request)).await.err()
@@ -281,6 +296,7 @@ impl Run {
                         let request = AuthUserRevokeRoleRequest { name, role };
                         auth.user_revoke_role(with_token(root, request)).await.err()
                     };
+
                     *result =
                         error.map(|status| render_refusal(status.message())).unwrap_or_default();
                 }
@@ -291,9 +307,8 @@ impl Run {
 
     async fn cancel(&mut self, stream: usize, watch_id: i64) {
         for streams in &mut self.streams {
-            streams[stream]
-                .send(RequestUnion::CancelRequest(WatchCancelRequest { watch_id }))
-                .await;
+            let request = RequestUnion::CancelRequest(WatchCancelRequest { watch_id });
+            streams[stream].send(request).await;
             pair::flush_stream(&mut streams[stream]).await;
         }
     }
@@ -319,6 +334,7 @@ impl Run {
                 let note = if of_proxy == ours { " (etcd's proxy agrees with Norn's)" } else { "" };
                 return Some(pair::first_difference(&[of_member, ours]) + note);
             }
+
             sleep(Duration::from_millis(5)).await;
         }
     }

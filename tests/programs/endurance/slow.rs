@@ -33,10 +33,12 @@ pub(crate) fn run(server: &Path, time: Duration, uses_proxy: bool) -> ExitCode {
     let dir = tempfile::tempdir().expect("a directory");
     let key = dir.path().join("jwt.key");
     std::fs::write(&key, "a secret for this test cluster only").expect("a writable directory");
+
     // A JWT expires even while it is in use, unlike a simple token.
     let tokens = format!("jwt,sign-method=HS256,priv-key={},ttl={TOKEN_TTL}", key.display());
     let setup = ServerSetup::with_binary(server).flag(format!("--auth-token={tokens}"));
     let mut cluster = Cluster::start_with(3, &setup.flag("--bcrypt-cost=4"));
+
     let runtime = program::runtime();
     runtime.block_on(prepare(&cluster)).expect("a healthy cluster");
 
@@ -45,6 +47,7 @@ pub(crate) fn run(server: &Path, time: Duration, uses_proxy: bool) -> ExitCode {
     let link_to = |target: &str| {
         Relay::start(target, Link { delay, ..Default::default() }).expect("a free port")
     };
+
     let to_members: Vec<Relay> =
         cluster.servers.iter().map(|server| link_to(&server.client_address())).collect();
     let mut proxy = uses_proxy.then(|| start_proxy(server, &to_members, dir.path()));
@@ -55,6 +58,7 @@ pub(crate) fn run(server: &Path, time: Duration, uses_proxy: bool) -> ExitCode {
 
     let finished =
         runtime.block_on(async { timeout(time + 2 * TIMEOUT, endure(&hops, time)).await });
+
     let mut problems = finished.unwrap_or_else(|_| vec!["the workload is stuck".to_owned()]);
     problems.extend(cluster.problems());
     if let Some(status) = proxy.as_mut().and_then(Forwarder::exit_status) {
@@ -69,6 +73,7 @@ async fn prepare(cluster: &Cluster) -> Result<(), Error> {
     for _ in 0..BULK_VALUES {
         client.put(BULK_KEY, vec![7; BULK_BYTES]).await?;
     }
+
     client.add_user("root", "secret").await?;
     client.add_role("root").await?;
     client.grant_role("root", "root").await?;
@@ -79,8 +84,10 @@ async fn prepare(cluster: &Cluster) -> Result<(), Error> {
 async fn endure(hops: &[Vec<Relay>], time: Duration) -> Vec<String> {
     let client = Options::new(addresses(&hops[0]).as_str()).user("root", "secret").client();
     let client = client.expect("endpoints");
+
     let workload = Workload::start(&client, WATCHES, WRITERS).await;
     let (is_good, resets) = tokio::join!(workload.run(time), stall_and_reset(&client, hops, time));
+
     let mut problems = Vec::new();
     if !is_good {
         problems.push("a lock, watch or lease has failed".to_owned());
@@ -102,13 +109,16 @@ async fn stall_and_reset(
     let until = Instant::now() + time;
     let stall = STALL.min(time / 2);
     let mut resets = 0;
+
     while Instant::now() + stall < until {
         let open = |_| client.watch(BULK_KEY).start_revision(1).into_future();
         let opening: JoinSet<_> = (0..STALLED_WATCHES).map(open).collect();
         let mut watches = opening.join_all().await.into_iter().collect::<Result<Vec<_>, _>>()?;
+
         sleep(stall).await;
         hops[resets % hops.len()].iter().for_each(Relay::close_connections);
         resets += 1;
+
         let versions = timeout(TIMEOUT, read_history(&mut watches[0])).await??;
         if !versions.iter().copied().eq(1..=BULK_VALUES) {
             return Err(format!("received the versions {versions:?}").into());

@@ -53,23 +53,28 @@ impl Workload {
         let client = client.without_timeout();
         let held = (0..2 * LOCKS).map(|_| AtomicUsize::new(0)).collect();
         let stats = Arc::new(Stats { held, ..Stats::default() });
+
         for index in 0..2 * LOCKS {
             // The first task holds the lock for the whole time, and the second must not get it.
             for _ in 0..2 {
                 tokio::spawn(hold(client.clone(), Arc::clone(&stats), index));
             }
         }
+
         let keys_of =
             |writer| (writer..watches).step_by(writers).map(|key| format!("steady/{key}"));
         let keys: Vec<Vec<String>> = (0..writers).map(|writer| keys_of(writer).collect()).collect();
+
         let watching: JoinSet<()> = keys
             .iter()
             .map(|keys| start_watches(client.clone(), Arc::clone(&stats), keys.clone()))
             .collect();
         let leases: JoinSet<_> =
             (0..LEASES).map(|index| keep_lease(client.clone(), index)).collect();
+
         let _ = watching.join_all().await;
         let leases = leases.join_all().await;
+
         while stats.taken.load(SeqCst) < 2 * LOCKS {
             sleep(PAUSE).await;
         }
@@ -79,27 +84,30 @@ impl Workload {
     /// Writes the watched keys for this long. Prints a report, and returns whether all was well.
     pub(crate) async fn run(self, time: Duration) -> bool {
         let Workload { client, stats, keys, leases } = self;
+
         let until = Instant::now() + time;
         let writers: JoinSet<usize> = keys
             .into_iter()
             .map(|keys| write_rounds(client.clone(), Arc::clone(&stats), keys, until))
             .collect();
-        let all: usize = writers.join_all().await.into_iter().sum();
+        let writes: usize = writers.join_all().await.into_iter().sum();
+
         let all_delivered = async {
-            while stats.events.load(SeqCst) < all {
+            while stats.events.load(SeqCst) < writes {
                 sleep(PAUSE).await;
             }
         };
         let missing = if timeout(TTL, all_delivered).await.is_err() {
-            all - stats.events.load(SeqCst)
+            writes - stats.events.load(SeqCst)
         } else {
             0
         };
+
         stats.is_over.store(true, SeqCst);
-        let remaining =
-            client.range(norn_client::prefix("leased/")).await.expect("a response").count;
-        stats.leases_ended.store(leases.len() - remaining as usize, SeqCst);
-        report(&stats, all, missing)
+        let leased = client.range(norn_client::prefix("leased/")).await.expect("a response");
+        stats.leases_ended.store(leases.len() - leased.count as usize, SeqCst);
+
+        report(&stats, writes, missing)
     }
 }
 
@@ -140,20 +148,21 @@ async fn write_rounds(
     keys.len() * round
 }
 
-fn report(stats: &Stats, all: usize, missing: usize) -> bool {
-    let of = |count: &AtomicUsize| count.load(SeqCst);
-    println!("locks and elections: {} lost, {} held twice", of(&stats.lost), of(&stats.twice));
+fn report(stats: &Stats, writes: usize, missing: usize) -> bool {
+    let load = |count: &AtomicUsize| count.load(SeqCst);
+    println!("locks and elections: {} lost, {} held twice", load(&stats.lost), load(&stats.twice));
     println!(
-        "watches: {} of {all} events received, {missing} missing, {} out of order or repeated, {} watches ended",
-        of(&stats.events),
-        of(&stats.gaps),
-        of(&stats.ended)
+        "watches: {} of {writes} events received, {missing} missing, {} out of order or repeated, {} watches ended",
+        load(&stats.events),
+        load(&stats.gaps),
+        load(&stats.ended)
     );
-    println!("leases: {} of {LEASES} ended", of(&stats.leases_ended));
-    println!("writes with an unknown outcome: {}", of(&stats.unknown));
+    println!("leases: {} of {LEASES} ended", load(&stats.leases_ended));
+    println!("writes with an unknown outcome: {}", load(&stats.unknown));
+
     let faults =
         [&stats.lost, &stats.twice, &stats.gaps, &stats.ended, &stats.leases_ended, &stats.unknown];
-    missing == 0 && faults.iter().all(|count| of(count) == 0)
+    missing == 0 && faults.iter().all(|count| load(count) == 0)
 }
 
 async fn hold(client: Client, stats: Arc<Stats>, index: usize) {
@@ -170,21 +179,23 @@ async fn hold(client: Client, stats: Arc<Stats>, index: usize) {
 
 /// Takes a lock, or wins an election, and keeps it until it is lost.
 async fn hold_once(session: &Session, stats: &Stats, index: usize) -> Result<(), Error> {
-    let took = || {
+    let count_acquisition = || {
         stats.taken.fetch_add(1, SeqCst);
         if stats.held[index].fetch_add(1, SeqCst) > 0 {
             stats.twice.fetch_add(1, SeqCst);
         }
     };
+
     if index < LOCKS {
         let lock = session.lock(format!("lock/{index}")).await?;
-        took();
+        count_acquisition();
         lock.lost().await;
     } else {
         let leadership = session.campaign(format!("election/{index}"), "").await?;
-        took();
+        count_acquisition();
         leadership.lost().await;
     }
+
     stats.held[index].fetch_sub(1, SeqCst);
     Ok(())
 }

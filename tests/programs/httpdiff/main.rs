@@ -45,18 +45,22 @@ const PRINTED_MAX: usize = 40;
 fn main() -> ExitCode {
     let options = program::parse_options(USAGE, parse_options);
     let missing = Mutex::new(Vec::new());
+
     let Counts { compared, differing } = diff::compare_all(options.seeds.clone(), 1, |seed| {
         let etcd = start(&options.servers.etcd);
         let norn = start(&options.servers.norn);
         let counts = compare(seed, options.requests, [&etcd, &norn]);
+
         *missing.lock().expect("no panic") =
             metrics::missing_metrics(&etcd.client_address(), &norn.client_address());
         counts
     });
+
     let missing = missing.into_inner().expect("no panic");
     for name in &missing {
         println!("norn has no metric {name}");
     }
+
     println!(
         "norn-httpdiff: {compared} requests, {differing} with different responses, {} metrics lacking",
         missing.len()
@@ -69,14 +73,17 @@ fn compare(seed: u64, count: usize, servers: [&Server; 2]) -> Counts {
     let mut rng = Rng::new(seed);
     let generated = (0..count).map(|_| requests::random_request(&mut rng));
     let mut counts = Counts::default();
-    for (at, request) in requests::fixed_requests().into_iter().chain(generated).enumerate() {
+
+    for (position, request) in requests::fixed_requests().into_iter().chain(generated).enumerate() {
         counts.compared += 1;
         let [etcd, norn] =
             servers.map(|server| normal::normalize_response(&request, &send(server, &request)));
         if etcd != norn {
             counts.differing += 1;
             if counts.differing <= PRINTED_MAX {
-                println!("seed {seed}: request {at}: {request}\n  etcd: {etcd}\n  norn: {norn}");
+                println!(
+                    "seed {seed}: request {position}: {request}\n  etcd: {etcd}\n  norn: {norn}"
+                );
             }
         }
     }
@@ -89,6 +96,7 @@ fn start(binary: &Path) -> Server {
         binary: binary.to_owned(),
         ..ServerSetup::single_member()
     });
+
     until("the versions", VERSIONS_TIMEOUT, || {
         let version = get(&server.client_address(), "/version").json();
         (version["etcdcluster"] == "3.7.0" && version["storage"] == "3.7.0").then_some(())
@@ -98,7 +106,7 @@ fn start(binary: &Path) -> Server {
 
 fn send(server: &Server, request: &TestRequest) -> HttpResponse {
     let headers: Vec<(&str, &str)> =
-        request.headers.iter().map(|(n, v)| (*n, v.as_str())).collect();
+        request.headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
     exchange_with(&server.client_address(), request.method, &request.path, &headers, &request.body)
 }
 

@@ -169,6 +169,7 @@ pub(crate) fn fixed_requests() -> Vec<TestRequest> {
     let post =
         |(path, body): &(&str, &str)| new_request("POST", format!("/v3{path}"), body.as_bytes());
     let mut all: Vec<TestRequest> = VALID_REQUESTS.iter().map(post).collect();
+
     // Repeat the requests now that there is data, and then send bodies that are malformed in
     // various ways.
     all.extend(VALID_REQUESTS.iter().map(post));
@@ -176,18 +177,22 @@ pub(crate) fn fixed_requests() -> Vec<TestRequest> {
         all.extend(["", "x", "null", "{]", "{\"", "[{}]"].map(|body| post(&(path, body))));
         all.extend(METHODS.iter().map(|method| new_request(method, format!("/v3{path}"), b"")));
     }
+
     for path in INVALID_BODY_ONLY {
         all.extend(["x", "null", "{]", "{\"", "[{}]"].map(|body| post(&(path, body))));
         all.push(new_request("GET", format!("/v3{path}"), b""));
     }
+
     for path in OTHER_PATHS {
         all.extend(["GET", "POST", "OPTIONS"].map(|method| new_request(method, *path, b"")));
     }
+
     for (name, value) in HEADERS {
-        let mut with = post(&VALID_REQUESTS[0]);
-        with.headers.push((name, (*value).to_owned()));
-        all.push(with);
+        let mut request = post(&VALID_REQUESTS[0]);
+        request.headers.push((name, (*value).to_owned()));
+        all.push(request);
     }
+
     all.retain(is_comparable);
     all
 }
@@ -205,15 +210,16 @@ fn random_candidate(rng: &mut Rng) -> TestRequest {
     if rng.chance(10) {
         return new_request(rng.pick::<&'static str>(METHODS), *rng.pick(OTHER_PATHS), b"");
     }
+
     let (path, body) = if rng.chance(10) {
         (*rng.pick(INVALID_BODY_ONLY), mutate(rng, br#"{"name":"x"}"#))
     } else {
         let (path, body) = rng.pick(VALID_REQUESTS);
-        (
-            *path,
-            if rng.chance(20) { body.as_bytes().to_vec() } else { mutate(rng, body.as_bytes()) },
-        )
+        let is_intact = rng.chance(20);
+        let body = if is_intact { body.as_bytes().to_vec() } else { mutate(rng, body.as_bytes()) };
+        (*path, body)
     };
+
     let prefix = if rng.chance(5) { "/v3beta" } else { "/v3" };
     let mut request = new_request("POST", format!("{prefix}{path}"), &body);
     if rng.chance(5) {
@@ -229,15 +235,16 @@ fn random_candidate(rng: &mut Rng) -> TestRequest {
 fn mutate(rng: &mut Rng, body: &[u8]) -> Vec<u8> {
     let mut body = body.to_vec();
     for _ in 0..=rng.below(3) {
-        let at = rng.below(body.len() as u64 + 1) as usize;
-        let len = rng.below((body.len() - at).min(12) as u64 + 1) as usize;
+        let offset = rng.below(body.len() as u64 + 1) as usize;
+        let len = rng.below((body.len() - offset).min(12) as u64 + 1) as usize;
         let fragment = rng.pick(JSON_FRAGMENTS).as_bytes();
+
         match rng.below(5) {
-            0 => body.truncate(at),
-            1 => drop(body.drain(at..at + len)),
-            2 => drop(body.splice(at..at + len, fragment.iter().copied())),
-            3 if at < body.len() => body[at] = rng.below(256) as u8,
-            _ => drop(body.splice(at..at, fragment.iter().copied())),
+            0 => body.truncate(offset),
+            1 => drop(body.drain(offset..offset + len)),
+            2 => drop(body.splice(offset..offset + len, fragment.iter().copied())),
+            3 if offset < body.len() => body[offset] = rng.below(256) as u8,
+            _ => drop(body.splice(offset..offset, fragment.iter().copied())),
         }
     }
     body
@@ -248,15 +255,20 @@ fn mutate(rng: &mut Rng, body: &[u8]) -> Vec<u8> {
 fn is_comparable(request: &TestRequest) -> bool {
     let is_call = request.method == "POST"
         || request.headers.iter().any(|(name, _)| name.contains("Override"));
+
     let text = String::from_utf8_lossy(&request.body);
     let first = serde_json::Deserializer::from_str(&text).into_iter::<serde_json::Value>().next();
     // An empty body is valid, too.
     let is_understood = first.is_none_or(|value| value.is_ok_and(|value| value.is_object()));
+
+    let is_listed = |path: &&str| {
+        VALID_REQUESTS.iter().any(|(valid_path, body)| valid_path == path && *body == text)
+    };
     let waits = INVALID_BODY_ONLY.iter().any(|path| request.path.ends_with(path))
         || ["/lock/lock", "/election/campaign", "/lease/grant"].iter().any(|path| {
             // Without a lease in the request, the server chooses a random one.
-            request.path.ends_with(path)
-                && !VALID_REQUESTS.iter().any(|(p, b)| p == path && *b == text)
+            request.path.ends_with(path) && !is_listed(path)
         });
+
     !(is_call && waits && is_understood)
 }

@@ -50,13 +50,16 @@ impl AvailabilityProber {
     pub(crate) async fn run(self, clients: Vec<Client>, load: Load) {
         let mut ticks = tokio::time::interval(INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         for turn in 0.. {
             ticks.tick().await;
+
             let member = turn % clients.len();
             let next = (turn + 1) % clients.len();
             let probe = self.clone();
             let client = clients[member].clone();
             let other = clients[next].clone();
+
             tokio::spawn(async move {
                 if load == Load::Reads {
                     if probe.read(&client, member).await {
@@ -78,12 +81,11 @@ impl AvailabilityProber {
             writes.insert(key.clone(), vec![Write { value: 1, revision: None }]);
             key
         };
+
         let response = client.put(put(&key, "1")).await;
-        let revision = response
-            .inspect_err(|status| self.note_error(status))?
-            .header
-            .unwrap_or_default()
-            .revision;
+        let response = response.inspect_err(|status| self.note_error(status))?;
+        let revision = response.header.unwrap_or_default().revision;
+
         let mut record = self.record();
         record.log.writes.insert(key, vec![Write { value: 1, revision: Some(revision) }]);
         record.revision = record.revision.max(revision);
@@ -99,6 +101,7 @@ impl AvailabilityProber {
             return false;
         };
         let revision = response.header.unwrap_or_default().revision;
+
         let mut record = self.record();
         if revision < known {
             record.problems.push(Problem::StaleRead { member, revision, known });
@@ -114,8 +117,10 @@ impl AvailabilityProber {
             let probe = self.clone();
             let client = client.clone();
             writes.spawn(async move { probe.write(&client).await.map(|_| start.elapsed()) });
+
             let interval = FAILOVER_RESOLUTION.max(start.elapsed() / FAILOVER_RESOLUTION_DIVISOR);
             tokio::time::sleep(interval).await;
+
             let ended = std::iter::from_fn(|| writes.try_join_next());
             if let Some(first) = ended.flatten().flatten().min() {
                 return first;

@@ -96,9 +96,8 @@ pub(crate) async fn run(
     last_revision: Arc<OnceLock<i64>>,
 ) -> CacheLog {
     let mut cacher = Cacher::new(apiserver, resource, state, last_revision);
-    while !cacher.list().await {
-        cacher.endpoint.fail_over().await;
-    }
+    cacher.list_until_success().await;
+
     loop {
         match cacher.watch().await {
             WatchEnd::Finished => {
@@ -109,11 +108,7 @@ pub(crate) async fn run(
                 cacher.log.breaks += 1;
                 cacher.endpoint.fail_over().await;
             }
-            WatchEnd::Compacted => {
-                while !cacher.list().await {
-                    cacher.endpoint.fail_over().await;
-                }
-            }
+            WatchEnd::Compacted => cacher.list_until_success().await,
         }
     }
 }
@@ -147,6 +142,12 @@ impl Cacher {
         }
     }
 
+    async fn list_until_success(&mut self) {
+        while !self.list().await {
+            self.endpoint.fail_over().await;
+        }
+    }
+
     /// Fills the cache from a list, streamed or in pages. False: the list failed.
     async fn list(&mut self) -> bool {
         self.lists += 1;
@@ -154,10 +155,7 @@ impl Cacher {
             0 => self.list_streamed(0).await,
             _ => self.list_paginated(0).await,
         };
-        let (revision, kvs) = match found {
-            Ok(found) => found,
-            Err(_) => return false,
-        };
+        let Ok((revision, kvs)) = found else { return false };
 
         if revision < self.revision {
             // A client refuses lists that are older than what it knows.
@@ -175,11 +173,12 @@ impl Cacher {
     async fn list_paginated(&mut self, revision: i64) -> Result<(i64, Vec<KeyValue>), Status> {
         let mut all = Vec::new();
         let mut request = RangeRequest { limit: PAGE_SIZE, revision, ..prefix(&self.prefix) };
-        let mut at = revision;
+        let mut list_revision = revision;
+
         loop {
             let response = self.endpoint.client().range(request.clone()).await?;
-            if at == 0 {
-                at = response.header.map_or(0, |header| header.revision);
+            if list_revision == 0 {
+                list_revision = response.header.map_or(0, |header| header.revision);
             }
 
             let has_more = (response.kvs.len() as i64) < response.count;
@@ -193,9 +192,11 @@ impl Cacher {
             }
 
             all.extend(response.kvs);
-            let Some(last) = all.last().filter(|_| has_more) else { return Ok((at, all)) };
+            let Some(last) = all.last().filter(|_| has_more) else {
+                return Ok((list_revision, all));
+            };
             request.key = bytes([&last.key[..], b"\0"].concat());
-            request.revision = at;
+            request.revision = list_revision;
         }
     }
 
@@ -210,9 +211,10 @@ impl Cacher {
         let mut all = Vec::new();
         let mut header_revision = 0;
         let mut reported_count = 0;
-        for (i, chunk) in chunks.into_iter().enumerate() {
+
+        for (position, chunk) in chunks.into_iter().enumerate() {
             let Some(part) = chunk.range_response else { continue };
-            if i + 1 == count {
+            if position + 1 == count {
                 header_revision = part.header.map_or(0, |header| header.revision);
                 reported_count = part.count;
             } else if part.header.is_some() || part.count != 0 {
@@ -246,6 +248,7 @@ impl Cacher {
 
         let mut request = Request::new(ReceiverStream::new(receiver));
         request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+
         let mut watch = self.endpoint.client().watch;
         let opened = tokio::time::timeout(OPEN_TIMEOUT, watch.watch(request)).await;
         let Ok(Ok(opened)) = opened else { return WatchEnd::Broken };
@@ -260,6 +263,7 @@ impl Cacher {
         let mut reader: Option<WaitingReader> = None;
         let mut next_reader = Instant::now();
         let mut next_compare = Instant::now() + COMPARE_INTERVAL;
+
         loop {
             let wake = match &reader {
                 Some(reader) => reader.progress_requested_at + PROGRESS_RETRY,
@@ -293,6 +297,7 @@ impl Cacher {
                 if self.state.is_healthy_since(done.since) {
                     self.log.waits.push(done.since.elapsed());
                 }
+
                 next_reader = Instant::now() + READER_INTERVAL;
                 if self.last_revision.get().is_some_and(|last| self.revision >= *last) {
                     return WatchEnd::Finished;
@@ -331,21 +336,27 @@ impl Cacher {
     }
 
     fn handle_response(&mut self, response: WatchResponse) {
-        let header = response.header.map_or(0, |header| header.revision);
+        let header_revision = response.header.map_or(0, |header| header.revision);
+
         // The `created` response does not count as progress, because it may come from a lagging
         // member.
         let is_progress = response.events.is_empty() && !response.created;
         for event in response.events {
             self.handle_event(event);
         }
-        if !response.created && header < self.revision {
-            self.record_problem(format!("a response at {header}, after {}", self.revision));
+
+        if !response.created && header_revision < self.revision {
+            self.record_problem(format!(
+                "a response at {header_revision}, after {}",
+                self.revision
+            ));
         }
+
         // A response with events does not guarantee that no more events of its header's revision
         // follow.
         if is_progress {
-            self.progress_revision = header;
-            self.revision = self.revision.max(header);
+            self.progress_revision = header_revision;
+            self.revision = self.revision.max(header_revision);
         }
     }
 
@@ -370,18 +381,7 @@ impl Cacher {
 
         let observed =
             if is_put { ObservedEvent::Put(text(&kv.value)) } else { ObservedEvent::Delete };
-        if revision <= self.progress_revision {
-            self.record_problem(format!(
-                "{key} at {revision}, after progress of {}",
-                self.progress_revision
-            ));
-        }
-        if self.log.events.range((revision + 1, String::new())..).next().is_some() {
-            self.record_problem(format!("{key} at {revision}, after a later one"));
-        }
-        if self.log.is_covered_by_list(revision) {
-            self.record_problem(format!("{key} at {revision} was known by the list already"));
-        }
+        self.check_event_order(&key, revision);
         if self.log.events.insert((revision, key.clone()), observed).is_some() {
             self.record_problem(format!("{key} at {revision} came twice"));
         }
@@ -392,6 +392,26 @@ impl Cacher {
             self.cache.remove(&key);
         }
         self.revision = self.revision.max(revision);
+    }
+
+    /// Checks that no progress response, later event or list has covered an event's revision.
+    fn check_event_order(&mut self, key: &str, revision: i64) {
+        if revision <= self.progress_revision {
+            self.record_problem(format!(
+                "{key} at {revision}, after progress of {}",
+                self.progress_revision
+            ));
+        }
+
+        let has_later_event =
+            self.log.events.range((revision + 1, String::new())..).next().is_some();
+        if has_later_event {
+            self.record_problem(format!("{key} at {revision}, after a later one"));
+        }
+
+        if self.log.is_covered_by_list(revision) {
+            self.record_problem(format!("{key} at {revision} was known by the list already"));
+        }
     }
 
     /// Compares the cache with the store's own lists at a revision, in pages and streamed.

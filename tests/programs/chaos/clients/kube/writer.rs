@@ -69,36 +69,39 @@ impl Writer {
     async fn step(&mut self) {
         let object = self.rng.below(OBJECTS);
         let key = format!("{}/object-{object}", self.prefix);
+
         match self.known.get(&key).copied() {
             None => self.refresh_revision(&key).await,
-            Some(0) => {
-                // A create request does not read the present object when it fails.
-                self.ensure_lease().await;
-                let value = self.unique_value(&key);
-                let put = PutRequest { lease: self.lease_id, ..put(&key, &value) };
-                let request = txn(self.mod_revision_is(&key, 0), vec![op_put(put)], vec![]);
-                self.send(&key, request, Change::Put(value)).await;
-            }
-            Some(revision) if self.rng.chance(20) => {
-                let request = txn(
-                    self.mod_revision_is(&key, revision),
-                    vec![op_del(del(&key))],
-                    vec![op_get(get(&key))],
-                );
-                self.send(&key, request, Change::Delete).await;
-            }
-            Some(revision) => {
-                self.ensure_lease().await;
-                let value = self.unique_value(&key);
-                let put = PutRequest { lease: self.lease_id, ..put(&key, &value) };
-                let request = txn(
-                    self.mod_revision_is(&key, revision),
-                    vec![op_put(put)],
-                    vec![op_get(get(&key))],
-                );
-                self.send(&key, request, Change::Put(value)).await;
-            }
+            Some(0) => self.create(&key).await,
+            Some(revision) if self.rng.chance(20) => self.delete(&key, revision).await,
+            Some(revision) => self.update(&key, revision).await,
         }
+    }
+
+    async fn create(&mut self, key: &str) {
+        self.ensure_lease().await;
+        let value = self.unique_value(key);
+        let put = PutRequest { lease: self.lease_id, ..put(key, &value) };
+
+        // A create request does not read the present object when it fails.
+        let request = txn(self.mod_revision_is(key, 0), vec![op_put(put)], vec![]);
+        self.send(key, request, Change::Put(value)).await;
+    }
+
+    async fn update(&mut self, key: &str, revision: i64) {
+        self.ensure_lease().await;
+        let value = self.unique_value(key);
+        let put = PutRequest { lease: self.lease_id, ..put(key, &value) };
+
+        let compares = self.mod_revision_is(key, revision);
+        let request = txn(compares, vec![op_put(put)], vec![op_get(get(key))]);
+        self.send(key, request, Change::Put(value)).await;
+    }
+
+    async fn delete(&mut self, key: &str, revision: i64) {
+        let compares = self.mod_revision_is(key, revision);
+        let request = txn(compares, vec![op_del(del(key))], vec![op_get(get(key))]);
+        self.send(key, request, Change::Delete).await;
     }
 
     fn mod_revision_is(&self, key: &str, revision: i64) -> Vec<norn_tests::pb::Compare> {
