@@ -29,7 +29,8 @@ const CRASH_POINTS_MIN: u64 = 30;
 
 /// `step` returns false if the disk has stopped. `check` recovers from a disk image.
 fn crash_at_every_sync<W>(
-    (test, queue): (&str, DiskQueue),
+    test: &str,
+    queue: DiskQueue,
     start: impl Fn() -> (W, MemDisk),
     step: impl Fn(&mut W) -> bool,
     check: impl Fn(&W, &mut MemDisk, &str),
@@ -73,7 +74,8 @@ fn wal_recovers() {
         (wal_workload::Workload::new(disk.clone(), SEED).unwrap(), disk)
     };
     crash_at_every_sync(
-        ("wal_recovers", DiskQueue::Log),
+        "wal_recovers",
+        DiskQueue::Log,
         start,
         |workload| workload.step().is_ok(),
         |workload, image, at| drop(workload.check_recovery(image, at)),
@@ -87,7 +89,8 @@ fn revision_log_recovers() {
         (revlog_workload::Workload::new(disk.clone(), Rng(SEED)).unwrap(), disk)
     };
     crash_at_every_sync(
-        ("revision_log_recovers", DiskQueue::Bulk),
+        "revision_log_recovers",
+        DiskQueue::Bulk,
         start,
         |workload| workload.step().is_ok(),
         |workload, image, at| drop(workload.check_recovery(image, at)),
