@@ -21,27 +21,38 @@ const OLD_FILES_MAX: usize = 5 + 2;
 pub(crate) async fn run_episodes(cluster: &mut impl Cluster) -> Result<bool, Failure> {
     let episodes = draw_episodes(cluster.options());
     let mut number = rules::FIRST_IDLE_STEP;
+
     for steps in &episodes {
         let Some(leader) = converge(cluster).await? else { break };
+
         let from_us = cluster.now_us();
         let mut until_us = 0;
         for step in steps {
-            cluster.run_for((from_us + step.after_us).saturating_sub(cluster.now_us())).await;
+            let due_us = from_us + step.after_us;
+            cluster.run_for(due_us.saturating_sub(cluster.now_us())).await;
+
             number += 1;
             rules::execute_on_idle(cluster, *step, leader, number);
+
             let for_us = if let Action::Disrupt { for_us, .. } = step.action { for_us } else { 0 };
             until_us = until_us.max(cluster.now_us() + for_us + cluster.options().election_us());
         }
+
         cluster.run_for(until_us.saturating_sub(cluster.now_us())).await;
         converge(cluster).await?;
-        wait_until_none(cluster, "A lease that is not renewed expires.", |cluster| {
-            let is_left = |id: &i64| rules::IDLE_LEASES.contains(id);
-            let lease = cluster.with_model(|model| model.leases.keys().copied().find(is_left));
-            lease.map(|id| format!("lease {id}"))
-        })
-        .await?;
+        wait_for_idle_leases_to_expire(cluster).await?;
     }
+
     Ok(!episodes.is_empty())
+}
+
+async fn wait_for_idle_leases_to_expire(cluster: &mut impl Cluster) -> CheckResult {
+    wait_until_none(cluster, "A lease that is not renewed expires.", |cluster| {
+        let is_left = |id: &i64| rules::IDLE_LEASES.contains(id);
+        let lease = cluster.with_model(|model| model.leases.keys().copied().find(is_left));
+        lease.map(|id| format!("lease {id}"))
+    })
+    .await
 }
 
 /// Checks that the members remove the files that they no longer need.
@@ -75,19 +86,9 @@ async fn wait_until_none<C: Cluster>(
 fn leftover_files(disk: &MemDisk, history: &FileHistory, applied: u64) -> Vec<String> {
     let [member, snap, wal, rev] = ["member", "member/snap", "member/wal", "member/rev"]
         .map(|dir| disk.list(&FileName::new(dir)).unwrap_or_default());
-    // Both kinds of file are named `<number>-<index>`.
-    let indexes = |names: &[String], suffix: &str| -> Vec<u64> {
-        let index =
-            |name: &String| name.strip_suffix(suffix)?.split_once('-').map(|n| n.1.to_owned());
-        names.iter().filter_map(|name| u64::from_str_radix(&index(name)?, 16).ok()).collect()
-    };
-    // A segment of overwritten entries may have a higher index than its successors. As in etcd, it
-    // keeps them until a checkpoint has passed it.
-    let count_old = |names: &[String], suffix: &str| {
-        indexes(names, suffix).into_iter().take_while(|index| *index < history.checkpoint).count()
-    };
-    let snapshots = count_old(&snap, ".snap");
-    let segments = count_old(&wal, ".wal");
+    let snapshots = count_old_files(&snap, ".snap", history.checkpoint);
+    let segments = count_old_files(&wal, ".wal", history.checkpoint);
+
     let database_index = |name: &str| u64::from_str_radix(name.strip_suffix(".snap.db")?, 16).ok();
     let is_leftover = |name: &String| {
         name.starts_with("tmp")
@@ -97,5 +98,19 @@ fn leftover_files(disk: &MemDisk, history: &FileHistory, applied: u64) -> Vec<St
             || (name.ends_with(".snap") && snapshots > OLD_FILES_MAX)
             || (name.ends_with(".wal") && segments > OLD_FILES_MAX)
     };
+
     [member, snap, wal, rev].into_iter().flatten().filter(is_leftover).collect()
+}
+
+/// Counts the snapshots or WAL segments that precede the first one at or after `checkpoint`.
+fn count_old_files(names: &[String], suffix: &str, checkpoint: u64) -> usize {
+    // Both kinds of file are named `<number>-<index>`.
+    let indexes = names.iter().filter_map(|name| {
+        let (_, index) = name.strip_suffix(suffix)?.split_once('-')?;
+        u64::from_str_radix(index, 16).ok()
+    });
+
+    // A segment of overwritten entries may have a higher index than its successors. As in etcd, it
+    // keeps them until a checkpoint has passed it.
+    indexes.take_while(|index| *index < checkpoint).count()
 }

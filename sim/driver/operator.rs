@@ -71,6 +71,7 @@ impl MemberReport {
 pub(crate) fn start(cluster: &mut impl Cluster) {
     cluster.schedule_task(POLL_INTERVAL_US, Task::PollAlarms);
     cluster.schedule_task(DOWNGRADE_INTERVAL_US / 2, Task::ToggleDowngrade);
+
     let member_every_us = cluster.options().member_every_us;
     if member_every_us > 0 {
         cluster.schedule_task(member_every_us, Task::ChangeMembership);
@@ -80,22 +81,31 @@ pub(crate) fn start(cluster: &mut impl Cluster) {
 pub(crate) fn run(cluster: &mut impl Cluster, task: Task) {
     let mut rng = rng_at(cluster);
     let members = cluster.members();
+
     // A learner would reject the operator's calls.
     let running = members.iter().filter(|member| member.is_voter && member.status.is_some());
     let running: Vec<_> = running.map(|member| member.node).collect();
     let at = (!running.is_empty()).then(|| *rng.pick(&running));
+
     let pause_us = match task {
         Task::ChangeMembership if cluster.is_healed() => return,
         Task::ChangeMembership => {
-            at.into_iter().for_each(|at| change_membership(cluster, at));
+            if let Some(at) = at {
+                change_membership(cluster, at);
+            }
+
             let every_us = cluster.options().member_every_us;
             rng.between(every_us / 4, every_us * 7 / 4)
         }
         Task::ToggleDowngrade => {
-            at.into_iter().for_each(|at| toggle_downgrade(cluster, at));
-            match cluster.is_healed() {
-                true => POLL_INTERVAL_US,
-                false => rng.heavy_tailed(DOWNGRADE_INTERVAL_US),
+            if let Some(at) = at {
+                toggle_downgrade(cluster, at);
+            }
+
+            if cluster.is_healed() {
+                POLL_INTERVAL_US
+            } else {
+                rng.heavy_tailed(DOWNGRADE_INTERVAL_US)
             }
         }
         Task::ValidateDowngrade => {
@@ -105,25 +115,39 @@ pub(crate) fn run(cluster: &mut impl Cluster, task: Task) {
             return;
         }
         Task::PollAlarms => {
-            at.into_iter().for_each(|at| free_space(cluster, at));
+            if let Some(at) = at {
+                free_space(cluster, at);
+            }
             POLL_INTERVAL_US
         }
-        Task::Disarm => return at.into_iter().for_each(|at| disarm_alarms(cluster, at)),
+        Task::Disarm => {
+            if let Some(at) = at {
+                disarm_alarms(cluster, at);
+            }
+            return;
+        }
         Task::Replace { node } => {
             let Some(old) = members.iter().find(|member| member.node == node) else {
-                let spare = cluster.spare_machine();
-                return spare.into_iter().for_each(|node| run(cluster, Task::AddMachine { node }));
+                if let Some(spare) = cluster.spare_machine() {
+                    run(cluster, Task::AddMachine { node: spare });
+                }
+                return;
             };
-            let removal = Request::MemberRemove(pb::MemberRemoveRequest { id: old.id });
-            at.into_iter().for_each(|at| send(cluster, at, removal.clone()));
+
+            if let Some(at) = at {
+                send(cluster, at, Request::MemberRemove(pb::MemberRemoveRequest { id: old.id }));
+            }
             REPLACE_RETRY_US
         }
         Task::AddMachine { node } if members.iter().any(|member| member.node == node) => return,
         Task::AddMachine { node } => {
-            at.into_iter().for_each(|at| add_machine(cluster, at, node, false));
+            if let Some(at) = at {
+                add_machine(cluster, at, node, false);
+            }
             REPLACE_RETRY_US
         }
     };
+
     cluster.schedule_task(pause_us, task);
 }
 
@@ -143,12 +167,15 @@ pub(crate) fn change_membership(cluster: &mut impl Cluster, at: usize) {
     let mix = &mut cluster.options().rng_for("operator");
     let weights = [*mix.pick(&[1, 4, 12]), *mix.pick(&[0, 3, 6]), *mix.pick(&[1, 3, 12])];
     let learner_permille = *mix.pick(&[300, 600, 1000]);
+
     let mut rng = rng_at(cluster).fork(at as u64);
     let members = cluster.members();
+
     // The IDs are unknown until a member has applied its first entries.
     if members.iter().any(|member| member.id == 0) {
         return;
     }
+
     match weighted_index(&mut rng, &weights) {
         0 => {
             let Some(spare) = cluster.spare_machine() else { return };
@@ -209,6 +236,7 @@ fn disarm_alarms(cluster: &mut impl Cluster, at: usize) {
         cluster.record(EventKind::Fault { kind: FaultKind::Quota, node: None }, String::new);
         send(cluster, at, Request::Defragment(Default::default()));
     }
+
     for (member_id, alarm) in cluster.report(at).unwrap_or_default().alarms {
         let action = AlarmAction::Deactivate.into();
         send(cluster, at, Request::Alarm(pb::AlarmRequest { action, member_id, alarm }));

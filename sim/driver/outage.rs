@@ -71,30 +71,36 @@ pub(crate) async fn run_all(cluster: &mut impl Cluster, mut healed_us: u64) -> C
     if outages.is_empty() {
         return Ok(());
     }
+
     let mut clients = OutageClients::new(cluster);
     for (nth, plan) in outages.into_iter().enumerate() {
         cluster.settle(healed_us).await;
         let Some(leader) = converge(cluster).await? else { return Ok(()) };
+
         let lease = FIRST_LEASE + 2 * nth as i64;
         let mut run = OutageRun::new(cluster, &mut clients, &plan, leader, lease);
         let checked = run.check().await;
         let victims = run.victims;
+
         cluster.end_session();
         if let Err(Abort::Violation(mut failure)) = checked {
             failure.detail += &format!("\nvictims, counted from 0: {victims:?}");
             return Err(failure);
         }
-        if let Some(leader) = cluster.leader().filter(|_| plan.ends_compacted) {
-            cluster.run_for(cluster.options().election_us() / STEPS_PER_ELECTION).await;
-            let revision = cluster.with_model(|model| model.revision);
-            cluster.submit(leader, OpRequest::Compact { revision });
-            cluster.run_for(cluster.options().election_us() / STEPS_PER_ELECTION).await;
+
+        if plan.ends_compacted {
+            compact_history(cluster).await;
         }
+
         cluster.lose_next_snapshot(plan.loses_snapshot);
-        victims.into_iter().for_each(|(node, how)| cluster.end_disruption(node, how));
+        for (node, how) in victims {
+            cluster.end_disruption(node, how);
+        }
         healed_us = cluster.now_us();
+
         let leader = converge(cluster).await?;
         cluster.lose_next_snapshot(false);
+
         if plan.ends_compacted {
             cluster.run_for(PERIODIC_CHECKS_US).await;
         }
@@ -102,16 +108,29 @@ pub(crate) async fn run_all(cluster: &mut impl Cluster, mut healed_us: u64) -> C
             cluster.submit(leader, OpRequest::Revoke { id: lease });
         }
     }
+
     if let Some(leader) = cluster.leader() {
         clients.revoke_leases(cluster, leader);
     }
     Ok(())
 }
 
+/// Compacts at the newest revision, if there is a leader.
+async fn compact_history(cluster: &mut impl Cluster) {
+    let Some(leader) = cluster.leader() else { return };
+    let step_us = cluster.options().election_us() / STEPS_PER_ELECTION;
+    cluster.run_for(step_us).await;
+
+    let revision = cluster.with_model(|model| model.revision);
+    cluster.submit(leader, OpRequest::Compact { revision });
+    cluster.run_for(step_us).await;
+}
+
 /// Waits until all members follow one leader and have applied the same entries, and no alarm is
 /// active. Returns the leader, or `None` if the run has failed.
 pub(crate) async fn converge(cluster: &mut impl Cluster) -> Result<Option<usize>, Failure> {
-    let from = cluster.now_us();
+    let from_us = cluster.now_us();
+
     while !cluster.has_failed() {
         let members = cluster.members();
         // Only a leader sends snapshots, so equal statuses also mean that none is in flight.
@@ -122,7 +141,8 @@ pub(crate) async fn converge(cluster: &mut impl Cluster) -> Result<Option<usize>
         {
             return Ok(Some(leader));
         }
-        if cluster.now_us() - from > RECOVERY_TIMEOUT_US {
+
+        if cluster.now_us() - from_us > RECOVERY_TIMEOUT_US {
             return Err(Failure::new("A lagging member catches up.", format!("{members:?}")));
         }
         cluster.run_for(cluster.options().election_us() / STEPS_PER_ELECTION).await;
@@ -136,6 +156,7 @@ fn common_leader(members: &[MemberView]) -> Option<(usize, u64)> {
     let follows = |member: &MemberView| {
         member.status.is_some_and(|status| (status.term, status.leader) == (term, leader))
     };
+
     let leader = members.iter().find(|member| member.id == leader)?;
     members.iter().all(follows).then_some((leader.node, term))
 }
@@ -145,7 +166,9 @@ fn common_leader(members: &[MemberView]) -> Option<(usize, u64)> {
 fn fast_failover_us(options: &Options) -> Option<u64> {
     let delays_us = FAILOVER_DELAYS * (options.latency_us + options.disk_us);
     let needed_us = delays_us + 3_000 * options.tick_ms;
-    Some(options.election_us() * 3 / 4).filter(|within_us| needed_us < *within_us)
+    let within_us = options.election_us() * 3 / 4;
+
+    (needed_us < within_us).then_some(within_us)
 }
 
 /// Time after which a client sends its next request. With a shorter one, the clients would overload
@@ -157,6 +180,10 @@ fn client_timeout_us(options: &Options) -> u64 {
 /// Whether members may reject valid requests, because their limits are small enough to be reached.
 fn has_small_limits(options: &Options) -> bool {
     options.limits != Limits::default()
+}
+
+fn linearizable_read() -> OpRequest {
+    OpRequest::Query(pb::RangeRequest { key: KEY.into(), ..Default::default() })
 }
 
 struct OutageRun<'a, C> {
@@ -192,18 +219,18 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
         let members = cluster.members();
         let healthy =
             members.iter().filter(|member| member.is_voter).map(|member| member.node).collect();
+
         let election_us = cluster.options().election_us();
         let ttl_us = (LEASE_ELECTIONS * election_us).next_multiple_of(1_000_000) + 2_000_000;
-        let rng = Rng::new(plan.seed);
-        let victims = Vec::new();
+
         OutageRun {
             cluster,
             clients,
             plan,
-            rng,
+            rng: Rng::new(plan.seed),
             members,
             leader,
-            victims,
+            victims: Vec::new(),
             healthy,
             returning: None,
             lease,
@@ -216,64 +243,94 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
 
     async fn check(&mut self) -> Checked {
         let election_us = self.cluster.options().election_us();
-        let ttl = (self.ttl_us / 1_000_000).cast_signed();
-        for id in [self.lease, self.lease + 1] {
-            self.cluster.submit(self.leader, OpRequest::Grant { id, ttl });
-        }
+        self.grant_leases();
         self.cluster.start_session(self.ttl_us);
-        let Some((_, mut term)) = self.healthy_leader() else { return Err(Abort::Disturbed) };
-        self.check_stable(term, election_us).await?;
+
+        let Some((_, first_term)) = self.healthy_leader() else { return Err(Abort::Disturbed) };
+        self.check_stable(first_term, election_us).await?;
+
         if let Some(handicap) = self.handicap() {
             return self.check_handicap(handicap).await;
         }
+
         let had_lease = self.has_lease();
         self.disrupted_us = self.cluster.now_us();
-        let first_term = term;
         let hits_leader = self.disrupt_minority();
-        let read = OpRequest::Query(pb::RangeRequest { key: KEY.into(), ..Default::default() });
-        let node = *self.rng.pick(&self.healthy);
-        let mut in_flight = vec![self.cluster.submit(node, read), self.submit_write()];
-        if self.cluster.forwards_to_leader() {
-            in_flight.push(self.cluster.submit(node, OpRequest::KeepAlive { id: self.lease }));
-        }
+        let in_flight = self.submit_first_requests();
+
+        let mut term = first_term;
         if hits_leader {
             term = self.check_failover(term).await?;
         }
         self.check_stable(term, STABLE_ELECTIONS * election_us).await?;
         self.check_ended(&in_flight).await?;
-        let cannot_lead =
-            |how: Disruption| how.is_unreachable() || matches!(how, Disruption::FillDisk);
-        let unfit = self.victims.iter().find(|(_, how)| cannot_lead(*how));
-        // A victim that rejects only this leader could succeed it, and would leave it unserved.
-        let has_rival = self.victims.iter().any(|(_, how)| matches!(how, Disruption::RejectLeader));
-        if let Some(&(victim, _)) = unfit.filter(|_| self.plan.moves_leader_to_victim && !has_rival)
-        {
+
+        if let Some(victim) = self.unfit_transfer_target() {
             rules::move_leader(self.cluster, victim);
             self.run_for(2 * election_us).await?;
-            term = self
-                .wait_for_writes("A leader resumes serving after a failed leadership transfer.")
-                .await?;
+
+            let invariant = "A leader resumes serving after a failed leadership transfer.";
+            term = self.wait_for_writes(invariant).await?;
         }
+
         if self.plan.is_long {
             let until_us = self.disrupted_us + self.ttl_us + (DEPOSED_ELECTIONS + 2) * election_us;
             self.check_stable(term, until_us.saturating_sub(self.cluster.now_us())).await?;
         }
+
         if had_lease && !self.has_lease() {
             return violation(
                 "A lease that is renewed through a healthy majority stays alive.",
                 format!("lease {}", self.lease),
             );
         }
+
         // An election may take longer than a client can be certain of its lease.
-        if self.cluster.end_session() && term == first_term && !self.plan.moves_leader_to_victim {
+        let has_lost_session = self.cluster.end_session();
+        if has_lost_session && term == first_term && !self.plan.moves_leader_to_victim {
             return violation("A session outlives the failure of a follower.", String::new());
         }
+
         if self.plan.moves_leader { self.check_transfer().await } else { Ok(()) }
+    }
+
+    fn grant_leases(&mut self) {
+        let ttl = (self.ttl_us / 1_000_000).cast_signed();
+
+        for id in [self.lease, self.lease + 1] {
+            self.cluster.submit(self.leader, OpRequest::Grant { id, ttl });
+        }
+    }
+
+    /// Sends the requests that are in flight when the outage begins, and returns their operations.
+    fn submit_first_requests(&mut self) -> Vec<usize> {
+        let node = *self.rng.pick(&self.healthy);
+        let read = self.cluster.submit(node, linearizable_read());
+        let write = self.submit_write();
+
+        let mut ops = vec![read, write];
+        if self.cluster.forwards_to_leader() {
+            ops.push(self.cluster.submit(node, OpRequest::KeepAlive { id: self.lease }));
+        }
+        ops
+    }
+
+    /// A victim that cannot lead, if the plan transfers the leadership to one.
+    fn unfit_transfer_target(&self) -> Option<usize> {
+        let cannot_lead =
+            |how: Disruption| how.is_unreachable() || matches!(how, Disruption::FillDisk);
+        let &(victim, _) = self.victims.iter().find(|(_, how)| cannot_lead(*how))?;
+
+        // A victim that rejects only this leader could succeed it, and would leave it unserved.
+        let has_rival = self.victims.iter().any(|(_, how)| matches!(how, Disruption::RejectLeader));
+
+        (self.plan.moves_leader_to_victim && !has_rival).then_some(victim)
     }
 
     /// Checks requests from before a failover, some time after later ones were served.
     async fn check_ended(&mut self, ops: &[usize]) -> Checked {
         let until_us = self.cluster.now_us() + READ_RETRY_US;
+
         while let Some(op) = ops.iter().copied().find(|op| self.cluster.outcome(*op).is_none()) {
             if has_small_limits(self.cluster.options()) {
                 break;
@@ -297,14 +354,14 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
             options.pre_vote && !options.is_mixed && !options.hardships.has_mixed_flags;
         let is_safe = has_pre_votes || self.victims.is_empty();
         let within_us = fast_failover_us(options).filter(|_| is_safe && !has_small_limits(options));
+
         let target = *self.rng.pick(&self.healthy);
-        let leader = self.healthy_leader();
-        let Some(within_us) = within_us.filter(|_| leader.is_some_and(|(node, _)| node != target))
-        else {
-            return Ok(());
-        };
+        let has_other_leader = self.healthy_leader().is_some_and(|(node, _)| node != target);
+        let Some(within_us) = within_us.filter(|_| has_other_leader) else { return Ok(()) };
+
         rules::move_leader(self.cluster, target);
         self.run_for(within_us).await?;
+
         match self.healthy_leader() {
             Some((node, _)) if node == target => Ok(()),
             _ => violation(
@@ -317,6 +374,7 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
     /// Disrupts the victims. Returns whether the leader is one of them.
     fn disrupt_minority(&mut self) -> bool {
         let minority = (self.healthy.len() - 1) / 2;
+
         for (nth, how) in self.plan.disruptions.iter().copied().take(minority).enumerate() {
             let how = match how {
                 _ if !self.cluster.supports(how) => Disruption::Kill,
@@ -326,85 +384,108 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
                 }
                 _ => how,
             };
-            let followers = self.healthy.iter().copied().filter(|node| *node != self.leader);
-            let follower = *self.rng.pick(&followers.into_iter().collect::<Vec<_>>());
+
+            let followers = self.healthy_followers();
+            let follower = *self.rng.pick(&followers);
             let hits_leader =
                 nth == 0 && self.plan.hits_leader && !matches!(how, Disruption::RejectLeader);
             let node = if hits_leader { self.leader } else { follower };
             self.add_victim(node, how);
         }
+
         !self.healthy.contains(&self.leader)
+    }
+
+    /// The healthy voters other than the first leader.
+    fn healthy_followers(&self) -> Vec<usize> {
+        self.healthy.iter().copied().filter(|node| *node != self.leader).collect()
     }
 
     fn add_victim(&mut self, node: usize, how: Disruption) {
         self.healthy.retain(|other| *other != node);
         self.victims.push((node, how));
+
         self.cluster.note(node, || format!("outage: {how:?}"));
         self.cluster.disrupt(node, how, FOREVER_US);
     }
 
     /// Waits until the healthy members have replaced the leader of `term`, and returns their term.
     async fn check_failover(&mut self, term: u64) -> Checked<u64> {
-        let options = self.cluster.options();
-        let election_us = options.election_us();
-        let fast_us = fast_failover_us(options);
+        let fast_us = fast_failover_us(self.cluster.options());
+
         // With more victims, they may keep each other from noticing or vote for each other.
         match (self.victims.as_slice(), fast_us) {
             ([(_, Disruption::Kill)], Some(within_us)) => {
-                let op = self.submit_write();
-                self.run_for(within_us).await?;
-                // A request that requires a leader is refused during the election, and so is the
-                // read that precedes a new token.
-                let has = |error: Error| self.cluster.describe(op).contains(&error.to_string());
-                let was_early = (has(Error::NoLeader) || has(Error::LeaderChanged))
-                    && self.healthy_leader().is_some();
-                if !matches!(self.cluster.outcome(op), Some(Outcome::Ok { .. }))
-                    && !was_early
-                    && !has_small_limits(self.cluster.options())
-                {
-                    return violation(
-                        "Writes resume at once when the leader's process ends.",
-                        self.cluster.describe(op),
-                    );
-                }
+                self.check_writes_resume(within_us).await?;
             }
             ([(_, Disruption::LoseAppends)], Some(within_us))
                 if self.members.iter().all(|member| self.cluster.is_healthy(member.node)) =>
             {
-                self.submit_write();
-                self.run_for(2 * election_us + within_us).await?;
-                if self.healthy_leader().is_none_or(|(_, now)| now == term) {
-                    return violation(
-                        "A leader whose appends are lost resigns.",
-                        format!("{:?}", self.cluster.members()),
-                    );
-                }
+                self.check_leader_resigns(term, within_us).await?;
             }
             _ => {}
         }
+
         self.wait_for_writes("A healthy majority elects a leader and accepts writes.").await
+    }
+
+    /// Checks that a write succeeds within `within_us` after the leader's process has ended.
+    async fn check_writes_resume(&mut self, within_us: u64) -> Checked {
+        let op = self.submit_write();
+        self.run_for(within_us).await?;
+
+        // A request that requires a leader is refused during the election, and so is the read that
+        // precedes a new token.
+        let failed_with = |error: Error| self.cluster.describe(op).contains(&error.to_string());
+        let was_refused = failed_with(Error::NoLeader) || failed_with(Error::LeaderChanged);
+        let was_early = was_refused && self.healthy_leader().is_some();
+
+        if self.has_succeeded(op) || was_early || has_small_limits(self.cluster.options()) {
+            return Ok(());
+        }
+        violation(
+            "Writes resume at once when the leader's process ends.",
+            self.cluster.describe(op),
+        )
+    }
+
+    /// Checks that the leader of `term`, whose appends are lost, is replaced within two election
+    /// timeouts and one failover.
+    async fn check_leader_resigns(&mut self, term: u64, failover_us: u64) -> Checked {
+        let election_us = self.cluster.options().election_us();
+        self.submit_write();
+        self.run_for(2 * election_us + failover_us).await?;
+
+        if self.healthy_leader().is_none_or(|(_, current_term)| current_term == term) {
+            let detail = format!("{:?}", self.cluster.members());
+            return violation("A leader whose appends are lost resigns.", detail);
+        }
+        Ok(())
     }
 
     /// Waits until a write succeeds that was sent under a healthy leader, and returns its term.
     async fn wait_for_writes(&mut self, invariant: &'static str) -> Checked<u64> {
         let from_us = self.cluster.now_us();
+
         loop {
             let leader = self.healthy_leader();
             let op = self.submit_write();
+
             let retry_us = self.cluster.now_us() + client_timeout_us(self.cluster.options());
             while self.cluster.outcome(op).is_none() && self.cluster.now_us() < retry_us {
                 self.step().await?;
             }
-            let succeeded = matches!(self.cluster.outcome(op), Some(Outcome::Ok { .. }));
-            if let Some((_, term)) = leader.filter(|_| succeeded && leader == self.healthy_leader())
+
+            if let Some((_, term)) = leader
+                && self.has_succeeded(op)
+                && leader == self.healthy_leader()
             {
                 return Ok(term);
             }
+
             if self.cluster.now_us() - from_us > RECOVERY_TIMEOUT_US {
-                return violation(
-                    invariant,
-                    format!("{}\n{:?}", self.cluster.describe(op), self.cluster.members()),
-                );
+                let detail = format!("{}\n{:?}", self.cluster.describe(op), self.cluster.members());
+                return violation(invariant, detail);
             }
             self.step().await?;
         }
@@ -415,25 +496,30 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
         let first_call = self.cluster.with_calls(CallGenerator::next_number);
         let ops = self.run_for(for_us).await?;
         let calls = first_call..self.cluster.with_calls(CallGenerator::next_number);
-        let unserved = |cluster: &C| cluster.with_calls(|all| all.first_unserved(calls.clone()));
+
         let may_reject = has_small_limits(self.cluster.options());
-        let from_us = self.cluster.now_us();
+        let unserved = |cluster: &C| cluster.with_calls(|all| all.first_unserved(calls.clone()));
         let is_waiting = |cluster: &C| {
             ops.iter().any(|op| cluster.outcome(*op).is_none())
                 || (!may_reject && unserved(cluster).is_some())
         };
+
+        let from_us = self.cluster.now_us();
         while is_waiting(self.cluster) && self.cluster.now_us() - from_us < RESPONSE_TIMEOUT_US {
             self.step().await?;
         }
-        if self.healthy_leader().is_none_or(|(_, now)| now != term) {
+
+        if self.healthy_leader().is_none_or(|(_, current_term)| current_term != term) {
             let detail = format!("after term {term}: {:?}", self.cluster.members());
             return violation("A minority does not depose a healthy leader.", detail);
         }
+
         let has_failed = |op: &usize| match self.cluster.outcome(*op) {
             None => true,
             Some(outcome) => matches!(outcome, Outcome::Unknown) && !may_reject,
         };
         let failed = ops.into_iter().find(has_failed).map(|op| self.cluster.describe(op));
+
         match failed.or_else(|| unserved(self.cluster).filter(|_| !may_reject)) {
             Some(detail) => violation("A healthy majority serves every request.", detail),
             None => Ok(()),
@@ -456,42 +542,36 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
         let now_us = self.cluster.now_us();
         let election_us = self.cluster.options().election_us();
         let timeout_us = client_timeout_us(self.cluster.options());
+
         let mut ops =
             self.clients.step(self.cluster, &self.healthy, now_us.saturating_sub(timeout_us));
+
         if now_us >= self.renewed_us + self.ttl_us / RENEWALS_PER_TTL && self.has_lease() {
             self.renewed_us = now_us;
             let node = *self.rng.pick(&self.healthy);
             ops.push(self.cluster.submit(node, OpRequest::KeepAlive { id: self.lease }));
         }
+
         if now_us >= self.inspected_us + timeout_us / STEPS_PER_ELECTION {
             self.inspected_us = now_us;
-            self.cluster.inspect(*self.rng.pick(&self.healthy));
+            let node = *self.rng.pick(&self.healthy);
+            self.cluster.inspect(node);
         }
+
         // A deposed leader learns of its successor late, or never.
-        if !self.healthy.contains(&self.leader)
-            && now_us < self.disrupted_us + DEPOSED_ELECTIONS * election_us
-        {
+        let is_leader_victim = !self.healthy.contains(&self.leader);
+        if is_leader_victim && now_us < self.disrupted_us + DEPOSED_ELECTIONS * election_us {
             self.cluster.submit(self.leader, OpRequest::KeepAlive { id: self.lease + 1 });
-            let read = pb::RangeRequest { key: KEY.into(), ..Default::default() };
-            self.cluster.submit(self.leader, OpRequest::Query(read));
+            self.cluster.submit(self.leader, linearizable_read());
         }
-        self.cluster.run_for(self.rng.between(1, 2 * election_us / STEPS_PER_ELECTION)).await;
-        let is_same = |(before, now): (&MemberView, &MemberView)| {
-            let is_as_planned = match self.victims.iter().find(|(node, _)| *node == now.node) {
-                // A restart that was scheduled earlier may revive it.
-                Some((_, Disruption::Kill | Disruption::PowerLoss)) => now.status.is_none(),
-                Some(_) => true,
-                None if self.returning == Some(now.node) => true,
-                None => before.incarnation == now.incarnation && now.status.is_some(),
-            };
-            (before.node, before.is_voter) == (now.node, now.is_voter) && is_as_planned
-        };
-        let members = self.cluster.members();
-        let is_intact =
-            members.len() == self.members.len() && self.members.iter().zip(&members).all(is_same);
-        if !is_intact || self.cluster.has_failed() {
+
+        let step_us = self.rng.between(1, 2 * election_us / STEPS_PER_ELECTION);
+        self.cluster.run_for(step_us).await;
+
+        if !self.is_undisturbed() || self.cluster.has_failed() {
             return Err(Abort::Disturbed);
         }
+
         match self.cluster.with_model(|model| model.alarms.first().copied()) {
             Some(alarm) if !self.interrupts_quorum() => {
                 violation("A minority of full disks raises no alarm.", format!("{alarm:x?}"))
@@ -500,10 +580,33 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
         }
     }
 
+    /// Whether the membership is still that of the start, and every member is up or down as
+    /// planned.
+    fn is_undisturbed(&self) -> bool {
+        let is_same = |(before, now): (&MemberView, &MemberView)| {
+            let is_as_planned = match self.victims.iter().find(|(node, _)| *node == now.node) {
+                // A restart that was scheduled earlier may revive it.
+                Some((_, Disruption::Kill | Disruption::PowerLoss)) => now.status.is_none(),
+                Some(_) => true,
+                None if self.returning == Some(now.node) => true,
+                None => before.incarnation == now.incarnation && now.status.is_some(),
+            };
+
+            (before.node, before.is_voter) == (now.node, now.is_voter) && is_as_planned
+        };
+
+        let members = self.cluster.members();
+        members.len() == self.members.len() && self.members.iter().zip(&members).all(is_same)
+    }
+
     fn submit_write(&mut self) -> usize {
         let value = Bytes::from(format!("outage-{:x}", self.rng.next()));
         let node = *self.rng.pick(&self.healthy);
         self.cluster.submit(node, OpRequest::Write(workload::put(&KEY.into(), &value, 0)))
+    }
+
+    fn has_succeeded(&self, op: usize) -> bool {
+        matches!(self.cluster.outcome(op), Some(Outcome::Ok { .. }))
     }
 
     fn has_lease(&self) -> bool {

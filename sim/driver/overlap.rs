@@ -9,6 +9,7 @@ use pb::request_op::Request as TxnOp;
 use super::calls::ROOT_PASSWORD;
 use super::outage::converge;
 use super::{Cluster, operator, rules};
+use crate::checkers::model::Model;
 use crate::checkers::model::users::ROOT;
 use crate::event_log::history::CheckResult;
 use crate::rng::Rng;
@@ -60,35 +61,44 @@ struct OverlapRun<'a, C> {
 
 pub(crate) async fn run(cluster: &mut impl Cluster, overlap: Overlap) -> CheckResult {
     let Some(leader) = converge(cluster).await? else { return Ok(()) };
+    let (activity, interruption) = overlap;
     let mut rng = cluster.options().rng_for("overlap run");
+
     let mut others: Vec<_> =
         cluster.members().iter().map(|member| member.node).filter(|node| *node != leader).collect();
     let Some(follower) = others.pop().filter(|_| !others.is_empty()) else { return Ok(()) };
     let subject = match overlap {
-        (activity, _) if activity.is_of_leader() => leader,
+        _ if activity.is_of_leader() => leader,
         (Activity::InstallingSnapshot | Activity::ForwardedCall, _)
         | (_, Interruption::Installation) => others[0],
         _ => *rng.pick(&[leader, others[0]]),
     };
+
     // The others may remember the old address of the member that will need a snapshot.
     if cluster.options().setting.moves_members {
-        cluster.change_address(if subject == leader { follower } else { subject }).await;
+        let moved = if subject == leader { follower } else { subject };
+        cluster.change_address(moved).await;
         converge(cluster).await?;
     }
-    cluster.note(subject, || format!("overlap: {:?} during {:?}", overlap.1, overlap.0));
+
+    cluster.note(subject, || format!("overlap: {interruption:?} during {activity:?}"));
     let mut run = OverlapRun { cluster, overlap, rng, subject, follower, written: 0 };
     run.begin().await;
-    if matches!(overlap.0, Activity::SendingSnapshot | Activity::InstallingSnapshot) {
+    if matches!(activity, Activity::SendingSnapshot | Activity::InstallingSnapshot) {
         run.write_past_snapshot().await;
     }
-    run.cluster.with_overlaps(|overlaps| overlaps.take_reached(overlap));
+
+    run.take_reached();
     run.cluster.begin_faults();
-    run.interrupt(overlap.1).await;
-    run.wait(|run| run.cluster.with_overlaps(|overlaps| overlaps.take_reached(overlap))).await;
+    run.interrupt(interruption).await;
+    run.wait(|run| run.take_reached()).await;
+
     // The activity resumes at once, while the event takes effect, or when that is over.
     let within_us = *run.rng.pick(&[1, STEP_US, run.cluster.options().election_us()]);
-    run.cluster.run_for(run.rng.below(within_us)).await;
+    let held_us = run.rng.below(within_us);
+    run.cluster.run_for(held_us).await;
     run.release();
+
     run.maybe_interrupt_again().await;
     run.cluster.run_for(10 * STEP_US).await;
     Ok(())
@@ -109,13 +119,19 @@ impl<C: Cluster> OverlapRun<'_, C> {
         self.cluster.with_overlaps(|overlaps| overlaps.is_open(self.subject, self.overlap.0))
     }
 
+    fn take_reached(&mut self) -> bool {
+        let overlap = self.overlap;
+        self.cluster.with_overlaps(|overlaps| overlaps.take_reached(overlap))
+    }
+
     fn release(&mut self) {
         self.cluster.with_overlaps(|overlaps| overlaps.release());
         self.cluster.release_reader();
     }
 
     fn send_to_leader(&mut self, request: Request) {
-        self.cluster.send(self.cluster.leader().unwrap_or(self.follower), request);
+        let node = self.cluster.leader().unwrap_or(self.follower);
+        self.cluster.send(node, request);
     }
 
     fn put(&mut self, key: usize, bytes: usize) -> pb::PutRequest {
@@ -138,11 +154,11 @@ impl<C: Cluster> OverlapRun<'_, C> {
             let txn = workload::txn(vec![], puts.collect(), vec![]);
             self.send_to_leader(Request::Txn(txn));
         }
-        let last = format!("o/{:04}", batches * BATCH_KEYS - 1);
-        self.wait(|run| {
-            run.cluster.with_model(|model| model.get_at(last.as_bytes(), model.revision).is_some())
-        })
-        .await;
+
+        let last_key = format!("o/{:04}", batches * BATCH_KEYS - 1);
+        let has_last_key =
+            |model: &Model| model.get_at(last_key.as_bytes(), model.revision).is_some();
+        self.wait(|run| run.cluster.with_model(has_last_key)).await;
         self.cluster.run_for(STEP_US).await;
     }
 
@@ -171,6 +187,7 @@ impl<C: Cluster> OverlapRun<'_, C> {
             }
             _ => self.fill(3, 0).await,
         }
+
         if self.rng.below(2) == 0 {
             return;
         }
@@ -226,6 +243,7 @@ impl<C: Cluster> OverlapRun<'_, C> {
         self.cluster.disrupt(node, Disruption::Reject, FOREVER_US);
         self.cluster.run_for(STEP_US).await;
         let needed = self.cluster.with_model(|model| model.applied) + 5;
+
         // A leader may keep its log for a while. Meanwhile a long backlog would only cost time.
         let mut counts = std::iter::repeat_n(10, 10);
         self.wait(|run| {
@@ -233,6 +251,7 @@ impl<C: Cluster> OverlapRun<'_, C> {
                 let put = run.put(key, 0);
                 run.send_to_leader(Request::Put(put));
             }
+
             let leader = run.cluster.leader();
             leader.is_some_and(|leader| {
                 run.cluster.with_overlaps(|overlaps| overlaps.first_index(leader) > needed)
@@ -291,6 +310,7 @@ impl<C: Cluster> OverlapRun<'_, C> {
     async fn begin(&mut self) {
         let (activity, interruption) = self.overlap;
         let subject = self.subject;
+
         self.write_history().await;
         if activity == Activity::ReadingWal && self.rng.below(2) == 0 {
             self.overwrite_entries().await;
@@ -308,6 +328,7 @@ impl<C: Cluster> OverlapRun<'_, C> {
         } else {
             self.cluster.with_overlaps(|overlaps| overlaps.hold(subject, activity));
         }
+
         self.send_activity().await;
         self.wait(|run| {
             let is_open = run.is_open();
@@ -326,6 +347,7 @@ impl<C: Cluster> OverlapRun<'_, C> {
         let key = Bytes::from("o/");
         let range_end = Bytes::from("o0");
         let revision = self.cluster.with_model(|model| model.revision);
+
         match activity {
             Activity::SendingSnapshot | Activity::ReadingWal => self.outrun(self.follower).await,
             Activity::InstallingSnapshot => self.outrun(subject).await,
@@ -334,10 +356,8 @@ impl<C: Cluster> OverlapRun<'_, C> {
             }
             Activity::Hash => self.cluster.send(subject, Request::HashKv(Default::default())),
             Activity::Compaction => {
-                self.cluster.send(
-                    subject,
-                    Request::Compact(pb::CompactionRequest { revision, physical: true }),
-                );
+                let compaction = pb::CompactionRequest { revision, physical: true };
+                self.cluster.send(subject, Request::Compact(compaction));
             }
             Activity::Export => self.cluster.send(subject, Request::Snapshot(Default::default())),
             Activity::WatchBacklog => {
@@ -352,10 +372,8 @@ impl<C: Cluster> OverlapRun<'_, C> {
                 self.cluster.send(subject, Request::Watch(watch));
             }
             Activity::LargeRead => {
-                self.cluster.send_held_range(
-                    subject,
-                    pb::RangeRequest { key, range_end, ..Default::default() },
-                );
+                let range = pb::RangeRequest { key, range_end, ..Default::default() };
+                self.cluster.send_held_range(subject, range);
             }
             Activity::ForwardedCall => {
                 let put = self.put(0, 0);
@@ -364,6 +382,7 @@ impl<C: Cluster> OverlapRun<'_, C> {
             Activity::Login => {
                 // A server's login only waits if there is an entry to apply first.
                 self.send_to_leader(Request::AuthStatus(Default::default()));
+
                 let login =
                     pb::AuthenticateRequest { name: ROOT.into(), password: ROOT_PASSWORD.into() };
                 self.cluster.send(subject, Request::Authenticate(login));
@@ -391,70 +410,81 @@ impl<C: Cluster> OverlapRun<'_, C> {
         let subject = self.subject;
         let election_us = self.cluster.options().election_us();
         let for_us = self.rng.between(election_us / 4, 2 * election_us);
-        let how = match interruption {
-            Interruption::Election => {
-                // A successor must have the leader's log.
-                let members = self
-                    .cluster
-                    .members()
-                    .into_iter()
-                    .filter(|member| Some(member.node) != self.cluster.leader());
-                let successor =
-                    members.max_by_key(|member| member.status.map(|status| status.applied));
-                return successor
-                    .into_iter()
-                    .for_each(|member| rules::move_leader(self.cluster, member.node));
-            }
+
+        match interruption {
+            Interruption::Election => self.move_leader_to_successor(),
             Interruption::AuthChange => {
-                return self.send_to_leader(Request::RoleAdd(pb::AuthRoleAddRequest {
-                    name: "overlap".into(),
-                }));
+                let role = pb::AuthRoleAddRequest { name: "overlap".into() };
+                self.send_to_leader(Request::RoleAdd(role));
             }
-            Interruption::Compaction => {
-                self.fill(4, 0).await;
-                let revision = self.cluster.with_model(|model| model.revision);
-                let physical = self.rng.below(2) == 0;
-                return self.send_to_leader(Request::Compact(pb::CompactionRequest {
-                    revision,
-                    physical,
-                }));
-            }
-            Interruption::MembershipChange => {
-                let Some(spare) = self.cluster.spare_machine() else { return };
-                let at = self.cluster.leader();
-                let is_learner = self.rng.below(2) == 0;
-                return operator::add_machine(
-                    self.cluster,
-                    at.unwrap_or(subject),
-                    spare,
-                    is_learner,
-                );
-            }
+            Interruption::Compaction => self.write_and_compact().await,
+            Interruption::MembershipChange => self.add_member(),
             Interruption::Installation => {
                 if self.overlap.0 == Activity::MembershipChange {
                     self.remove_added_members().await;
                 }
-                return self.outrun(subject).await;
+                self.outrun(subject).await;
             }
-            Interruption::Restart => *self.rng.pick(&[Disruption::Kill, Disruption::PowerLoss]),
-            Interruption::LostConnection => Disruption::Reject,
-            Interruption::FullDisk => Disruption::FillDisk,
-            Interruption::HungDisk => Disruption::HangDisk,
-        };
+            Interruption::Restart => {
+                let how = *self.rng.pick(&[Disruption::Kill, Disruption::PowerLoss]);
+                self.disrupt_subject(how, for_us).await;
+            }
+            Interruption::LostConnection => self.disrupt_subject(Disruption::Reject, for_us).await,
+            Interruption::FullDisk => self.disrupt_subject(Disruption::FillDisk, for_us).await,
+            Interruption::HungDisk => self.disrupt_subject(Disruption::HangDisk, for_us).await,
+        }
+    }
+
+    fn move_leader_to_successor(&mut self) {
+        let members = self.cluster.members().into_iter();
+        let followers = members.filter(|member| Some(member.node) != self.cluster.leader());
+
+        // A successor must have the leader's log.
+        let successor = followers.max_by_key(|member| member.status.map(|status| status.applied));
+        if let Some(successor) = successor {
+            rules::move_leader(self.cluster, successor.node);
+        }
+    }
+
+    async fn write_and_compact(&mut self) {
+        self.fill(4, 0).await;
+
+        let revision = self.cluster.with_model(|model| model.revision);
+        let physical = self.rng.below(2) == 0;
+        self.send_to_leader(Request::Compact(pb::CompactionRequest { revision, physical }));
+    }
+
+    fn add_member(&mut self) {
+        let Some(spare) = self.cluster.spare_machine() else { return };
+        let at = self.cluster.leader().unwrap_or(self.subject);
+        let is_learner = self.rng.below(2) == 0;
+
+        operator::add_machine(self.cluster, at, spare, is_learner);
+    }
+
+    /// Disrupts the subject. A fault of its disk lasts two election timeouts longer than `for_us`.
+    async fn disrupt_subject(&mut self, how: Disruption, for_us: u64) {
         let is_of_disk = matches!(how, Disruption::FillDisk | Disruption::HangDisk);
-        self.cluster.disrupt(subject, how, for_us + if is_of_disk { 2 * election_us } else { 0 });
+        let extra_us = if is_of_disk { 2 * self.cluster.options().election_us() } else { 0 };
+        self.cluster.disrupt(self.subject, how, for_us + extra_us);
+
         // A held installation writes nothing, so it would never notice a full disk.
         if self.overlap == (Activity::InstallingSnapshot, Interruption::FullDisk) {
             self.release();
         }
 
-        // Only a write shows what has happened to a disk. These outgrow its preallocated space.
-        let bytes = if let Disruption::FillDisk = how {
-            self.cluster.options().wal_segment_bytes
-        } else {
-            0
-        };
-        for key in 0..if is_of_disk { 3 } else { 0 } {
+        if is_of_disk {
+            self.reveal_disk_fault(how).await;
+        }
+    }
+
+    /// Only a write shows what has happened to a disk. On a full one, these writes outgrow the
+    /// preallocated space.
+    async fn reveal_disk_fault(&mut self, how: Disruption) {
+        let is_full = matches!(how, Disruption::FillDisk);
+        let bytes = if is_full { self.cluster.options().wal_segment_bytes } else { 0 };
+
+        for key in 0..3 {
             let put = self.put(key, bytes as usize);
             self.send_to_leader(Request::Put(put));
             self.cluster.run_for(STEP_US).await;

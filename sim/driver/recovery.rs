@@ -26,6 +26,7 @@ pub(crate) async fn wait_until_served(cluster: &mut impl Cluster) -> Result<Vec<
     let from_us = cluster.now_us();
     let mut probes = BTreeMap::new();
     let mut served = Vec::new();
+
     while !cluster.has_failed() {
         // Probes are repeated, because each may fail in an election.
         for member in cluster.members() {
@@ -36,26 +37,33 @@ pub(crate) async fn wait_until_served(cluster: &mut impl Cluster) -> Result<Vec<
             }
         }
         cluster.run_for(POLL_INTERVAL_US).await;
+
         for (&op, &node) in &probes {
             if !served.contains(&node) && matches!(cluster.outcome(op), Some(Outcome::Ok { .. })) {
                 served.push(node);
                 cluster.record(EventKind::Served { node }, String::new);
             }
         }
-        let members = cluster.members().into_iter().map(|member| {
-            // Learners serve no writes.
-            let has_served = served.contains(&member.node) || !member.is_voter;
-            let progress = member.status.map(|status| (status.applied, status.term, status.leader));
-            (has_served && !cluster.is_restart_pending(member.node), progress)
-        });
-        let status =
-            ClusterStatus { waited_us: cluster.now_us() - from_us, members: members.collect() };
+
+        let status = cluster_status(cluster, &served, from_us);
         if status.is_converged() {
             break;
         }
         convergence::check(&status, CONVERGENCE_US)?;
     }
     Ok(served)
+}
+
+/// How far the members have recovered since `from_us`. `served`: the machines that have served.
+fn cluster_status(cluster: &impl Cluster, served: &[usize], from_us: u64) -> ClusterStatus {
+    let members = cluster.members().into_iter().map(|member| {
+        // Learners serve no writes.
+        let has_served = served.contains(&member.node) || !member.is_voter;
+        let progress = member.status.map(|status| (status.applied, status.term, status.leader));
+        (has_served && !cluster.is_restart_pending(member.node), progress)
+    });
+
+    ClusterStatus { waited_us: cluster.now_us() - from_us, members: members.collect() }
 }
 
 /// Waits until the cluster has its members' version, now that the operator cancels every downgrade.
@@ -67,6 +75,7 @@ pub(crate) async fn wait_for_newest_version(cluster: &mut impl Cluster) -> Check
         let Some((node, report)) = reports.find(|(_, report)| report.is_downgraded()) else {
             break;
         };
+
         if cluster.now_us() - from_us > VERSION_TIMEOUT_US {
             return Err(versions::stale_version_failure(node, report.version.as_deref()));
         }
@@ -78,6 +87,7 @@ pub(crate) async fn wait_for_newest_version(cluster: &mut impl Cluster) -> Check
 /// Waits until all leases have expired, now that no client renews them.
 pub(crate) async fn wait_for_leases_to_expire(cluster: &mut impl Cluster) -> CheckResult {
     let from_us = cluster.now_us();
+
     while cluster.with_log(|log| log.lost_at.is_none() && !log.model.leases.is_empty())
         && !cluster.has_failed()
     {

@@ -59,27 +59,35 @@ impl ArmedRules {
         node: &Node<R>,
     ) -> Vec<DueStep> {
         let mut due = Vec::new();
+
         for (rule, levels) in self.rules.iter_mut().filter(|(rule, _)| rule.times > 0) {
             let trigger = rule.trigger;
-            let level = triggers::level(rule.trigger, node);
+            let level = triggers::level(trigger, node);
             let fires = match levels.insert(machine, (level, incarnation)) {
-                Some((last, of)) if of == incarnation => level != last && level != 0,
+                Some((last_level, last_incarnation)) if last_incarnation == incarnation => {
+                    level != last_level && level != 0
+                }
                 _ => trigger == Trigger::Started,
             };
-            if fires && now_us >= rule.from_us {
-                rule.times -= 1;
-                rule.from_us = now_us + rule.interval_us;
-                for step in &rule.firings[(rule.times % rule.firings.len() as u64) as usize] {
-                    self.fired += 1;
-                    due.push(DueStep {
-                        step: *step,
-                        trigger: Some(trigger),
-                        node: machine,
-                        number: self.fired,
-                    });
-                }
+            if !fires || now_us < rule.from_us {
+                continue;
+            }
+
+            rule.times -= 1;
+            rule.from_us = now_us + rule.interval_us;
+
+            let firing = (rule.times % rule.firings.len() as u64) as usize;
+            for step in &rule.firings[firing] {
+                self.fired += 1;
+                due.push(DueStep {
+                    step: *step,
+                    trigger: Some(trigger),
+                    node: machine,
+                    number: self.fired,
+                });
             }
         }
+
         due
     }
 }
@@ -98,6 +106,7 @@ pub(crate) fn execute(cluster: &mut impl Cluster, due: DueStep) {
         Target::Other(number) => vec![others[number % others.len()]],
         Target::AllOthers => others,
     };
+
     for node in targets {
         cluster.note(node, || match due.trigger {
             Some(trigger) => {
@@ -109,7 +118,9 @@ pub(crate) fn execute(cluster: &mut impl Cluster, due: DueStep) {
     }
 }
 
-fn act(cluster: &mut impl Cluster, node: usize, DueStep { step, number, .. }: DueStep) {
+fn act(cluster: &mut impl Cluster, node: usize, due: DueStep) {
+    let DueStep { step, number, .. } = due;
+
     match step.action {
         Action::Disrupt { how, for_us } if cluster.supports(how) => {
             cluster.disrupt(node, how, for_us);
@@ -128,8 +139,8 @@ fn act(cluster: &mut impl Cluster, node: usize, DueStep { step, number, .. }: Du
             cluster.submit(node, OpRequest::Query(range));
         }
         Action::GrantLease => {
-            cluster
-                .submit(node, OpRequest::Grant { id: FIRST_LEASE + number.cast_signed(), ttl: 1 });
+            let id = FIRST_LEASE + number.cast_signed();
+            cluster.submit(node, OpRequest::Grant { id, ttl: 1 });
         }
         Action::RenewLease => {
             let lease = cluster.with_model(|model| {

@@ -98,8 +98,10 @@ impl Watcher {
         if !options.prev_kv {
             run.without_previous.insert(run.spans.len());
         }
+
         let event = EventKind::Watch { watcher: self.number, node, start: watch.start };
         run.trace.record(run.moment.0, event);
+
         run.spans.push(WatchHistory { node, incarnation, ..watch });
         self.partial = None;
         request
@@ -112,25 +114,28 @@ impl Watcher {
     ) -> Result<Reaction, Failure> {
         let revision = header_revision(&response);
         if let Some(mut partial) = self.partial.take() {
-            let first = header_revision(&partial);
-            if first != revision {
-                let detail = format!("a fragment of revision {first}, then {response:?}");
+            let first_revision = header_revision(&partial);
+            if first_revision != revision {
+                let detail = format!("a fragment of revision {first_revision}, then {response:?}");
                 return Err(Failure::new("A fragmented watch response is complete.", detail));
             }
+
             partial.events.append(&mut response.events);
             response.events = partial.events;
         }
+
         if response.fragment {
             self.partial = Some(response);
             return Ok(Reaction::Continue);
         }
+
         let span = &mut run.spans[self.span.expect("it has opened a watch")];
-        let watcher = self.number;
-        let node = span.node;
         let events = response.events.len();
-        let event = EventKind::Told { watcher, node, revision, events };
+        let event = EventKind::Told { watcher: self.number, node: span.node, revision, events };
         run.trace.record_with_detail(run.moment.0, event, || format!("{response:?}"));
-        let cancel_permille = CANCEL_PERMILLE[usize::from(run.options.watchers > MANY_WATCHERS)];
+
+        let has_many_watchers = run.options.watchers > MANY_WATCHERS;
+        let cancel_permille = CANCEL_PERMILLE[usize::from(has_many_watchers)];
         let reaction = match events {
             _ if response.canceled => Reaction::Reopen,
             0 => Reaction::Continue,
@@ -138,6 +143,7 @@ impl Watcher {
             _ if self.rng.chance_permille(PROGRESS_PERMILLE) => Reaction::RequestProgress,
             _ => Reaction::Continue,
         };
+
         span.record(run.moment, response);
         Ok(reaction)
     }
@@ -161,33 +167,27 @@ fn draw(
     rng: &mut Rng,
 ) -> WatchHistory {
     let bits = rng.next();
+
     // With many watchers, some start over with another range.
     let starts_over = options.watchers > MANY_WATCHERS && bits & 0x8000 == 0;
     let mut watch = match before.filter(|_| !starts_over) {
         Some(before) => resume(before),
-        None => {
-            let number = rng.below(options.keys);
-            let key = rng.chance_permille(500).then(|| format!("k{number}").into());
-            let end = match bits >> 12 & 3 {
-                0 => Bytes::new(),
-                1 => ["l", "u", "\0"][(bits >> 16) as usize % 3].into(),
-                _ => format!("k{}", number + 1 + (bits >> 16) % 8).into(),
-            };
-            WatchHistory { key, end, start: *rng.pick(&[0, 1, 1, 5]), ..WatchHistory::default() }
-        }
+        None => draw_fresh(options, bits, rng),
     };
+
     // Some watches start at a special revision: the first uncompacted one, or one in the future.
-    let special = match bits % 8 {
+    let special_start = match bits % 8 {
         0 => Some(model.compacted.max(1)),
         1 => Some(model.revision + 1 + (bits >> 8).cast_signed().rem_euclid(60)),
         _ => None,
     };
-    if let Some(start) = special {
+    if let Some(start) = special_start {
         watch.start = start;
         watch.key.take_if(|_| bits & 64 != 0);
         watch.no_put = bits & 0x300 == 0x100;
         watch.no_delete = bits & 0x300 == 0x200;
     }
+
     // A range that ends before it starts would be rejected.
     if watch.key.as_ref().is_none_or(|key| *key >= watch.end && watch.end != "\0") {
         watch.end = Bytes::new();
@@ -195,11 +195,28 @@ fn draw(
     watch
 }
 
+/// A watch that continues no other. The random `bits` select the end of its range.
+fn draw_fresh(options: &Options, bits: u64, rng: &mut Rng) -> WatchHistory {
+    let number = rng.below(options.keys);
+    let key = rng.chance_permille(500).then(|| format!("k{number}").into());
+    let end = match bits >> 12 & 3 {
+        0 => Bytes::new(),
+        1 => ["l", "u", "\0"][(bits >> 16) as usize % 3].into(),
+        _ => format!("k{}", number + 1 + (bits >> 16) % 8).into(),
+    };
+    let start = *rng.pick(&[0, 1, 1, 5]);
+
+    WatchHistory { key, end, start, ..WatchHistory::default() }
+}
+
 /// The watch that continues this one.
 fn resume(before: &WatchHistory) -> WatchHistory {
-    let WatchHistory { key, end, no_put, no_delete, .. } = before;
-    let key = key.clone();
-    let end = end.clone();
-    let start = before.resume_revision();
-    WatchHistory { key, end, start, no_put: *no_put, no_delete: *no_delete, ..Default::default() }
+    WatchHistory {
+        key: before.key.clone(),
+        end: before.end.clone(),
+        start: before.resume_revision(),
+        no_put: before.no_put,
+        no_delete: before.no_delete,
+        ..Default::default()
+    }
 }

@@ -56,19 +56,67 @@ struct Etcd {
 }
 
 impl Etcd {
+    async fn connect(server: &Server) -> Etcd {
+        let wal_path = server.data_dir().join("member/wal/0000000000000000-0000000000000000.wal");
+        let connection = Connection::open(&server.client_address()).await.unwrap();
+
+        let mut faults = FaultLog::default();
+        faults.add(0, MachineFault::Down, 0, 0);
+
+        Etcd {
+            connection,
+            wal: File::open(wal_path).unwrap(),
+            wal_offset: 0,
+            model: Model::new(),
+            check: ResponseCheck::default(),
+            faults,
+            times: ApplyTimes::default(),
+            started: std::time::Instant::now(),
+            root_token: String::new(),
+            applied: 0,
+        }
+    }
+
+    /// Until it has its storage version, etcd differs as documented. Before its first commit it
+    /// reports no version at all.
+    async fn wait_for_storage_version(&self) {
+        let request = Request::Status(pb::StatusRequest {});
+
+        until_async("etcd's storage version", Duration::from_secs(60), async || {
+            let response = self.open(&request, "").await.next().await;
+            let version = pb::StatusResponse::decode(response.ok()?).ok()?.storage_version;
+            (version == "3.7.0").then_some(())
+        })
+        .await;
+    }
+
+    /// Gives the checker etcd's settings, and the ID of its only member.
+    fn describe_deployment(&mut self, id: u64) {
+        let deployment = &mut self.check.deployment;
+        deployment.token_ttl_us = 300_000_000;
+        deployment.ttl_minimums = [1].into();
+        deployment.request_limits = [3 << 19].into();
+        deployment.bases = [(id, 0)].into();
+        deployment.leaders = [(id, u64::MAX)].into();
+    }
+
     /// Applies the entries that etcd has written. A single member never replaces one.
     fn follow_log(&mut self) {
         loop {
-            let mut word = [0; 8];
-            self.wal.read_exact_at(&mut word, self.wal_offset).unwrap();
-            let bytes = u64::from_le_bytes(word) << 8 >> 8;
-            let padding = u64::from(word[7] & 7);
+            let mut header = [0; 8];
+            self.wal.read_exact_at(&mut header, self.wal_offset).unwrap();
+
+            // The low seven bytes are the record's length, and the last has that of its padding.
+            let bytes = u64::from_le_bytes(header) << 8 >> 8;
+            let padding = u64::from(header[7] & 7);
+
             let mut record = vec![0; bytes as usize];
             self.wal.read_exact_at(&mut record, self.wal_offset + 8).unwrap();
             let Some(record) = WalRecord::decode(&record[..]).ok().filter(|_| bytes > 0) else {
                 return;
             };
             self.wal_offset += 8 + bytes + padding;
+
             if record.kind == ENTRY_RECORD {
                 let entry = norn_raft::codec::decode_entry(record.data).unwrap();
                 self.model.apply_entry(entry.index.0, &entry);
@@ -81,23 +129,16 @@ impl Etcd {
     }
 
     async fn open(&self, request: &Request, token: &str) -> OpenCall {
-        let pool = DescriptorPool::decode(norn_proto::DESCRIPTORS).unwrap();
-        let name = request.message_name().replace("Create", "");
-        let is_stream = matches!(request, Request::RangeStream(_));
-        let methods = pool.services().flat_map(|service| service.methods().collect::<Vec<_>>());
-        let mut methods =
-            methods.filter(|method| method.input().name().eq_ignore_ascii_case(&name));
-        let method = methods.find(|method| (method.name() == "RangeStream") == is_stream).unwrap();
-        let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
-        let headers: Vec<_> =
-            [("token", token)].into_iter().filter(|_| !token.is_empty()).collect();
+        let path = method_path(request);
+        let headers = if token.is_empty() { Vec::new() } else { vec![("token", token)] };
         let mut call = self.connection.open_call(&path, &headers).await;
-        let body = if let Request::Watch(create) = request {
-            create_watch(create)
-        } else {
-            request.encode()
+
+        let body = match request {
+            Request::Watch(create) => create_watch(create),
+            _ => request.encode(),
         };
-        call.send_data(frame_message(0, &body), !matches!(request, Request::Watch(_)));
+        let ends_stream = !matches!(request, Request::Watch(_));
+        call.send_data(frame_message(0, &body), ends_stream);
         call
     }
 
@@ -123,11 +164,35 @@ impl Etcd {
             self.wait_for_applied_index(token).await;
         }
 
+        let exchange = self.new_exchange(request, token);
+        self.check.on_sent(&exchange);
+
+        let mut call = self.open(request, token).await;
+        let response = read_response(request, &mut call).await;
+        let result = response.map_err(|status| error_of_status(request, &status));
+        self.check_result(&exchange, &result);
+
+        if let (Request::Watch(create), Ok(first)) = (request, &result) {
+            let mut watch = HistoryWatch::new(0, create, &self.model);
+            let mut body = first.clone();
+            while !watch.receive(Message::decode(body).unwrap()) {
+                body = call.next().await.unwrap();
+            }
+
+            self.follow_log();
+            expect(watch.check(&self.model));
+        }
+        result
+    }
+
+    /// What the model needs to know of a call that is sent now.
+    fn new_exchange(&self, request: &Request, token: &str) -> Exchange {
         let credentials =
             if token.is_empty() { Credentials::None } else { Credentials::Token(token.into()) };
-        let member = self.model.state(self.applied).tables.members.keys().next().copied();
         let applied = self.applied;
-        let exchange = Exchange {
+        let member = self.model.state(applied).tables.members.keys().next().copied();
+
+        Exchange {
             request: request.clone(),
             credentials,
             path: Path::Server,
@@ -139,57 +204,64 @@ impl Etcd {
             sent_us: self.now_us(),
             connected_us: None,
             deadline_us: None,
-        };
-        self.check.on_sent(&exchange);
-        // The entries of this call are applied no earlier than now.
-        let sent_us = exchange.sent_us;
+        }
+    }
 
-        let mut call = self.open(request, token).await;
-        let result = read_response(request, &mut call).await.map_err(|status| {
-            let is_status = |error: &&Error| {
-                error.code() as i32 == status.code && error.to_string() == status.message
-            };
-            Error::FIXED
-                .iter()
-                .find(is_status)
-                .cloned()
-                .unwrap_or_else(|| panic!("{request:?}: {status:?}"))
-        });
+    fn check_result(&mut self, exchange: &Exchange, result: &Result<Bytes, Error>) {
+        // The entries of this call were applied no earlier than it was sent.
         self.follow_log();
-        self.times.observe(sent_us, self.model.applied);
+        self.times.observe(exchange.sent_us, self.model.applied);
+
         let now_us = self.now_us();
         let circumstances = Circumstances { now_us, faults: &self.faults, times: &self.times };
         let checked = result.clone().map_err(CallFailure::Status);
-        expect(self.check.check(&self.model, circumstances, &exchange, &checked));
+        expect(self.check.check(&self.model, circumstances, exchange, &checked));
+
         self.applied = self.check.last_claimed().max(self.applied);
-        if let (Request::Watch(create), Ok(first)) = (request, &result) {
-            let mut watch = HistoryWatch::new(0, create, &self.model);
-            let mut body = first.clone();
-            while !watch.receive(Message::decode(body).unwrap()) {
-                body = call.next().await.unwrap();
-            }
-            self.follow_log();
-            expect(watch.check(&self.model));
-        }
-        result
     }
 
     async fn call_as_root(&mut self, request: &Request) -> Result<Bytes, Error> {
         let result = self.call(request, &self.root_token.clone()).await;
-        if !matches!(result, Err(Error::InvalidAuthToken | Error::UserEmpty))
-            || !self.model.users.is_enabled
-        {
+        let needs_login = matches!(result, Err(Error::InvalidAuthToken | Error::UserEmpty));
+        if !needs_login || !self.model.users.is_enabled {
             return result;
         }
+
         let login = pb::AuthenticateRequest { name: ROOT.into(), password: ROOT_PASSWORD.into() };
         let response = self.call(&Request::Authenticate(login), "").await?;
         self.root_token = pb::AuthenticateResponse::decode(response).unwrap().token;
+
         self.call(request, &self.root_token.clone()).await
     }
 }
 
 fn expect(checked: CheckResult) {
     checked.unwrap_or_else(|failure| panic!("{}\n{}", failure.promise, failure.detail));
+}
+
+/// The gRPC path of a request's method.
+fn method_path(request: &Request) -> String {
+    let pool = DescriptorPool::decode(norn_proto::DESCRIPTORS).unwrap();
+    let name = request.message_name().replace("Create", "");
+    let is_stream = matches!(request, Request::RangeStream(_));
+
+    let methods = pool.services().flat_map(|service| service.methods().collect::<Vec<_>>());
+    let mut methods = methods.filter(|method| method.input().name().eq_ignore_ascii_case(&name));
+    let method = methods.find(|method| (method.name() == "RangeStream") == is_stream).unwrap();
+
+    format!("/{}/{}", method.parent_service().full_name(), method.name())
+}
+
+/// Norn's error with the same code and message as etcd's status. Panics if there is none.
+fn error_of_status(request: &Request, status: &GrpcStatus) -> Error {
+    let is_status =
+        |error: &&Error| error.code() as i32 == status.code && error.to_string() == status.message;
+
+    Error::FIXED
+        .iter()
+        .find(is_status)
+        .cloned()
+        .unwrap_or_else(|| panic!("{request:?}: {status:?}"))
 }
 
 /// The response in the form of [`Request::decode_response`].
@@ -200,6 +272,7 @@ async fn read_response(request: &Request, call: &mut OpenCall) -> Result<Bytes, 
     if !matches!(request, Request::RangeStream(_) | Request::Snapshot(_)) {
         return call.next().await;
     }
+
     let mut range = pb::RangeResponse::default();
     let mut file = Vec::new();
     loop {
@@ -210,9 +283,8 @@ async fn read_response(request: &Request, call: &mut OpenCall) -> Result<Bytes, 
             (Err(_), Request::RangeStream(_)) => return Ok(range.encode_to_vec().into()),
             (Err(_), _) => {
                 let blob = Bytes::copy_from_slice(&file[..file.len() - CHECKSUM_BYTES]);
-                return Ok(pb::SnapshotResponse { blob, ..Default::default() }
-                    .encode_to_vec()
-                    .into());
+                let snapshot = pb::SnapshotResponse { blob, ..Default::default() };
+                return Ok(snapshot.encode_to_vec().into());
             }
         }
     }
@@ -229,50 +301,20 @@ fn with_patch_release_of_norn(status: Bytes) -> Bytes {
 
 /// Requests for which `docs/reference/differences.md` lists a difference.
 fn is_documented_difference(request: &Request) -> bool {
-    matches!(request, Request::Alarm(r) if r.action > 2)
+    matches!(request, Request::Alarm(alarm) if alarm.action > 2)
 }
 
 async fn run_seed(binary: &std::path::Path, seed: u64) {
     let setup = ServerSetup::with_binary(binary).with_short_timeouts().flag("--bcrypt-cost=4");
     let server = Server::start_with(setup);
-    let wal = server.data_dir().join("member/wal/0000000000000000-0000000000000000.wal");
-    let connection = Connection::open(&server.client_address()).await.unwrap();
-    let wal = File::open(wal).unwrap();
-    let model = Model::new();
-    let check = ResponseCheck::default();
-    let times = ApplyTimes::default();
-    let started = std::time::Instant::now();
-    let mut faults = FaultLog::default();
-    faults.add(0, MachineFault::Down, 0, 0);
-    let root_token = String::new();
-    let mut etcd = Etcd {
-        connection,
-        wal,
-        wal_offset: 0,
-        model,
-        check,
-        faults,
-        times,
-        started,
-        root_token,
-        applied: 0,
-    };
-    // Until then, etcd differs as documented. Before its first commit it reports no version at all.
-    until_async("etcd's storage version", Duration::from_secs(60), async || {
-        let response = etcd.open(&Request::Status(pb::StatusRequest {}), "").await.next().await;
-        let version = pb::StatusResponse::decode(response.ok()?).ok()?.storage_version;
-        (version == "3.7.0").then_some(())
-    })
-    .await;
+    let mut etcd = Etcd::connect(&server).await;
+
+    etcd.wait_for_storage_version().await;
     etcd.follow_log();
     etcd.applied = etcd.model.applied;
+
     let id = *etcd.model.state(etcd.applied).tables.members.keys().next().unwrap();
-    let known = &mut etcd.check.deployment;
-    known.token_ttl_us = 300_000_000;
-    known.ttl_minimums = [1].into();
-    known.request_limits = [3 << 19].into();
-    known.bases = [(id, 0)].into();
-    known.leaders = [(id, u64::MAX)].into();
+    etcd.describe_deployment(id);
 
     let options = Options {
         has_inspector: true,
@@ -288,6 +330,7 @@ async fn run_seed(binary: &std::path::Path, seed: u64) {
     };
     let mut calls = CallGenerator::new(&options, abilities);
     let target = MemberView { node: 0, id, is_voter: true, incarnation: 0, status: None };
+
     for _ in 0..CALLS {
         let (request, caller) = calls.draw_request(&options, &etcd.model);
         let call = calls.call_of_root(target, request);
@@ -298,14 +341,15 @@ async fn run_seed(binary: &std::path::Path, seed: u64) {
             _ => etcd.call(&call.request, "").await,
         };
         calls.on_response(&call, &result);
+
         // As the simulator's operator does.
         let alarm = etcd.model.alarms.first().copied().filter(|_| call.number.is_multiple_of(20));
         if let Some((alarm, member_id)) = alarm {
-            etcd.call_as_root(&Request::Alarm(pb::AlarmRequest { action: 2, member_id, alarm }))
-                .await
-                .unwrap();
+            let disarm = pb::AlarmRequest { action: 2, member_id, alarm };
+            etcd.call_as_root(&Request::Alarm(disarm)).await.unwrap();
         }
     }
+
     assert!(etcd.model.revision > CALLS as i64 / 50, "revision {}", etcd.model.revision);
 }
 

@@ -27,10 +27,13 @@ impl CallGenerator {
         if let Some(step) = self.next_step_to_authentication(model) {
             return (step, Caller::Root);
         }
+
         let caller = self.draw_caller();
-        let users = if self.abilities.guests > 0 { 8 } else { 0 };
-        let bulk = if options.has_inspector { 3 } else { 0 };
-        let request = match weighted_index(&mut self.rng, &[16, bulk, 4, 4, 4, users]) {
+
+        let auth_weight = if self.abilities.guests > 0 { 8 } else { 0 };
+        let bulk_weight = if options.has_inspector { 3 } else { 0 };
+        let weights = [16, bulk_weight, 4, 4, 4, auth_weight];
+        let request = match weighted_index(&mut self.rng, &weights) {
             0 => self.draw_key_request(options, model, &caller),
             1 => self.draw_bulk_request(options, model),
             2 => self.draw_inspection(model),
@@ -38,6 +41,7 @@ impl CallGenerator {
             4 => self.draw_maintenance(options, model),
             _ => self.draw_auth_request(model),
         };
+
         (request, caller)
     }
 
@@ -47,6 +51,7 @@ impl CallGenerator {
             .flat_map(|history| history.values().rev().take(2));
         let leases = self.leases.iter().rev().take(4).chain(&LEASES[..2]).copied().collect();
         let permissions = model.users.roles.values().flatten();
+
         Past {
             revision: model.revision,
             compacted: model.compacted,
@@ -65,6 +70,7 @@ impl CallGenerator {
     ) -> KeyRequests<'a> {
         let tag = format!("{}{}", key_requests::CALL_TAG, self.drawn);
         let invalid_permille = *self.rng.pick(&[0, 0, 0, 60]);
+
         KeyRequests {
             rng: &mut self.rng,
             past,
@@ -78,42 +84,29 @@ impl CallGenerator {
     fn draw_key_request(&mut self, options: &Options, model: &Model, caller: &Caller) -> Request {
         let past = self.past(model);
         let kind = self.rng.below(500);
+
         let mut keys = self.keys(&past, *caller == Caller::Root);
         keys.padding_max = options.value_bytes;
+
         match kind {
-            0 if options.has_long_values => Request::Put(workload::put(
-                &"oversized".into(),
+            0 if options.has_long_values => {
                 // In JSON, zeros may be escaped, and exceed the limit of the text instead.
-                &vec![b'x'; OVERSIZED_BYTES].into(),
-                0,
-            )),
+                let value = Bytes::from(vec![b'x'; OVERSIZED_BYTES]);
+                Request::Put(workload::put(&"oversized".into(), &value, 0))
+            }
             // The order of several chunks is unspecified if only a sort target is given.
             0..50 => Request::RangeStream(match keys.range() {
                 range if range.sort_order == 0 => pb::RangeRequest { sort_target: 0, ..range },
                 range => range,
             }),
-            50..100 => {
-                let (key, range_end) = keys.key_range();
-                let start_revision = keys.revision();
-                let rng = keys.rng;
-                Request::Watch(pb::WatchCreateRequest {
-                    key,
-                    range_end,
-                    start_revision: *rng.pick(&[0, start_revision, start_revision]),
-                    progress_notify: rng.chance_permille(200),
-                    filters: rng.pick(&[&[][..], &[], &[0], &[1], &[1, 0]]).to_vec(),
-                    prev_kv: rng.chance_permille(500),
-                    watch_id: *rng.pick(&[0, 0, 7, -7]),
-                    fragment: rng.chance_permille(500),
-                })
-            }
+            50..100 => Request::Watch(draw_watch(keys)),
             // Most calls of real clients are reads, and they have the most paths through a server.
             100..250 => Request::Range(keys.range()),
             _ => match keys.draw() {
-                TxnOp::RequestRange(r) => Request::Range(r),
-                TxnOp::RequestPut(r) => Request::Put(r),
-                TxnOp::RequestDeleteRange(r) => Request::DeleteRange(r),
-                TxnOp::RequestTxn(r) => Request::Txn(r),
+                TxnOp::RequestRange(range) => Request::Range(range),
+                TxnOp::RequestPut(put) => Request::Put(put),
+                TxnOp::RequestDeleteRange(delete) => Request::DeleteRange(delete),
+                TxnOp::RequestTxn(txn) => Request::Txn(txn),
             },
         }
     }
@@ -121,7 +114,10 @@ impl CallGenerator {
     /// One of these callers' leases, or with `may_be_foreign` any that exists.
     fn pick_lease(&mut self, model: &Model, may_be_foreign: bool) -> i64 {
         let mut leases = self.past(model).leases;
-        leases.extend(model.leases.keys().take(if may_be_foreign { 4 } else { 0 }));
+        if may_be_foreign {
+            leases.extend(model.leases.keys().take(4));
+        }
+
         *self.rng.pick(&leases)
     }
 
@@ -143,6 +139,7 @@ impl CallGenerator {
     /// A request that changes nothing and needs no background work.
     pub(super) fn draw_inspection(&mut self, model: &Model) -> Request {
         let flag = self.rng.chance_permille(600);
+
         match self.rng.below(12) {
             0 => Request::Status(Default::default()),
             1 => Request::Watch(pb::WatchCreateRequest {
@@ -170,18 +167,16 @@ impl CallGenerator {
     fn draw_maintenance(&mut self, options: &Options, model: &Model) -> Request {
         let past = self.past(model);
         let revision = self.keys(&past, false).revision();
-        let flag = self.rng.chance_permille(500);
+        let physical = self.rng.chance_permille(500);
         let may_disturb = !options.profile.is_fault_free() && self.rng.chance_permille(500);
+
         match self.rng.below(20) {
             0 => Request::Defragment(Default::default()),
             1 => Request::Hash(Default::default()),
             // After a compaction at 0, etcd takes that for a revision.
             2 | 3 => Request::HashKv(pb::HashKvRequest { revision: revision.max(0) }),
             4 => Request::Snapshot(Default::default()),
-            5..8 => Request::Compact(pb::CompactionRequest {
-                revision: revision.max(1),
-                physical: flag,
-            }),
+            5..8 => Request::Compact(pb::CompactionRequest { revision: revision.max(1), physical }),
             8..11 => {
                 let version = *self.rng.pick(&["3.6", "3.6.0", "3.6.0", "3.5", "3.7.0", "three"]);
                 // Most runs keep their version, because no member can join during a downgrade.
@@ -202,17 +197,21 @@ impl CallGenerator {
     fn draw_member_request(&mut self, model: &Model, may_move_leader: bool) -> Request {
         let tables = model.state(model.applied).tables;
         let rng = &mut self.rng;
-        let gone =
-            *rng.pick(&tables.removed.iter().copied().chain([UNKNOWN_MEMBER]).collect::<Vec<_>>());
+
+        let non_members: Vec<u64> =
+            tables.removed.iter().copied().chain([UNKNOWN_MEMBER]).collect();
+        let gone = *rng.pick(&non_members);
         let unknown = pb::Member {
             id: gone,
             peer_ur_ls: vec!["nowhere:2380".to_owned()],
             ..Default::default()
         };
+
         let voters = tables.members.values().filter(|member| !member.is_learner);
-        let all: Vec<_> = voters.chain([&unknown]).collect();
-        let one = (*rng.pick(&all)).clone();
-        let other = (*rng.pick(&all)).clone();
+        let candidates: Vec<_> = voters.chain([&unknown]).collect();
+        let one = (*rng.pick(&candidates)).clone();
+        let other = (*rng.pick(&candidates)).clone();
+
         let is_fixed = self.abilities.has_fixed_members;
         match rng.below(6) {
             0 => {
@@ -247,35 +246,16 @@ impl CallGenerator {
 
     /// Writes, deletes, watches or reads many keys with one request.
     fn draw_bulk_request(&mut self, options: &Options, model: &Model) -> Request {
-        let key = |number: u64| Bytes::from(format!("c/{number:03}"));
         // Half of the requests begin at the same key, so that they meet each other's keys.
         let from = if self.rng.chance_permille(500) { 0 } else { self.rng.below(BULK_KEYS) };
-        let number = self.drawn;
-        let range_end = key(from + 1 + self.rng.below(BULK_KEYS / 4));
+        let key = bulk_key(from);
+        let range_end = bulk_key(from + 1 + self.rng.below(BULK_KEYS / 4));
+
         match self.rng.below(10) {
-            0..3 => {
-                let step = *self.rng.pick(&[1, 1, 1, 2, 3, 5]);
-                let count_max =
-                    *self.rng.pick(&[BULK_PUTS_MAX / 5, BULK_PUTS_MAX / 5, BULK_PUTS_MAX]);
-                let long = if options.has_long_values { LONG_BYTES } else { 0 };
-                // A transaction may put each key only once.
-                let puts = (0..self.rng.between(1, count_max).min(BULK_KEYS / step)).map(|at| {
-                    let value = Bytes::from(format!("many-{number}-{at}{:>long$}", ""));
-                    TxnOp::RequestPut(workload::put(
-                        &key((from + at * step) % BULK_KEYS),
-                        &value,
-                        0,
-                    ))
-                });
-                Request::Txn(workload::txn(vec![], puts.collect(), vec![]))
-            }
-            3 => Request::DeleteRange(pb::DeleteRangeRequest {
-                key: key(from),
-                range_end,
-                prev_kv: true,
-            }),
+            0..3 => Request::Txn(self.draw_bulk_puts(options, from)),
+            3 => Request::DeleteRange(pb::DeleteRangeRequest { key, range_end, prev_kv: true }),
             4 | 5 => Request::Watch(pb::WatchCreateRequest {
-                key: key(from),
+                key,
                 range_end,
                 start_revision: self.draw_readable_revision(model),
                 prev_kv: self.rng.chance_permille(500),
@@ -283,7 +263,7 @@ impl CallGenerator {
             }),
             // The first page of a list.
             6 | 7 => Request::Range(pb::RangeRequest {
-                key: key(from),
+                key,
                 range_end,
                 limit: 2,
                 revision: self.draw_readable_revision(model),
@@ -292,12 +272,51 @@ impl CallGenerator {
             kind => {
                 let past = self.past(model);
                 let limit = *self.rng.pick(&[0, 5, 40]);
+                let drawn = self.keys(&past, false).range();
+
                 // etcd's sort is not stable for this many keys.
-                let range = self.keys(&past, false).range();
-                let range =
-                    pb::RangeRequest { key: key(from), range_end, limit, sort_target: 0, ..range };
+                let range = pb::RangeRequest { key, range_end, limit, sort_target: 0, ..drawn };
                 if kind == 8 { Request::RangeStream(range) } else { Request::Range(range) }
             }
         }
+    }
+
+    /// A transaction that puts evenly spaced bulk keys, beginning with number `from`.
+    fn draw_bulk_puts(&mut self, options: &Options, from: u64) -> pb::TxnRequest {
+        let step = *self.rng.pick(&[1, 1, 1, 2, 3, 5]);
+        let count_max = *self.rng.pick(&[BULK_PUTS_MAX / 5, BULK_PUTS_MAX / 5, BULK_PUTS_MAX]);
+        // A transaction may put each key only once.
+        let count = self.rng.between(1, count_max).min(BULK_KEYS / step);
+
+        let number = self.drawn;
+        let padding = if options.has_long_values { LONG_BYTES } else { 0 };
+        let puts = (0..count).map(|at| {
+            let key = bulk_key((from + at * step) % BULK_KEYS);
+            let value = Bytes::from(format!("many-{number}-{at}{:>padding$}", ""));
+            TxnOp::RequestPut(workload::put(&key, &value, 0))
+        });
+
+        workload::txn(vec![], puts.collect(), vec![])
+    }
+}
+
+fn bulk_key(number: u64) -> Bytes {
+    Bytes::from(format!("c/{number:03}"))
+}
+
+fn draw_watch(mut keys: KeyRequests<'_>) -> pb::WatchCreateRequest {
+    let (key, range_end) = keys.key_range();
+    let start_revision = keys.revision();
+    let rng = keys.rng;
+
+    pb::WatchCreateRequest {
+        key,
+        range_end,
+        start_revision: *rng.pick(&[0, start_revision, start_revision]),
+        progress_notify: rng.chance_permille(200),
+        filters: rng.pick(&[&[][..], &[], &[0], &[1], &[1, 0]]).to_vec(),
+        prev_kv: rng.chance_permille(500),
+        watch_id: *rng.pick(&[0, 0, 7, -7]),
+        fragment: rng.chance_permille(500),
     }
 }

@@ -29,45 +29,63 @@ impl<C: Cluster> OutageRun<'_, C> {
     }
 
     pub(super) async fn check_handicap(&mut self, handicap: Handicap) -> Checked {
-        let election_us = self.cluster.options().election_us();
-        let mut followers = self.healthy.clone();
-        followers.retain(|node| *node != self.leader);
+        let mut followers = self.healthy_followers();
         let first = self.rng.below(followers.len() as u64) as usize;
         followers.rotate_left(first);
+
         let member = followers[0];
-        let spares = (self.healthy.len() - 1) / 2 - 1;
         let hits_leader = self.plan.hits_leader || handicap == Handicap::IsCutOff;
         let faulty = if hits_leader { self.leader } else { followers[1] };
         self.cluster.note(member, || format!("outage: {handicap:?}"));
+
         // Without these, every quorum has the member or the faulty one.
+        let spares = (self.healthy.len() - 1) / 2 - 1;
         for node in followers.into_iter().skip(2).take(spares) {
             self.add_victim(node, Disruption::Kill);
         }
+
         if handicap == Handicap::IsCutOff {
             self.cluster.disrupt(member, Disruption::RejectLeader, FOREVER_US);
             self.victims.push((member, Disruption::RejectLeader));
             self.add_victim(faulty, self.plan.disruptions[0]);
         } else {
-            self.add_victim(member, Disruption::Kill);
-            self.run_for(DOWN_ELECTIONS * election_us).await?;
-            if handicap == Handicap::Repairs {
-                self.cluster.lose_store(member);
-            }
-            self.add_victim(faulty, self.plan.disruptions[0]);
-            let down_us = self.rng.between(1, RETURN_ELECTIONS_MAX * election_us);
-            self.run_for(down_us).await?;
-            self.victims.retain(|(node, _)| *node != member);
-            self.cluster.end_disruption(member, Disruption::Kill);
-            self.healthy.push(member);
-            self.returning = Some(member);
+            self.restart_during_disk_fault(member, faulty, handicap).await?;
         }
+
         self.wait_for_writes("A healthy majority elects a leader and accepts writes.").await?;
         self.wait_for_catch_up(member).await
+    }
+
+    /// Kills `member`, and starts it again after the disk fault of `faulty` has begun.
+    async fn restart_during_disk_fault(
+        &mut self,
+        member: usize,
+        faulty: usize,
+        handicap: Handicap,
+    ) -> Checked {
+        let election_us = self.cluster.options().election_us();
+
+        self.add_victim(member, Disruption::Kill);
+        self.run_for(DOWN_ELECTIONS * election_us).await?;
+        if handicap == Handicap::Repairs {
+            self.cluster.lose_store(member);
+        }
+
+        self.add_victim(faulty, self.plan.disruptions[0]);
+        let down_us = self.rng.between(1, RETURN_ELECTIONS_MAX * election_us);
+        self.run_for(down_us).await?;
+
+        self.victims.retain(|(node, _)| *node != member);
+        self.cluster.end_disruption(member, Disruption::Kill);
+        self.healthy.push(member);
+        self.returning = Some(member);
+        Ok(())
     }
 
     async fn wait_for_catch_up(&mut self, member: usize) -> Checked {
         let wanted = self.cluster.with_model(|model| model.applied);
         let from_us = self.cluster.now_us();
+
         loop {
             let members = self.cluster.members();
             let status =
@@ -75,6 +93,7 @@ impl<C: Cluster> OutageRun<'_, C> {
             if status.is_some_and(|status| status.applied >= wanted) {
                 return Ok(());
             }
+
             if self.cluster.now_us() - from_us > RECOVERY_TIMEOUT_US {
                 return violation("A lagging member catches up.", format!("{members:?}"));
             }
