@@ -66,6 +66,7 @@ impl Case {
     pub fn options(&self) -> Options {
         let mut options = Options::draw(self.seed, self.profile, self.bug);
         self.less.apply(&mut options);
+
         if self.tier == Tier::Cluster {
             options.watchers = options.watchers.min(CLUSTER_WATCHERS_MAX);
         }
@@ -84,7 +85,7 @@ impl Case {
         match flag {
             "--seed" => {
                 let text = value()?;
-                self.seed = text.parse().map_err(|e| format!("{text}: {e}"))?;
+                self.seed = text.parse().map_err(|error| format!("{text}: {error}"))?;
             }
             "--tier" => {
                 self.tier = match value()?.as_str() {
@@ -99,14 +100,16 @@ impl Case {
             }
             "--bug" => {
                 let name = value()?;
-                let found = BUGS.iter().find(|(n, _)| *n == name);
-                let names = BUGS.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
-                self.bug = Some(found.ok_or(format!("no bug {name}; choose one of {names}"))?.1);
+                let Some((_, bug)) = BUGS.iter().find(|(known, _)| *known == name) else {
+                    let names = BUGS.map(|(known, _)| known).join(", ");
+                    return Err(format!("no bug {name}; choose one of {names}"));
+                };
+                self.bug = Some(*bug);
             }
             "--plant" => {
                 let name = value()?;
-                self.plant =
-                    Some(Mutant::from_name(&name).ok_or(format!("no planted bug {name}"))?);
+                let mutant = Mutant::from_name(&name).ok_or(format!("no planted bug {name}"))?;
+                self.plant = Some(mutant);
             }
             "--less" => self.less = Reductions::parse(&value()?)?,
             _ => return Ok(false),
@@ -118,13 +121,14 @@ impl Case {
     pub fn flags(&self) -> Vec<String> {
         let mut flags = vec!["--seed".to_owned(), self.seed.to_string()];
         let mut flag = |name: &str, value: &str| flags.extend([name.to_owned(), value.to_owned()]);
+
         if self.profile != Profile::Swarm {
             flag("--profile", profile_name(self.profile));
         }
         if self.tier != Tier::Core {
             flag("--tier", self.tier.name());
         }
-        if let Some((name, _)) = BUGS.iter().find(|(_, bug)| Some(*bug) == self.bug) {
+        if let Some(name) = self.bug_name() {
             flag("--bug", name);
         }
         if let Some(plant) = self.plant {
@@ -133,7 +137,12 @@ impl Case {
         if self.less != Reductions::default() {
             flag("--less", &self.less.to_string());
         }
+
         flags
+    }
+
+    fn bug_name(&self) -> Option<&'static str> {
+        BUGS.iter().find(|(_, bug)| Some(*bug) == self.bug).map(|(name, _)| *name)
     }
 
     /// Command line that runs this case.
@@ -145,10 +154,11 @@ impl Case {
     pub fn name(&self) -> String {
         let tier = self.tier.name();
         let profile = profile_name(self.profile);
-        let bug = BUGS.iter().find(|(_, bug)| Some(*bug) == self.bug).map(|(name, _)| *name);
-        let injected = bug.or(self.plant.map(Mutant::name));
-        let injected = injected.map_or(String::new(), |name| format!("-{name}"));
-        format!("{tier}-{profile}-{}{injected}", self.seed)
+
+        let injected = self.bug_name().or(self.plant.map(Mutant::name));
+        let suffix = injected.map_or(String::new(), |name| format!("-{name}"));
+
+        format!("{tier}-{profile}-{}{suffix}", self.seed)
     }
 }
 

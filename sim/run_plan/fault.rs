@@ -256,66 +256,83 @@ impl Fault {
 pub fn draw(options: &Options, rng: &mut Rng) -> Vec<(u64, Fault)> {
     let mut list = Vec::new();
     let nodes = options.nodes as u64;
-    let mut every = |mean: u64, rng: &mut Rng, make: &mut dyn FnMut(&mut Rng) -> Fault| {
-        if mean == 0 {
+
+    let mut every = |mean_us: u64, rng: &mut Rng, make: &mut dyn FnMut(&mut Rng) -> Fault| {
+        if mean_us == 0 {
             return;
         }
-        let mut at = 0;
+
+        let mut at_us = 0;
         loop {
-            at += rng.between(mean / 4, mean * 7 / 4);
-            if at >= options.safety_us {
+            at_us += rng.between(mean_us / 4, mean_us * 7 / 4);
+            if at_us >= options.safety_us {
                 break;
             }
-            list.push((at, make(rng)));
+            list.push((at_us, make(rng)));
         }
     };
+
     every(options.crash_every_us, rng, &mut |rng| draw_crash(options, rng));
+
     every(options.blackout_every_us, rng, &mut |rng| Fault::Blackout {
         power: rng.chance_permille(options.power_off_permille),
         down_us: rng.heavy_tailed(200_000),
     });
+
     every(options.partition_every_us, rng, &mut |rng| Fault::Partition {
         draw: rng.next(),
         for_us: rng.heavy_tailed(700_000),
     });
+
     every(options.pause_every_us, rng, &mut |rng| Fault::Pause {
         node: rng.below(nodes) as usize,
         for_us: rng.heavy_tailed(400_000),
     });
+
     every(options.sync_failure_every_us, rng, &mut |rng| Fault::FailSync {
         node: rng.below(nodes) as usize,
         nth: rng.between(1, 20),
     });
+
     every(options.transfer_every_us, rng, &mut |rng| Fault::Transfer {
         node: rng.below(nodes) as usize,
     });
+
     every(options.full_every_us, rng, &mut |rng| Fault::Full {
         node: rng.below(nodes) as usize,
         room_bytes: rng.heavy_tailed(2_000),
         for_us: rng.heavy_tailed(500_000),
     });
+
     every(options.rot_every_us, rng, &mut |rng| Fault::Rot {
         node: rng.below(nodes) as usize,
         draw: rng.next(),
         down_us: rng.heavy_tailed(300_000),
     });
+
     every(options.unreadable_every_us, rng, &mut |rng| Fault::Unreadable {
         node: rng.below(nodes) as usize,
         nth: rng.between(1, 12),
         at_start: rng.chance_permille(600),
         down_us: rng.heavy_tailed(300_000),
     });
+
     every(options.stray_every_us, rng, &mut |rng| Fault::Stray {
         node: rng.below(nodes) as usize,
         nth: rng.between(1, 20),
         draw: rng.next(),
     });
+
     draw_upgrades(options, rng, &mut list);
+
     if options.profile == Profile::Ruin {
-        list.iter_mut()
-            .filter(|_| rng.chance_permille(ENDLESS_PERMILLE))
-            .for_each(|(_, f)| f.make_permanent());
+        for (_, fault) in &mut list {
+            if rng.chance_permille(ENDLESS_PERMILLE) {
+                fault.make_permanent();
+            }
+        }
     }
+
     list
 }
 
@@ -340,11 +357,12 @@ fn draw_crash(options: &Options, rng: &mut Rng) -> Fault {
 
 fn draw_upgrades(options: &Options, rng: &mut Rng, list: &mut Vec<(u64, Fault)>) {
     for node in 0..options.nodes {
-        let at = rng.below(options.safety_us);
+        let at_us = rng.below(options.safety_us);
         let is_old = rng.chance_permille(500);
         let down_us = rng.heavy_tailed(200_000);
+
         if options.is_mixed && options.profile != Profile::Calm && is_old {
-            list.push((at, Fault::Upgrade { node, down_us }));
+            list.push((at_us, Fault::Upgrade { node, down_us }));
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Rates of the faults that only the cluster tier has. They are drawn from their own RNG.
 
 use crate::rng::Rng;
+use crate::run_plan::draw_fault_rate;
 use crate::run_plan::profile::Profile;
 
 /// Mean times between two faults of each kind, in microseconds. 0: never.
@@ -27,31 +28,18 @@ pub struct FaultRates {
 
 impl FaultRates {
     pub fn draw(profile: Profile, rng: &mut Rng) -> FaultRates {
-        let mut fault = |low: u64, high: u64, permille: u64| {
-            let value = rng.between(low, high);
-            let on = rng.chance_permille(permille);
-            if !profile.is_fault_free() && (on || profile.has_all_faults()) { value } else { 0 }
-        };
         let seconds = 1_000_000;
-        let drawn = FaultRates {
-            nonsense_every_us: fault(seconds / 4, 6 * seconds, 300),
-            rolling_every_us: fault(3 * seconds, 12 * seconds, 250),
-            long_pause_every_us: fault(3 * seconds, 15 * seconds, 200),
-            slow_links_every_us: fault(seconds, 8 * seconds, 300),
-            ..FaultRates::default()
-        };
-        let has_mixed_flags = rng.chance_permille(300) && !profile.is_fault_free();
-        let mut fault = |low: u64, high: u64, permille: u64| {
-            let value = rng.between(low, high);
-            let on = rng.chance_permille(permille);
-            if !profile.is_fault_free() && (on || profile.has_all_faults()) { value } else { 0 }
-        };
+
+        // The fields are drawn in the order in which they are written here.
         FaultRates {
-            has_mixed_flags,
-            narrow_links_every_us: fault(2 * seconds, 9 * seconds, 250),
-            set_back_every_us: fault(2 * seconds, 9 * seconds, 200),
-            slow_turns_every_us: fault(2 * seconds, 9 * seconds, 250),
-            ..drawn
+            nonsense_every_us: draw_fault_rate(profile, rng, seconds / 4, 6 * seconds, 300),
+            rolling_every_us: draw_fault_rate(profile, rng, 3 * seconds, 12 * seconds, 250),
+            long_pause_every_us: draw_fault_rate(profile, rng, 3 * seconds, 15 * seconds, 200),
+            slow_links_every_us: draw_fault_rate(profile, rng, seconds, 8 * seconds, 300),
+            has_mixed_flags: rng.chance_permille(300) && !profile.is_fault_free(),
+            narrow_links_every_us: draw_fault_rate(profile, rng, 2 * seconds, 9 * seconds, 250),
+            set_back_every_us: draw_fault_rate(profile, rng, 2 * seconds, 9 * seconds, 200),
+            slow_turns_every_us: draw_fault_rate(profile, rng, 2 * seconds, 9 * seconds, 250),
         }
     }
 }

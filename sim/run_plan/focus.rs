@@ -115,114 +115,141 @@ impl Options {
     /// Removes what is outside of the focus from what was drawn, and intensifies the rest.
     pub(super) fn narrow_to_focus(&mut self) {
         let focus = self.focus();
-        let r = &mut self.rng_for("narrowing");
         if focus == Everything {
             return;
         }
-        let is_any = |homes: &[Focus]| homes.contains(&focus);
-        // Most of the time of a run without clients goes into heartbeats.
-        self.tick_ms = *r.pick(&[30, 100, 100]);
+
+        let mut rng = self.rng_for("narrowing");
         let drawn_us = self.safety_us;
-        self.safety_us = (r.between(6, 16) * self.election_us()).clamp(1_500_000, 6_000_000);
-        self.ops_max = r.between(40, 200) as usize;
-        self.clients = self.clients.min(4);
+        self.shorten(&mut rng);
+
         self.keep_faults_of(focus, drawn_us);
         self.keep_deployment_of(focus);
-        if !is_any(&[Requests, Storage, Watches]) {
+        self.keep_workloads_of(focus);
+
+        let is_paused = self.last_pause_us > 0 && focus == Leases;
+        self.last_pause_us = if is_paused { rng.between(3, 7) * self.election_us() } else { 0 };
+
+        self.intensify(focus, &mut rng);
+    }
+
+    fn shorten(&mut self, rng: &mut Rng) {
+        // Most of the time of a run without clients goes into heartbeats.
+        self.tick_ms = *rng.pick(&[30, 100, 100]);
+        self.safety_us = (rng.between(6, 16) * self.election_us()).clamp(1_500_000, 6_000_000);
+
+        self.ops_max = rng.between(40, 200) as usize;
+        self.clients = self.clients.min(4);
+    }
+
+    fn keep_workloads_of(&mut self, focus: Focus) {
+        if !matches!(focus, Requests | Storage | Watches) {
             self.has_inspector = false;
             self.has_long_values = false;
-            (self.stories[1..5]).fill(0);
+            self.stories[1..5].fill(0);
             self.value_bytes = self.value_bytes.min(100);
         }
-        if !is_any(&[Requests, Watches]) {
+
+        if !matches!(focus, Requests | Watches) {
             self.guests = 0;
             self.watchers = self.watchers.min(1);
         }
-        let is_paused = self.last_pause_us > 0 && focus == Leases;
-        self.last_pause_us = if is_paused { r.between(3, 7) * self.election_us() } else { 0 };
-        self.goes_back &= is_any(&[Membership, Requests]);
+
+        self.goes_back &= matches!(focus, Membership | Requests);
+    }
+
+    fn intensify(&mut self, focus: Focus, rng: &mut Rng) {
         let [_, _, deletes, _, _, leases, compactions, _] = &mut self.weights;
+
         match focus {
             Everything => {}
             Consensus => self.nodes = self.nodes.max(3),
             Membership => {
-                self.member_every_us = r.between(1, 8) * self.safety_us / 40;
+                self.member_every_us = rng.between(1, 8) * self.safety_us / 40;
                 self.is_mixed = true;
                 self.hardships.has_mixed_flags = true;
-                self.quota_bytes = *r.pick(&[0, 0, 1, 10_000]);
+                self.quota_bytes = *rng.pick(&[0, 0, 1, 10_000]);
             }
             Storage => {
                 // A short run writes little.
                 self.quota_bytes /= 8;
-                *deletes = r.between(2, 8);
-                *compactions = r.between(1, 5);
+                *deletes = rng.between(2, 8);
+                *compactions = rng.between(1, 5);
                 self.nodes = self.nodes.min(3);
                 self.setting.has_backups = true;
             }
             Leases => {
                 *leases = 40;
                 // A checkpoint also needs a tiny interval, which few seeds have.
-                self.lease_checkpoint |= r.below(4) > 0;
+                self.lease_checkpoint |= rng.below(4) > 0;
                 self.clients = 2;
-                self.think_us = *r.pick(&[60_000, 500_000]);
+                self.think_us = *rng.pick(&[60_000, 500_000]);
                 self.safety_us *= 2;
             }
             Watches => {
-                self.nodes = *r.pick(&[1, 1, 3]);
-                self.watchers = MANY_WATCHERS + r.between(1, 16) as usize;
-                self.slow_watcher_permille = *r.pick(&[0, 300, 800]);
-                if r.below(30) == 0 {
+                self.nodes = *rng.pick(&[1, 1, 3]);
+                self.watchers = MANY_WATCHERS + rng.between(1, 16) as usize;
+                self.slow_watcher_permille = *rng.pick(&[0, 300, 800]);
+
+                if rng.below(30) == 0 {
                     self.watchers = CROWD_OF_WATCHERS;
                     self.ops_max = 10;
                     self.has_inspector = false;
                 }
             }
             Requests => {
-                self.nodes = *r.pick(&[1, 1, 3]);
+                self.nodes = *rng.pick(&[1, 1, 3]);
                 self.has_inspector = true;
-                self.guests = r.below(3) as usize;
+                self.guests = rng.below(3) as usize;
             }
-            Overlap => self.prepare_overlap(r),
+            Overlap => self.prepare_overlap(rng),
         }
     }
 
     /// A quiet cluster of three, whose followers soon need a snapshot, and whose tasks take steps.
-    fn prepare_overlap(&mut self, r: &mut Rng) {
+    fn prepare_overlap(&mut self, rng: &mut Rng) {
         self.nodes = 3;
         self.clients = 2;
         self.watchers = 1;
         self.think_us = 60_000;
         self.safety_us = OVERLAP_FAULTS_US;
+
         self.tick_ms = 100;
         self.election_ticks = 5;
+        self.pre_vote = true;
         self.latency_us = self.latency_us.min(1_000);
         self.disk_us = self.disk_us.min(1_000);
+
         self.snapshot_count = 25;
         self.catch_up_entries = 10;
         self.memory_entries = 5;
         self.compact_records = 30;
         self.compact_pause_ms = 10;
         self.watch_revisions = 1;
-        self.pre_vote = true;
+
         self.is_mixed = false;
         self.hardships.has_mixed_flags = false;
         self.limits = norn_node::Limits::default();
         self.snapshot_crash_permille = 0;
+
         // A leader retains whole segments of its WAL, up to a quarter of the database.
         let reads_wal = matches!(self.overlap(), Some((Activity::ReadingWal, _)));
         self.wal_segment_bytes = if reads_wal { 4 << 10 } else { 16 << 10 };
-        if reads_wal && r.below(2) == 0 {
+        if reads_wal && rng.below(2) == 0 {
             // The catch-up then takes many round trips, and fills its window.
             self.limits.inflight_messages = 2;
             self.message_bytes = 200;
         }
-        self.guests = r.below(2) as usize;
-        self.has_inspector = r.below(2) == 0;
+
+        self.guests = rng.below(2) as usize;
+        self.has_inspector = rng.below(2) == 0;
         self.setting.has_users = self.guests > 0;
-        if matches!(
+
+        let changes_membership = matches!(
             self.overlap(),
             Some((Activity::MembershipChange, _) | (_, Interruption::MembershipChange))
-        ) {
+        );
+        if changes_membership {
             // The operator's machines exist, but it makes no change of its own.
             self.member_every_us = 1 << 40;
             self.strict_reconfig = false;
@@ -239,6 +266,7 @@ impl Options {
         let all = [Consensus, Membership, Storage, Watches];
         let safety_us = self.safety_us;
         let mut companions = Companions::draw(self, focus);
+
         let intervals: [(&mut u64, &[Focus]); 19] = [
             (&mut self.crash_every_us, &all),
             (&mut self.blackout_every_us, &[Consensus, Membership, Storage]),
@@ -260,6 +288,7 @@ impl Options {
             (&mut self.hardships.slow_links_every_us, &[Consensus]),
             (&mut self.hardships.narrow_links_every_us, &[Consensus, Storage]),
         ];
+
         for (every_us, homes) in intervals {
             let is_companion = companions.includes_next() && *every_us > 0 && !homes.is_empty();
 
@@ -304,6 +333,9 @@ impl Options {
             (&mut setting.has_recorder, &[Storage, Requests]),
             (&mut setting.moves_members, &[Membership, Overlap]),
         ];
-        features.into_iter().for_each(|(is_on, homes)| *is_on &= homes.contains(&focus));
+
+        for (is_on, homes) in features {
+            *is_on &= homes.contains(&focus);
+        }
     }
 }

@@ -18,3 +18,17 @@ pub mod reduction_syntax;
 pub mod reductions;
 pub(crate) mod rules;
 pub mod setting;
+
+use self::profile::Profile;
+use crate::rng::Rng;
+
+/// Draws the rate of one kind of fault from `low..=high`, or 0 if the run does not have that kind.
+/// A swarm run has it with a chance of `permille`. Every profile makes both draws, so that the
+/// profile does not shift later ones.
+fn draw_fault_rate(profile: Profile, rng: &mut Rng, low: u64, high: u64, permille: u64) -> u64 {
+    let rate = rng.between(low, high);
+    let is_drawn = rng.chance_permille(permille);
+
+    let is_on = !profile.is_fault_free() && (is_drawn || profile.has_all_faults());
+    if is_on { rate } else { 0 }
+}

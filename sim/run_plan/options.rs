@@ -4,6 +4,7 @@
 use norn_node::{Limits, WatchLimits};
 
 use crate::rng::{Rng, mix};
+use crate::run_plan::draw_fault_rate;
 use crate::run_plan::fault_rates::FaultRates;
 use crate::run_plan::profile::Profile;
 use crate::run_plan::reductions::{KNOBS, Reductions};
@@ -204,20 +205,19 @@ pub(crate) fn watch_limits(responses: usize, revisions: usize) -> WatchLimits {
 impl Options {
     pub fn draw(seed: u64, profile: Profile, bug: Option<HarnessMutant>) -> Options {
         let mut options = Options::draw_base(seed, profile, bug);
-        let calm = profile.is_fault_free();
+        let has_faults = !profile.is_fault_free();
+
         options.draw_triggered_faults(&mut Rng::new(seed ^ 0x5769_6e64_6f77));
         options.draw_members(&mut Rng::new(seed ^ 0x4f70_6572_6174));
         options.draw_quota_and_rot(&mut Rng::new(seed ^ 0x0052_6f6f_6d73));
         options.draw_workloads(&mut Rng::new(seed ^ 0x5374_6f72_6965));
         options.draw_disks(&mut Rng::new(seed ^ 0x0044_6973_6b73));
+
         options.is_mixed = Rng::new(seed ^ 0x004d_6978_6564).chance_permille(300);
-        let mut r = Rng::new(seed ^ 0x0055_7365_7273);
-        options.guests = if r.chance_permille(200) { r.between(1, 3) as usize } else { 0 };
-        options.goes_back = !calm && Rng::new(seed ^ 0x0042_6163_6b77).chance_permille(150);
-        let mut r = Rng::new(seed ^ 0x004c_6561_7365);
-        if !calm && r.chance_permille(300) {
-            options.last_pause_us = r.between(3, 7) * options.election_us();
-        }
+        options.draw_guests(&mut Rng::new(seed ^ 0x0055_7365_7273));
+        options.goes_back = has_faults && Rng::new(seed ^ 0x0042_6163_6b77).chance_permille(150);
+        options.draw_last_pause(&mut Rng::new(seed ^ 0x004c_6561_7365));
+
         options.has_inspector = mix(seed ^ 0x496e_7370_6563).is_multiple_of(2);
         if mix(seed ^ 0x0057_6174_6368).is_multiple_of(8) {
             options.watchers += MANY_WATCHERS;
@@ -226,32 +226,29 @@ impl Options {
             // An image of hundreds of keys is slow.
             options.image_every_turns = if options.has_inspector { 500 } else { 50 };
         }
+
         options.draw_message_corruption(&mut Rng::new(seed ^ 0x4761_7262_6c65));
         options.draw_elections(&mut Rng::new(seed ^ 0x456c_6563_7473));
-        let mut r = Rng::new(seed ^ 0x0050_6965_6365);
-        options.compact_records = *r.pick(&[1_000, 1_000, 30, 3]) as usize;
-        options.compact_pause_ms = *r.pick(&[10, 10, 100, 0]);
-        let mut r = Rng::new(seed ^ 0x5061_7573_6573);
-        options.wal_spare_pieces = *r.pick(&[1, 3, 16]);
-        options.work_pause_ms = *r.pick(&[0, 0, 1, 5]);
+        options.draw_compaction_steps(&mut Rng::new(seed ^ 0x0050_6965_6365));
+        options.draw_background_work(&mut Rng::new(seed ^ 0x5061_7573_6573));
         options.draw_limits(&mut Rng::new(seed ^ 0x004c_696d_6974));
+
         if !options.is_mixed && mix(seed ^ 0x004c_6f6e_6773).is_multiple_of(8) {
-            // The members' limits must then be large enough for them.
-            options.has_long_values = true;
-            options.limits = Limits::default();
-            options.watch_responses = 128;
-            options.watch_revisions = 1_000;
+            options.enable_long_values();
         }
+
         // Make members time requests out while their clients still wait.
-        if !calm && mix(seed ^ 0x5061_7469_656e).is_multiple_of(4) {
+        if has_faults && mix(seed ^ 0x5061_7469_656e).is_multiple_of(4) {
             options.limits.request_ms = 100;
         }
+
         if profile == Profile::Client {
             options.drift_ppm = options.drift_ppm.min(CLIENT_DRIFT_PPM);
         }
         if profile == Profile::Busy {
             options.saturate();
         }
+
         options.narrow_to_focus();
         options
     }
@@ -259,21 +256,17 @@ impl Options {
     /// Draws the fields that share the seed's main RNG. Each other feature has an RNG of its own.
     fn draw_base(seed: u64, profile: Profile, bug: Option<HarnessMutant>) -> Options {
         let mut rng = Rng::new(seed);
-        let r = &mut rng;
-        let calm = profile.is_fault_free();
-        let storm = profile.has_all_faults();
-        let snapshot_count = *r.pick(&[10, 25, 60, 200, 2000]);
-        let mut fault = |low: u64, high: u64, permille: u64| {
-            let value = r.between(low, high);
-            let on = r.chance_permille(permille);
-            if !calm && (on || storm) { value } else { 0 }
-        };
+        let snapshot_count = *rng.pick(&[10, 25, 60, 200, 2000]);
         let seconds = 1_000_000;
+
+        let mut fault =
+            |low, high, permille| draw_fault_rate(profile, &mut rng, low, high, permille);
         let loss_permille = fault(1, 250, 400);
         let duplicate_permille = fault(1, 60, 500);
         let tail_permille = fault(1, 60, 500);
         let slow_disk_permille = fault(1, 30, 400);
         let drift_ppm = fault(50, 50_000, 400);
+
         let crash_every_us = fault(seconds / 2, 8 * seconds, 700);
         let partition_every_us = fault(seconds / 2, 8 * seconds, 600);
         let pause_every_us = fault(seconds, 8 * seconds, 300);
@@ -281,58 +274,62 @@ impl Options {
         let blackout_every_us = fault(4 * seconds, 15 * seconds, 250);
         let transfer_every_us = fault(seconds, 8 * seconds, 250);
         let boot_crash_permille = fault(50, 500, 400);
+
         Options {
             seed,
             profile,
             bug,
-            nodes: *r.pick(&[1, 3, 3, 3, 5]),
-            safety_us: r.between(4, 18) * seconds,
-            tick_ms: *r.pick(&[10, 30, 30, 30, 30, 100, 100, 100]),
-            election_ticks: *r.pick(&[5, 10, 10]) as u32,
-            pre_vote: r.chance_permille(750),
+            nodes: *rng.pick(&[1, 3, 3, 3, 5]),
+            safety_us: rng.between(4, 18) * seconds,
+
+            tick_ms: *rng.pick(&[10, 30, 30, 30, 30, 100, 100, 100]),
+            election_ticks: *rng.pick(&[5, 10, 10]) as u32,
+            pre_vote: rng.chance_permille(750),
             snapshot_count,
-            catch_up_entries: *r.pick(&[10, 20, 100, 1000]),
-            wal_segment_bytes: *r.pick(&[4096, 16 << 10, 256 << 10]),
+            catch_up_entries: *rng.pick(&[10, 20, 100, 1000]),
+            wal_segment_bytes: *rng.pick(&[4096, 16 << 10, 256 << 10]),
             wal_spare_pieces: 1,
-            revlog_segment_bytes: *r.pick(&[4096, 32 << 10, 1 << 20]),
-            cache_bytes: *r.pick(&[0, 4096, 1 << 20]) as usize,
-            lease_checkpoint: r.chance_permille(300),
-            watch_progress_ms: *r.pick(&[200, 2_000, 600_000]),
-            clients: r.between(2, 8) as usize,
-            keys: r.between(1, 12),
-            value_bytes: *r.pick(&[8, 8, 100, 3000]),
-            ops_max: *r.pick(&[500, 1000, 2000]) as usize,
-            think_us: *r.pick(&[1_000, 10_000, 60_000]),
-            deadline_us: *r.pick(&[300_000, 1_000_000, 4_000_000]),
+            revlog_segment_bytes: *rng.pick(&[4096, 32 << 10, 1 << 20]),
+            cache_bytes: *rng.pick(&[0, 4096, 1 << 20]) as usize,
+            lease_checkpoint: rng.chance_permille(300),
+            watch_progress_ms: *rng.pick(&[200, 2_000, 600_000]),
+
+            clients: rng.between(2, 8) as usize,
+            keys: rng.between(1, 12),
+            value_bytes: *rng.pick(&[8, 8, 100, 3000]),
+            ops_max: *rng.pick(&[500, 1000, 2000]) as usize,
+            think_us: *rng.pick(&[1_000, 10_000, 60_000]),
+            deadline_us: *rng.pick(&[300_000, 1_000_000, 4_000_000]),
             weights: [
-                r.between(2, 20),
-                r.between(2, 20),
-                r.between(0, 8),
-                r.between(0, 12),
-                r.between(0, 6),
-                r.between(0, 8),
-                r.between(0, 2),
-                r.between(0, 8),
+                rng.between(2, 20),
+                rng.between(2, 20),
+                rng.between(0, 8),
+                rng.between(0, 12),
+                rng.between(0, 6),
+                rng.between(0, 8),
+                rng.between(0, 2),
+                rng.between(0, 8),
             ],
             stories: [0; 7],
-            watchers: r.between(0, 6) as usize,
+            watchers: rng.between(0, 6) as usize,
             guests: 0,
             goes_back: false,
             has_inspector: false,
             has_drills: true,
             has_long_values: false,
             image_every_turns: 0,
-            slow_watcher_permille: *r.pick(&[0, 0, 300]),
-            latency_us: *r.pick(&[100, 1_000, 8_000]),
+            slow_watcher_permille: *rng.pick(&[0, 0, 300]),
+
+            latency_us: *rng.pick(&[100, 1_000, 8_000]),
             loss_permille,
             duplicate_permille,
             tail_permille,
-            disk_us: *r.pick(&[50, 1_000, 6_000]),
+            disk_us: *rng.pick(&[50, 1_000, 6_000]),
             slow_disk_permille,
             drift_ppm,
             crash_every_us,
-            power_off_permille: *r.pick(&[500, 900, 1000]),
-            crash_point_permille: *r.pick(&[0, 500, 900]),
+            power_off_permille: *rng.pick(&[500, 900, 1000]),
+            crash_point_permille: *rng.pick(&[0, 500, 900]),
             boot_crash_permille,
             partition_every_us,
             pause_every_us,
@@ -348,8 +345,9 @@ impl Options {
             garble_permille: 0,
             stray_every_us: 0,
             strict_reconfig: false,
-            image_debt_bytes: *r.pick(&[1, 500, 5000, u64::MAX]),
-            image_step_bytes: *r.pick(&[1, 60, 4096]) as usize,
+
+            image_debt_bytes: *rng.pick(&[1, 500, 5000, u64::MAX]),
+            image_step_bytes: *rng.pick(&[1, 60, 4096]) as usize,
             compact_records: 0,
             compact_pause_ms: 0,
             work_pause_ms: 0,
@@ -364,6 +362,7 @@ impl Options {
             watch_responses: 0,
             watch_revisions: 0,
             limits: Limits::default(),
+
             hardships: FaultRates::draw(profile, &mut Rng::new(seed ^ 0x4861_7264_7368)),
             setting: Deployment::draw(profile, &mut Rng::new(seed ^ 0x0053_6574_7570)),
             less: Reductions::default(),
@@ -397,60 +396,70 @@ impl Options {
     }
 
     /// Draws the faults that wait for a trigger, from their own RNG.
-    fn draw_triggered_faults(&mut self, r: &mut Rng) {
-        let calm = self.profile.is_fault_free();
-        let storm = self.profile.has_all_faults();
-        let mut fault = |low: u64, high: u64, permille: u64| {
-            let value = r.between(low, high);
-            let on = r.chance_permille(permille);
-            if !calm && (on || storm) { value } else { 0 }
-        };
+    fn draw_triggered_faults(&mut self, rng: &mut Rng) {
+        let profile = self.profile;
+        let mut fault = |low, high, permille| draw_fault_rate(profile, rng, low, high, permille);
+
         self.election_fault_every_us = fault(300_000, 4_000_000, 250);
         self.leader_pause_every_us = fault(500_000, 4_000_000, 250);
         self.snapshot_crash_permille = fault(50, 500, 250);
         self.late_reply_permille = fault(10, 600, 250);
         self.lost_answer_permille = fault(50, 500, 250);
-        self.message_bytes = *r.pick(&[1 << 20, 1 << 20, 1 << 20, 200, 1]);
-        self.memory_entries = *r.pick(&[100, 100, 20, 5]);
-        self.watch_responses = *r.pick(&[128, 128, 4, 1]) as usize;
-        self.watch_revisions = *r.pick(&[1000, 1000, 10, 1]) as usize;
+
+        self.message_bytes = *rng.pick(&[1 << 20, 1 << 20, 1 << 20, 200, 1]);
+        self.memory_entries = *rng.pick(&[100, 100, 20, 5]);
+        self.watch_responses = *rng.pick(&[128, 128, 4, 1]) as usize;
+        self.watch_revisions = *rng.pick(&[1000, 1000, 10, 1]) as usize;
     }
 
     /// Three members with the sizes that servers have by default, on a good network and good disks,
     /// and enough clients to keep them busy until the end.
     fn saturate(&mut self) {
         self.nodes = 3;
-        self.safety_us = 5_000_000;
-        self.clients = 32;
-        self.ops_max = usize::MAX;
         self.is_mixed = false;
-        self.guests = 0;
-        self.has_inspector = false;
-        // Not zero: a client that finds no member retries, and time must advance.
-        self.think_us = 4;
-        self.tick_ms = 100;
-        self.election_ticks = 10;
-        self.deadline_us = 4_000_000;
+        self.safety_us = 5_000_000;
         self.latency_us = 100;
         self.disk_us = 1_000;
+
+        self.use_busy_clients();
+        self.use_default_sizes();
+    }
+
+    fn use_busy_clients(&mut self) {
+        self.clients = 32;
+        self.ops_max = usize::MAX;
+        // Not zero: a client that finds no member retries, and time must advance.
+        self.think_us = 4;
+        self.deadline_us = 4_000_000;
         self.keys = 64;
         self.value_bytes = 100;
+
+        self.guests = 0;
+        self.has_inspector = false;
+        self.slow_watcher_permille = 0;
+    }
+
+    fn use_default_sizes(&mut self) {
+        self.tick_ms = 100;
+        self.election_ticks = 10;
         self.snapshot_count = 10_000;
         self.catch_up_entries = 5_000;
         self.memory_entries = 100;
+        self.message_bytes = 1 << 20;
+
         self.wal_segment_bytes = 64_000_000;
+        self.wal_spare_pieces = 64;
         self.revlog_segment_bytes = 64 << 20;
+        self.cache_bytes = 64 << 20;
+
         self.image_debt_bytes = 32 << 20;
         self.image_step_bytes = 64 << 10;
         self.compact_records = 1_000;
         self.compact_pause_ms = 10;
-        self.wal_spare_pieces = 64;
         self.work_pause_ms = 5;
-        self.cache_bytes = 64 << 20;
-        self.message_bytes = 1 << 20;
+
         self.watch_responses = 128;
         self.watch_revisions = 1000;
-        self.slow_watcher_permille = 0;
     }
 
     /// Machines of the cluster tier that are, or may become, members.
@@ -463,52 +472,91 @@ impl Options {
     }
 
     fn draw_members(&mut self, rng: &mut Rng) {
-        let every = rng.between(300_000, 3_000_000);
+        let every_us = rng.between(300_000, 3_000_000);
         let is_on = rng.chance_permille(350);
         if self.profile.has_all_faults() || (self.profile == Profile::Swarm && is_on) {
-            self.member_every_us = every;
+            self.member_every_us = every_us;
         }
+
         self.strict_reconfig = rng.chance_permille(200);
     }
 
     fn draw_quota_and_rot(&mut self, rng: &mut Rng) {
-        let quota = rng.between(20_000, 300_000);
+        let quota_bytes = rng.between(20_000, 300_000);
         let has_quota = rng.chance_permille(150);
-        let every = rng.between(1_000_000, 8_000_000);
+
+        let full_every_us = rng.between(1_000_000, 8_000_000);
         let gets_full = rng.chance_permille(200);
-        let flips = rng.between(1_000_000, 8_000_000);
-        let rots = rng.chance_permille(200);
-        // The operator makes no other membership change while replacing a member with a bad disk.
-        let rots = if self.profile.has_all_faults() { rng.chance_permille(500) } else { rots };
+
+        let rot_every_us = rng.between(1_000_000, 8_000_000);
+        let mut rots = rng.chance_permille(200);
+        if self.profile.has_all_faults() {
+            rots = rng.chance_permille(500);
+        }
+
         if !self.profile.is_fault_free() && rots {
-            self.rot_every_us = flips;
+            self.rot_every_us = rot_every_us;
+            // The operator makes no other membership change while replacing a member with a bad
+            // disk.
             self.member_every_us = 0;
         }
         if !self.profile.is_fault_free() && has_quota {
-            self.quota_bytes = quota;
+            self.quota_bytes = quota_bytes;
         }
         if self.profile.has_all_faults() || (self.profile == Profile::Swarm && gets_full) {
-            self.full_every_us = every;
+            self.full_every_us = full_every_us;
         }
     }
 
     /// Draws read errors and misdirected writes.
     fn draw_disks(&mut self, rng: &mut Rng) {
-        let storm = self.profile.has_all_faults();
-        let reads = rng.between(1_000_000, 8_000_000);
+        let unreadable_every_us = rng.between(1_000_000, 8_000_000);
         let fails_reads = rng.chance_permille(200);
-        let writes = rng.between(1_000_000, 8_000_000);
+
+        let stray_every_us = rng.between(1_000_000, 8_000_000);
         let misdirects = rng.chance_permille(200);
+
         if self.profile.is_fault_free() {
             return;
         }
-        if fails_reads || storm {
-            self.unreadable_every_us = reads;
+
+        let has_all_faults = self.profile.has_all_faults();
+        if fails_reads || has_all_faults {
+            self.unreadable_every_us = unreadable_every_us;
         }
         // As with bit rot, no other membership change may overlap a replacement.
-        if (misdirects || storm) && self.member_every_us == 0 {
-            self.stray_every_us = writes;
+        if (misdirects || has_all_faults) && self.member_every_us == 0 {
+            self.stray_every_us = stray_every_us;
         }
+    }
+
+    fn draw_guests(&mut self, rng: &mut Rng) {
+        self.guests = if rng.chance_permille(200) { rng.between(1, 3) as usize } else { 0 };
+    }
+
+    fn draw_last_pause(&mut self, rng: &mut Rng) {
+        if !self.profile.is_fault_free() && rng.chance_permille(300) {
+            self.last_pause_us = rng.between(3, 7) * self.election_us();
+        }
+    }
+
+    fn draw_compaction_steps(&mut self, rng: &mut Rng) {
+        self.compact_records = *rng.pick(&[1_000, 1_000, 30, 3]) as usize;
+        self.compact_pause_ms = *rng.pick(&[10, 10, 100, 0]);
+    }
+
+    fn draw_background_work(&mut self, rng: &mut Rng) {
+        self.wal_spare_pieces = *rng.pick(&[1, 3, 16]);
+        self.work_pause_ms = *rng.pick(&[0, 0, 1, 5]);
+    }
+
+    fn enable_long_values(&mut self) {
+        self.has_long_values = true;
+
+        // The members' limits must then be large enough for them.
+        self.limits = Limits::default();
+        self.watch_responses = 128;
+        self.watch_revisions = 1_000;
     }
 
     /// Uses its own RNG, so that the other draws of a seed stay the same.
@@ -540,20 +588,22 @@ impl Options {
         if !rng.chance_permille(250) || self.profile.is_fault_free() {
             return;
         }
-        let many = Limits::default();
+
+        let defaults = Limits::default();
         self.limits = Limits {
-            held_proposals: *rng.pick(&[many.held_proposals as u64, 4]) as usize,
-            apply_gap: *rng.pick(&[many.apply_gap, 20]),
-            unwritten_bytes: *rng.pick(&[many.unwritten_bytes as u64, 20_000, 500]) as usize,
-            unapplied_bytes: *rng.pick(&[many.unapplied_bytes, 20_000, 2_000]),
-            uncommitted_bytes: *rng.pick(&[many.uncommitted_bytes, 20_000, 2_000]),
-            inflight_messages: *rng.pick(&[many.inflight_messages as u64, 8, 2]) as usize,
-            reads: *rng.pick(&[many.reads as u64, 8, 2]) as usize,
-            log_bytes: *rng.pick(&[many.log_bytes as u64, 20_000, 2_000]) as usize,
-            inflight_bytes: *rng.pick(&[many.inflight_bytes, 5_000, 500]),
-            turn_bytes: *rng.pick(&[many.turn_bytes, 5_000, 500]),
-            ..many
+            held_proposals: *rng.pick(&[defaults.held_proposals as u64, 4]) as usize,
+            apply_gap: *rng.pick(&[defaults.apply_gap, 20]),
+            unwritten_bytes: *rng.pick(&[defaults.unwritten_bytes as u64, 20_000, 500]) as usize,
+            unapplied_bytes: *rng.pick(&[defaults.unapplied_bytes, 20_000, 2_000]),
+            uncommitted_bytes: *rng.pick(&[defaults.uncommitted_bytes, 20_000, 2_000]),
+            inflight_messages: *rng.pick(&[defaults.inflight_messages as u64, 8, 2]) as usize,
+            reads: *rng.pick(&[defaults.reads as u64, 8, 2]) as usize,
+            log_bytes: *rng.pick(&[defaults.log_bytes as u64, 20_000, 2_000]) as usize,
+            inflight_bytes: *rng.pick(&[defaults.inflight_bytes, 5_000, 500]),
+            turn_bytes: *rng.pick(&[defaults.turn_bytes, 5_000, 500]),
+            ..defaults
         };
+
         // Derived instead of drawn, so that saved seeds keep their meaning.
         self.limits.export_unsynced_bytes = self.limits.inflight_bytes;
     }

@@ -10,33 +10,33 @@ type DisableRate = fn(&mut Options);
 /// The faults and features that are rates rather than scheduled events, each with the function that
 /// disables it.
 pub const RATES: [(&str, DisableRate); 27] = [
-    ("loss", |o| o.loss_permille = 0),
-    ("duplicates", |o| o.duplicate_permille = 0),
-    ("tails", |o| o.tail_permille = 0),
-    ("slow-disks", |o| o.slow_disk_permille = 0),
-    ("drift", |o| o.drift_ppm = 0),
-    ("slow-watchers", |o| o.slow_watcher_permille = 0),
-    ("padding", |o| o.value_bytes = 1),
-    ("operator", |o| o.member_every_us = 0),
-    ("quota", |o| o.quota_bytes = 0),
-    ("mixed-flags", |o| o.hardships.has_mixed_flags = false),
-    ("tls", |o| o.setting.has_tls = false),
-    ("users", |o| o.setting.has_users = false),
-    ("proxy", |o| o.setting.has_proxy = false),
-    ("backups", |o| o.setting.has_backups = false),
-    ("recorder", |o| o.setting.has_recorder = false),
-    ("moves", |o| o.setting.moves_members = false),
-    ("comparisons", |o| o.setting.compares_data = false),
-    ("automatic-compaction", |o| o.setting.compacts_after_s = 0),
-    ("late-replies", |o| o.late_reply_permille = 0),
-    ("lost-answers", |o| o.lost_answer_permille = 0),
-    ("mixture", |o| o.is_mixed = false),
-    ("damaged-messages", |o| o.garble_permille = 0),
-    ("guests", |o| o.guests = 0),
-    ("drills", |o| o.has_drills = false),
-    ("inspector", |o| o.has_inspector = false),
-    ("pre-votes", |o| o.pre_vote = false),
-    ("snapshot-crashes", |o| o.snapshot_crash_permille = 0),
+    ("loss", |options| options.loss_permille = 0),
+    ("duplicates", |options| options.duplicate_permille = 0),
+    ("tails", |options| options.tail_permille = 0),
+    ("slow-disks", |options| options.slow_disk_permille = 0),
+    ("drift", |options| options.drift_ppm = 0),
+    ("slow-watchers", |options| options.slow_watcher_permille = 0),
+    ("padding", |options| options.value_bytes = 1),
+    ("operator", |options| options.member_every_us = 0),
+    ("quota", |options| options.quota_bytes = 0),
+    ("mixed-flags", |options| options.hardships.has_mixed_flags = false),
+    ("tls", |options| options.setting.has_tls = false),
+    ("users", |options| options.setting.has_users = false),
+    ("proxy", |options| options.setting.has_proxy = false),
+    ("backups", |options| options.setting.has_backups = false),
+    ("recorder", |options| options.setting.has_recorder = false),
+    ("moves", |options| options.setting.moves_members = false),
+    ("comparisons", |options| options.setting.compares_data = false),
+    ("automatic-compaction", |options| options.setting.compacts_after_s = 0),
+    ("late-replies", |options| options.late_reply_permille = 0),
+    ("lost-answers", |options| options.lost_answer_permille = 0),
+    ("mixture", |options| options.is_mixed = false),
+    ("damaged-messages", |options| options.garble_permille = 0),
+    ("guests", |options| options.guests = 0),
+    ("drills", |options| options.has_drills = false),
+    ("inspector", |options| options.has_inspector = false),
+    ("pre-votes", |options| options.pre_vote = false),
+    ("snapshot-crashes", |options| options.snapshot_crash_permille = 0),
 ];
 
 /// Maximum list length. No seed draws a longer list.
@@ -48,11 +48,13 @@ impl Reductions {
         options.keys = self.keys.unwrap_or(options.keys).clamp(1, options.keys);
         let safety_us = self.safety_us.unwrap_or(options.safety_us);
         options.safety_us = safety_us.clamp(1, options.safety_us);
-        for (name, off) in RATES {
+
+        for (name, disable) in RATES {
             if self.off.contains(&name) {
-                off(options);
+                disable(options);
             }
         }
+
         options.less = self.clone();
     }
 
@@ -63,9 +65,9 @@ impl Reductions {
         drawn: Vec<(u64, F)>,
         node: impl Fn(&F) -> Option<usize>,
     ) -> Vec<(u64, F)> {
-        let kept = drawn.into_iter().enumerate().filter(|(at, (us, fault))| {
-            keeps(options.less.faults.as_ref(), *at)
-                && *us < options.safety_us
+        let kept = drawn.into_iter().enumerate().filter(|(number, (at_us, fault))| {
+            keeps(options.less.faults.as_ref(), *number)
+                && *at_us < options.safety_us
                 && node(fault).is_none_or(|node| node < options.nodes)
         });
         kept.map(|(_, fault)| fault).collect()
@@ -75,9 +77,11 @@ impl Reductions {
     /// The text has an unknown part, which the error quotes.
     pub fn parse(text: &str) -> Result<Reductions, String> {
         let mut less = Reductions::default();
+
         for part in text.split(':').filter(|part| !part.is_empty()) {
             let wrong = || format!("{part}: unknown reduction");
             let (name, value) = part.split_once('=').ok_or_else(wrong)?;
+
             let number = || value.parse::<u64>().map_err(|_| wrong());
             let list = || {
                 let numbers = value.split(',').filter(|number| !number.is_empty());
@@ -85,6 +89,7 @@ impl Reductions {
                     numbers.take(LIST_MAX).map(str::parse::<usize>).collect();
                 list.map_err(|_| wrong())
             };
+
             match name {
                 "nodes" => less.nodes = Some(number()? as usize),
                 "keys" => less.keys = Some(number()?),
@@ -111,13 +116,19 @@ impl Reductions {
 impl fmt::Display for Reductions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut parts = Vec::new();
+
         let numbers = [
-            ("nodes", self.nodes.map(|n| n as u64)),
+            ("nodes", self.nodes.map(|nodes| nodes as u64)),
             ("keys", self.keys),
-            ("ops", self.ops.map(|n| n as u64)),
+            ("ops", self.ops.map(|ops| ops as u64)),
             ("us", self.safety_us),
         ];
-        parts.extend(numbers.iter().filter_map(|(name, n)| Some(format!("{name}={}", (*n)?))));
+        for (name, number) in numbers {
+            if let Some(number) = number {
+                parts.push(format!("{name}={number}"));
+            }
+        }
+
         let lists = [
             ("requests", &self.asks),
             ("faults", &self.faults),
@@ -130,9 +141,11 @@ impl fmt::Display for Reductions {
                 parts.push(format!("{name}={}", list.join(",")));
             }
         }
+
         if !self.off.is_empty() {
             parts.push(format!("off={}", self.off.join(",")));
         }
+
         f.write_str(&parts.join(":"))
     }
 }

@@ -141,6 +141,7 @@ const FIRINGS: usize = 16;
 pub(crate) fn draw(options: &Options, first_fault: usize) -> (Vec<Rule>, usize) {
     let whole = options.unreduced();
     let mut rng = Rng::new(options.seed ^ 0x0052_756c_6573);
+
     let count = match options.profile {
         Profile::Calm | Profile::Busy => 0,
         _ if options.focus() == Focus::Overlap => 0,
@@ -149,28 +150,38 @@ pub(crate) fn draw(options: &Options, first_fault: usize) -> (Vec<Rule>, usize) 
         Profile::Ruin => rng.between(4, 12),
     } as usize;
     let mut rules: Vec<Rule> = (0..count).map(|_| draw_rule(&whole, &mut rng)).collect();
-    let recurring = [
-        (Trigger::Elected, whole.election_fault_every_us),
-        (Trigger::Leading, whole.leader_pause_every_us),
-        (
-            Trigger::InstallingSnapshot,
-            100_000_000_u64.checked_div(whole.snapshot_crash_permille).unwrap_or(0),
-        ),
-        (Trigger::CopyingSegment, whole.full_every_us),
-    ];
-    for (trigger, interval_us) in recurring.into_iter().filter(|(_, every_us)| *every_us > 0) {
-        let firings = (0..FIRINGS).map(|_| draw_disruption(&whole, &mut rng, trigger)).collect();
-        let from_us = rng.below(interval_us);
-        rules.push(Rule { from_us, trigger, times: u64::MAX, interval_us, firings });
-    }
-    let count = rules.len();
-    let is_kept = |(at, rule): &(usize, Rule)| {
+    rules.extend(draw_recurring_rules(&whole, &mut rng));
+    let drawn_count = rules.len();
+
+    let is_kept = |(number, rule): &(usize, Rule)| {
         let is_off = rule.trigger == Trigger::InstallingSnapshot
             && rule.interval_us > 0
             && options.snapshot_crash_permille != whole.snapshot_crash_permille;
-        options.has_drills && !is_off && keeps(options.less.faults.as_ref(), *at)
+        options.has_drills && !is_off && keeps(options.less.faults.as_ref(), *number)
     };
-    ((first_fault..).zip(rules).filter(is_kept).map(|(_, rule)| rule).collect(), count)
+    let kept = (first_fault..).zip(rules).filter(is_kept).map(|(_, rule)| rule).collect();
+
+    (kept, drawn_count)
+}
+
+/// Draws the rules that recur throughout the fault phase.
+fn draw_recurring_rules(options: &Options, rng: &mut Rng) -> Vec<Rule> {
+    let snapshot_crash_every_us =
+        100_000_000_u64.checked_div(options.snapshot_crash_permille).unwrap_or(0);
+    let intervals = [
+        (Trigger::Elected, options.election_fault_every_us),
+        (Trigger::Leading, options.leader_pause_every_us),
+        (Trigger::InstallingSnapshot, snapshot_crash_every_us),
+        (Trigger::CopyingSegment, options.full_every_us),
+    ];
+
+    let mut rules = Vec::new();
+    for (trigger, interval_us) in intervals.into_iter().filter(|(_, every_us)| *every_us > 0) {
+        let firings = (0..FIRINGS).map(|_| draw_disruption(options, rng, trigger)).collect();
+        let from_us = rng.below(interval_us);
+        rules.push(Rule { from_us, trigger, times: u64::MAX, interval_us, firings });
+    }
+    rules
 }
 
 /// Draws the episodes that the recovered cluster has while it is idle. They have no trigger.
@@ -183,6 +194,7 @@ pub(crate) fn draw_episodes(options: &Options) -> Vec<Vec<Step>> {
         Focus::Leases => rng.between(1, 3),
         _ => rng.below(3),
     };
+
     // The lease is work that the cluster must finish on its own, whatever the steps do.
     let grant = Step { after_us: 0, target: Target::Same, action: Action::GrantLease };
     (0..count).map(|_| [vec![grant], draw_steps(&whole, &mut rng)].concat()).collect()
@@ -190,6 +202,7 @@ pub(crate) fn draw_episodes(options: &Options) -> Vec<Vec<Step>> {
 
 fn draw_rule(options: &Options, rng: &mut Rng) -> Rule {
     use Trigger::*;
+
     let triggers: &[Trigger] = match options.focus() {
         Focus::Consensus => &TRIGGERS[..11],
         Focus::Membership => &[MembershipChanging, MembershipChanged, Elected, InstallingSnapshot],
@@ -205,7 +218,9 @@ fn draw_rule(options: &Options, rng: &mut Rng) -> Rule {
         Focus::Leases => &[LeaseAboutToExpire, LeaseEnded, Elected],
         _ => &TRIGGERS,
     };
+
     let mut steps = draw_steps(options, rng);
+
     // In addition to the other steps, so that the core tier loses none.
     let one_in = if matches!(options.focus(), Focus::Requests | Focus::Watches) { 2 } else { 6 };
     if rng.below(one_in) == 0 {
@@ -213,6 +228,7 @@ fn draw_rule(options: &Options, rng: &mut Rng) -> Rule {
         let action = Action::StartScenario { draw: rng.next() };
         steps.push(Step { after_us, target: rng.pick(&steps).target, action });
     }
+
     Rule {
         firings: vec![steps],
         from_us: rng.below(options.safety_us * 3 / 4),
@@ -225,6 +241,7 @@ fn draw_rule(options: &Options, rng: &mut Rng) -> Rule {
 /// One firing of a recurring rule: the member is disrupted within a few delays.
 fn draw_disruption(options: &Options, rng: &mut Rng, trigger: Trigger) -> Vec<Step> {
     use Disruption::{FillDisk, HangDisk, Isolate, Pause, PowerLoss};
+
     let (kinds, half_elections): (&[Disruption], _) = match trigger {
         // It is deposed meanwhile, and does not know it.
         Trigger::Leading => (&[Pause, Pause, Pause, HangDisk], 2..10),
@@ -241,12 +258,15 @@ fn draw_disruption(options: &Options, rng: &mut Rng, trigger: Trigger) -> Vec<St
             1..8,
         ),
     };
+
     let half_us = options.election_us() / 2;
     let for_us = rng.between(half_elections.start * half_us + 1, half_elections.end * half_us);
     let after_us = rng.below(3 * (options.latency_us + options.disk_us));
-    let step = |after_us, action| Step { after_us, target: Target::Same, action };
+
     let how = *rng.pick(kinds);
     let for_us = for_us + if matches!(how, FillDisk) { WRITE_RETRIES_US } else { 0 };
+
+    let step = |after_us, action| Step { after_us, target: Target::Same, action };
     let mut steps = vec![step(after_us, Action::Disrupt { how, for_us })];
     if trigger == Trigger::Elected {
         // It overlaps with a change that the former leader has left unfinished.
@@ -258,45 +278,58 @@ fn draw_disruption(options: &Options, rng: &mut Rng, trigger: Trigger) -> Vec<St
 fn draw_steps(options: &Options, rng: &mut Rng) -> Vec<Step> {
     let mut steps = Vec::new();
     let mut after_us = 0;
+
     for _ in 0..rng.between(1, 4) {
         after_us += draw_delay_us(options, rng);
-        let other = Target::Other(rng.below(8) as usize);
-        let targets =
-            [Target::Same, Target::Same, Target::Same, Target::Leader, other, Target::AllOthers];
-        let target = *rng.pick(&targets);
-        // A leader that survives a disruption takes other paths than one that is replaced.
-        let longest_us = *rng.pick(&[1, 4, 4]) * options.election_us();
-        let for_us = rng.between(options.election_us() / 4, longest_us);
-        let disrupt = |how| Action::Disrupt { how, for_us };
-        let write = Action::Write { count: rng.between(1, WRITES_MAX) };
-        // Half of the steps are typical of the focus.
-        let actions: &[Action] = match (options.focus(), rng.below(32)) {
-            (Focus::Storage, 16..22) => &[disrupt(Disruption::HangBackgroundWrites), write],
-            (Focus::Storage, 22..25) => &[disrupt(Disruption::FillDisk), write],
-            (Focus::Storage, 25..) => &[Action::Compact, Action::Defragment],
-            (Focus::Membership, 16..) => &[Action::ChangeMembership, write],
-            (Focus::Leases, 16..19) => &[Action::GrantLease],
-            // More than a leader revokes at once.
-            (Focus::Leases, 19..22) => &[Action::GrantLease; 12],
-            (Focus::Leases, 22..26) => &[Action::RenewLease],
-            (Focus::Leases, 26..) => &[disrupt(Disruption::Pause)],
-            (_, draw) => match draw % 16 {
-                0..6 => &[disrupt(*rng.pick(&Disruption::MASKED))],
-                6 | 7 => &[disrupt(*rng.pick(&Disruption::SLOWING))],
-                // On a leader, these two make a log that diverges from its successor's.
-                8 => &[disrupt(Disruption::Isolate(Direction::Both)), write],
-                9 => &[disrupt(Disruption::Isolate(Direction::Out)), write],
-                10 => &[write],
-                11 => &[Action::Read],
-                12 => &[*rng.pick(&[Action::GrantLease, Action::RenewLease])],
-                13 => &[*rng.pick(&[Action::Compact, Action::Compact, Action::Defragment])],
-                14 => &[Action::MoveLeader],
-                _ => &[Action::ChangeMembership],
-            },
-        };
-        steps.extend(actions.iter().map(|action| Step { after_us, target, action: *action }));
+        let target = draw_target(rng);
+
+        for action in draw_actions(options, rng) {
+            steps.push(Step { after_us, target, action });
+        }
     }
+
     steps
+}
+
+fn draw_target(rng: &mut Rng) -> Target {
+    let other = Target::Other(rng.below(8) as usize);
+
+    *rng.pick(&[Target::Same, Target::Same, Target::Same, Target::Leader, other, Target::AllOthers])
+}
+
+/// Draws actions that have the same time and target.
+fn draw_actions(options: &Options, rng: &mut Rng) -> Vec<Action> {
+    // A leader that survives a disruption takes other paths than one that is replaced.
+    let longest_us = *rng.pick(&[1, 4, 4]) * options.election_us();
+    let for_us = rng.between(options.election_us() / 4, longest_us);
+    let disrupt = |how| Action::Disrupt { how, for_us };
+    let write = Action::Write { count: rng.between(1, WRITES_MAX) };
+
+    // Half of the steps are typical of the focus.
+    match (options.focus(), rng.below(32)) {
+        (Focus::Storage, 16..22) => vec![disrupt(Disruption::HangBackgroundWrites), write],
+        (Focus::Storage, 22..25) => vec![disrupt(Disruption::FillDisk), write],
+        (Focus::Storage, 25..) => vec![Action::Compact, Action::Defragment],
+        (Focus::Membership, 16..) => vec![Action::ChangeMembership, write],
+        (Focus::Leases, 16..19) => vec![Action::GrantLease],
+        // More than a leader revokes at once.
+        (Focus::Leases, 19..22) => vec![Action::GrantLease; 12],
+        (Focus::Leases, 22..26) => vec![Action::RenewLease],
+        (Focus::Leases, 26..) => vec![disrupt(Disruption::Pause)],
+        (_, draw) => match draw % 16 {
+            0..6 => vec![disrupt(*rng.pick(&Disruption::MASKED))],
+            6 | 7 => vec![disrupt(*rng.pick(&Disruption::SLOWING))],
+            // On a leader, these two make a log that diverges from its successor's.
+            8 => vec![disrupt(Disruption::Isolate(Direction::Both)), write],
+            9 => vec![disrupt(Disruption::Isolate(Direction::Out)), write],
+            10 => vec![write],
+            11 => vec![Action::Read],
+            12 => vec![*rng.pick(&[Action::GrantLease, Action::RenewLease])],
+            13 => vec![*rng.pick(&[Action::Compact, Action::Compact, Action::Defragment])],
+            14 => vec![Action::MoveLeader],
+            _ => vec![Action::ChangeMembership],
+        },
+    }
 }
 
 /// No delay, a few network and disk delays, or about an election.
