@@ -38,9 +38,11 @@ impl BankWorkload {
             let serializable = ctx.rng.chance_permille(200);
             return OpRequest::Query(pb::RangeRequest { serializable, ..all_accounts_range() });
         }
+
         let from = ctx.rng.below(ACCOUNTS);
         let to = (from + ctx.rng.between(1, ACCOUNTS - 1)) % ACCOUNTS;
         let amount = ctx.rng.between(1, 9).cast_signed();
+
         let mut compare = Vec::new();
         let mut success = Vec::new();
         for (account, change) in [(from, -amount), (to, amount)] {
@@ -50,11 +52,9 @@ impl BankWorkload {
             compare.push(wire::compare_mod_revision(&key, revision));
             success.push(Request::RequestPut(wire::put(&key, &value, 0)));
         }
-        OpRequest::Txn(wire::txn(
-            compare,
-            success,
-            vec![Request::RequestRange(all_accounts_range())],
-        ))
+
+        let failure = vec![Request::RequestRange(all_accounts_range())];
+        OpRequest::Txn(wire::txn(compare, success, failure))
     }
 
     pub(crate) fn observe(&mut self, outcome: &Outcome) {

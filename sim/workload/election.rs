@@ -48,22 +48,22 @@ impl ElectionWorkload {
         if ctx.rng.chance_permille(250) {
             return OpRequest::Query(leader_request(&self.0));
         }
+
         let value = Bytes::from(ctx.unique_tag());
         if let Some(request) = self.0.next_request(ctx, &value) {
             return request;
         }
+
         let key = self.0.key();
         let queue = &mut self.0;
         match queue.step {
             QueueState::First(since) if ctx.rng.chance_permille(300) => {
                 queue.step = QueueState::Idle;
+
+                let compare = queue.compare_created_at(since);
                 let delete = pb::DeleteRangeRequest { key, ..Default::default() };
                 let delete = Request::RequestDeleteRange(delete);
-                OpRequest::Txn(wire::txn(
-                    vec![queue.compare_created_at(since)],
-                    vec![delete],
-                    vec![],
-                ))
+                OpRequest::Txn(wire::txn(vec![compare], vec![delete], vec![]))
             }
             QueueState::First(since) => {
                 let put = Request::RequestPut(wire::put(&key, &value, queue.lease()));
@@ -78,7 +78,9 @@ impl ElectionWorkload {
         match (request, self.0.step) {
             // No older key is left in the queue, and none will be added. The first proclamation
             // shows whether its own key still exists.
-            (OpRequest::Query(r), QueueState::Queued(since)) if r.max_create_revision > 0 => {
+            (OpRequest::Query(range), QueueState::Queued(since))
+                if range.max_create_revision > 0 =>
+            {
                 let has_response = matches!(outcome, Outcome::Ok { .. });
                 if has_response && returned_kvs(outcome).next().is_none() {
                     self.0.step = QueueState::First(since);
@@ -94,20 +96,21 @@ impl ElectionWorkload {
 /// or the response does not show it.
 pub(crate) fn observed_leader(request: &OpRequest, outcome: &Outcome) -> Option<i64> {
     match (request, outcome) {
-        (OpRequest::Query(r), Outcome::Ok { answer: OpResponse::Listed(listed), .. })
-            if r.key == PREFIX && r.limit == 1 && r.max_create_revision == 0 =>
+        (OpRequest::Query(range), Outcome::Ok { answer: OpResponse::Listed(listed), .. })
+            if range.key == PREFIX && range.limit == 1 && range.max_create_revision == 0 =>
         {
             listed.kvs.first().map(|kv| kv.create_revision)
         }
-        (OpRequest::Txn(r), outcome) if super::txn_succeeded(outcome) => proclaimed_revision(r),
+        (OpRequest::Txn(txn), outcome) if super::txn_succeeded(outcome) => proclaimed_revision(txn),
         _ => None,
     }
 }
 
 /// Create revision of the key that a proclamation names.
-fn proclaimed_revision(r: &pb::TxnRequest) -> Option<i64> {
+fn proclaimed_revision(txn: &pb::TxnRequest) -> Option<i64> {
     use pb::compare::TargetUnion;
-    let compare = r.compare.first().filter(|compare| compare.key.starts_with(PREFIX))?;
+
+    let compare = txn.compare.first().filter(|compare| compare.key.starts_with(PREFIX))?;
     match compare.target_union {
         Some(TargetUnion::CreateRevision(created)) if created > 0 => Some(created),
         _ => None,

@@ -31,15 +31,16 @@ impl RegisterWorkload {
         let number = ctx.rng.below(ctx.options.keys) as usize;
         let key = Bytes::from(format!("k{number}"));
         let value = ctx.value();
+
         match kind {
             0 => OpRequest::Put { key, value, lease: 0 },
             1 => OpRequest::Get { key, serializable: false },
             2 => OpRequest::Delete { key },
             3 => OpRequest::Swap { key, expect: self.seen[number].clone(), value },
             4 => {
-                let at_old = ctx.rng.chance_permille(400);
+                let is_historical = ctx.rng.chance_permille(400);
                 let back = ctx.rng.below(20).cast_signed();
-                let revision = if at_old { (ctx.revision_seen - back).max(1) } else { 0 };
+                let revision = if is_historical { (ctx.revision_seen - back).max(1) } else { 0 };
                 OpRequest::Range { revision, serializable: false }
             }
             // Leased keys have different names, because they may expire, and registers must not
@@ -47,6 +48,7 @@ impl RegisterWorkload {
             5 => self.next_lease_request(Bytes::from(format!("l{number}")), value, ctx),
             6 => {
                 let back = ctx.rng.below(30).cast_signed();
+
                 // At the revision of a deletion, a compaction must decide whether to keep the
                 // tombstone.
                 if self.deleted_at > 0 && mix(ctx.request_number).is_multiple_of(2) {
@@ -88,9 +90,11 @@ impl RegisterWorkload {
             }
             return;
         };
+
         if matches!((request, response), (OpRequest::Delete { .. }, OpResponse::Deleted(1))) {
             self.deleted_at = *revision;
         }
+
         let number = |key: &Bytes| -> usize {
             std::str::from_utf8(&key[1..]).expect("ours").parse().expect("ours")
         };

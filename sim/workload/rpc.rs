@@ -107,16 +107,19 @@ rpcs! {
     Txn(TxnRequest) -> TxnResponse = Method::Txn;
     Compact(CompactionRequest) -> CompactionResponse = Method::Compact;
     Watch(WatchCreateRequest) -> WatchResponse = Method::Identify;
+
     LeaseGrant(LeaseGrantRequest) -> LeaseGrantResponse = Method::LeaseGrant;
     LeaseRevoke(LeaseRevokeRequest) -> LeaseRevokeResponse = Method::LeaseRevoke;
     LeaseKeepAlive(LeaseKeepAliveRequest) -> LeaseKeepAliveResponse = Method::LeaseKeepAlive;
     LeaseTimeToLive(LeaseTimeToLiveRequest) -> LeaseTimeToLiveResponse = Method::LeaseTimeToLive;
     LeaseLeases(LeaseLeasesRequest) -> LeaseLeasesResponse = Method::LeaseLeases;
+
     MemberAdd(MemberAddRequest) -> MemberAddResponse = Method::MemberAdd;
     MemberRemove(MemberRemoveRequest) -> MemberListResponse = Method::MemberRemove;
     MemberUpdate(MemberUpdateRequest) -> MemberListResponse = Method::MemberUpdate;
     MemberPromote(MemberPromoteRequest) -> MemberListResponse = Method::MemberPromote;
     MemberList(MemberListRequest) -> MemberListResponse = Method::MemberList;
+
     Alarm(AlarmRequest) -> AlarmResponse = Method::Alarm;
     Status(StatusRequest) -> StatusResponse = Method::Status;
     Defragment(DefragmentRequest) -> DefragmentResponse = Method::Defragment;
@@ -125,10 +128,12 @@ rpcs! {
     Snapshot(SnapshotRequest) -> SnapshotResponse = Method::Export;
     MoveLeader(MoveLeaderRequest) -> MoveLeaderResponse = Method::MoveLeader;
     Downgrade(DowngradeRequest) -> DowngradeResponse = Method::Downgrade;
+
     AuthEnable(AuthEnableRequest) -> AuthEnableResponse = Method::Auth(AuthCall::Enable);
     AuthDisable(AuthDisableRequest) -> AuthDisableResponse = Method::Auth(AuthCall::Disable);
     AuthStatus(AuthStatusRequest) -> AuthStatusResponse = Method::Auth(AuthCall::Status);
     Authenticate(AuthenticateRequest) -> AuthenticateResponse = Method::Auth(AuthCall::Authenticate);
+
     UserAdd(AuthUserAddRequest) -> AuthUserAddResponse = Method::Auth(AuthCall::UserAdd);
     UserGet(AuthUserGetRequest) -> AuthUserGetResponse = Method::Auth(AuthCall::UserGet);
     UserList(AuthUserListRequest) -> AuthUserListResponse = Method::Auth(AuthCall::UserList);
@@ -139,6 +144,7 @@ rpcs! {
         = Method::Auth(AuthCall::UserGrantRole);
     UserRevokeRole(AuthUserRevokeRoleRequest) -> AuthUserRevokeRoleResponse
         = Method::Auth(AuthCall::UserRevokeRole);
+
     RoleAdd(AuthRoleAddRequest) -> AuthRoleAddResponse = Method::Auth(AuthCall::RoleAdd);
     RoleGet(AuthRoleGetRequest) -> AuthRoleGetResponse = Method::Auth(AuthCall::RoleGet);
     RoleList(AuthRoleListRequest) -> AuthRoleListResponse = Method::Auth(AuthCall::RoleList);

@@ -27,6 +27,7 @@ pub(crate) fn compare_equal(key: &Bytes, union: TargetUnion) -> pb::Compare {
         TargetUnion::Value(_) => CompareTarget::Value,
         TargetUnion::Lease(_) => CompareTarget::Lease,
     };
+
     pb::Compare {
         result: CompareResult::Equal.into(),
         target: target.into(),
@@ -72,6 +73,7 @@ pub(crate) fn watch(span: &WatchHistory, options: WatchOptions) -> Bytes {
     let all = Bytes::from_static(&[0]);
     let filters =
         [(span.no_put, FilterType::Noput), (span.no_delete, FilterType::Nodelete)].into_iter();
+
     let request = pb::WatchCreateRequest {
         key: span.key.as_ref().unwrap_or(&all).clone(),
         range_end: if span.key.is_none() { all } else { span.end.clone() },
@@ -82,6 +84,7 @@ pub(crate) fn watch(span: &WatchHistory, options: WatchOptions) -> Bytes {
         watch_id,
         fragment,
     };
+
     let union = pb::watch_request::RequestUnion::CreateRequest(request);
     pb::WatchRequest { request_union: Some(union) }.encode_to_vec().into()
 }
@@ -106,28 +109,28 @@ pub(crate) fn encode(request: &OpRequest) -> (Method, Bytes) {
         }
         OpRequest::Get { key, serializable } => {
             let serializable = *serializable;
-            let r = pb::RangeRequest { key: key.clone(), serializable, ..Default::default() };
-            (Method::Range, r.encode_to_vec())
+            let message = pb::RangeRequest { key: key.clone(), serializable, ..Default::default() };
+            (Method::Range, message.encode_to_vec())
         }
         OpRequest::Delete { key } => {
-            let r = pb::DeleteRangeRequest { key: key.clone(), ..Default::default() };
-            (Method::DeleteRange, r.encode_to_vec())
+            let message = pb::DeleteRangeRequest { key: key.clone(), ..Default::default() };
+            (Method::DeleteRange, message.encode_to_vec())
         }
         OpRequest::Swap { key, expect, value } => (Method::Txn, encode_swap(key, expect, value)),
         OpRequest::Range { revision, serializable } => {
-            let r = pb::RangeRequest {
+            let message = pb::RangeRequest {
                 key: Bytes::from_static(&[0]),
                 range_end: Bytes::from_static(&[0]),
                 revision: *revision,
                 serializable: *serializable,
                 ..Default::default()
             };
-            (Method::Range, r.encode_to_vec())
+            (Method::Range, message.encode_to_vec())
         }
-        OpRequest::Query(r) => (Method::Range, r.encode_to_vec()),
-        OpRequest::Write(r) => (Method::Put, r.encode_to_vec()),
-        OpRequest::Txn(r) => (Method::Txn, r.encode_to_vec()),
-        OpRequest::DeleteRange(r) => (Method::DeleteRange, r.encode_to_vec()),
+        OpRequest::Query(message) => (Method::Range, message.encode_to_vec()),
+        OpRequest::Write(message) => (Method::Put, message.encode_to_vec()),
+        OpRequest::Txn(message) => (Method::Txn, message.encode_to_vec()),
+        OpRequest::DeleteRange(message) => (Method::DeleteRange, message.encode_to_vec()),
         OpRequest::Grant { id, ttl } => {
             (Method::LeaseGrant, pb::LeaseGrantRequest { id: *id, ttl: *ttl }.encode_to_vec())
         }
@@ -138,10 +141,11 @@ pub(crate) fn encode(request: &OpRequest) -> (Method, Bytes) {
             (Method::LeaseRevoke, pb::LeaseRevokeRequest { id: *id }.encode_to_vec())
         }
         OpRequest::Compact { revision } => {
-            let r = pb::CompactionRequest { revision: *revision, physical: false };
-            (Method::Compact, r.encode_to_vec())
+            let message = pb::CompactionRequest { revision: *revision, physical: false };
+            (Method::Compact, message.encode_to_vec())
         }
     };
+
     (method, body.into())
 }
 
@@ -185,45 +189,46 @@ fn decode_response(request: &OpRequest, body: Bytes) -> Outcome {
     fn read<M: Message + Default>(body: Bytes) -> M {
         M::decode(body).expect("a node's reply has the expected message type")
     }
+
     let (header, response) = match request {
         OpRequest::Put { .. } => (read::<pb::PutResponse>(body).header, OpResponse::Done),
         OpRequest::Get { .. } | OpRequest::Range { .. } => {
-            let r = read::<pb::RangeResponse>(body);
-            (r.header, OpResponse::Found(r.kvs))
+            let message = read::<pb::RangeResponse>(body);
+            (message.header, OpResponse::Found(message.kvs))
         }
         OpRequest::Delete { .. } => {
-            let r = read::<pb::DeleteRangeResponse>(body);
-            (r.header, OpResponse::Deleted(r.deleted))
+            let message = read::<pb::DeleteRangeResponse>(body);
+            (message.header, OpResponse::Deleted(message.deleted))
         }
         OpRequest::Swap { .. } => {
-            let r = read::<pb::TxnResponse>(body);
-            (r.header, OpResponse::Swapped(r.succeeded))
+            let message = read::<pb::TxnResponse>(body);
+            (message.header, OpResponse::Swapped(message.succeeded))
         }
         OpRequest::Query(_) => {
-            let mut r = read::<pb::RangeResponse>(body);
-            (r.header.take(), OpResponse::Listed(r))
+            let mut message = read::<pb::RangeResponse>(body);
+            (message.header.take(), OpResponse::Listed(message))
         }
         OpRequest::Txn(_) => {
-            let mut r = read::<pb::TxnResponse>(body);
-            let header = r.header.take();
-            strip_headers(&mut r);
-            (header, OpResponse::Txn(r))
+            let mut message = read::<pb::TxnResponse>(body);
+            let header = message.header.take();
+            strip_headers(&mut message);
+            (header, OpResponse::Txn(message))
         }
         OpRequest::Write(_) => {
-            let mut r = read::<pb::PutResponse>(body);
-            (r.header.take(), OpResponse::Written(r))
+            let mut message = read::<pb::PutResponse>(body);
+            (message.header.take(), OpResponse::Written(message))
         }
         OpRequest::DeleteRange(_) => {
-            let mut r = read::<pb::DeleteRangeResponse>(body);
-            (r.header.take(), OpResponse::Gone(r))
+            let mut message = read::<pb::DeleteRangeResponse>(body);
+            (message.header.take(), OpResponse::Gone(message))
         }
         OpRequest::Grant { .. } => {
-            let r = read::<pb::LeaseGrantResponse>(body);
-            (r.header, OpResponse::Ttl(r.ttl))
+            let message = read::<pb::LeaseGrantResponse>(body);
+            (message.header, OpResponse::Ttl(message.ttl))
         }
         OpRequest::KeepAlive { .. } => {
-            let r = read::<pb::LeaseKeepAliveResponse>(body);
-            (r.header, OpResponse::Ttl(r.ttl))
+            let message = read::<pb::LeaseKeepAliveResponse>(body);
+            (message.header, OpResponse::Ttl(message.ttl))
         }
         OpRequest::Revoke { .. } => {
             (read::<pb::LeaseRevokeResponse>(body).header, OpResponse::Done)
@@ -232,19 +237,21 @@ fn decode_response(request: &OpRequest, body: Bytes) -> Outcome {
             (read::<pb::CompactionResponse>(body).header, OpResponse::Done)
         }
     };
+
     Outcome::Ok { revision: header.unwrap_or_default().revision, answer: response }
 }
 
 /// Removes the headers inside a transaction's response. `norn-diff` compares those with etcd's.
-fn strip_headers(r: &mut pb::TxnResponse) {
+fn strip_headers(response: &mut pb::TxnResponse) {
     use pb::response_op::Response;
-    r.header = None;
-    for op in &mut r.responses {
+
+    response.header = None;
+    for op in &mut response.responses {
         match &mut op.response {
-            Some(Response::ResponseRange(r)) => r.header = None,
-            Some(Response::ResponsePut(r)) => r.header = None,
-            Some(Response::ResponseDeleteRange(r)) => r.header = None,
-            Some(Response::ResponseTxn(r)) => strip_headers(r),
+            Some(Response::ResponseRange(range)) => range.header = None,
+            Some(Response::ResponsePut(put)) => put.header = None,
+            Some(Response::ResponseDeleteRange(delete)) => delete.header = None,
+            Some(Response::ResponseTxn(txn)) => strip_headers(txn),
             None => {}
         }
     }
