@@ -41,9 +41,11 @@ pub(crate) fn run_all(seed: u64) -> Result<u64, Failure> {
 fn run(seed: u64) -> Result<u64, Failure> {
     let mut hash = 0;
     let mut steps = Vec::new();
+
     let result = panics::catch(|| {
         let mut store = Workload::new(fresh_disk(), Rng(mix(seed))).expect("an empty disk");
         store.acknowledges_late = store.rng.below(4) > 0;
+
         for _ in 0..STEPS {
             let (name, step): (_, fn(&mut Workload)) = match store.rng.below(20) {
                 0 => ("restart", restart),
@@ -52,10 +54,12 @@ fn run(seed: u64) -> Result<u64, Failure> {
                 3 => ("pinned scan", scan_pinned),
                 _ => ("write", |store| store.step().expect("the disk is intact")),
             };
+
             steps.push(name);
             step(&mut store);
             hash = mix(hash ^ store.disk.ops() ^ store.rng.0);
         }
+
         store.assert_matches_model();
     });
 
@@ -138,6 +142,7 @@ fn damage_record(store: &mut Workload) {
     let (mut disk, mut log) = cold_copy(store);
     let live = store.model.live(store.model.applied, &store.model.dead);
     let rng = &mut store.rng;
+
     let index = rng.below(live.len() as u64 + 1) as usize;
     let Some((&revision, (_, value))) = live.iter().nth(index) else { return };
     let (main, sub) = revision;

@@ -12,20 +12,14 @@ impl World {
     /// Carries out an action. Actions on members that do not exist are ignored.
     pub fn apply_action(&mut self, action: UserAction) {
         let exists = |member: usize| member < self.members.len();
+
         match action {
             UserAction::Cut(one, other) | UserAction::Mend(one, other)
                 if !exists(one) || !exists(other) => {}
             UserAction::Cut(one, other) => {
                 self.partition(vec![(one, other), (other, one)], FOREVER_US);
             }
-            UserAction::Mend(one, other) => {
-                self.network.restore_link(one, other);
-                for (from, to) in [(one, other), (other, one)] {
-                    let input =
-                        NodeInput::PeerActive { peer: self.members[to].id, is_active: true };
-                    self.deliver_input_later(from, input);
-                }
-            }
+            UserAction::Mend(one, other) => self.mend_link(one, other),
             UserAction::Kill(member)
             | UserAction::Start(member)
             | UserAction::Pause(member)
@@ -44,9 +38,19 @@ impl World {
                 self.resume(member);
             }
             UserAction::Fill(member) => {
-                self.limit_disk(member, self.members[member].disk.inner.used_bytes(), FOREVER_US);
+                let used_bytes = self.members[member].disk.inner.used_bytes();
+                self.limit_disk(member, used_bytes, FOREVER_US);
             }
             UserAction::Clear(member) => self.free_disk(member),
+        }
+    }
+
+    fn mend_link(&mut self, one: usize, other: usize) {
+        self.network.restore_link(one, other);
+
+        for (from, to) in [(one, other), (other, one)] {
+            let input = NodeInput::PeerActive { peer: self.members[to].id, is_active: true };
+            self.deliver_input_later(from, input);
         }
     }
 

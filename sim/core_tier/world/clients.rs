@@ -20,6 +20,7 @@ impl World {
     pub fn call(&mut self, node: usize, waiting: CallPurpose, method: Method, body: Bytes) -> u64 {
         self.next_call_id += 1;
         let call_id = self.next_call_id;
+
         let waiting = match waiting {
             CallPurpose::Op(op) => PendingCall::Op { op },
             CallPurpose::Aside(op) => PendingCall::BackgroundOp { op },
@@ -126,6 +127,7 @@ impl World {
         if let Some((node, _)) = pending {
             self.expire_exchange(call_id);
             let call_id = CallId(call_id);
+
             // A server that knows the call's deadline sees it expire. Otherwise it sees the client
             // cancel.
             let reports_deadline = call_id.0.is_multiple_of(2);
@@ -147,23 +149,10 @@ impl World {
 
         self.end_exchange(call_id.0, &result);
         let Some((_, waiting)) = waiting else { return };
+
         match waiting {
-            PendingCall::Op { op } => {
-                if let Err(error) = &result
-                    && self.try_retry(op, &AttemptEnd::Failed(AttemptError::Said(error.clone())))
-                {
-                    return;
-                }
-                self.complete_op(op, workload::decode_outcome(&self.ops[op].ask, result));
-            }
-            PendingCall::BackgroundOp { op } => {
-                self.number += 1;
-                if let Err(error) = &result {
-                    self.errors.insert(op, error.clone());
-                }
-                self.ops[op].outcome = workload::decode_outcome(&self.ops[op].ask, result);
-                self.ops[op].returned = Some((self.now, self.number));
-            }
+            PendingCall::Op { op } => self.on_op_reply(op, result),
+            PendingCall::BackgroundOp { op } => self.on_background_op_reply(op, result),
             PendingCall::Hash => self.on_hash_response(node, result),
             PendingCall::Probe => self.served[node] |= result.is_ok(),
             // The result shows in the state of the cluster.
@@ -177,9 +166,32 @@ impl World {
         }
     }
 
+    fn on_op_reply(&mut self, op: usize, result: Result<Bytes, Error>) {
+        if let Err(error) = &result {
+            let end = AttemptEnd::Failed(AttemptError::Said(error.clone()));
+            if self.try_retry(op, &end) {
+                return;
+            }
+        }
+
+        let outcome = workload::decode_outcome(&self.ops[op].ask, result);
+        self.complete_op(op, outcome);
+    }
+
+    fn on_background_op_reply(&mut self, op: usize, result: Result<Bytes, Error>) {
+        if let Err(error) = &result {
+            self.errors.insert(op, error.clone());
+        }
+
+        self.number += 1;
+        self.ops[op].outcome = workload::decode_outcome(&self.ops[op].ask, result);
+        self.ops[op].returned = Some((self.now, self.number));
+    }
+
     pub(super) fn complete_op(&mut self, op: usize, outcome: Outcome) {
         self.in_flight.remove(&op);
         self.number += 1;
+
         let client = self.ops[op].client;
         let role = &mut self.clients[client];
         role.complete(op, &mut self.ops[op], outcome, self.now, self.number, &mut self.trace);
@@ -216,6 +228,7 @@ impl World {
         if leases.is_empty() || self.members[node].host.is_none() {
             return;
         }
+
         let id = *self.rng.pick(&leases);
         self.submit_op(node, &OpRequest::KeepAlive { id });
     }

@@ -174,7 +174,10 @@ impl Cluster for World {
             *at < until || !matches!(event, ScheduledEvent::Deliver { .. })
         });
         self.run_until(until + self.options.election_us());
-        self.run_until(self.measured_us.map_or(0, |at| at + outage::FREE_SPACE_DELAY_US));
+
+        let measurement_expiry_us =
+            self.measured_us.map_or(0, |at| at + outage::FREE_SPACE_DELAY_US);
+        self.run_until(measurement_expiry_us);
     }
 
     async fn run_for(&mut self, us: u64) {
@@ -188,6 +191,7 @@ impl Cluster for World {
     fn disrupt(&mut self, node: usize, how: Disruption, for_us: u64) {
         let machines = self.members.len();
         let until = self.now + for_us;
+
         match how {
             Disruption::Kill | Disruption::PowerLoss => {
                 if self.members[node].host.is_some() {
@@ -277,6 +281,7 @@ impl Cluster for World {
         // A server forwards renewals to the member that it believes is the leader.
         let host = self.members[node].host.as_ref();
         let leader = host.and_then(|host| self.by_id.get(&host.node().raft().leader().0));
+
         match (&request, leader) {
             (OpRequest::KeepAlive { .. }, Some(leader)) => self.submit_op(*leader, &request),
             _ => self.submit_op(node, &request),

@@ -26,6 +26,7 @@ impl World {
     pub(super) fn limit_disk(&mut self, node: usize, bytes: u64, for_us: u64) {
         self.members[node].disk.inner.limit_bytes(Some(bytes));
         self.log_fault(node, MachineFault::FullDisk, for_us);
+
         let until = self.full.entry(node).or_default();
         *until = (*until).max(self.now + for_us);
         self.schedule(for_us, ScheduledEvent::FreeDiskSpace { node });
@@ -56,25 +57,10 @@ impl World {
 
         match fault {
             Fault::Crash { node, power, in_batches, sends, down_us, boot_syncs } => {
-                let node = self.fault_target(node);
-                if self.members[node].host.is_none() {
-                    return;
-                }
-                self.members[node].boot_syncs = boot_syncs;
-                if in_batches == 0 {
-                    self.crash(node, power, down_us);
-                } else {
-                    let point = CrashPoint { batches: in_batches, power, sends, down_us };
-                    self.members[node].crash_in = Some(point);
-                }
+                let point = CrashPoint { batches: in_batches, power, sends, down_us };
+                self.inject_crash(self.fault_target(node), point, boot_syncs);
             }
-            Fault::Blackout { power, down_us } => {
-                for node in 0..self.members.len() {
-                    if self.members[node].host.is_some() {
-                        self.crash(node, power, down_us + node as u64 * 1_000);
-                    }
-                }
-            }
+            Fault::Blackout { power, down_us } => self.inject_blackout(power, down_us),
             Fault::Partition { draw, for_us } => self.inject_partition(draw, for_us),
             Fault::Pause { node, for_us } => self.pause_or_hang(self.fault_target(node), for_us),
             Fault::FailSync { node, nth } => {
@@ -100,16 +86,7 @@ impl World {
                 }
             }
             Fault::Full { node, room_bytes, for_us } => {
-                let node = self.fault_target(node);
-                let used_bytes = self.members[node].disk.inner.used_bytes();
-                self.limit_disk(node, used_bytes + room_bytes, for_us);
-                self.counts.full_disks += 1;
-
-                // A server polls, so the write that fails may come first.
-                if room_bytes % 2 == 1 {
-                    self.measured_us = Some(self.now);
-                    self.turn(node, NodeInput::FreeSpace { bytes: room_bytes });
-                }
+                self.inject_full_disk(self.fault_target(node), room_bytes, for_us);
             }
             Fault::Transfer { node } => {
                 self.trace.faults.add_to_cluster(ClusterFault::LeadershipTransfer, self.now, 0);
@@ -118,6 +95,40 @@ impl World {
             Fault::AtElection { .. } | Fault::Upon { .. } | Fault::PauseLeader { .. } => {
                 unreachable!("no longer drawn")
             }
+        }
+    }
+
+    /// Crashes a running member: at once, or after the batches that `point` waits for.
+    fn inject_crash(&mut self, node: usize, point: CrashPoint, boot_syncs: u64) {
+        if self.members[node].host.is_none() {
+            return;
+        }
+
+        self.members[node].boot_syncs = boot_syncs;
+        if point.batches == 0 {
+            self.crash(node, point.power, point.down_us);
+        } else {
+            self.members[node].crash_in = Some(point);
+        }
+    }
+
+    fn inject_blackout(&mut self, power: bool, down_us: u64) {
+        for node in 0..self.members.len() {
+            if self.members[node].host.is_some() {
+                self.crash(node, power, down_us + node as u64 * 1_000);
+            }
+        }
+    }
+
+    fn inject_full_disk(&mut self, node: usize, room_bytes: u64, for_us: u64) {
+        let used_bytes = self.members[node].disk.inner.used_bytes();
+        self.limit_disk(node, used_bytes + room_bytes, for_us);
+        self.counts.full_disks += 1;
+
+        // A server polls, so the write that fails may come first.
+        if room_bytes % 2 == 1 {
+            self.measured_us = Some(self.now);
+            self.turn(node, NodeInput::FreeSpace { bytes: room_bytes });
         }
     }
 
@@ -232,19 +243,25 @@ impl World {
         self.restore_links();
 
         for node in 0..self.members.len() {
-            self.members[node].crash_in = None;
-            self.members[node].paused_until = 0;
-            self.free_disk(node);
-            self.members[node].disk.inner.clear_media_faults();
-            self.members[node].disk_armed = [false; 2];
-            self.schedule_disk_completions(node);
-            self.schedule(0, ScheduledEvent::Resume { node });
-            self.schedule(1, ScheduledEvent::Start { node });
+            self.heal_machine(node);
         }
 
         if self.options.quota_bytes > 0 {
             self.raise_quotas();
         }
+    }
+
+    fn heal_machine(&mut self, node: usize) {
+        self.members[node].crash_in = None;
+        self.members[node].paused_until = 0;
+
+        self.free_disk(node);
+        self.members[node].disk.inner.clear_media_faults();
+        self.members[node].disk_armed = [false; 2];
+        self.schedule_disk_completions(node);
+
+        self.schedule(0, ScheduledEvent::Resume { node });
+        self.schedule(1, ScheduledEvent::Start { node });
     }
 
     /// Pauses the leader once more, after the cluster has recovered and the clients have finished.
@@ -253,6 +270,7 @@ impl World {
     pub fn final_leader_pause(&mut self) {
         let for_us = self.options.last_pause_us;
         let Some(node) = self.leader().filter(|_| for_us > 0) else { return };
+
         // An even duration makes the member handle client calls first.
         self.pause(node, for_us & !1);
         self.run_until(self.now + for_us + 1);

@@ -56,6 +56,7 @@ impl World {
         let clock = member.clock;
         let reader = disk.clone();
         let now = clock.time_at(self.now);
+
         let ops_before = disk.inner.ops();
         let image_before = disk.inner.snapshot_image();
 
@@ -223,6 +224,7 @@ impl World {
         member.incarnation += 1;
         member.crash_in = None;
         member.may_fail = false;
+
         self.monitors.overlaps.on_exit(node);
         self.exports.retain(|key, _| key.node != node);
 
@@ -294,8 +296,10 @@ impl World {
         let now = member.clock.time_at(self.now);
         let mut outputs = TurnOutputs::default();
         let mut export_parts = Vec::new();
+
         let monitors = self.monitors.of(node);
         monitors.on_inputs(&inputs);
+
         let mut ports =
             MonitoredOutputs { outputs: &mut outputs, export_parts: &mut export_parts, monitors };
         let deadline = match panics::catch(|| host.run_turn(now, inputs, &mut ports)) {
@@ -318,8 +322,10 @@ impl World {
         let member = &mut self.members[node];
         let host = member.host.as_ref().expect("the member has just run a turn");
         let incarnation = member.incarnation;
+
         self.times.observe(self.now, self.raft.model.applied);
         self.trace.record_status(self.now, node, NodeStatus::from_node(host.node()));
+
         let due_steps = if self.is_healed {
             Vec::new()
         } else {
@@ -328,8 +334,10 @@ impl World {
 
         let stored = member.disk.take_snapshot_completions();
         let submitted = queued_batches(&member.disk).saturating_sub(batches_before) as u64;
+
         let wake_at = member.clock.sim_time_of(deadline).max(self.now + WAKE_DELAY_MIN_US);
         self.schedule_wake(node, wake_at);
+
         for due in due_steps {
             self.schedule(due.step.after_us, ScheduledEvent::RuleStep(due));
         }
@@ -637,7 +645,11 @@ fn begin_incarnation(member: &mut Member, node: usize, options: &Options) {
     let Options {
         unreadable_every_us, rot_every_us, sync_failure_every_us, stray_every_us, ..
     } = *options;
-    if unreadable_every_us | rot_every_us | sync_failure_every_us | stray_every_us > 0 {
+    let has_disk_faults = unreadable_every_us > 0
+        || rot_every_us > 0
+        || sync_failure_every_us > 0
+        || stray_every_us > 0;
+    if has_disk_faults {
         let draw = mix(options.seed ^ (node as u64) << 48 ^ member.incarnation << 32);
         let one_in = PAGE_CACHE_MISSES[draw as usize % PAGE_CACHE_MISSES.len()];
         member.disk.inner.miss_page_cache(one_in);
@@ -654,20 +666,24 @@ fn begin_incarnation(member: &mut Member, node: usize, options: &Options) {
 /// Draws the settings that may differ between the members of a cluster, and between their starts.
 fn draw_flags(config: &mut Config, options: &Options) {
     let rng = &mut Rng::new(config.seed);
+
     config.learners_max = *rng.pick(&[1, 1, 3]);
     config.strict_reconfig_check = rng.chance_permille(200);
     config.wals_max = *rng.pick(&[1, 5]);
     config.snapshots_max = *rng.pick(&[1, 5]);
     config.quota_bytes = *rng.pick(&[options.quota_bytes.cast_signed(), -1]);
+
     let periodic = AutoCompaction::Periodic { retention_ms: 1_000 };
     config.auto_compaction = *rng.pick(&[AutoCompaction::Off, AutoCompaction::Off, periodic]);
     config.pre_vote = rng.chance_permille(500);
     config.lease_checkpoint = rng.chance_permille(500);
+
     config.snapshot_count = *rng.pick(&[10, 25, 60, 200, 2000]);
     config.checkpoint_interval_ms = checkpoint_interval_ms(config.snapshot_count);
     config.catch_up_entries = *rng.pick(&[10, 20, 100, 1000]);
     config.memory_entries = *rng.pick(&[100, 20, 5]);
     config.message_bytes_max = *rng.pick(&[1 << 20, 200, 1]);
+
     config.wal_segment_bytes = *rng.pick(&[4096, 16 << 10, 256 << 10]);
     config.revlog_segment_bytes = *rng.pick(&[4096, 32 << 10, 1 << 20]);
     config.cache_bytes = *rng.pick(&[0, 4096, 1 << 20]) as usize;
@@ -709,33 +725,40 @@ fn configure(options: &Options, number: usize, seed: u64) -> Config {
     let mut config = Config::new(&format!("n{}", number + 1), &peer_url(number));
     config.seed = seed;
     config.unix_ms_at_zero = 1_700_000_000_000;
+
     config.tick_ms = options.tick_ms;
     config.election_ticks = options.election_ticks;
     config.pre_vote = options.pre_vote;
     config.strict_reconfig_check = options.strict_reconfig;
+    config.message_bytes_max = options.message_bytes;
+
     config.snapshot_count = options.snapshot_count;
     config.checkpoint_interval_ms = checkpoint_interval_ms(options.snapshot_count);
     config.catch_up_entries = options.catch_up_entries;
+    config.memory_entries = options.memory_entries;
+
     config.wal_segment_bytes = options.wal_segment_bytes;
     config.wal_spare_pieces = options.wal_spare_pieces;
     config.revlog_segment_bytes = options.revlog_segment_bytes;
+    config.quota_bytes = options.quota_bytes.cast_signed();
+    config.cache_bytes = options.cache_bytes;
+
     config.image_debt_bytes = options.image_debt_bytes;
     config.image_step_bytes = options.image_step_bytes;
     config.compact_records = options.compact_records;
     config.compact_pause_ms = options.compact_pause_ms;
     config.work_pause_ms = options.work_pause_ms;
-    config.quota_bytes = options.quota_bytes.cast_signed();
-    config.cache_bytes = options.cache_bytes;
-    config.message_bytes_max = options.message_bytes;
-    config.memory_entries = options.memory_entries;
+
     config.watch_limits = watch_limits(options.watch_responses, options.watch_revisions);
-    config.limits = options.limits;
+    config.watch_progress_interval_ms = options.watch_progress_ms;
     config.lease_checkpoint = options.lease_checkpoint;
     config.auth_token_ttl_ms = TOKEN_TTL_S * 1_000;
+
+    config.limits = options.limits;
     if options.has_long_values {
         config.request_bytes_max = LONG_REQUEST_BYTES;
     }
-    config.watch_progress_interval_ms = options.watch_progress_ms;
+
     config
 }
 

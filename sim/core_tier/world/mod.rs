@@ -239,6 +239,7 @@ impl std::fmt::Display for Counts {
             (self.images, "resumptions from an image"),
             (self.pieces, "fragmented watch responses"),
         ];
+
         let mut occurred = counts.iter().filter(|(count, _)| *count > 0);
         occurred.try_for_each(|(count, name)| write!(f, ", {count} {name}"))
     }
@@ -491,11 +492,7 @@ impl World {
         match event {
             ScheduledEvent::Start { node } => self.start(node),
             ScheduledEvent::Wake { node, incarnation, at } => {
-                let member = &mut self.members[node];
-                if member.incarnation == incarnation && member.wake_at == at {
-                    member.wake_at = u64::MAX;
-                    self.turn(node, NodeInput::Wake);
-                }
+                self.on_wake(node, incarnation, at);
             }
             ScheduledEvent::Deliver { to, id, message } => self.on_message_arrival(to, id, message),
             ScheduledEvent::Input { node, incarnation, input } => {
@@ -550,13 +547,25 @@ impl World {
             }
             ScheduledEvent::Operator(task) => operator::run(self, task),
             ScheduledEvent::Retire { node } => self.retire(node),
-            ScheduledEvent::Compare => {
-                self.compare_members();
-                self.remove_unneeded_segments();
-                let slowdown = if self.is_healed { HEALED_SLOWDOWN } else { 1 };
-                self.schedule(COMPARE_INTERVAL_US * slowdown, ScheduledEvent::Compare);
-            }
+            ScheduledEvent::Compare => self.run_periodic_comparison(),
         }
+    }
+
+    /// Fires a member's timer, unless another has replaced it.
+    fn on_wake(&mut self, node: usize, incarnation: u64, at: u64) {
+        let member = &mut self.members[node];
+        if member.incarnation == incarnation && member.wake_at == at {
+            member.wake_at = u64::MAX;
+            self.turn(node, NodeInput::Wake);
+        }
+    }
+
+    fn run_periodic_comparison(&mut self) {
+        self.compare_members();
+        self.remove_unneeded_segments();
+
+        let slowdown = if self.is_healed { HEALED_SLOWDOWN } else { 1 };
+        self.schedule(COMPARE_INTERVAL_US * slowdown, ScheduledEvent::Compare);
     }
 
     fn on_message_arrival(&mut self, to: usize, id: u64, message: Message) {

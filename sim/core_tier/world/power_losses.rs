@@ -23,10 +23,13 @@ const CHECKED_RETRIES: (u64, u64) = (1_000, 16);
 /// The kinds of operations in a batch, and the kinds of their files.
 fn shape(batch: &DiskBatch) -> u64 {
     use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
     let mut kinds = 0;
     for op in batch.ops.iter().filter(|op| !matches!(op, DiskOp::Write { .. })) {
+        let name_parts = op.file().and_then(|file| file.base().rsplit_once('.'));
+        let suffix = name_parts.map(|(_, suffix)| suffix);
+
         let mut hasher = DefaultHasher::new();
-        let suffix = op.file().and_then(|file| file.base().rsplit_once('.')).map(|name| name.1);
         (discriminant(op), suffix).hash(&mut hasher);
         kinds |= 1 << (hasher.finish() % 64);
     }
@@ -43,11 +46,13 @@ impl World {
 
         let seen = self.write_kinds.entry((kind, lacks_space)).or_default();
         *seen += 1;
+
         let (permille, copies) = match self.focus {
             _ if lacks_space => CHECKED_RETRIES,
             Focus::Storage => CHECKED_WITH_FOCUS,
             _ => CHECKED,
         };
+
         let mut rng = Rng::new(self.options.seed ^ mix(self.counts.events));
         if rng.below(1_000 * *seen * *seen) >= permille {
             return Ok(());
@@ -103,6 +108,7 @@ impl World {
         let member = &self.members[node];
         let disk = self.copy_after_power_loss(node, running, seed);
         let opened = Node::open(&mut disk.clone(), disk, member.config.clone(), Time::from_ms(1));
+
         let problem = match opened {
             Ok(copy) => {
                 state::check_data(node, &copy, &self.raft.model, copy.applied())?;
@@ -121,18 +127,24 @@ impl World {
         let found = copy.raft().storage();
         let before = durable.hard_state();
         let after = found.hard_state();
+
         let has_vote = after.term > before.term
             || (after.term == before.term && (before.vote.is_none() || before.vote == after.vote));
         let has_log = found.last_index() >= before.commit.min(durable.last_index())
             && copy.raft().committed().0 >= running.durable_commit();
+
+        let current = copy.store().current();
         let revision = self.raft.model.at_index.get(&copy.applied()).map(|(revision, _)| *revision);
-        let has_store = revision.is_none_or(|revision| revision == copy.store().current());
-        (!(has_vote && has_log && has_store)).then(|| {
-            let status = copy.raft().status();
-            let current = copy.store().current();
-            format!(
-                "{before:?} was durable; it has {status:?}, revision {current} for {revision:?}"
-            )
-        })
+        let has_store = revision.is_none_or(|revision| revision == current);
+
+        if has_vote && has_log && has_store {
+            return None;
+        }
+
+        let status = copy.raft().status();
+        let problem = format!(
+            "{before:?} was durable; it has {status:?}, revision {current} for {revision:?}"
+        );
+        Some(problem)
     }
 }
