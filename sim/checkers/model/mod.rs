@@ -163,14 +163,7 @@ impl Model {
         self.tables.term = entry.term.0;
 
         let logged = match entry.kind {
-            EntryKind::Normal => {
-                Command::decode(entry.data.clone()).ok().and_then(|(header, command)| {
-                    let request = self.apply_internal(command)?;
-                    let user = User { name: header.username, revision: header.auth_revision };
-                    let result = self.execute(&request, &user);
-                    Some(LoggedRequest { request, user: user.name, result })
-                })
-            }
+            EntryKind::Normal => self.apply_command(&entry.data),
             _ => self.tables.change_members(&entry.data),
         };
         if let Some(logged) = logged {
@@ -178,13 +171,31 @@ impl Model {
         }
 
         self.at_index.insert(index, (self.revision, self.compacted));
-        if self.tables_at.values().next_back() != Some(&self.tables) {
-            self.tables_at.insert(index, self.tables.clone());
-            self.alarms = self.tables.alarms.clone();
-            if self.users != self.tables.auth {
-                self.users = self.tables.auth.clone();
-                self.users_at.insert(index, self.users.clone());
-            }
+        self.record_tables();
+    }
+
+    /// Applies the data of a normal entry. Returns the client's request, if it is one.
+    fn apply_command(&mut self, data: &Bytes) -> Option<LoggedRequest> {
+        let (header, command) = Command::decode(data.clone()).ok()?;
+        let request = self.apply_internal(command)?;
+
+        let user = User { name: header.username, revision: header.auth_revision };
+        let result = self.execute(&request, &user);
+        Some(LoggedRequest { request, user: user.name, result })
+    }
+
+    /// Records the tables as of the current entry, if that has changed them.
+    fn record_tables(&mut self) {
+        if self.tables_at.values().next_back() == Some(&self.tables) {
+            return;
+        }
+
+        self.tables_at.insert(self.applied, self.tables.clone());
+        self.alarms = self.tables.alarms.clone();
+
+        if self.users != self.tables.auth {
+            self.users = self.tables.auth.clone();
+            self.users_at.insert(self.applied, self.users.clone());
         }
     }
 
@@ -316,6 +327,7 @@ impl Model {
 
         self.leases.insert(id, BTreeSet::new());
         self.set_lease(id, Some(Lease { ttl, remaining: 0 }));
+
         let life = LeaseLifetime { granted: self.applied, ended: None, is_again: false };
         self.lives.entry(id).and_modify(|life| life.is_again = true).or_insert(life);
         Ok(pb::LeaseGrantResponse { id, ttl, ..Default::default() })

@@ -53,11 +53,13 @@ impl ModelState<'_> {
 
     /// Sets the revision, which is the only field of a header that the state decides.
     pub(crate) fn with_header(&self, mut response: Response) -> Response {
-        let header = pb::ResponseHeader { revision: self.revision, ..Default::default() };
-        if !matches!(
+        let has_header = !matches!(
             response,
             Response::Defragment(_) | Response::MoveLeader(_) | Response::Snapshot(_)
-        ) {
+        );
+
+        if has_header {
+            let header = pb::ResponseHeader { revision: self.revision, ..Default::default() };
             response.header_mut().get_or_insert(header);
         }
         response
@@ -95,6 +97,9 @@ impl ModelState<'_> {
             let keys = if auth.is_root(&user.name) { BTreeSet::new() } else { self.keys_of(id) };
             keys.into_iter().map(move |key| (access, key, Bytes::new()))
         };
+        let has_role =
+            |role: &str| auth.users.get(&user.name).is_some_and(|roles| roles.contains(role));
+
         let needs: Vec<RequiredPermission> = match request {
             Range(request) | RangeStream(request) => vec![users::needed_for_range(request)],
             Watch(request) if request.key.is_empty() => {
@@ -115,14 +120,7 @@ impl ModelState<'_> {
                 self.leases().flat_map(|(id, _)| of_lease(Access::Read, id)).collect()
             }
             UserGet(request) if request.name == user.name => return Ok(()),
-            RoleGet(request)
-                if auth
-                    .users
-                    .get(&user.name)
-                    .is_some_and(|roles| roles.contains(&request.role)) =>
-            {
-                return Ok(());
-            }
+            RoleGet(request) if has_role(&request.role) => return Ok(()),
             AuthStatus(_) | Authenticate(_) => return Ok(()),
             _ if matches!(request.method(), norn_node::Method::Auth(_)) => {
                 return auth.check_root(&user.name);
@@ -149,6 +147,8 @@ impl ModelState<'_> {
 
         let mut view = ModelView::of(self.model, self.revision, self.compacted);
         let tables = self.tables;
+        let is_voter = |id: u64| tables.members.get(&id).is_some_and(|member| !member.is_learner);
+
         let response = match request {
             Request::Range(request) => Response::Range(view.checked_range(request)?),
             Request::RangeStream(request) => Response::RangeStream(view.checked_range(request)?),
@@ -167,18 +167,7 @@ impl ModelState<'_> {
                 })
             }
             Request::LeaseTimeToLive(request) => {
-                // An unknown lease has TTL -1. That of a live lease depends on the time, and is
-                // left at 0.
-                let (ttl, granted_ttl) =
-                    self.lease(request.id).map_or((-1, 0), |lease| (0, lease.ttl.max(1)));
-                let keys = self.keys_of(request.id).into_iter().filter(|_| request.keys).collect();
-                Response::LeaseTimeToLive(pb::LeaseTimeToLiveResponse {
-                    header: None,
-                    id: request.id,
-                    ttl,
-                    granted_ttl,
-                    keys,
-                })
+                Response::LeaseTimeToLive(self.time_to_live(request))
             }
             Request::LeaseLeases(_) => {
                 let leases = self.leases().map(|(id, _)| pb::LeaseStatus { id }).collect();
@@ -187,41 +176,50 @@ impl ModelState<'_> {
             Request::MemberList(_) => Response::MemberList(tables.member_list()),
             Request::Status(_) => Response::Status(self.status()),
             Request::HashKv(request) => {
-                view.checked_range(&pb::RangeRequest {
-                    revision: request.revision,
-                    ..Default::default()
-                })?;
+                let range = pb::RangeRequest { revision: request.revision, ..Default::default() };
+                view.checked_range(&range)?;
+
                 let hash_revision =
                     if request.revision == 0 { self.revision } else { request.revision };
-                let compact_revision = self.compacted;
                 Response::HashKv(pb::HashKvResponse {
                     header: None,
                     hash: 0,
-                    compact_revision,
+                    compact_revision: self.compacted,
                     hash_revision,
                 })
             }
-            Request::MoveLeader(request)
-                if tables
-                    .members
-                    .get(&request.target_id)
-                    .is_none_or(|member| member.is_learner) =>
-            {
+            Request::MoveLeader(request) if !is_voter(request.target_id) => {
                 return Err(Error::BadLeaderTransferee);
             }
             Request::Downgrade(request) => {
-                let version = tables.version.as_deref().and_then(minor_version);
-                let (major, minor) = version.ok_or(Error::ClusterVersionUnavailable)?;
-                require(
-                    minor > 0 && minor_version(&request.version) == Some((major, minor - 1)),
-                    Error::InvalidDowngradeTargetVersion,
-                )?;
-                require(tables.downgrade.is_none(), Error::DowngradeInProcess)?;
+                self.check_downgrade(&request.version)?;
                 tables.downgrade_response()
             }
             _ => self.read_users(request)?,
         };
+
         Ok(self.with_header(response))
+    }
+
+    fn time_to_live(&self, request: &pb::LeaseTimeToLiveRequest) -> pb::LeaseTimeToLiveResponse {
+        let id = request.id;
+
+        // An unknown lease has TTL -1. That of a live lease depends on the time, and is left at 0.
+        let (ttl, granted_ttl) = self.lease(id).map_or((-1, 0), |lease| (0, lease.ttl.max(1)));
+        let keys = self.keys_of(id).into_iter().filter(|_| request.keys).collect();
+
+        pb::LeaseTimeToLiveResponse { header: None, id, ttl, granted_ttl, keys }
+    }
+
+    /// Requires that `target` is the minor version before the cluster's, and that no downgrade is
+    /// in progress.
+    fn check_downgrade(&self, target: &str) -> Result<(), Error> {
+        let version = self.tables.version.as_deref().and_then(minor_version);
+        let (major, minor) = version.ok_or(Error::ClusterVersionUnavailable)?;
+
+        let is_previous_minor = minor > 0 && minor_version(target) == Some((major, minor - 1));
+        require(is_previous_minor, Error::InvalidDowngradeTargetVersion)?;
+        require(self.tables.downgrade.is_none(), Error::DowngradeInProcess)
     }
 
     /// The response to a login, or to a read of the auth state. Other requests get an empty
@@ -229,6 +227,7 @@ impl ModelState<'_> {
     fn read_users(&self, request: &Request) -> Result<Response, Error> {
         let auth = &self.tables.auth;
         let header = None;
+
         Ok(match request {
             Request::AuthStatus(_) => {
                 let enabled = auth.is_enabled;

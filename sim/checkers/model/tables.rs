@@ -42,6 +42,7 @@ impl Tables {
         use Request::{Compact, DeleteRange, LeaseGrant, LeaseRevoke, Put, Txn};
         let is_raised =
             |kind: pb::AlarmType| self.alarms.iter().any(|(raised, _)| *raised == kind as i32);
+
         match request {
             Put(_) | DeleteRange(_) | Txn(_) | Compact(_) | LeaseGrant(_) | LeaseRevoke(_)
                 if is_raised(pb::AlarmType::Corrupt) =>
@@ -60,6 +61,7 @@ impl Tables {
     pub(super) fn change(&mut self, request: &Request) -> Result<Option<Response>, Error> {
         let hash = |text: &str| BASE64_STANDARD.decode(text).map_err(|_| Error::NoPasswordUser);
         let users = &self.auth.users;
+
         let mut password = None;
         match request {
             Request::Alarm(request) => return Ok(Some(self.change_alarms(*request))),
@@ -179,12 +181,10 @@ impl Tables {
             }
             (Request::MemberAdd(_), None) => {
                 self.members.insert(new.id, new.clone());
+
                 let pb::MemberListResponse { header, members } = self.member_list();
-                return Ok(Response::MemberAdd(pb::MemberAddResponse {
-                    header,
-                    member: Some(new),
-                    members,
-                }));
+                let response = pb::MemberAddResponse { header, member: Some(new), members };
+                return Ok(Response::MemberAdd(response));
             }
             (_, None) => return Err(Error::MemberNotFound),
             (Request::MemberRemove(_), _) if is_last_voter => {
@@ -204,6 +204,7 @@ impl Tables {
             (_, Some(member)) if member.is_learner => member.is_learner = false,
             _ => return Err(Error::MemberNotLearner),
         }
+
         Ok(Response::MemberPromote(self.member_list()))
     }
 }

@@ -149,15 +149,15 @@ impl AuthModel {
             }
             Request::UserGrantRole(request) => {
                 let roles = self.users.get_mut(&request.user).ok_or(Error::UserNotFound)?;
-                require(
-                    request.role == ROOT || self.roles.contains_key(&request.role),
-                    Error::RoleNotFound,
-                )?;
+                let has_role = request.role == ROOT || self.roles.contains_key(&request.role);
+                require(has_role, Error::RoleNotFound)?;
+
                 increments_revision = roles.insert(request.role.clone());
             }
             Request::UserRevokeRole(request) => {
                 // Only the root role of the root user is protected.
                 protect_root(if request.name == ROOT { &request.role } else { "" })?;
+
                 let roles = self.users.get_mut(&request.name).ok_or(Error::UserNotFound)?;
                 require(roles.remove(&request.role), Error::RoleNotGranted)?;
             }
@@ -169,26 +169,29 @@ impl AuthModel {
             Request::RoleDelete(request) => {
                 protect_root(&request.role)?;
                 require(self.roles.remove(&request.role).is_some(), Error::RoleNotFound)?;
+
                 for roles in self.users.values_mut() {
                     roles.remove(&request.role);
                 }
             }
             Request::RoleGrantPermission(request) => {
                 let new = request.perm.as_ref().ok_or(Error::PermissionNotGiven)?;
+
                 // An empty end means a single key, and a zero byte means no upper bound.
                 let is_range = matches!(new.range_end[..], [] | [0]) || new.key < new.range_end;
                 require(is_range && !new.key.is_empty(), Error::InvalidAuthMgmt)?;
-                grant(self.roles.get_mut(&request.name).ok_or(Error::RoleNotFound)?, new);
+
+                let permissions = self.roles.get_mut(&request.name).ok_or(Error::RoleNotFound)?;
+                grant(permissions, new);
             }
             Request::RoleRevokePermission(request) => {
                 let permissions = self.roles.get_mut(&request.role).ok_or(Error::RoleNotFound)?;
                 let is_revoked = |granted: &mut Permission| {
                     (&granted.key, &granted.range_end) == (&request.key, &request.range_end)
                 };
-                require(
-                    permissions.extract_if(.., is_revoked).count() > 0,
-                    Error::PermissionNotGranted,
-                )?;
+
+                let revoked_count = permissions.extract_if(.., is_revoked).count();
+                require(revoked_count > 0, Error::PermissionNotGranted)?;
             }
             _ => return Ok(false),
         }
@@ -206,7 +209,7 @@ fn grant(permissions: &mut Vec<Permission>, new: &Permission) {
         Some(first) if first.range_end == new.range_end => first.perm_type = new.perm_type,
         _ => {
             permissions.push(new.clone());
-            permissions.sort_by(|a, b| a.key.cmp(&b.key));
+            permissions.sort_by(|one, other| one.key.cmp(&other.key));
         }
     }
 }
@@ -250,6 +253,7 @@ pub fn needed_for_txn(
         .compare
         .iter()
         .map(|compare| (Access::Read, compare.key.clone(), compare.range_end.clone()));
+
     let ops = request.success.iter().chain(&request.failure).flat_map(|op| match &op.request {
         Some(TxnOp::RequestRange(request)) => vec![needed_for_range(request)],
         Some(TxnOp::RequestPut(request)) => {
@@ -259,5 +263,6 @@ pub fn needed_for_txn(
         Some(TxnOp::RequestTxn(request)) => needed_for_txn(request, leases),
         None => vec![],
     });
+
     compared.chain(ops).collect()
 }

@@ -74,11 +74,10 @@ pub(crate) fn validate(request: &Request) -> Result<(), Error> {
         Request::Range(request) => validate_range(request),
         Request::RangeStream(request) => {
             validate_range(request)?;
-            require(
-                // A stream has no sort order (0), or ascends (1) by key (0).
-                matches!((request.sort_order, request.sort_target), (0, _) | (1, 0)),
-                Error::RangeStreamSort,
-            )?;
+
+            // A stream has no sort order (0), or ascends (1) by key (0).
+            let is_by_key = matches!((request.sort_order, request.sort_target), (0, _) | (1, 0));
+            require(is_by_key, Error::RangeStreamSort)?;
             require(!has_filters(request), Error::RangeStreamFilter)
         }
         Request::Put(request) => validate_put(request),
@@ -91,34 +90,34 @@ pub(crate) fn validate(request: &Request) -> Result<(), Error> {
         }
         Request::Watch(request) => {
             require(request.start_revision >= 0, Error::Compacted)?;
-            require(
-                matches!(request.range_end[..], [] | [0]) || request.key < request.range_end,
-                Error::WatchCanceled,
-            )
+
+            let is_range =
+                matches!(request.range_end[..], [] | [0]) || request.key < request.range_end;
+            require(is_range, Error::WatchCanceled)
         }
         Request::MemberAdd(request) => {
-            let is_url = |url: &String| {
-                let address = url.strip_prefix("http://").or(url.strip_prefix("https://"));
-                address.is_some_and(|address| address.contains(':') && !address.contains('/'))
-            };
-            require(
-                !request.peer_ur_ls.is_empty() && request.peer_ur_ls.iter().all(is_url),
-                Error::MemberBadUrls,
-            )
+            let urls = &request.peer_ur_ls;
+            let has_valid_urls = !urls.is_empty() && urls.iter().all(|url| is_peer_url(url));
+            require(has_valid_urls, Error::MemberBadUrls)
         }
         // The valid actions are Get (0), Activate (1) and Deactivate (2).
         Request::Alarm(request) => require((0..3).contains(&request.action), Error::UnknownMethod),
         // The valid actions are Validate (0), Enable (1) and Cancel (2).
         Request::Downgrade(request) => {
             require((0..3).contains(&request.action), Error::UnknownMethod)?;
+
             let is_cancel = request.action == DowngradeAction::Cancel as i32;
-            require(
-                is_cancel || minor_version(&request.version).is_some(),
-                Error::WrongDowngradeVersionFormat,
-            )
+            let has_version = minor_version(&request.version).is_some();
+            require(is_cancel || has_version, Error::WrongDowngradeVersionFormat)
         }
         _ => Ok(()),
     }
+}
+
+fn is_peer_url(url: &str) -> bool {
+    let address = url.strip_prefix("http://").or(url.strip_prefix("https://"));
+
+    address.is_some_and(|address| address.contains(':') && !address.contains('/'))
 }
 
 /// The first two numbers of `X.Y` or `X.Y.Z`.

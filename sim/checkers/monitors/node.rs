@@ -145,24 +145,22 @@ impl Monitors {
         self.has_lease_checkpoints |= node.config().lease_checkpoint;
         let member = self.members.entry(machine).or_default();
         let has_applied = member.applied != Some(node.applied());
+
         let now_ms = node.now().ms;
         let tick_ms = node.config().tick_ms;
         let raft_checked = member.raft.check(node.raft(), now_ms, tick_ms, &mut self.committed);
         let checked = raft_checked.and_then(|()| member.check(node, self.has_lease_checkpoints));
 
-        self.overlaps.observe(
-            machine,
-            node,
-            member.pending.values(),
-            std::mem::take(&mut member.noticed),
-        );
+        let noticed = std::mem::take(&mut member.noticed);
+        self.overlaps.observe(machine, node, member.pending.values(), noticed);
 
+        let name_member = |failure: Failure| Failure {
+            detail: format!("n{}: {}", machine + 1, failure.detail),
+            ..failure
+        };
         checked
             .and_then(|()| if has_applied { self.membership.check(node) } else { Ok(()) })
-            .map_err(|failure| Failure {
-                detail: format!("n{}: {}", machine + 1, failure.detail),
-                ..failure
-            })
+            .map_err(name_member)
     }
 }
 
@@ -171,13 +169,16 @@ impl MemberMonitors {
     /// cancelled.
     pub(crate) fn on_inputs(&mut self, inputs: &[NodeInput]) {
         let traffic = &mut self.raft.traffic;
+
         for input in inputs {
             self.catch_up.on_input(input);
+
             match input {
                 NodeInput::Message(message) => traffic.received.push(message.clone()),
                 NodeInput::SnapshotReceived { message, file } => {
                     self.files.received.push(file.clone());
                     self.noticed.has_received_snapshot = true;
+
                     let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.index.0);
                     self.base = self.base.max(index);
                     traffic.received.push(message.clone());
@@ -229,6 +230,7 @@ impl MemberMonitors {
         self.replies.extend_from_slice(&output.replies);
         self.replies.extend(output.ranges.iter().map(|(id, _)| (*id, Ok(Bytes::new()))));
         self.has_written |= !output.disk.is_empty();
+
         self.lease_proposals.on_messages(&output.messages);
         self.catch_up.on_output(output);
         self.file_order.on_batches(&output.disk);
@@ -309,6 +311,7 @@ impl MemberMonitors {
 
         refusals::check(&turn)?;
         deadlines::check(&turn)?;
+
         self.renewals.check(&turn, has_lease_checkpoints)?;
         self.lease_proposals.check(&turn)?;
         self.progress.check(&turn)?;
@@ -317,6 +320,7 @@ impl MemberMonitors {
         self.stalls.check(&turn)?;
         self.idle.check(&turn)?;
         self.retention.check(&turn)?;
+
         self.file_order.check()?;
         self.full_disk.check()?;
         self.watch_order.check()

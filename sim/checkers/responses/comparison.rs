@@ -132,11 +132,7 @@ impl Comparison<'_> {
             (Response::LeaseTimeToLive(actual), Response::LeaseTimeToLive(expected))
                 if expected.granted_ttl > 0 =>
             {
-                let pb::LeaseTimeToLiveResponse { header: _, id, ttl, granted_ttl, keys } = actual;
-                same("id", id, &expected.id)?;
-                same("keys", &sorted(keys.iter()), &sorted(expected.keys.iter()))?;
-                self.granted_ttl("granted_ttl", *granted_ttl, expected.granted_ttl)?;
-                self.remaining_ttl(*id, *ttl, *granted_ttl)
+                self.time_to_live(actual, expected)
             }
             (Response::LeaseLeases(actual), Response::LeaseLeases(expected)) => {
                 let ids = |leases: &[pb::LeaseStatus]| sorted(leases.iter().map(|lease| lease.id));
@@ -173,6 +169,20 @@ impl Comparison<'_> {
             _ if actual.has_same_body(expected) => Ok(()),
             _ => Err(Difference::Anywhere),
         }
+    }
+
+    /// Compares the response about a lease that exists.
+    fn time_to_live(
+        &mut self,
+        actual: &pb::LeaseTimeToLiveResponse,
+        expected: &pb::LeaseTimeToLiveResponse,
+    ) -> FieldResult {
+        let pb::LeaseTimeToLiveResponse { header: _, id, ttl, granted_ttl, keys } = actual;
+        same("id", id, &expected.id)?;
+        same("keys", &sorted(keys.iter()), &sorted(expected.keys.iter()))?;
+
+        self.granted_ttl("granted_ttl", *granted_ttl, expected.granted_ttl)?;
+        self.remaining_ttl(*id, *ttl, *granted_ttl)
     }
 
     /// Checks that `ttl` is the `logged` one, or that a member's minimum has raised it, which uses
@@ -264,6 +274,7 @@ impl Comparison<'_> {
         same("downgrade_info", downgrade_info, &expected.downgrade_info)?;
         same("raft_term", raft_term, &expected.raft_term)?;
         same("raft_applied_index", raft_applied_index, &expected.raft_applied_index)?;
+
         within("raft_index", *raft_index, *raft_applied_index, u64::MAX)?;
         within("db_size_in_use", *db_size_in_use, 0, *db_size)?;
         require("db_size_quota", *db_size_quota != 0, "it is 0")?;
@@ -272,17 +283,11 @@ impl Comparison<'_> {
             same("is_learner", is_learner, &expected.is_learner)?;
         }
 
-        // The order of the errors, and the amount of white space in them, are not specified.
         let mut expected_errors = expected.errors.clone();
         if *leader == 0 {
             expected_errors.push(Error::NoLeader.to_string());
         }
-        let words = |errors: &[String]| {
-            sorted(
-                errors.iter().map(|error| error.split_whitespace().collect::<Vec<_>>().join(" ")),
-            )
-        };
-        same("errors", &words(errors), &words(&expected_errors))
+        same("errors", &normalized_errors(errors), &normalized_errors(&expected_errors))
     }
 
     /// Checks that the target of a successful leadership transfer has led.
@@ -320,6 +325,11 @@ fn within<T: Ord + Debug>(field: &'static str, actual: T, lowest: T, highest: T)
 
 fn require(field: &'static str, holds: bool, otherwise: &str) -> FieldResult {
     if holds { Ok(()) } else { Err(Difference::Field(field, otherwise.to_owned())) }
+}
+
+/// The order of a status's errors, and the amount of white space in them, are not specified.
+fn normalized_errors(errors: &[String]) -> Vec<String> {
+    sorted(errors.iter().map(|error| error.split_whitespace().collect::<Vec<_>>().join(" ")))
 }
 
 /// Sorts the items of a list whose order is not specified, so that two such lists can be compared.

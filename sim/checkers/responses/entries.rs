@@ -110,8 +110,9 @@ impl ResponseCheck {
         let tables = state.tables;
         let is_server = exchange.path != Path::Node;
         let is_current = state.index >= state.model.state_change_at(exchange.newest);
+
         let error = match request {
-            Request::Downgrade(r) if r.action == DowngradeAction::Cancel as i32 => {
+            Request::Downgrade(downgrade) if downgrade.action == DowngradeAction::Cancel as i32 => {
                 // A server reports success, whatever has happened.
                 if is_server {
                     let expected = Ok(state.with_header(tables.downgrade_response()));
@@ -130,20 +131,23 @@ impl ResponseCheck {
                 let user = self.identify(state, exchange);
                 user.and_then(|user| state.check_permissions(request, &user)).err()
             }
-            Request::MemberPromote(r) => match tables.members.get(&r.id) {
+            Request::MemberPromote(promote) => match tables.members.get(&promote.id) {
                 None => Some(Error::MemberNotFound),
                 Some(member) => (!member.is_learner).then_some(Error::MemberNotLearner),
             },
-            Request::Authenticate(r) if is_server && is_current => {
-                match tables.passwords.get(&r.name) {
+            Request::Authenticate(login) if is_server && is_current => {
+                match tables.passwords.get(&login.name) {
                     _ if !tables.auth.is_enabled => Some(Error::NotEnabledAuth),
-                    None if tables.auth.users.contains_key(&r.name) => Some(Error::NoPasswordUser),
-                    Some(hash) if self.passwords.matches(&r.password, hash) => None,
+                    None if tables.auth.users.contains_key(&login.name) => {
+                        Some(Error::NoPasswordUser)
+                    }
+                    Some(hash) if self.passwords.matches(&login.password, hash) => None,
                     _ => Some(Error::AuthFailed),
                 }
             }
             _ => None,
         };
+
         error.is_some() && actual.as_ref().err() == error.as_ref()
     }
 
@@ -156,41 +160,48 @@ impl ResponseCheck {
     ) -> bool {
         let sorted = |urls: &[String]| urls.iter().cloned().collect::<BTreeSet<_>>();
         let is_server = exchange.path != Path::Node;
+
         match (&exchange.request, logged) {
-            (Request::LeaseGrant(sent), Request::LeaseGrant(r)) => {
+            (Request::LeaseGrant(sent), Request::LeaseGrant(logged)) => {
                 // ID 0 asks the member to choose an ID.
-                let is_id = if sent.id == 0 { r.id > 0 } else { r.id == sent.id };
-                is_id && (r.ttl == sent.ttl || self.is_raised_ttl(r.ttl, sent.ttl))
+                let is_id = if sent.id == 0 { logged.id > 0 } else { logged.id == sent.id };
+                is_id && (logged.ttl == sent.ttl || self.is_raised_ttl(logged.ttl, sent.ttl))
             }
-            (Request::MemberAdd(sent), Request::MemberAdd(r)) => {
-                (sent.is_learner, sorted(&sent.peer_ur_ls)) == (r.is_learner, sorted(&r.peer_ur_ls))
+            (Request::MemberAdd(sent), Request::MemberAdd(logged)) => {
+                (sent.is_learner, sorted(&sent.peer_ur_ls))
+                    == (logged.is_learner, sorted(&logged.peer_ur_ls))
             }
-            (Request::Downgrade(sent), Request::Downgrade(r)) => {
-                let is_cancel = r.action == DowngradeAction::Cancel as i32;
-                sent.action == r.action
-                    && (is_cancel || minor_version(&sent.version) == minor_version(&r.version))
+            (Request::Downgrade(sent), Request::Downgrade(logged)) => {
+                let is_cancel = logged.action == DowngradeAction::Cancel as i32;
+                sent.action == logged.action
+                    && (is_cancel || minor_version(&sent.version) == minor_version(&logged.version))
             }
-            (Request::UserAdd(sent), Request::UserAdd(r)) if is_server => {
-                let has_none = sent.options.unwrap_or_default().no_password;
-                (&sent.name, sent.options) == (&r.name, r.options)
-                    && (has_none
-                        || r.password.is_empty()
-                            && self.passwords.matches_logged(&sent.password, &r.hashed_password))
+            (Request::UserAdd(sent), Request::UserAdd(logged)) if is_server => {
+                if (&sent.name, sent.options) != (&logged.name, logged.options) {
+                    return false;
+                }
+                if sent.options.unwrap_or_default().no_password {
+                    return true;
+                }
+
+                logged.password.is_empty()
+                    && self.passwords.matches_logged(&sent.password, &logged.hashed_password)
             }
-            (Request::UserChangePassword(sent), Request::UserChangePassword(r))
+            (Request::UserChangePassword(sent), Request::UserChangePassword(logged))
                 if is_server && !sent.password.is_empty() =>
             {
-                sent.name == r.name
-                    && r.password.is_empty()
-                    && self.passwords.matches_logged(&sent.password, &r.hashed_password)
+                sent.name == logged.name
+                    && logged.password.is_empty()
+                    && self.passwords.matches_logged(&sent.password, &logged.hashed_password)
             }
-            (Request::Authenticate(sent), Request::Authenticate(r)) if is_server => {
+            (Request::Authenticate(sent), Request::Authenticate(logged)) if is_server => {
                 // If the user was deleted or authentication was disabled meanwhile, the password is
                 // not compared: the entry fits, and its result is an error.
-                let hash =
-                    state.tables.passwords.get(&r.name).filter(|_| state.tables.auth.is_enabled);
-                sent.name == r.name
-                    && r.password.is_empty()
+                let tables = state.tables;
+                let hash = tables.passwords.get(&logged.name).filter(|_| tables.auth.is_enabled);
+
+                sent.name == logged.name
+                    && logged.password.is_empty()
                     && hash.is_none_or(|hash| self.passwords.matches(&sent.password, hash))
             }
             (sent, logged) => sent == logged,
