@@ -17,8 +17,11 @@ use norn_sim::run_plan::case::{Tier, parse_seed_file};
 use norn_sim::{BUGS, HarnessMutant, Options, Profile, Report, run};
 use norn_storage::{Disk, contract};
 
-fn run_seed(seed: u64, profile: Profile, bug: Option<HarnessMutant>) -> Report {
-    run(Options::draw(seed, profile, bug), false)
+/// The components depend only on the seed, so one test covers them for all profiles.
+fn cluster_options(seed: u64, profile: Profile, bug: Option<HarnessMutant>) -> Options {
+    let mut options = Options::draw(seed, profile, bug);
+    options.less.off.push("components");
+    options
 }
 
 fn assert_passed(report: &Report) {
@@ -47,7 +50,7 @@ fn simulated_disks_satisfy_the_disk_contract() {
 
 /// Runs the seeds below `end` on all cores. Their lengths differ widely, so each thread takes the
 /// next seed when it is free.
-fn assert_seeds_pass(profile: Profile, end: u64) {
+fn assert_seeds_pass(end: u64, options_of: impl Fn(u64) -> Options + Sync) {
     let next_seed = AtomicU64::new(0);
     let run_remaining_seeds = || {
         loop {
@@ -55,7 +58,7 @@ fn assert_seeds_pass(profile: Profile, end: u64) {
             if seed >= end {
                 return;
             }
-            assert_passed(&run_seed(seed, profile, None));
+            assert_passed(&run(options_of(seed), false));
         }
     };
 
@@ -69,22 +72,31 @@ fn assert_seeds_pass(profile: Profile, end: u64) {
 
 #[test]
 fn swarm_seeds_pass() {
-    assert_seeds_pass(Profile::Swarm, 50);
+    assert_seeds_pass(50, |seed| cluster_options(seed, Profile::Swarm, None));
 }
 
 #[test]
 fn storm_seeds_pass() {
-    assert_seeds_pass(Profile::Storm, 50);
+    assert_seeds_pass(50, |seed| cluster_options(seed, Profile::Storm, None));
 }
 
 #[test]
 fn ruin_seeds_pass() {
-    assert_seeds_pass(Profile::Ruin, 50);
+    assert_seeds_pass(50, |seed| cluster_options(seed, Profile::Ruin, None));
 }
 
 #[test]
 fn calm_seeds_pass() {
-    assert_seeds_pass(Profile::Calm, 30);
+    assert_seeds_pass(30, |seed| cluster_options(seed, Profile::Calm, None));
+}
+
+#[test]
+fn component_seeds_pass() {
+    assert_seeds_pass(50, |seed| {
+        let mut options = Options::draw(seed, Profile::Swarm, None);
+        options.less.off.push("cluster");
+        options
+    });
 }
 
 #[test]
@@ -98,12 +110,14 @@ fn regression_seeds_pass() {
 
 #[test]
 fn the_same_seed_is_the_same_run() {
+    let run_storm = |seed| run(Options::draw(seed, Profile::Storm, None), false);
+
     for seed in [3, 7, 10, 21, 34] {
-        let first = run_seed(seed, Profile::Storm, None);
-        let second = run_seed(seed, Profile::Storm, None);
+        let first = run_storm(seed);
+        let second = run_storm(seed);
 
         assert_eq!(first.trace_hash, second.trace_hash, "seed {seed}");
-        assert_ne!(first.trace_hash, run_seed(seed + 1, Profile::Storm, None).trace_hash);
+        assert_ne!(first.trace_hash, run_storm(seed + 1).trace_hash);
     }
 }
 
@@ -113,7 +127,7 @@ fn resuming_from_an_image_gives_the_same_trace() {
     for seed in 0..8 {
         // An image does not include the cache, so the disk reads differ and disk faults would hit
         // at other times.
-        let options = Options::draw(seed, Profile::Storm, None);
+        let options = cluster_options(seed, Profile::Storm, None);
         let options = Options {
             unreadable_every_us: 0,
             rot_every_us: 0,
@@ -138,8 +152,9 @@ fn resuming_from_an_image_gives_the_same_trace() {
 #[test]
 fn planted_bugs_are_caught() {
     for (name, bug) in BUGS {
-        let caught =
-            (0..30).find(|seed| run_seed(*seed, Profile::Swarm, Some(bug)).failure.is_some());
-        assert!(caught.is_some(), "{name} went unnoticed");
+        let mut runs = (0..30).map(|seed| cluster_options(seed, Profile::Swarm, Some(bug)));
+        let is_caught = runs.any(|options| run(options, false).failure.is_some());
+
+        assert!(is_caught, "{name} went unnoticed");
     }
 }
