@@ -149,7 +149,7 @@ impl Channel {
         Channel { token, fetches_tokens: false, ..self.clone() }
     }
 
-    async fn renew_token(&self) -> Result<(), CallError> {
+    pub(super) async fn renew_token(&self) -> Result<(), CallError> {
         self.token.replace(None);
         let request = pb::AuthenticateRequest { name: ROOT.into(), password: PASSWORD.into() };
         let rpc = Rpc::of(Method::Auth(AuthCall::Authenticate));

@@ -85,7 +85,15 @@ pub(super) async fn call_every_method(member: usize) -> Result<(), CallError> {
         let name = queue_name("own-election");
         let request = election::CampaignRequest { name: name.clone(), lease, value: "new".into() };
         channel.request::<()>(Rpc::CAMPAIGN, &request).await?;
-        observe(&state, &channel, name.clone(), Some(1)).await?;
+        if let Err(error) = observe(&state, &channel, name.clone(), Some(1)).await {
+            // An expired token ends the stream without a status that names it.
+            if !state.uses_tokens() {
+                return Err(error);
+            }
+
+            channel.renew_token().await?;
+            observe(&state, &channel, name.clone(), Some(1)).await?;
+        }
         campaign(&state, &channel, name, lease, &mut rng).await?;
 
         channel.request(Rpc::of(Method::LeaseRevoke), &pb::LeaseRevokeRequest { id: lease }).await

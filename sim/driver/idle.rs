@@ -10,8 +10,8 @@ use crate::event_log::history::{CheckResult, Failure};
 use crate::run_plan::rules::{Action, draw_episodes};
 
 /// Time for a lease of a rule to expire, and for a member to remove its files: the longest wait is
-/// that for a silent snapshot transfer, up to 40 s.
-const CLEANUP_TIMEOUT_US: u64 = 45_000_000;
+/// that for a silent snapshot transfer, up to 40 s, and then for its resumption, two minutes.
+const CLEANUP_TIMEOUT_US: u64 = 165_000_000;
 const POLL_INTERVAL_US: u64 = 250_000;
 /// The highest `--max-snapshots` and `--max-wals` that a member has, and a WAL segment that the
 /// checkpoint begins in.

@@ -38,7 +38,7 @@ allowances! {
     QuorumFault: "so many members have faults that no quorum is left",
     Election: "a recent fault of a member has caused an election",
     CatchingUp: "the member still lacks entries that it has missed during a fault",
-    StaleConnection: "the process has ended since the call's connection was opened",
+    StaleConnection: "the process has ended, or had a full disk, since the connection was opened",
     ProxyRestart: "the proxy has recently been restarted",
     LeadershipTransfer: "a call has recently moved the leadership",
     MembershipChange: "the membership has recently changed, or the member has been removed",

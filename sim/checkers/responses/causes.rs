@@ -445,16 +445,18 @@ impl ResponseCheck {
 }
 
 impl Call<'_> {
-    /// Whether the process at the other end has ended while the connection was idle. A client
-    /// notices that only at its next call, however much later.
+    /// Whether the other end has closed the connection while it was idle: its process has ended, or
+    /// its disk was full. A client notices that only at its next call, however much later.
     fn stale_connection(&self) -> Option<Allowance> {
         let connected_us = self.exchange.connected_us?;
-        let has_ended = match self.exchange.machine {
-            Some(machine) => self.faults.had(machine, MachineFault::Down, connected_us),
+        let was_closed = match self.exchange.machine {
+            Some(machine) => [MachineFault::Down, MachineFault::FullDisk]
+                .into_iter()
+                .any(|fault| self.faults.had(machine, fault, connected_us)),
             None => self.faults.cluster_had(ClusterFault::ProxyRestart, connected_us),
         };
 
-        allow(Allowance::StaleConnection, has_ended)
+        allow(Allowance::StaleConnection, was_closed)
     }
 
     /// Whether the call's machine has had a fault. If that machine is not known, whether any has.
