@@ -395,7 +395,18 @@ impl Log {
             Some(checkpoint) => self.rewrite_wal(turn, checkpoint, &mut ops),
             None => false,
         };
-        let record = if is_rewritten { None } else { record };
+        let mut record = if is_rewritten { None } else { record };
+
+        // A power loss may keep only the beginning of a write. If that had entries, and not the
+        // commit index that makes their snapshot valid, a start would join them to the old log.
+        let has_snapshot_and_entries = appends.iter().any(carries_snapshot) && !entries.is_empty();
+        sometimes!("a snapshot shares its WAL write with later entries", has_snapshot_and_entries);
+
+        if let Some(snapshot) = record.take_if(|_| has_snapshot_and_entries) {
+            let state = Some(WalHardState { commit: snapshot.index, ..state.unwrap_or(saved) });
+            let save = Save { entries: &[], state, snapshot: Some(snapshot), sync: false };
+            self.wal.append(&save, &mut ops);
+        }
 
         let save = Save { entries: &[], state, snapshot: record, sync: true };
         let entries = entries.iter().map(|Entry { kind, term, index, data }| {

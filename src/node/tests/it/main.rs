@@ -20,4 +20,5 @@ mod replacement;
 mod replay;
 mod single;
 mod takeover;
+mod torn_snapshot;
 mod world;
