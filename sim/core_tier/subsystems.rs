@@ -68,7 +68,7 @@ const SUBSYSTEMS: [Subsystem; 8] = [
     Subsystem {
         name: "watchers",
         invariant: "A watcher gets each of its events once and in order, or learns of a compaction.",
-        cases_per_seed: 3,
+        cases_per_seed: 8,
         run: watchers::run,
     },
     Subsystem {

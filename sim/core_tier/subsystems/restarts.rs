@@ -74,6 +74,9 @@ pub(super) fn run(rng: Rng, steps: &mut Steps) {
     writes.check(faulty);
     let earlier = faulty.cluster.disks[&member].snapshot_image();
 
+    // After a stall of its disk, a member refuses writes for a while.
+    faulty.run_until("a member that serves", |faulty| faulty.cluster.node(member).serves_clients());
+
     // The store records how far the WAL was synced, so afterwards any loss from the WAL shows.
     let put = put_request("last", "value");
     faulty.call_and_wait::<()>(member, Method::Put, &put);

@@ -25,7 +25,7 @@ const MARKERS: Range<&str> = "marker-".."marker.";
 const MARKER_LEASE: pb::LeaseGrantRequest = pb::LeaseGrantRequest { id: 1_000, ttl: 1_000_000 };
 
 #[derive(Clone, Debug)]
-enum Operation {
+pub(super) enum Operation {
     Put {
         key: Bytes,
         value: Bytes,
@@ -300,7 +300,7 @@ impl Exchange<pb::RangeRequest> {
 
 impl Operation {
     /// In nested transactions, a key may be deleted after it was put.
-    fn to_nested_request(&self) -> pb::RequestOp {
+    pub(super) fn to_nested_request(&self) -> pb::RequestOp {
         let request = match self.clone() {
             Operation::Put { key, value } => Request::RequestPut(pb::PutRequest {
                 key,

@@ -69,13 +69,15 @@ impl WatchClients {
     pub(super) fn step(&mut self, faulty: &mut FaultyCluster, member: u64, revisions: [i64; 2]) {
         let Some(stream) = self.draw_stream(faulty, member) else { return };
 
-        match faulty.rng.below(11) {
-            0..3 => self.create(faulty, stream, revisions),
-            3 => stream.send(faulty, RequestUnion::ProgressRequest(pb::WatchProgressRequest {})),
-            4 => self.cancel(faulty, stream),
-            5 => self.close(faulty, stream.id),
+        match faulty.rng.below(20) {
+            0..6 => self.create(faulty, stream, revisions),
+            6..10 => {
+                stream.send(faulty, RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
+            }
+            10 | 11 => self.cancel(faulty, stream),
+            12 => self.close(faulty, stream.id),
             _ => {
-                let count = *faulty.rng.pick(&[1, 2, usize::MAX]);
+                let count = *faulty.rng.pick(&[1, 1, 2, usize::MAX]);
                 stream.read(faulty, count);
             }
         }
@@ -110,7 +112,7 @@ impl WatchClients {
             start_revision,
             watch_id: self.watchers.len() as i64 + 1,
             prev_kv: rng.chance_permille(500),
-            progress_notify: rng.chance_permille(300),
+            progress_notify: rng.chance_permille(500),
             filters: (0..2).filter(|_| rng.chance_permille(100)).collect(),
             ..Default::default()
         };

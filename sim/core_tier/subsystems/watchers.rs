@@ -1,16 +1,16 @@
 //! Watchers with slow clients, compactions and snapshots.
 //!
 //! A case begins with some history, and aims each compaction at the revision that a watcher needs
-//! next.
+//! next. In most cases a response takes several parts, so that the other steps meet it halfway.
 
 use bytes::Bytes;
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
-use pb::request_op::Request;
 
 use super::Steps;
 use super::faults::FaultyCluster;
 use super::key_history::{self, KeyHistory};
+use super::transactions::Operation;
 use super::watch_clients::{self, WatchClients};
 use crate::rng::Rng;
 
@@ -21,6 +21,8 @@ struct Case<'a> {
     leader: u64,
     /// The member that serves the watchers. Unless it leads, it is cut off at times.
     member: u64,
+    /// The length of the longer values.
+    value_bytes: usize,
     history: KeyHistory,
     revision: i64,
     compacted: i64,
@@ -28,7 +30,7 @@ struct Case<'a> {
 }
 
 pub(super) fn run(mut rng: Rng, steps: &mut Steps) {
-    let size = *rng.pick(&[1, 1, 3]);
+    let size = *rng.pick(&[1, 1, 1, 3]);
     let faulty = FaultyCluster::start(rng, steps, size, |rng, config| {
         watch_clients::draw_limits(rng, config);
         config.compact_records = 2;
@@ -56,6 +58,7 @@ impl<'a> Case<'a> {
         faulty.cluster.disks[&member].miss_page_cache(*faulty.rng.pick(&[0, 1, 3]));
 
         Case {
+            value_bytes: *faulty.rng.pick(&[200, 1_000, 3_000]),
             faulty,
             leader,
             member,
@@ -68,8 +71,8 @@ impl<'a> Case<'a> {
 
     fn step(&mut self) {
         match self.faulty.rng.below(20) {
-            0..6 => self.write(),
-            6..14 => {
+            0..4 => self.write(),
+            4..14 => {
                 self.clients.step(&mut self.faulty, self.member, [self.compacted, self.revision]);
             }
             14..16 => self.compact(),
@@ -85,31 +88,33 @@ impl<'a> Case<'a> {
         self.clients.check(&self.history);
     }
 
-    /// Puts or deletes the keys of a range in one revision, in the cluster and in the model.
+    /// Puts the keys of a range, deletes those of another, or does both in one revision. The model
+    /// gets the same write.
     fn write(&mut self) {
-        let range = key_history::draw_range(&mut self.faulty.rng);
         let event_count = self.history.events.len();
         let revision = self.revision + 1;
+        let (has_puts, has_delete) =
+            *self.faulty.rng.pick(&[(true, false), (true, false), (false, true), (true, true)]);
 
-        let mut requests = Vec::new();
-        if self.faulty.rng.chance_permille(250) {
-            self.history.delete(revision, &range);
+        let mut operations = Vec::new();
+        if has_puts {
+            for key in key_history::keys_in(&key_history::draw_range(&mut self.faulty.rng)) {
+                let len = *self.faulty.rng.pick(&[1, self.value_bytes]);
+                let value = Bytes::from(vec![revision as u8; len]);
 
-            let delete =
-                pb::DeleteRangeRequest { key: range.start, range_end: range.end, prev_kv: false };
-            requests.push(Request::RequestDeleteRange(delete));
-        } else {
-            for key in key_history::keys_in(&range) {
-                let value = Bytes::from(vec![revision as u8; *self.faulty.rng.pick(&[1, 200])]);
                 self.history.put(revision, key.clone(), value.clone());
-
-                let put = pb::PutRequest { key, value, ..Default::default() };
-                requests.push(Request::RequestPut(put));
+                operations.push(Operation::Put { key, value });
             }
+        }
+        if has_delete {
+            let range = key_history::draw_range(&mut self.faulty.rng);
+
+            self.history.delete(revision, &range);
+            operations.push(Operation::Delete(range));
         }
         self.revision += i64::from(self.history.events.len() > event_count);
 
-        let success = requests.into_iter().map(|request| pb::RequestOp { request: Some(request) });
+        let success = operations.iter().map(Operation::to_nested_request);
         let txn = pb::TxnRequest { success: success.collect(), ..Default::default() };
         let response: pb::TxnResponse = self.faulty.call_and_wait(self.leader, Method::Txn, &txn);
 
