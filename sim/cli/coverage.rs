@@ -59,15 +59,22 @@ const ALLOWANCES_OF_SERVERS: [Allowance; 6] = [
     Allowance::UnknownLearner,
 ];
 /// Allowances that a seed has needed, but that a thousand seeds of a tier may not need.
-const RARE_ALLOWANCES: [Allowance; 8] = [
+const RARE_ALLOWANCES: [Allowance; 14] = [
     Allowance::AbandonedRead,
+    Allowance::AuthChangedDuringRead,
     Allowance::CatchingUp,
     Allowance::ConcurrentChange,
+    Allowance::FullQueue,
     Allowance::InstalledSnapshot,
+    Allowance::LaterMembers,
+    Allowance::LibraryLogin,
     Allowance::MembershipChange,
+    // Only the comparison of the model with etcd needs this one.
+    Allowance::MinimumTtl,
     Allowance::ProxyRestart,
     Allowance::StaleConnection,
     Allowance::TokenWithLogin,
+    Allowance::UnforwardedCertificate,
 ];
 
 static POOL: LazyLock<DescriptorPool> =

@@ -190,19 +190,6 @@ impl FaultLog {
         self.election_at_us >= Some(since_us)
     }
 
-    /// Whether a running member knows no leader. `None` stands for any of them.
-    pub(crate) fn is_leaderless(&self, machine: Option<usize>) -> bool {
-        let is_leaderless = |machine: &Machine| {
-            let (_, leader) = machine.leadership;
-            leader == 0 && machine.until_us[MachineFault::Down as usize] != Some(OPEN_ENDED)
-        };
-
-        match machine {
-            Some(machine) => self.machines.get(machine).is_some_and(is_leaderless),
-            None => self.machines.iter().any(is_leaderless),
-        }
-    }
-
     fn machine(&mut self, machine: usize) -> &mut Machine {
         if self.machines.len() <= machine {
             self.machines.resize(machine + 1, Machine::default());

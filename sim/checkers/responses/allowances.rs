@@ -36,7 +36,6 @@ allowances! {
     MemberFault: "the member is down, stalled or short of disk space",
     LeaderFault: "the leader is down, stalled or short of disk space",
     QuorumFault: "so many members have faults that no quorum is left",
-    Election: "a recent fault of a member has caused an election",
     CatchingUp: "the member still lacks entries that it has missed during a fault",
     StaleConnection: "the process has ended, or had a full disk, since the connection was opened",
     ProxyRestart: "the proxy has recently been restarted",
@@ -51,7 +50,6 @@ allowances! {
     InstalledSnapshot: "the member has replaced its state during a download or a large read",
     FullQueue: "more calls have recently been sent than a member's queue holds",
     KeyLimit: "the request would create more keys than their prefix may have",
-    EntrySize: "the request is so close to the size limit that its entry may exceed it",
 
     // Calls that depend on a member's role.
     NotLeader: "only a leader serves the call, and the member has not led throughout",
@@ -62,7 +60,6 @@ allowances! {
     LearnerLimit: "the cluster has a learner, and members may have different limits",
 
     // Concurrent calls.
-    CompactedStream: "as in etcd, a compaction ends a streamed range at a revision that it removes",
     AbandonedRead: "a compaction has overtaken a slow read, and the member needs the space",
     AuthChangedDuringRead: "a server compares the auth revision again after a read",
     LibraryLogin: "authentication is enabled, and the library gives up after a few logins",

@@ -12,11 +12,9 @@ use crate::checkers::model::validation::{Consistency, consistency, needs_space};
 use crate::event_log::fault_log::{ClusterFault, MachineFault};
 use crate::workload::rpc::Request;
 
-/// A request's entry is at most this much longer than the request.
-const ENTRY_OVERHEAD_BYTES: usize = 200;
 /// What etcd's quota charges for a put, besides its key and its value.
 const PUT_OVERHEAD_BYTES: u64 = 256;
-/// Time in which a member works off what has waited during a fault of its own, or an election.
+/// Time in which a member works off what has waited during a fault of its own.
 const SETTLING_US: u64 = 500_000;
 /// Time for which the effects of other faults outlast them, apart from elections. A member notices
 /// a dead peer connection after 5 s, and measures its free space as often.
@@ -89,11 +87,6 @@ impl ResponseCheck {
                 allow(Allowance::KeyLimit, key_limit::may_be_exceeded(deployment, call))
             }
             Error::Storage(message) => self.storage_fault(call, message),
-            Error::RequestTooLarge => {
-                let entry_bytes = request.encode().len() + ENTRY_OVERHEAD_BYTES;
-                let limit = deployment.request_limits.first();
-                allow(Allowance::EntrySize, limit.is_some_and(|limit| entry_bytes > *limit))
-            }
             Error::Compacted => self.overtaken_read(call),
             Error::InvalidAuthToken | Error::UserEmpty | Error::AuthOldRevision => {
                 self.authentication(call, error)
@@ -124,7 +117,6 @@ impl ResponseCheck {
         }
 
         match &call.exchange.request {
-            Request::RangeStream(range) if range.revision <= 0 => Some(Allowance::CompactedStream),
             Request::Range(_) | Request::Txn(_) if self.has_installed_snapshot(call) => {
                 Some(Allowance::InstalledSnapshot)
             }
@@ -152,9 +144,9 @@ impl ResponseCheck {
 
     /// Why the call's member may be unable to serve.
     ///
-    /// A member's fault explains a failure until `SETTLING_US` after its end, or after the end of
-    /// an election that follows it. Causes with longer effects count from the call's horizon on,
-    /// such as network faults, full disks, proxy restarts and leadership transfers.
+    /// A member's fault explains a failure until `SETTLING_US` after its end. Causes with longer
+    /// effects count from the call's horizon on, such as network faults, full disks, proxy restarts
+    /// and leadership transfers.
     fn unavailability(&self, call: &Call<'_>) -> Option<Allowance> {
         let Call { exchange, faults, model, .. } = *call;
         let settled_us = exchange.sent_us.saturating_sub(SETTLING_US);
@@ -200,12 +192,6 @@ impl ResponseCheck {
         let is_removed = exchange.member.is_some_and(|id| !members.contains_key(&id));
         if is_removed || self.has_membership_changed(call) {
             return Some(Allowance::MembershipChange);
-        }
-
-        let has_election =
-            faults.had_election(settled_us) || faults.is_leaderless(exchange.machine);
-        if has_election && !self.impaired_members(call, horizon_us).is_empty() {
-            return Some(Allowance::Election);
         }
 
         allow(Allowance::CatchingUp, call.is_catching_up())
