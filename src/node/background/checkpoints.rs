@@ -69,6 +69,9 @@ impl Checkpoints {
         self.index = index;
         self.appended = appended;
         self.is_saving = false;
+
+        // Recorded after the snapshot, it would send the next start back to before the gap.
+        self.to_record = None;
     }
 
     /// Whether a checkpoint is due. `is_wanted` is true if space reclamation or a repair waits for

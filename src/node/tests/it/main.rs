@@ -19,6 +19,6 @@ mod repair;
 mod replacement;
 mod replay;
 mod single;
+mod snapshot_records;
 mod takeover;
-mod torn_snapshot;
 mod world;
