@@ -73,14 +73,19 @@ pub(crate) async fn run_all(cluster: &mut impl Cluster, mut healed_us: u64) -> C
     }
 
     let mut clients = OutageClients::new(cluster);
+    let mut follows_full_disk = false;
+
     for (nth, plan) in outages.into_iter().enumerate() {
         cluster.settle(healed_us).await;
         let Some(leader) = converge(cluster).await? else { return Ok(()) };
 
         let lease = FIRST_LEASE + 2 * nth as i64;
         let mut run = OutageRun::new(cluster, &mut clients, &plan, leader, lease);
+        run.follows_full_disk = follows_full_disk;
+
         let checked = run.check().await;
         let victims = run.victims;
+        follows_full_disk = victims.iter().any(|(_, how)| matches!(how, Disruption::FillDisk));
 
         cluster.end_session();
         if let Err(Abort::Violation(mut failure)) = checked {
@@ -199,6 +204,8 @@ struct OutageRun<'a, C> {
     healthy: Vec<usize>,
     /// A member that has been restarted on purpose, and may not run yet.
     returning: Option<usize>,
+    /// Whether the previous outage has filled a disk. Its member notices the free space only later.
+    follows_full_disk: bool,
     /// Renewed through the healthy members. The next ID is renewed only through the first leader,
     /// which must not promise more than a successor keeps.
     lease: i64,
@@ -233,6 +240,7 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
             victims: Vec::new(),
             healthy,
             returning: None,
+            follows_full_disk: false,
             lease,
             ttl_us,
             renewed_us: 0,
@@ -573,6 +581,7 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
         }
 
         match self.cluster.with_model(|model| model.alarms.first().copied()) {
+            Some(_) if self.follows_full_disk => Err(Abort::Disturbed),
             Some(alarm) if !self.interrupts_quorum() => {
                 violation("A minority of full disks raises no alarm.", format!("{alarm:x?}"))
             }
