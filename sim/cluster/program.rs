@@ -47,6 +47,11 @@ fn run_case() -> Result<RunStatus, String> {
     crate::cli::mutant_list::enable(mutant.as_deref())?;
     crate::cli::launch::limit_cpu_time()?;
 
+    // Members send the absolute paths of their directories, so the working directory is an input.
+    let recording = recording.map(std::path::absolute).transpose();
+    let recording = recording.map_err(|error| format!("--recording: {error}"))?;
+    std::env::set_current_dir("/").map_err(|error| format!("cannot change to /: {error}"))?;
+
     if prints_coverage {
         return Ok(print_result(&with_facts(|| summarize(&run(case.options(), false)))));
     }
