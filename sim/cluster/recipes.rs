@@ -86,7 +86,7 @@ pub(super) async fn call_every_method(member: usize) -> Result<(), CallError> {
         let request = election::CampaignRequest { name: name.clone(), lease, value: "new".into() };
         channel.request::<()>(Rpc::CAMPAIGN, &request).await?;
         if let Err(error) = observe(&state, &channel, name.clone(), Some(1)).await {
-            // An expired token ends the stream without a status that names it.
+            // An expired token ends the stream, and the status does not give that reason.
             if !state.uses_tokens() {
                 return Err(error);
             }
