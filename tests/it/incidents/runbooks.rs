@@ -130,6 +130,10 @@ fn follow_all(mode: Mode) {
         println!("{title}");
         step(&mut site, &runbook);
         site.writer.wait_for_writes();
+
+        for host in &mut site.hosts {
+            assert!(host.server.is_running(), "{} has exited", host.name());
+        }
     }
 
     site.assert_whole();
