@@ -160,7 +160,7 @@ impl Client {
             result = retry.authenticate(&self.inner) => Some(result),
             () = self.runtime().sleep(timeout) => None,
         };
-        in_time.unwrap_or_else(|| Err(retry.timed_out()))
+        in_time.unwrap_or_else(|| Err(retry.on_timeout(&self.inner)))
     }
 
     /// Makes a unary call and returns the encoded response. The timeout covers all attempts.
@@ -251,13 +251,13 @@ async fn run_with_timeout(
         () = runtime.sleep(timeout) => None,
     };
 
-    in_time.unwrap_or_else(|| {
-        // The member may be partitioned or overloaded.
-        if let Some(connection) = &retry.connection {
-            core.pool.abandon(connection);
-        }
-        Err(retry.timed_out())
-    })
+    in_time.unwrap_or_else(|| Err(retry.on_timeout(core)))
+}
+
+struct AttemptInFlight {
+    connection: Arc<Connection>,
+    /// Whether the request may have been sent. Until then, the attempt waits for a token.
+    is_sent: bool,
 }
 
 /// The retry state of one call.
@@ -281,8 +281,7 @@ pub(crate) struct RetryState {
     forwards_token: bool,
     /// Finds a rejection in the first response. A watch is rejected by a message, not by a status.
     pub find_rejection: fn(&Bytes) -> Option<AttemptError>,
-    /// Connection of the attempt in flight.
-    connection: Option<Arc<Connection>>,
+    in_flight: Option<AttemptInFlight>,
     /// Whether the call fails when no member has a leader, instead of waiting for one.
     pub fail_without_leader: bool,
     /// Restricts the endpoints of the attempts.
@@ -304,7 +303,7 @@ impl RetryState {
             token: None,
             forwards_token: false,
             find_rejection: |_| None,
-            connection: None,
+            in_flight: None,
             fail_without_leader: false,
             filter: None,
         }
@@ -338,7 +337,7 @@ impl RetryState {
         loop {
             let failure = match core.pool.connection(CallKind::Unary).await {
                 Err(failure) => failure,
-                Ok(connection) => match core.token(&connection).await {
+                Ok(connection) => match self.fetch_token(core, &connection).await {
                     Ok(_) => return Ok(()),
                     Err(failure) => {
                         if failure.status.code == Code::Unavailable {
@@ -350,6 +349,19 @@ impl RetryState {
             };
             self.on_failure(core, AUTHENTICATE.path, failure).await?;
         }
+    }
+
+    async fn fetch_token(
+        &mut self,
+        core: &ClientInner,
+        connection: &Arc<Connection>,
+    ) -> Result<Option<HeaderValue>, AttemptError> {
+        self.in_flight =
+            Some(AttemptInFlight { connection: Arc::clone(connection), is_sent: false });
+        let token = core.token(connection).await;
+        self.in_flight = None;
+
+        token
     }
 
     async fn attempt(
@@ -365,7 +377,7 @@ impl RetryState {
             let filter = self.filter.clone();
             let attempt = self.attempt_on(core, &connection, guard, request, deadline);
             let result = unless_excluded(filter, endpoint, attempt).await;
-            self.connection = None;
+            self.in_flight = None;
             break (connection, result);
         };
 
@@ -391,7 +403,7 @@ impl RetryState {
         request: &EncodedRequest,
         deadline: Option<Duration>,
     ) -> Result<OpenedStream, AttemptError> {
-        self.token = core.token(connection).await?;
+        self.token = self.fetch_token(core, connection).await?;
 
         let left = deadline.map(|deadline| deadline.saturating_sub(core.pool.dialer.runtime.now()));
         let mut headers = core.headers(self.token.as_ref(), request.needs_leader, left);
@@ -410,7 +422,8 @@ impl RetryState {
 
         let may_fail_over =
             request.idempotency != Idempotency::Never && core.pool.addresses.len() > 1;
-        self.connection = Some(Arc::clone(connection));
+        self.in_flight =
+            Some(AttemptInFlight { connection: Arc::clone(connection), is_sent: true });
         let exchange = send_request(core, connection, guard, request, headers);
         let result = if may_fail_over {
             // A slow upload looks like an unresponsive member, so a retry gets time for it.
@@ -533,12 +546,20 @@ impl RetryState {
         if self.is_indeterminate { Error::Unanswered(failure.status) } else { failure.into() }
     }
 
-    fn timed_out(&self) -> Error {
+    /// Abandons the member that the call has waited for, which may be partitioned or overloaded,
+    /// and returns the call's error.
+    fn on_timeout(&self, core: &ClientInner) -> Error {
+        if let Some(attempt) = &self.in_flight {
+            core.pool.abandon(&attempt.connection);
+        }
+
         let cause = self.last_status.as_ref().map_or("", |status| &status.message);
         let separator = if cause.is_empty() { "" } else { ", last: " };
         let text = format!("context deadline exceeded{separator}{cause}");
         let status = Status::new(Code::DeadlineExceeded, text);
-        if self.connection.is_some() || self.is_indeterminate {
+
+        let is_sent = self.in_flight.as_ref().is_some_and(|attempt| attempt.is_sent);
+        if is_sent || self.is_indeterminate {
             Error::Unanswered(status)
         } else {
             Error::NotSent(status)

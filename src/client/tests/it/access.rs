@@ -1,8 +1,12 @@
 //! Password authentication, and token renewal.
 
-use norn_client::{Access, Keys, Options};
+use std::time::Duration;
 
-use crate::{TEST_TIMEOUT, three_member_cluster};
+use norn_client::{Access, Keys, Options};
+use norn_testing::Cluster;
+use tokio::net::TcpListener;
+
+use crate::{TEST_TIMEOUT, three_member_cluster, with_timeout};
 
 #[tokio::test]
 async fn invalidated_token_is_renewed() {
@@ -32,11 +36,44 @@ async fn invalidated_token_is_renewed() {
         root.get("a").await.expect("a new token");
         root.put("a", "4").await.expect("a new token");
         for value in ["3", "4"] {
-            let response = crate::with_timeout("an event", watch.next()).await.expect("no end");
+            let response = with_timeout("an event", watch.next()).await.expect("no end");
             assert_eq!(response.expect("no error").events[0].kv.value_text(), value);
         }
     }
     let wrong = Options::new(cluster.endpoints()).user("root", "wrong").client().expect("a client");
     let error = wrong.get("a").await.expect_err("the password is wrong");
     assert!(error.to_string().contains("authentication failed"), "{error}");
+}
+
+/// Acknowledges pings, and responds to no request.
+async fn serve_without_responding(listener: TcpListener) {
+    while let Ok((stream, _)) = listener.accept().await {
+        tokio::spawn(async move {
+            let Ok(mut connection) = h2::server::handshake(stream).await else { return };
+
+            // A request that is dropped would be reset.
+            let mut requests = Vec::new();
+            while let Some(Ok(request)) = connection.accept().await {
+                requests.push(request);
+            }
+        });
+    }
+}
+
+#[tokio::test]
+async fn member_whose_login_times_out_is_abandoned() {
+    let cluster = Cluster::start(1).expect("a member");
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let overloaded = format!("http://{}", listener.local_addr().expect("an address"));
+    tokio::spawn(serve_without_responding(listener));
+
+    let endpoints = vec![overloaded, cluster.endpoints()[0].clone()];
+    let options = Options::new(endpoints).start_with_first_endpoint().user("root", "pw");
+    let options = options.timeout(Some(Duration::from_secs(1)));
+
+    let client = options.clone().client().expect("a client");
+    with_timeout("a read", async { while client.get("a").await.is_err() {} }).await;
+
+    let client = options.client().expect("a client");
+    with_timeout("a login", async { while client.authenticate().await.is_err() {} }).await;
 }
