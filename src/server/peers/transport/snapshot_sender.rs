@@ -29,7 +29,7 @@ const PAUSE: Duration = Duration::from_millis(1);
 /// pause only after this many bytes.
 const SEGMENT_BYTES_PER_PAUSE: u64 = 2 << 20;
 /// A request is aborted after this long without progress. The receiver may have lost power and
-/// would never respond.
+/// would never respond. etcd notices that after 30 s, with a TCP keepalive.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// A receiver reads its part again before it accepts the rest. It gets time to do so at this rate,
 /// which is that of a slow network disk.
@@ -66,7 +66,7 @@ impl Transport {
             segments: export.segments(),
             buffer: RefCell::default(),
             export,
-            progress: Cell::new(0),
+            progressed_at: Cell::new(Instant::now()),
             reported_offset: Cell::new(None),
         };
         task::spawn_local(sender.run());
@@ -83,9 +83,8 @@ struct SnapshotSender<L: LocalMember> {
     segments: Option<SegmentList>,
     /// The bytes to resend. It stays empty for a database, whose transfer is not resumable.
     buffer: RefCell<ResendBuffer>,
-    /// Counts the parts that connections have accepted, and the new offsets that the member has
-    /// reported.
-    progress: Cell<u64>,
+    /// When a connection last accepted a part, or the member reported a new offset.
+    progressed_at: Cell<Instant>,
     /// The offset in the member's last acknowledgement. `None` until it has sent one.
     reported_offset: Cell<Option<u64>>,
 }
@@ -231,7 +230,7 @@ impl<L: LocalMember> SnapshotSender<L> {
         self.buffer.borrow_mut().acknowledge(offset);
 
         if self.reported_offset.replace(Some(offset)) != Some(offset) {
-            self.progress.update(|count| count + 1);
+            self.progressed_at.set(Instant::now());
         }
     }
 
@@ -329,7 +328,7 @@ impl<L: LocalMember> SnapshotSender<L> {
             // A send fails only if the body is closed, which ends this loop.
             for part in parts {
                 let _ = body.send(BodyPart::Raw(part)).await;
-                self.progress.update(|count| count + 1);
+                self.progressed_at.set(Instant::now());
             }
 
             let is_pause_due = self.segments.is_none()
@@ -373,18 +372,21 @@ impl<L: LocalMember> SnapshotSender<L> {
     /// That period ends early once the member accepts new bytes, because it has verified its part
     /// then.
     async fn wait_for_stall(&self, grace_period: Duration) {
-        let grace_end = Instant::now() + grace_period;
+        let began = Instant::now();
+        let grace_end = began + grace_period;
         let resumed_at = self.start_offset();
 
         loop {
-            let progress_before = self.progress.get();
-            time::sleep(STALL_TIMEOUT).await;
+            let may_be_verifying = self.start_offset() == resumed_at;
+            let earliest = if may_be_verifying { grace_end } else { began };
+            let deadline = self.progressed_at.get().max(earliest) + STALL_TIMEOUT;
 
-            let may_be_verifying =
-                self.start_offset() == resumed_at && Instant::now() < grace_end + STALL_TIMEOUT;
-            if self.progress.get() == progress_before && !may_be_verifying {
+            let now = Instant::now();
+            if now >= deadline {
                 return;
             }
+            // The deadline comes sooner if the grace period ends early.
+            time::sleep((deadline - now).min(STALL_TIMEOUT)).await;
         }
     }
 
