@@ -109,8 +109,8 @@ fn print_json(history: &History, target: Target, summary: &RestoreSummary) {
 /// The parts of a snapshot that are not exactly as they were at its revision.
 fn describe_state(summary: &RestoreSummary) -> Vec<String> {
     let mut notes = vec![format!(
-        "Users, roles and leases without keys are those of {}: authentication is {}. Repeat any \
-         later change to them.",
+        "Warning: some changes may be missing. Users, roles and leases without keys are those of \
+         {}: authentication is {}. Repeat any later change to them.",
         summary.snapshot,
         if summary.is_auth_enabled { "on" } else { "off" },
     )];
