@@ -59,10 +59,11 @@ const ALLOWANCES_OF_SERVERS: [Allowance; 6] = [
     Allowance::UnknownLearner,
 ];
 /// Allowances that a seed has needed, but that a thousand seeds of a tier may not need.
-const RARE_ALLOWANCES: [Allowance; 14] = [
+const RARE_ALLOWANCES: [Allowance; 15] = [
     Allowance::AbandonedRead,
     Allowance::AuthChangedDuringRead,
     Allowance::CatchingUp,
+    Allowance::CompactedStream,
     Allowance::ConcurrentChange,
     Allowance::FullQueue,
     Allowance::InstalledSnapshot,

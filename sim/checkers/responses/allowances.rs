@@ -60,6 +60,7 @@ allowances! {
     LearnerLimit: "the cluster has a learner, and members may have different limits",
 
     // Concurrent calls.
+    CompactedStream: "as in etcd, a compaction ends a streamed range at a revision that it removes",
     AbandonedRead: "a compaction has overtaken a slow read, and the member needs the space",
     AuthChangedDuringRead: "a server compares the auth revision again after a read",
     LibraryLogin: "authentication is enabled, and the library gives up after a few logins",

@@ -117,6 +117,7 @@ impl ResponseCheck {
         }
 
         match &call.exchange.request {
+            Request::RangeStream(range) if range.revision <= 0 => Some(Allowance::CompactedStream),
             Request::Range(_) | Request::Txn(_) if self.has_installed_snapshot(call) => {
                 Some(Allowance::InstalledSnapshot)
             }
