@@ -342,7 +342,7 @@ impl World {
             self.schedule(due.step.after_us, ScheduledEvent::RuleStep(due));
         }
         for (number, result) in stored {
-            self.schedule(0, ScheduledEvent::Stored { number, result });
+            self.schedule(0, ScheduledEvent::Stored { node, number, result });
         }
 
         if let Err(failure) = self.check_durability(node, submitted > 0, has_failed) {

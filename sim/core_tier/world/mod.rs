@@ -139,6 +139,7 @@ enum ScheduledEvent {
         export: Option<Export>,
     },
     Stored {
+        node: usize,
         number: u64,
         result: Result<(), DiskError>,
     },
@@ -534,7 +535,9 @@ impl World {
             ScheduledEvent::Snapshot { number, export } => {
                 self.on_snapshot_received(number, export);
             }
-            ScheduledEvent::Stored { number, result } => self.on_snapshot_stored(number, &result),
+            ScheduledEvent::Stored { node, number, result } => {
+                self.on_snapshot_stored(node, number, &result);
+            }
             ScheduledEvent::Watch { watcher } => self.open_watch(watcher),
             ScheduledEvent::Scrub { node } => self.scrub(node),
             ScheduledEvent::ScrubRandomMember => self.scrub_random_member(),

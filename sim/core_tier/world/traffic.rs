@@ -149,11 +149,16 @@ impl World {
         }
     }
 
-    pub(super) fn on_snapshot_stored(&mut self, number: u64, result: &Result<(), DiskError>) {
+    /// Handles the end of a batch that has stored a snapshot on `to`, or removed a part of one.
+    pub(super) fn on_snapshot_stored(
+        &mut self,
+        to: usize,
+        number: u64,
+        result: &Result<(), DiskError>,
+    ) {
         let ok = result.is_ok();
         if ok && let Some(transfer) = self.transfers.get(&number) {
             self.counts.snapshots += 1;
-            let to = transfer.to;
             let message = transfer.message.clone();
             self.trace.record(self.now, EventKind::Arrive { id: transfer.id, to });
             let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.index.0);
@@ -162,26 +167,28 @@ impl World {
         }
 
         // The sender may get no response although the snapshot is stored.
-        let recipient = self.transfers.get(&number).map(|transfer| transfer.to);
+        let is_transfer = self.transfers.contains_key(&number);
         let lost_permille = self.options.lost_answer_permille;
         let is_lost =
             lost_permille > 0 && !self.is_healed && self.rng.chance_permille(lost_permille);
         self.finish_transfer(number, ok && !is_lost);
 
-        let Some(to) = recipient else { return };
         match result {
-            Ok(()) => {}
-            Err(DiskError::NoSpace { .. }) => {
+            // A removal fails too if it is queued behind a write that does not fit.
+            Err(DiskError::NoSpace { .. }) if self.members[to].host.is_some() => {
                 self.members[to].disk.remove_partial_snapshot(number);
-                self.remove_unneeded_segments();
+                if is_transfer {
+                    self.remove_unneeded_segments();
+                }
                 self.schedule_disk_completions(to);
             }
-            Err(_) => {
+            Err(_) if is_transfer => {
                 // The failed sync was in the simulator's own batch. The disk now rejects all
                 // writes, but the node may not write, and so not notice, for a long time.
                 self.counts.failed_syncs += 1;
                 self.crash(to, true, 100_000);
             }
+            Ok(()) | Err(_) => {}
         }
     }
 
