@@ -96,7 +96,13 @@ pub(super) fn scan(
         let torn = loop {
             match reader.next()? {
                 ReadStep::Record(record) => {
+                    // No checksum covers a record's type. If damage hid the metadata, the repair of
+                    // a segment without a head would remove all its records.
                     saw_metadata |= record.kind == RecordKind::Metadata;
+                    if !saw_metadata && record.kind != RecordKind::Crc {
+                        return Err(record.corrupt("a record before the segment's metadata"));
+                    }
+
                     unproven.observe(&record);
                     last_frame_bytes = reader.offset - record.offset;
                     visit(record)?;

@@ -169,6 +169,49 @@ fn swapped_entry_and_state_types_are_detected() {
     }
 }
 
+/// Metadata also reads as a snapshot. The last segment then seemed to have lost its head in a
+/// crash, and the repair removed all its records.
+#[test]
+fn damaged_type_in_the_head_of_the_last_segment_is_refused() {
+    let mut disk = fresh_disk();
+    let ids = Bytes::from_static(&[0x08, 100, 0x10, 100]);
+    let mut wal = Wal::create(&mut disk, dir(), ids, OPTS).unwrap();
+
+    let mut index = 0;
+    let mut entries_in_last = 0;
+    while entries_in_last < 2 {
+        entries_in_last += wal.segment_count() - 1;
+        index += 1;
+
+        let entries = [entry(1, index, b"acknowledged")];
+        let state = Some(WalHardState { term: 1, vote: 1, commit: index });
+        let mut ops = Vec::new();
+        wal.append(&Save { entries: &entries, state, snapshot: None, sync: true }, &mut ops);
+        execute_ops(&mut disk, &ops).unwrap();
+    }
+
+    let mut head = Vec::new();
+    Wal::records(&disk, &dir(), &mut |record| {
+        let is_in_head = matches!(record.kind, RecordKind::Crc | RecordKind::Metadata);
+        if is_in_head && record.file != first_file() {
+            head.push(record);
+        }
+        Ok(())
+    })
+    .unwrap();
+    assert_eq!(head.len(), 2);
+
+    for record in head {
+        for bit in 0..8 {
+            let mut image = disk.snapshot_image();
+            assert!(image.flip_bit(&record.file, record.offset + 9, bit));
+
+            let opened = Wal::open(&mut image, dir(), START, OPTS);
+            assert!(opened.is_err(), "bit {bit} of the type {:?}", record.kind);
+        }
+    }
+}
+
 /// Before the first checksum, any checksum is accepted. One flipped bit ends the metadata early, so
 /// that its last bytes read as a checksum record with the value 1.
 #[test]
