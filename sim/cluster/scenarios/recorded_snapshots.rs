@@ -23,9 +23,7 @@ const LOG_RETENTION: Duration = Duration::from_secs(31);
 
 pub(super) const SCENARIO: Scenario = Scenario {
     invariant: "A lagging member catches up.",
-    runs_alone: |options| {
-        options.setting.has_recorder && options.rng_for("recorded snapshots").below(4) == 0
-    },
+    runs_alone: |options| options.setting.has_recorder,
     runs_in_rules: |_| false,
     needs_default_limits: true,
     timeout: Duration::from_secs(300),
