@@ -90,8 +90,14 @@ async fn exchange(channel: &Channel, call: &Call) -> Result<Bytes, CallError> {
     };
 
     match &call.request {
-        Request::RangeStream(range) => channel.range_in_chunks(range).await.map(|_| Bytes::new()),
-        Request::Snapshot(_) => channel.snapshot().await.map(|_| Bytes::new()),
+        Request::RangeStream(range) => {
+            channel.retry_with_new_token(|| channel.range_in_chunks(range)).await?;
+            Ok(Bytes::new())
+        }
+        Request::Snapshot(_) => {
+            channel.retry_with_new_token(|| channel.snapshot()).await?;
+            Ok(Bytes::new())
+        }
         Request::Watch(create) => {
             watch(&channel, call.target.node, create).await.map(|()| Bytes::new())
         }

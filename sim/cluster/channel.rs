@@ -189,17 +189,24 @@ impl Channel {
         self.call_rpc(rpc, request.encode_to_vec().into(), None).await.map(decode)
     }
 
-    /// If the token is rejected, this fetches a new one and retries once.
     pub(crate) async fn call_rpc(
         &self,
         rpc: Rpc,
         body: Bytes,
         deadline: Option<Duration>,
     ) -> Result<Bytes, CallError> {
-        match self.unary(rpc, body.clone(), deadline).await {
+        self.retry_with_new_token(|| self.unary(rpc, body.clone(), deadline)).await
+    }
+
+    /// Makes a call. If the token is rejected, this fetches a new one and retries once.
+    pub(super) async fn retry_with_new_token<T, F: Future<Output = Result<T, CallError>>>(
+        &self,
+        call: impl Fn() -> F,
+    ) -> Result<T, CallError> {
+        match call().await {
             Err(broken) if self.fetches_tokens && broken.needs_new_token() => {
                 self.renew_token().await?;
-                self.unary(rpc, body, deadline).await
+                call().await
             }
             response => response,
         }
