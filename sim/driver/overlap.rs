@@ -11,7 +11,7 @@ use super::outage::converge;
 use super::{Cluster, operator, rules};
 use crate::checkers::model::Model;
 use crate::checkers::model::users::ROOT;
-use crate::event_log::history::CheckResult;
+use crate::event_log::history::{CheckResult, Failure};
 use crate::rng::Rng;
 use crate::run_plan::disruption::Disruption;
 use crate::run_plan::overlap::{Activity, Interruption, Overlap};
@@ -60,9 +60,7 @@ struct OverlapRun<'a, C> {
 }
 
 pub(crate) async fn run(cluster: &mut impl Cluster, overlap: Overlap) -> CheckResult {
-    // The seed's rules fire already, and may keep every leader from leading. So convergence is
-    // only checked after the faults have ended.
-    let Ok(Some(leader)) = converge(cluster).await else { return Ok(()) };
+    let Some(leader) = converge_under_rules(cluster).await? else { return Ok(()) };
     let (activity, interruption) = overlap;
     let mut rng = cluster.options().rng_for("overlap run");
 
@@ -80,7 +78,7 @@ pub(crate) async fn run(cluster: &mut impl Cluster, overlap: Overlap) -> CheckRe
     if cluster.options().setting.moves_members {
         let moved = if subject == leader { follower } else { subject };
         cluster.change_address(moved).await;
-        let Ok(Some(_)) = converge(cluster).await else { return Ok(()) };
+        converge_under_rules(cluster).await?;
     }
 
     cluster.note(subject, || format!("overlap: {interruption:?} during {activity:?}"));
@@ -104,6 +102,18 @@ pub(crate) async fn run(cluster: &mut impl Cluster, overlap: Overlap) -> CheckRe
     run.maybe_interrupt_again().await;
     run.cluster.run_for(10 * STEP_US).await;
     Ok(())
+}
+
+/// The seed's rules fire from the start. Those that disrupt every new leader may prevent
+/// convergence, which is then only checked after the faults have ended.
+async fn converge_under_rules(cluster: &mut impl Cluster) -> Result<Option<usize>, Failure> {
+    let options = cluster.options();
+    let disrupts_leaders = options.leader_pause_every_us + options.election_fault_every_us > 0;
+
+    match converge(cluster).await {
+        Err(_) if disrupts_leaders => Ok(None),
+        result => result,
+    }
 }
 
 impl<C: Cluster> OverlapRun<'_, C> {
