@@ -18,8 +18,6 @@ use crate::rng::Rng;
 const STEPS: usize = 40;
 const STARTS: usize = 10;
 const FRAME_HEADER_BYTES: u64 = 8;
-/// The offset of a record's type in its frame, after the header and the field's tag.
-const TYPE_OFFSET: u64 = FRAME_HEADER_BYTES + 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Damage {
@@ -99,7 +97,6 @@ pub(super) fn run(rng: Rng, steps: &mut Steps) {
             disk: faulty.cluster.disks[&member].snapshot_image(),
             config: &faulty.cluster.configs[&member],
             running: faulty.cluster.node(member),
-            is_type_swapped: false,
         };
         let count = if damage == Damage::EarlierStore { 2 } else { foreign.len() };
         let other = start.rng.pick(&foreign[..count]);
@@ -114,14 +111,11 @@ struct Start<'a> {
     config: &'a Config,
     /// The member from whose disk this one was copied.
     running: &'a Node<MemDisk>,
-    /// Whether an entry has become a state, or the reverse. No checksum covers the type, and only a
-    /// start compares a record with the whole log.
-    is_type_swapped: bool,
 }
 
 impl Start<'_> {
     fn inflict(&mut self, damage: Damage, foreign: &MemDisk) {
-        let Record { file: segment, offset, kind, data } = self.draw_record();
+        let Record { file: segment, offset, data, .. } = self.draw_record();
         let file = self.draw_file();
         let len = self.disk.len(&file).unwrap().unwrap_or(0);
 
@@ -129,11 +123,6 @@ impl Start<'_> {
         let in_record = offset + FRAME_HEADER_BYTES + self.rng.between(0, data.len() as u64);
         let in_file = self.rng.below(len.max(1));
         let bit = self.rng.below(8) as u8;
-
-        let flipped = if damage == Damage::FlipInFrame { in_frame } else { in_record };
-        self.is_type_swapped = matches!(damage, Damage::FlipInFrame | Damage::FlipInRecord)
-            && matches!(kind, RecordKind::Entry | RecordKind::State)
-            && (flipped, bit) == (offset + TYPE_OFFSET, 0);
 
         match damage {
             Damage::None => {}
@@ -256,7 +245,7 @@ impl Start<'_> {
         };
 
         let of_wal = [FlipInFrame, FlipInRecord, ZeroFrameHeader, ZeroRecord, ZeroSector, Truncate];
-        if of_wal.contains(&damage) && !self.is_type_swapped {
+        if of_wal.contains(&damage) {
             let targets = self.running.scrub_targets();
             let is_found = targets.iter().any(|target| target.verify(&self.disk).is_err());
             assert!(is_found, "a scrub misses what a start refuses: {refusal}");

@@ -55,6 +55,7 @@ pub mod salvage;
 mod scan;
 mod segment;
 mod synced;
+mod term_check;
 
 use std::fmt;
 

@@ -12,6 +12,7 @@ use crate::disk::{DiskRead, FileName};
 use crate::salvage::{Damage, read_file};
 
 use super::frame::{self, FRAME_HEADER_BYTES, FrameHeader, RawRecord, RecordKind};
+use super::term_check::TermCheck;
 use super::{WalEntry, WalPosition, segment};
 
 /// Frames are aligned to the length of their header.
@@ -75,6 +76,7 @@ struct Scanner {
     crcs: [u32; 2],
     /// The commit index before damage that may hide a change of the leader.
     commit_before_damage: Option<u64>,
+    terms: TermCheck,
 }
 
 impl Scanner {
@@ -136,7 +138,7 @@ impl Scanner {
 
         self.crcs = [record.crc; 2];
         let Some(kind) = kind else { return false };
-        self.take_data(kind, record.data).is_some()
+        self.terms.accepts(kind, &record.data) && self.take_data(kind, record.data).is_some()
     }
 
     /// Takes the verified data of a record. Returns `None` if the data does not fit `kind`, which

@@ -7,6 +7,7 @@ use crate::disk::{DiskRead, FileName};
 
 use super::frame::{self, FRAME_HEADER_BYTES, FrameHeader, RecordKind, SECTOR_BYTES};
 use super::segment::SegmentName;
+use super::term_check::TermCheck;
 use super::{Repair, Replay, WalEntry, WalError, WalHardState, WalMark, WalPosition};
 
 /// A record with a valid checksum, and its location.
@@ -85,6 +86,7 @@ pub(super) fn scan(
 ) -> Result<Tail, WalError> {
     let mut crc = 0;
     let mut tail = None;
+    let mut terms = TermCheck::default();
 
     for (at, segment) in segments.iter().enumerate() {
         let is_last = at + 1 == segments.len();
@@ -101,6 +103,9 @@ pub(super) fn scan(
                     saw_metadata |= record.kind == RecordKind::Metadata;
                     if !saw_metadata && record.kind != RecordKind::Crc {
                         return Err(record.corrupt("a record before the segment's metadata"));
+                    }
+                    if !terms.accepts(record.kind, &record.data) {
+                        return Err(record.corrupt("a state that has the type of an entry"));
                     }
 
                     unproven.observe(&record);
@@ -208,6 +213,7 @@ fn first_crc(disk: &impl DiskRead, file: &FileName) -> Option<u32> {
 struct TypeCheck {
     record_count: usize,
     state: WalHardState,
+    terms: TermCheck,
 }
 
 impl TypeCheck {
@@ -216,6 +222,9 @@ impl TypeCheck {
         // The metadata is the second record of every segment, after the checksum.
         self.record_count += 1;
         if (record.kind == RecordKind::Metadata) != (self.record_count == 2) {
+            return false;
+        }
+        if !self.terms.accepts(record.kind, &record.data) {
             return false;
         }
 
@@ -471,7 +480,8 @@ impl<'a, D: DiskRead> Reader<'a, D> {
         let body_at = self.offset + FRAME_HEADER_BYTES;
         if header.len + header.padding > left - FRAME_HEADER_BYTES {
             // An intact record that only lacks its padding is torn.
-            if self.intact_record_len()?.is_some_and(|len| len != header.len) {
+            let is_misdescribed = |len| len != header.len || !header.well_formed;
+            if self.intact_record_len()?.is_some_and(is_misdescribed) {
                 sometimes!("the length of an intact WAL record exceeds its file");
                 return Err(self.corrupt("the length of an intact record is damaged"));
             }

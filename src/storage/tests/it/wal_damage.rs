@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use norn_storage::scrub::ScrubTarget;
-use norn_storage::wal::{RecordKind, Save, Wal, WalError, WalHardState, WalPosition};
+use norn_storage::wal::{
+    Record, RecordKind, Save, Wal, WalEntry, WalError, WalHardState, WalPosition,
+};
 use norn_storage::{DiskOp, DiskRead, FileName, MemDisk};
 use proptest::prelude::*;
 
@@ -134,8 +136,7 @@ fn zeroed_last_byte_is_corruption_if_a_record_follows() {
     }
 }
 
-/// An entry without data has the same fields as a state. Only the records that follow tell them
-/// apart.
+/// An entry without data has the same fields as a state.
 #[test]
 fn swapped_entry_and_state_types_are_detected() {
     let mut disk = fresh_disk();
@@ -159,8 +160,7 @@ fn swapped_entry_and_state_types_are_detected() {
 
     records.retain(|(_, kind)| matches!(kind, RecordKind::Entry | RecordKind::State));
     assert_eq!(records.len(), 10);
-    // The last entry and the last state are left out: no record follows that could tell them apart.
-    for (offset, kind) in &records[..8] {
+    for (offset, kind) in &records {
         let mut image = disk.snapshot_image();
         // The record type follows the frame's length and the field's tag.
         assert!(image.flip_bit(&first_file(), offset + 9, 0));
@@ -210,6 +210,82 @@ fn damaged_type_in_the_head_of_the_last_segment_is_refused() {
             assert!(opened.is_err(), "bit {bit} of the type {:?}", record.kind);
         }
     }
+}
+
+/// Writes a WAL whose only file ends with its last record, a state of term 2 with a vote.
+fn wal_without_free_space() -> (MemDisk, Wal, Vec<Record>) {
+    let mut disk = fresh_disk();
+    let ids = Bytes::from_static(&[0x08, 100, 0x10, 100]);
+    let mut wal = Wal::create(&mut disk, dir(), ids, OPTS).unwrap();
+
+    for index in 1..=3 {
+        let entries = [entry(2, index, b"acknowledged")];
+        let state = Some(WalHardState { term: 2, vote: 0x0039_58d1_7982_0ab0, commit: index - 1 });
+
+        let mut ops = Vec::new();
+        wal.append(&Save { entries: &entries, state, snapshot: None, sync: true }, &mut ops);
+        execute_ops(&mut disk, &ops).unwrap();
+    }
+
+    let mut records = Vec::new();
+    Wal::records(&disk, &dir(), &mut |record| {
+        records.push(record);
+        Ok(())
+    })
+    .unwrap();
+
+    let last = records.last().unwrap().offset;
+    let header = disk.read_at(&first_file(), last, 8).unwrap();
+    let len = (last + 8 + u64::from(header[0])).next_multiple_of(8);
+    let shrink = [DiskOp::SetLen { file: first_file(), len }, DiskOp::Sync { file: first_file() }];
+    execute_ops(&mut disk, &shrink).unwrap();
+    assert!(!header[0].is_multiple_of(8), "the last record has no padding");
+
+    (disk, wal, records)
+}
+
+/// The last state of term 2 was read as a membership change whose term was the vote, and replaced
+/// the last entries. A damaged length of its padding made it look torn.
+#[test]
+fn damaged_frame_header_or_type_is_found_by_a_start_and_a_scrub() {
+    let (disk, wal, records) = wal_without_free_space();
+    let target = ScrubTarget::for_wal(&wal, wal.mark()).next().unwrap();
+    let saved = records
+        .iter()
+        .filter(|record| matches!(record.kind, RecordKind::Entry | RecordKind::State));
+
+    assert!(target.verify(&disk).is_ok());
+    assert!(Wal::open(&mut disk.snapshot_image(), dir(), START, OPTS).is_ok());
+
+    let mut missed = Vec::new();
+    for record in saved {
+        for (byte, bit) in (0..8).chain([9]).flat_map(|byte| (0..8).map(move |bit| (byte, bit))) {
+            let mut image = disk.snapshot_image();
+            assert!(image.flip_bit(&record.file, record.offset + byte, bit));
+
+            let is_found = target.verify(&image).is_err();
+            if !is_found || Wal::open(&mut image, dir(), START, OPTS).is_ok() {
+                missed.push((record.kind, record.offset, byte, bit));
+            }
+        }
+    }
+    assert_eq!(missed, []);
+}
+
+/// Raft leaves a joint configuration with such an entry.
+#[test]
+fn membership_change_without_data_is_read_in_its_leaders_term() {
+    let mut disk = fresh_disk();
+    let mut wal = Wal::create(&mut disk, dir(), Bytes::from_static(b"meta"), OPTS).unwrap();
+
+    let data = Bytes::from_static(&[0x08, 2, 0x10, 7, 0x18, 2]);
+    let entries = [empty_entry(7, 1), WalEntry { term: 7, index: 2, data }];
+    let mut ops = Vec::new();
+    wal.append(&Save { entries: &entries, state: None, snapshot: None, sync: true }, &mut ops);
+    execute_ops(&mut disk, &ops).unwrap();
+
+    let (_, replay) = Wal::open(&mut disk, dir(), START, OPTS).unwrap();
+    assert_eq!(replay.entries, entries);
 }
 
 /// Before the first checksum, any checksum is accepted. One flipped bit ends the metadata early, so
