@@ -86,7 +86,6 @@ pub(super) fn scan(
 ) -> Result<Tail, WalError> {
     let mut crc = 0;
     let mut tail = None;
-    let mut terms = TermCheck::default();
 
     for (at, segment) in segments.iter().enumerate() {
         let is_last = at + 1 == segments.len();
@@ -98,16 +97,7 @@ pub(super) fn scan(
         let torn = loop {
             match reader.next()? {
                 ReadStep::Record(record) => {
-                    // No checksum covers a record's type. If damage hid the metadata, the repair of
-                    // a segment without a head would remove all its records.
                     saw_metadata |= record.kind == RecordKind::Metadata;
-                    if !saw_metadata && record.kind != RecordKind::Crc {
-                        return Err(record.corrupt("a record before the segment's metadata"));
-                    }
-                    if !terms.accepts(record.kind, &record.data) {
-                        return Err(record.corrupt("a state that has the type of an entry"));
-                    }
-
                     unproven.observe(&record);
                     last_frame_bytes = reader.offset - record.offset;
                     visit(record)?;
@@ -255,6 +245,9 @@ pub(super) struct ReplayBuilder {
     state: Option<WalHardState>,
     entries: Vec<WalEntry>,
     snapshot_found: bool,
+    /// Whether the current segment has had its metadata.
+    is_past_head: bool,
+    terms: TermCheck,
     /// Snapshot records after the start.
     pub(super) later_snapshots: Vec<WalPosition>,
     /// Index of the last entry or snapshot written, needed or not.
@@ -269,6 +262,8 @@ impl ReplayBuilder {
             state: None,
             entries: Vec::new(),
             snapshot_found: false,
+            is_past_head: false,
+            terms: TermCheck::default(),
             later_snapshots: Vec::new(),
             last_index: 0,
         }
@@ -276,6 +271,8 @@ impl ReplayBuilder {
 
     /// Adds the next record to the replay. Fails if the record contradicts earlier ones.
     pub(super) fn take(&mut self, record: Record) -> Result<(), WalError> {
+        self.check_type(&record)?;
+
         match record.kind {
             RecordKind::Crc => {}
             RecordKind::Metadata => match &self.metadata {
@@ -287,6 +284,21 @@ impl ReplayBuilder {
             RecordKind::State => return self.take_state(&record),
             RecordKind::Snapshot => return self.take_snapshot(record),
             RecordKind::Entry => return self.take_entry(record),
+        }
+        Ok(())
+    }
+
+    /// Refuses a record that is readable, but whose type must be damaged. No checksum covers it.
+    fn check_type(&mut self, record: &Record) -> Result<(), WalError> {
+        let is_metadata = record.kind == RecordKind::Metadata;
+        self.is_past_head = record.offset > 0 && (self.is_past_head || is_metadata);
+
+        // Otherwise the repair of a segment without a head would remove all its records.
+        if !self.is_past_head && record.kind != RecordKind::Crc {
+            return Err(record.corrupt("a record before the segment's metadata"));
+        }
+        if !self.terms.accepts(record.kind, &record.data) {
+            return Err(record.corrupt("a state that has the type of an entry"));
         }
         Ok(())
     }
