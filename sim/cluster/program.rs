@@ -40,11 +40,21 @@ fn read_flags(mut line: CommandLine) -> Result<Flags, UsageError> {
     Ok(Flags { experiment, recording, prints_coverage })
 }
 
-fn run_case() -> Result<RunStatus, String> {
-    let Flags { experiment, recording, prints_coverage } = read_flags(CommandLine::from_env())
+fn read_flags_and_enable_mutant() -> Result<Flags, String> {
+    let flags = read_flags(CommandLine::from_env())
         .map_err(|error| format!("{error}; this program is run by `cargo sim --tier cluster`"))?;
-    let Experiment { case, mutant } = experiment;
-    crate::cli::mutant_list::enable(mutant.as_deref())?;
+
+    crate::cli::mutant_list::enable(flags.experiment.mutant.as_deref())?;
+    Ok(flags)
+}
+
+fn run_case() -> Result<RunStatus, String> {
+    // The seed determines this thread's hash maps only if none exists before the run. Looking up a
+    // mutant creates some.
+    let flags = std::thread::spawn(read_flags_and_enable_mutant).join();
+    let Flags { experiment, recording, prints_coverage } =
+        flags.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+    let case = experiment.case;
     crate::cli::launch::limit_cpu_time()?;
 
     // Members send the absolute paths of their directories, so the working directory is an input.
