@@ -288,6 +288,28 @@ fn membership_change_without_data_is_read_in_its_leaders_term() {
     assert_eq!(replay.entries, entries);
 }
 
+/// Raft writes no such entry, but another user of the WAL may.
+#[test]
+fn membership_change_without_data_is_read_if_it_extends_the_log() {
+    let mut disk = fresh_disk();
+    let mut wal = Wal::create(&mut disk, dir(), Bytes::from_static(b"meta"), OPTS).unwrap();
+
+    let entries = [(7, 1), (8, 2)].map(|(term, index)| WalEntry {
+        term: term.into(),
+        index: index.into(),
+        data: Bytes::from(vec![0x08, 2, 0x10, term, 0x18, index]),
+    });
+    let mut ops = Vec::new();
+    wal.append(&Save { entries: &entries, state: None, snapshot: None, sync: true }, &mut ops);
+    execute_ops(&mut disk, &ops).unwrap();
+
+    let target = ScrubTarget::for_wal(&wal, wal.mark()).next().unwrap();
+    assert!(target.verify(&disk).is_ok());
+
+    let (_, replay) = Wal::open(&mut disk, dir(), START, OPTS).unwrap();
+    assert_eq!(replay.entries, entries);
+}
+
 /// Before the first checksum, any checksum is accepted. One flipped bit ends the metadata early, so
 /// that its last bytes read as a checksum record with the value 1.
 #[test]
