@@ -8,10 +8,14 @@
 //!   entry    type    term    index    data
 //! ```
 //!
-//! So a state of term 1 or 2 reads as a membership change without data, whose term is the ID of a
-//! member. It would replace the end of the log, and win every election. Raft does write such an
-//! entry, to leave a joint configuration, but never as the first of its term. And an entry that
-//! extends the log was never a state, because a commit index does not exceed the log.
+//! So a state of term 1 or 2 reads as a membership change without data. Its term is the ID of a
+//! member, and it replaces the log from the commit index on. Raft does write such an entry, to
+//! leave a joint configuration. The records before it tell the two apart:
+//!
+//! - If it extends the log, it is an entry, because a commit index does not exceed the log.
+//! - If it begins a term, it is a state, because a leader begins with a normal entry.
+//! - If it replaces entries and could be the current state, it is taken for one. An entry could
+//!   look the same, but a wrong refusal costs one member, while a wrong entry loses a write.
 
 use bytes::Bytes;
 
@@ -20,9 +24,10 @@ use super::frame::{self, RecordKind};
 #[derive(Default)]
 pub(super) struct TermCheck {
     highest_term: u64,
-    /// The index of an entry that would extend the log, if the records since the head of the
-    /// segment show it.
-    next_index: Option<u64>,
+    /// The index of the last entry, or of a snapshot beyond it.
+    last_index: u64,
+    /// Whether the records since the head of the segment show that the log ends at `last_index`.
+    is_end_known: bool,
 }
 
 impl TermCheck {
@@ -37,12 +42,13 @@ impl TermCheck {
             RecordKind::Snapshot => {
                 if let Some(snapshot) = frame::parse_snapshot(data.clone()) {
                     self.highest_term = self.highest_term.max(snapshot.term);
+                    self.last_index = self.last_index.max(snapshot.index);
 
                     // Only the record that begins a WAL is known to be at the end of the log.
-                    self.next_index = (snapshot.index == 0).then_some(1);
+                    self.is_end_known = snapshot.index == 0;
                 }
             }
-            RecordKind::Metadata => self.next_index = None,
+            RecordKind::Metadata => self.is_end_known = false,
             RecordKind::Crc => {}
         }
         true
@@ -50,19 +56,29 @@ impl TermCheck {
 
     fn accepts_entry(&mut self, data: &Bytes) -> bool {
         let Some((term, index)) = frame::parse_entry(data.clone()) else { return true };
-
-        let may_be_state = term > self.highest_term && self.next_index != Some(index);
-        if may_be_state && reads_as_state(data) {
+        if self.is_state(data, term, index) {
             return false;
         }
 
         self.highest_term = self.highest_term.max(term);
-        self.next_index = index.checked_add(1);
+        self.last_index = index;
+        self.is_end_known = true;
         true
     }
-}
 
-/// A normal entry without data has the fields of a state too, but those of one with term 0.
-fn reads_as_state(data: &Bytes) -> bool {
-    frame::parse_state(data.clone()).is_some_and(|state| state.term > 0)
+    /// Whether `data`, which reads as an entry with `term` and `index`, was written as a state.
+    fn is_state(&self, data: &Bytes, term: u64, index: u64) -> bool {
+        let extends_log = self.is_end_known && index.checked_sub(1) == Some(self.last_index);
+        if extends_log {
+            return false;
+        }
+
+        // A normal entry without data has the fields of a state too, but those of one with term 0.
+        let state = frame::parse_state(data.clone()).filter(|state| state.term > 0);
+        let Some(state) = state else { return false };
+
+        let begins_term = term > self.highest_term;
+        let replaces_entries = index <= self.last_index;
+        begins_term || (replaces_entries && state.term >= self.highest_term)
+    }
 }

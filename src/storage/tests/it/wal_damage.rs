@@ -212,15 +212,15 @@ fn damaged_type_in_the_head_of_the_last_segment_is_refused() {
     }
 }
 
-/// Writes a WAL whose only file ends with its last record, a state of term 2 with a vote.
-fn wal_without_free_space() -> (MemDisk, Wal, Vec<Record>) {
+/// Writes a WAL of three entries, each followed by a state of term 2 with `vote`.
+fn wal_with_vote(vote: u64) -> (MemDisk, Wal, Vec<Record>) {
     let mut disk = fresh_disk();
     let ids = Bytes::from_static(&[0x08, 100, 0x10, 100]);
     let mut wal = Wal::create(&mut disk, dir(), ids, OPTS).unwrap();
 
     for index in 1..=3 {
         let entries = [entry(2, index, b"acknowledged")];
-        let state = Some(WalHardState { term: 2, vote: 0x0039_58d1_7982_0ab0, commit: index - 1 });
+        let state = Some(WalHardState { term: 2, vote, commit: index - 1 });
 
         let mut ops = Vec::new();
         wal.append(&Save { entries: &entries, state, snapshot: None, sync: true }, &mut ops);
@@ -233,6 +233,13 @@ fn wal_without_free_space() -> (MemDisk, Wal, Vec<Record>) {
         Ok(())
     })
     .unwrap();
+
+    (disk, wal, records)
+}
+
+/// Writes a WAL whose only file ends with its last record, a state of term 2 with a vote.
+fn wal_without_free_space() -> (MemDisk, Wal, Vec<Record>) {
+    let (mut disk, wal, records) = wal_with_vote(0x0039_58d1_7982_0ab0);
 
     let last = records.last().unwrap().offset;
     let header = disk.read_at(&first_file(), last, 8).unwrap();
@@ -270,6 +277,25 @@ fn damaged_frame_header_or_type_is_found_by_a_start_and_a_scrub() {
         }
     }
     assert_eq!(missed, []);
+}
+
+/// A replicated service may have IDs that are as small as its terms. With the vote as its term, the
+/// last state replaced a committed entry of the same term, and the members diverged.
+#[test]
+fn state_with_a_small_vote_is_not_read_as_an_entry() {
+    for vote in 1..=3 {
+        let (disk, wal, records) = wal_with_vote(vote);
+        let target = ScrubTarget::for_wal(&wal, wal.mark()).next().unwrap();
+
+        for record in records.iter().filter(|record| record.kind == RecordKind::State) {
+            let mut image = disk.snapshot_image();
+            assert!(image.flip_bit(&record.file, record.offset + 9, 0));
+
+            let flip = format!("vote {vote}, offset {}", record.offset);
+            assert!(Wal::open(&mut image, dir(), START, OPTS).is_err(), "{flip}");
+            assert!(target.verify(&image).is_err(), "{flip}");
+        }
+    }
 }
 
 /// Raft leaves a joint configuration with such an entry.
