@@ -18,7 +18,7 @@ spec:
           image: rust:1
           env:
             - { name: REPOSITORY, value: https://git.example.com/norn.git }
-            # A seed gives the same run only with the same commit.
+            # Replace this with a hash: a seed gives the same run only with the same commit.
             - { name: COMMIT, value: main }
             - { name: SEEDS, value: 0..80000 }
             - { name: TIER, value: core }
