@@ -1,5 +1,8 @@
 //! The gRPC gateway: calls as JSON over HTTP.
 
+use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+
 use norn_tests::http::{HttpResponse, JsonLines, exchange, exchange_with, get, post};
 use norn_tests::{Server, ServerSetup};
 use serde_json::{Value, json};
@@ -297,6 +300,31 @@ fn streams_send_one_line_per_response() {
     let mut leaders =
         JsonLines::post(&address, "/v3/election/observe", br#"{"name":"ZQ=="}"#).unwrap();
     assert_eq!(leaders.next().unwrap()["result"]["kv"]["value"], "YQ==");
+}
+
+/// The server closed the connection at the next request of the stream, although its response had
+/// not announced that. The client's next call on it failed.
+#[test]
+fn connection_is_reusable_after_a_stream_fails_during_its_upload() {
+    let server = Server::start();
+    let mut writer = TcpStream::connect(server.client_address()).unwrap();
+    let mut reader = BufReader::new(writer.try_clone().unwrap());
+
+    // A negative timeout ends the call before its first request.
+    let head = "POST /v3/lease/keepalive HTTP/1.1\r\nHost: norn\r\nGrpc-Timeout: -1S\r\n\
+                Transfer-Encoding: chunked\r\n\r\n";
+    writer.write_all(head.as_bytes()).unwrap();
+
+    let mut status_line = String::new();
+    reader.read_line(&mut status_line).unwrap();
+    assert!(status_line.starts_with("HTTP/1.1 504"), "{status_line}");
+
+    let renewals = "8\r\n{\"ID\":7}\r\n".repeat(100);
+    let next_call = "GET /version HTTP/1.1\r\nHost: norn\r\nConnection: close\r\n\r\n";
+    writer.write_all(format!("{renewals}0\r\n\r\n{next_call}").as_bytes()).unwrap();
+
+    let rest = io::read_to_string(reader).unwrap();
+    assert!(rest.contains("etcdcluster"), "{rest}");
 }
 
 fn allowed_origin(response: &HttpResponse) -> Option<&str> {
