@@ -11,6 +11,17 @@ use proptest::prelude::*;
 use crate::support::{execute_ops, file_name};
 use crate::wal_workload::{OPTS, START, Workload, dir, empty_entry, entry, first_file, fresh_disk};
 
+fn read_records(disk: &MemDisk) -> Vec<Record> {
+    let mut records = Vec::new();
+    Wal::records(disk, &dir(), &mut |record| {
+        records.push(record);
+        Ok(())
+    })
+    .unwrap();
+
+    records
+}
+
 /// Checksums do not cover a record's type, but a start refuses metadata that has become a state,
 /// and a state whose commit index falls.
 #[test]
@@ -28,13 +39,7 @@ fn scrub_finds_a_record_that_has_become_a_state() {
         execute_ops(&mut disk, &ops).unwrap();
     }
 
-    let mut records = Vec::new();
-    Wal::records(&disk, &dir(), &mut |record| {
-        records.push(record);
-        Ok(())
-    })
-    .unwrap();
-
+    let records = read_records(&disk);
     let target = ScrubTarget::for_wal(&wal, wal.mark()).next().unwrap();
     assert!(target.verify(&disk).is_ok());
 
@@ -227,13 +232,7 @@ fn wal_with_vote(vote: u64) -> (MemDisk, Wal, Vec<Record>) {
         execute_ops(&mut disk, &ops).unwrap();
     }
 
-    let mut records = Vec::new();
-    Wal::records(&disk, &dir(), &mut |record| {
-        records.push(record);
-        Ok(())
-    })
-    .unwrap();
-
+    let records = read_records(&disk);
     (disk, wal, records)
 }
 
