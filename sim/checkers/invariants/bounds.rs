@@ -19,12 +19,22 @@ pub const RESPONSE_SLACK_REAL: usize = 64;
 /// Checks the queues of a member. Call it after every turn. A member that has failed is not
 /// checked: it does nothing more, and still holds what it read when it started.
 pub fn check_limits<R: Reader>(node: &Node<R>, response_slack: usize) -> CheckResult {
+    check_limits_with_slack(node, response_slack, BYTES_SLACK)
+}
+
+/// Like [`check_limits`], for a run whose requests exceed a limit by at most `bytes_slack`.
+pub(crate) fn check_limits_with_slack<R: Reader>(
+    node: &Node<R>,
+    response_slack: usize,
+    bytes_slack: usize,
+) -> CheckResult {
     if node.has_failed() {
         return Ok(());
     }
 
-    for usage in node.resource_usage() {
-        let slack = if usage.is_bytes { BYTES_SLACK } else { response_slack };
+    // A limit of 0 selects the smallest size that works, such as a cache of one block.
+    for usage in node.resource_usage().into_iter().filter(|usage| usage.limit > 0) {
+        let slack = if usage.is_bytes { bytes_slack } else { response_slack };
         if usage.count > usage.limit.saturating_add(slack) {
             let detail = format!("{:x}: {usage:?}", node.id());
             return Err(Failure::new("Resource usage stays within its bounds.", detail));

@@ -17,6 +17,7 @@ use self::comparison::assert_same_state;
 use self::membership::RequestedChanges;
 use super::Steps;
 use super::test_cluster::{RunningNode, TestCluster};
+use crate::checkers::invariants::bounds;
 use crate::rng::Rng;
 use crate::workload::weighted_index;
 
@@ -25,6 +26,8 @@ pub(super) const TICK_MS: u64 = 100;
 const RECOVERY_TICKS_MAX: usize = 600;
 /// The strict check of a membership change counts only connections of this age.
 const STABLE_CONNECTION_MS: u64 = 5_000;
+/// What a request may take in a queue besides its body: headers, and the tombstones of its deletes.
+const REQUEST_OVERHEAD_BYTES: usize = 1 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
@@ -138,6 +141,7 @@ pub(super) struct FaultyCluster<'a> {
     /// Calls that may have any response, but must get one.
     unchecked_calls: Vec<Call>,
     cancelled_calls: BTreeSet<CallId>,
+    largest_request_bytes: usize,
     weights: Vec<u64>,
 }
 
@@ -178,6 +182,7 @@ impl<'a> FaultyCluster<'a> {
             changes: RequestedChanges::for_size(size),
             unchecked_calls: Vec::new(),
             cancelled_calls: BTreeSet::new(),
+            largest_request_bytes: 0,
             weights,
         };
 
@@ -231,6 +236,8 @@ impl<'a> FaultyCluster<'a> {
     }
 
     pub(super) fn call(&mut self, member: u64, method: Method, body: &impl prost::Message) -> Call {
+        self.largest_request_bytes = self.largest_request_bytes.max(body.encoded_len());
+
         let id = self.cluster.start_call(member, method, body);
         Call { process: self.process(member), method, id }
     }
@@ -384,6 +391,17 @@ impl<'a> FaultyCluster<'a> {
         self.restart_failed_members();
         self.follow_membership();
         self.probe_installed_snapshots();
+        self.check_limits();
+    }
+
+    /// A queue exceeds its limit by at most one request. A case has few and small requests, so the
+    /// slack of a whole cluster's run would hide a queue without any limit.
+    fn check_limits(&self) {
+        let bytes_slack = self.largest_request_bytes + REQUEST_OVERHEAD_BYTES;
+
+        for node in self.running().map(|id| self.cluster.node(id)) {
+            bounds::check_limits_with_slack(node, bounds::RESPONSE_SLACK, bytes_slack).unwrap();
+        }
     }
 
     /// Delivers messages, and completes the writes that are not slow, until neither are left.
