@@ -282,6 +282,10 @@ impl Cluster for DrivenCluster<'_> {
         }
     }
 
+    fn last_rule_us(&self) -> u64 {
+        self.state.rules.borrow().last_fired_us
+    }
+
     fn release_reader(&mut self) {
         self.state.scenario_link.take();
     }

@@ -130,6 +130,9 @@ pub(crate) trait Cluster {
     /// Begins the random faults of a run with an overlap. Their times count from now.
     fn begin_faults(&mut self);
 
+    /// The time at which a rule has last fired, or 0.
+    fn last_rule_us(&self) -> u64;
+
     fn disrupt(&mut self, node: usize, how: Disruption, for_us: u64);
 
     /// Ends a disruption early. Those of the network all end together.

@@ -104,14 +104,15 @@ pub(crate) async fn run(cluster: &mut impl Cluster, overlap: Overlap) -> CheckRe
     Ok(())
 }
 
-/// The seed's rules fire from the start. Those that disrupt every new leader may prevent
-/// convergence, which is then only checked after the faults have ended.
+/// The seed's rules fire from the start. A cluster in which they keep firing need not converge, so
+/// that is then only checked after the faults have ended.
 async fn converge_under_rules(cluster: &mut impl Cluster) -> Result<Option<usize>, Failure> {
-    let options = cluster.options();
-    let disrupts_leaders = options.leader_pause_every_us + options.election_fault_every_us > 0;
+    let from_us = cluster.now_us();
+    let result = converge(cluster).await;
 
-    match converge(cluster).await {
-        Err(_) if disrupts_leaders => Ok(None),
+    let halfway_us = from_us.midpoint(cluster.now_us());
+    match result {
+        Err(_) if cluster.last_rule_us() > halfway_us => Ok(None),
         result => result,
     }
 }

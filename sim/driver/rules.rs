@@ -30,6 +30,7 @@ type Levels = BTreeMap<usize, (u64, u64)>;
 pub(crate) struct ArmedRules {
     rules: Vec<(Rule, Levels)>,
     fired: u64,
+    pub(crate) last_fired_us: u64,
 }
 
 /// A step of a rule that has fired.
@@ -47,7 +48,7 @@ pub(crate) struct DueStep {
 impl ArmedRules {
     pub(crate) fn new(rules: Vec<Rule>) -> ArmedRules {
         let rules = rules.into_iter().map(|rule| (rule, BTreeMap::new())).collect();
-        ArmedRules { rules, fired: 0 }
+        ArmedRules { rules, ..ArmedRules::default() }
     }
 
     /// Returns the steps of the rules that a member fires. Call it after every turn.
@@ -75,6 +76,7 @@ impl ArmedRules {
 
             rule.times -= 1;
             rule.from_us = now_us + rule.interval_us;
+            self.last_fired_us = now_us;
 
             let firing = (rule.times % rule.firings.len() as u64) as usize;
             for step in &rule.firings[firing] {

@@ -317,6 +317,10 @@ impl Cluster for World {
         self.schedule_faults();
     }
 
+    fn last_rule_us(&self) -> u64 {
+        self.rules.last_fired_us
+    }
+
     fn release_reader(&mut self) {
         self.holds_readers = false;
     }
