@@ -32,8 +32,10 @@ pub(crate) fn check_limits_with_slack<R: Reader>(
         return Ok(());
     }
 
-    // A limit of 0 selects the smallest size that works, such as a cache of one block.
-    for usage in node.resource_usage().into_iter().filter(|usage| usage.limit > 0) {
+    for usage in node.resource_usage() {
+        // A limit of 0 selects the smallest size that works, such as a cache of one block.
+        let bytes_slack = if usage.limit == 0 { BYTES_SLACK } else { bytes_slack };
+
         let slack = if usage.is_bytes { bytes_slack } else { response_slack };
         if usage.count > usage.limit.saturating_add(slack) {
             let detail = format!("{:x}: {usage:?}", node.id());
