@@ -1,5 +1,6 @@
 //! Building blocks of client and peer connections: TLS, HTTP/2 streams and gRPC messages.
 
+pub(crate) mod body_drain;
 pub mod client_runtime;
 pub mod compression;
 pub mod dialer;

@@ -20,6 +20,7 @@ use crate::client_api::http::own_chunks::{AllowsOwnChunks, SharedStream};
 use crate::client_api::http::{routes, websocket};
 use crate::client_api::http2;
 use crate::config::MemberConfig;
+use crate::connections::body_drain::BodyDrain;
 use crate::connections::half_close::HalfCloseStream;
 use crate::connections::tls::{self, Acceptor, MaybeTlsStream, TlsPeerIdentity};
 use crate::connections::traffic::{ListenerKind, RemoteAddress};
@@ -330,6 +331,7 @@ async fn serve_http1(
 
     let shared = SharedStream::new(stream);
     let (stream, probes) = HalfCloseStream::new(shared.clone());
+    let (drain, draining) = BodyDrain::new();
     let service = service_fn(move |mut request: Request<Incoming>| {
         let probe = probes.begin(&request);
         add_connection_info(&mut request, remote, tls_peer.as_ref());
@@ -337,14 +339,17 @@ async fn serve_http1(
         let config = Rc::clone(&config);
         let upgrade = Rc::clone(&service_upgrade);
         let stream = shared.clone();
+        let drain = drain.clone();
         Box::pin(async move {
             let mut response = match serves {
                 ListenerKind::Peers if responder::is_request(&request) => {
                     responder::serve(&core, &config, request).await
                 }
                 ListenerKind::Peers => peer_api::serve(core, request).await,
-                ListenerKind::Metrics => routes::serve_status_endpoints(&core, &request).await,
-                _ => routes::serve_request(core, &config, request).await,
+                ListenerKind::Metrics => {
+                    routes::serve_status_endpoints(&core, &drain.attach(request)).await
+                }
+                _ => routes::serve_request(core, &config, drain.attach(request)).await,
             };
             *upgrade.borrow_mut() = response.extensions_mut().remove::<websocket::UpgradedCall>();
             drop(probe);
@@ -358,6 +363,7 @@ async fn serve_http1(
     // Errors at the end of a connection concern only its client.
     let ended = runtime::select! {
         ended = poll_fn(|cx| served.poll_without_shutdown(cx)) => ended,
+        never = draining => match never {},
         _ = stop.wait_for(|stop| *stop) => {
             std::pin::Pin::new(&mut served).graceful_shutdown();
             poll_fn(|cx| served.poll_without_shutdown(cx)).await

@@ -302,29 +302,43 @@ fn streams_send_one_line_per_response() {
     assert_eq!(leaders.next().unwrap()["result"]["kv"]["value"], "YQ==");
 }
 
-/// The server closed the connection at the next request of the stream, although its response had
-/// not announced that. The client's next call on it failed.
+/// The response does not announce that the connection closes, so the client will use it again.
 #[test]
-fn connection_is_reusable_after_a_stream_fails_during_its_upload() {
+fn connection_is_reusable_after_a_response_that_precedes_the_body() {
     let server = Server::start();
-    let mut writer = TcpStream::connect(server.client_address()).unwrap();
-    let mut reader = BufReader::new(writer.try_clone().unwrap());
+    let renewal = r#"{"ID":7}"#;
 
-    // A negative timeout ends the call before its first request.
-    let head = "POST /v3/lease/keepalive HTTP/1.1\r\nHost: norn\r\nGrpc-Timeout: -1S\r\n\
-                Transfer-Encoding: chunked\r\n\r\n";
-    writer.write_all(head.as_bytes()).unwrap();
+    // The path, further headers, the chunk that is sent before the response, and the status. A
+    // negative timeout ends the call before its first request.
+    let cases = [
+        ("/v3/lease/keepalive", "Grpc-Timeout: -1S\r\n", renewal, 504),
+        ("/v3/lease/keepalive", "", r#"{"ID":7}{"ID":[]}"#, 200),
+        ("/v3/kv/range", "Grpc-Timeout: x\r\n", renewal, 400),
+        ("/v3/kv/range", "", "}x", 400),
+        ("/v3/unknown", "", renewal, 404),
+        ("/v3alpha/kv/range", "", renewal, 404),
+        ("/version", "", renewal, 405),
+    ];
+    let chunk = |text: &str| format!("{:x}\r\n{text}\r\n", text.len());
 
-    let mut status_line = String::new();
-    reader.read_line(&mut status_line).unwrap();
-    assert!(status_line.starts_with("HTTP/1.1 504"), "{status_line}");
+    for (path, headers, first, status) in cases {
+        let mut writer = TcpStream::connect(server.client_address()).unwrap();
+        let mut reader = BufReader::new(writer.try_clone().unwrap());
 
-    let renewals = "8\r\n{\"ID\":7}\r\n".repeat(100);
-    let next_call = "GET /version HTTP/1.1\r\nHost: norn\r\nConnection: close\r\n\r\n";
-    writer.write_all(format!("{renewals}0\r\n\r\n{next_call}").as_bytes()).unwrap();
+        let head = format!("POST {path} HTTP/1.1\r\nHost: norn\r\nTransfer-Encoding: chunked\r\n");
+        writer.write_all(format!("{head}{headers}\r\n{}", chunk(first)).as_bytes()).unwrap();
 
-    let rest = io::read_to_string(reader).unwrap();
-    assert!(rest.contains("etcdcluster"), "{rest}");
+        let mut status_line = String::new();
+        reader.read_line(&mut status_line).unwrap();
+        assert!(status_line.starts_with(&format!("HTTP/1.1 {status}")), "{path}: {status_line}");
+
+        let body = chunk(renewal).repeat(100) + &chunk("");
+        let next_call = "GET /version HTTP/1.1\r\nHost: norn\r\nConnection: close\r\n\r\n";
+        writer.write_all(format!("{body}{next_call}").as_bytes()).unwrap();
+
+        let rest = io::read_to_string(reader).unwrap();
+        assert!(rest.contains("etcdcluster"), "{path} {headers}{first}: {rest}");
+    }
 }
 
 fn allowed_origin(response: &HttpResponse) -> Option<&str> {

@@ -26,9 +26,6 @@ use crate::platform::runtime::{self, run_on_helper};
 
 /// Size up to which JSON is parsed on the node's thread, which takes about 0.2 ms at most.
 const INLINE_BYTES_MAX: Knob<usize> = Knob::new(4 << 10, 16..=200);
-/// Bytes of a body that are discarded after its call has ended, as in Go's HTTP server. For more, a
-/// new connection is cheaper.
-const DISCARDED_BYTES_MAX: usize = 256 << 10;
 
 /// In a request's extensions: the transport admits the body, so the reader must not wait again.
 #[derive(Clone, Copy, Debug)]
@@ -98,14 +95,9 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
                 charge.resize(0);
             }
             if to.send(request).await.is_err() {
-                return discard(self.into_rest()).await;
+                return;
             }
         }
-    }
-
-    /// Releases the memory of the requests, and returns the body unless it has ended.
-    fn into_rest(self) -> Option<Pin<Box<B>>> {
-        (!self.has_ended).then_some(self.body)
     }
 
     async fn next_request(&mut self) -> Result<Option<Bytes>, Status> {
@@ -187,19 +179,6 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
         let (request, values) = parsed?;
         self.values = values.unwrap_or_default();
         Ok(request)
-    }
-}
-
-/// Reads the rest of a body whose call has ended. An unread body would close its connection,
-/// although the response has told the client that it can send its next request there.
-async fn discard<B: http_body::Body<Data = Bytes>>(body: Option<Pin<Box<B>>>) {
-    let Some(mut body) = body else { return };
-
-    let mut discarded = 0;
-    while discarded <= DISCARDED_BYTES_MAX
-        && let Some(Ok(frame)) = body.frame().await
-    {
-        discarded += frame.data_ref().map_or(0, Bytes::len);
     }
 }
 

@@ -20,6 +20,7 @@ use crate::admission::connection_limiter::ConnectionLimiter;
 use crate::client_api::grpc::streams::decode;
 use crate::client_api::grpc::{has_grpc_content_type, is_grpc, route};
 use crate::client_api::http2;
+use crate::connections::body_drain::BodyDrain;
 use crate::connections::compression::{Compression, FromHeaders as _};
 use crate::connections::grpc_client::UpstreamCall;
 use crate::connections::grpc_deadline::Deadline;
@@ -105,7 +106,9 @@ async fn serve_connection(
     }
 
     let served = async {
+        let (drain, draining) = BodyDrain::new();
         let service = service_fn(|request: Request<Incoming>| {
+            let request = drain.attach(request);
             let proxy = Rc::clone(&proxy);
             async move { Ok::<_, Infallible>(http_endpoints::serve(&proxy, &request).await) }
         });
@@ -114,8 +117,11 @@ async fn serve_connection(
         builder.title_case_headers(true);
         // Probes may close their sending side. No page is a stream that a disconnect must end.
         builder.half_close(true);
-        // Errors at the end of a connection concern only its client.
-        let _ = Box::pin(builder.serve_connection(TokioIo::new(stream), service)).await;
+        select! {
+            // Errors at the end of a connection concern only its client.
+            _ = Box::pin(builder.serve_connection(TokioIo::new(stream), service)) => {}
+            never = draining => match never {},
+        }
     };
     flush.run_until_stalled(served, WRITE_STALL_TIMEOUT).await;
 }
