@@ -5,7 +5,7 @@ use std::fmt;
 use std::ops::Deref;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use norn_client::method::Method;
+use norn_client::method::{AUTHENTICATE, Method};
 use norn_client::{Code, Endpoints, Error, Options, Status};
 use norn_command::exit::{self, CommandError, CommandResult};
 use norn_command::flags::CommandLine;
@@ -94,6 +94,22 @@ impl Config {
     /// Whether endpoints without a scheme use TLS.
     pub(crate) fn prefers_tls(&self) -> bool {
         !self.tls.is_empty() || !self.insecure_transport
+    }
+
+    /// Logs a failure as etcd's client does. Only this line has the reason for a timeout.
+    fn log_failed_call(&self, path: &str, status: &Status) {
+        let first = &self.endpoints[0];
+        let bare = first.split_once("://").map_or(first.as_str(), |(_, rest)| rest);
+        let host = bare.rsplit_once('@').map_or(bare, |(_user_info, host)| host);
+        let target = format!("etcd-endpoints://{self:p}/{host}");
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        eprintln!(
+            "{{\"level\":\"warn\",\"ts\":\"{}\",\"logger\":\"etcd-client\",\"caller\":\"ctl/connect.rs:{}\",\"msg\":\"retrying of unary invoker failed\",\"target\":{},\"method\":\"{path}\",\"attempt\":0,\"error\":{}}}",
+            go::timestamp(now),
+            line!(),
+            log_string(&target),
+            log_string(&status.to_string()),
+        );
     }
 
     /// The options of a client with these settings.
@@ -238,9 +254,14 @@ impl Client {
     pub async fn with_endpoints(config: &Config, endpoints: Vec<String>) -> CommandResult<Self> {
         let config = Config { endpoints, ..config.clone() };
         let options = config.options();
-        Self::connect(config, options).await.map_err(|error| match error {
+
+        Self::connect(config.clone(), options).await.map_err(|error| match error {
             Error::Setup(_) => CommandError::new(exit::BAD_CONNECTION, error),
-            _ => CallFailure::from(error).exit(exit::BAD_CONNECTION),
+            _ => {
+                let failure = CallFailure::from(error);
+                config.log_failed_call(AUTHENTICATE.path(), &failure.0);
+                failure.exit(exit::BAD_CONNECTION)
+            }
         })
     }
 
@@ -278,24 +299,9 @@ impl Client {
     {
         self.client.call(method, request).await.map_err(|error| {
             let failure = CallFailure::from(error);
-            self.log_failed_call(method.path(), &failure.0);
+            self.config.log_failed_call(method.path(), &failure.0);
             failure
         })
-    }
-
-    fn log_failed_call(&self, path: &str, status: &Status) {
-        let first = &self.config.endpoints[0];
-        let bare = first.split_once("://").map_or(first.as_str(), |(_, rest)| rest);
-        let host = bare.rsplit_once('@').map_or(bare, |(_user_info, host)| host);
-        let target = format!("etcd-endpoints://{self:p}/{host}");
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        eprintln!(
-            "{{\"level\":\"warn\",\"ts\":\"{}\",\"logger\":\"etcd-client\",\"caller\":\"ctl/connect.rs:{}\",\"msg\":\"retrying of unary invoker failed\",\"target\":{},\"method\":\"{path}\",\"attempt\":0,\"error\":{}}}",
-            go::timestamp(now),
-            line!(),
-            log_string(&target),
-            log_string(&status.to_string()),
-        );
     }
 
     /// Sends a GET to the first endpoint, within the command timeout.

@@ -61,6 +61,19 @@ fn unresponsive_endpoint_is_skipped() {
 }
 
 #[test]
+fn login_that_times_out_logs_its_cause() {
+    let dir = tempfile::tempdir().unwrap();
+    let endpoints = [format!("unix://{}", dir.path().join("missing").display())];
+
+    let flags = ["--user=root:secret", "--dial-timeout=1s", "--command-timeout=1s"];
+    let stderr = run(nornctl(&endpoints).args(flags).args(["get", "a"]), TIMEOUT).stderr;
+
+    let line = stderr.lines().find(|line| line.contains("/etcdserverpb.Auth/Authenticate"));
+    let names_cause = |line: &str| line.to_lowercase().contains("no such file");
+    assert!(line.is_some_and(names_cause), "{stderr}");
+}
+
+#[test]
 fn a_lock_outlives_a_restart_of_the_server() {
     let mut server = Server::start();
     let endpoints = [server.client_url()];
