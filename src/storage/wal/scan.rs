@@ -209,8 +209,11 @@ struct TypeCheck {
 impl TypeCheck {
     /// Whether the next record has the content and the position of its type.
     fn accepts(&mut self, record: &Record) -> bool {
-        // The metadata is the second record of every segment, after the checksum.
+        // Every segment begins with a checksum and the metadata.
         self.record_count += 1;
+        if self.record_count == 1 && record.kind != RecordKind::Crc {
+            return false;
+        }
         if (record.kind == RecordKind::Metadata) != (self.record_count == 2) {
             return false;
         }

@@ -278,6 +278,20 @@ fn damaged_frame_header_or_type_is_found_by_a_start_and_a_scrub() {
     assert_eq!(missed, []);
 }
 
+#[test]
+fn scrub_finds_a_damaged_type_in_the_head_of_a_segment() {
+    let (disk, wal, records) = wal_without_free_space();
+    let target = ScrubTarget::for_wal(&wal, wal.mark()).next().unwrap();
+
+    for record in &records[..2] {
+        for bit in 0..8 {
+            let image = disk.snapshot_image();
+            assert!(image.flip_bit(&record.file, record.offset + 9, bit));
+            assert!(target.verify(&image).is_err(), "bit {bit} of {:?}", record.kind);
+        }
+    }
+}
+
 /// A replicated service may have IDs that are as small as its terms. With the vote as its term, the
 /// last state replaced a committed entry of the same term, and the members diverged.
 #[test]
