@@ -129,6 +129,12 @@ impl Exports {
     /// Queues an export for a member to which raft sends a snapshot. The member gets the state as
     /// of the start of its export. Returns `false` if raft must try again later.
     pub(crate) fn enqueue_for_member(&mut self, now: Time, message: Message) -> bool {
+        // The end of an earlier transfer makes raft ask again. Both exports would have one state.
+        self.queue.retain(|next| match &next.recipient {
+            Recipient::Member(earlier) => earlier.to != message.to,
+            Recipient::Client(_) => true,
+        });
+
         let has_capacity = self.queue.len() < QUEUE_MAX
             && now >= self.backoff_until
             && !self.pauses.is_backing_off(message.to, now);
@@ -430,4 +436,22 @@ fn reject(turn: &mut Turn, request: Request, reason: String) -> Option<NodeId> {
 
 fn remove_file(work: &mut WriteQueues, file: &FileName) {
     work.next_bulk.add(DiskOp::Remove { file: file.clone() }, BulkPart::Other);
+}
+
+#[cfg(test)]
+mod tests {
+    use norn_raft::MessageKind;
+
+    use super::*;
+
+    #[test]
+    fn member_has_at_most_one_queued_export() {
+        let mut exports = Exports::default();
+
+        for member in [2, 3, 2, 2] {
+            let message = Message::new(MessageKind::Snap, NodeId(member));
+            assert!(exports.enqueue_for_member(Time::default(), message));
+        }
+        assert_eq!(exports.len(), 2);
+    }
 }
