@@ -408,10 +408,11 @@ impl<R: DiskRead> RevisionLog<R> {
             Some(started) => started,
             None => {
                 // A collected segment begins with version 0 of its `.live` file. The segment has no
-                // batches, so its chain value is 0 as well.
+                // batches, so its chain value stays that of its header.
                 let name = run.target.live_file(&self.dir, 0);
                 let mut file = sealed::SealedWriter::create(name, ops);
-                file.write(segment::live_head(run.target, 0, run.bytes, 0, run.slots.len()), ops);
+                let head = segment::live_head(run.target, 0, run.bytes, self.salt, run.slots.len());
+                file.write(head, ops);
                 (file, 0)
             }
         };
@@ -447,7 +448,7 @@ impl<R: DiskRead> RevisionLog<R> {
         let low = first_source.expect("sources stay").low;
 
         self.next_uid += 1;
-        let mut segment = Segment::new(&self.dir, run.target, self.next_uid, low, 0);
+        let mut segment = Segment::new(&self.dir, run.target, self.next_uid, low, self.salt);
         segment.set_slots(std::mem::take(&mut run.slots));
         segment.bytes = run.bytes;
         segment.written = run.bytes;

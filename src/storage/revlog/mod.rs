@@ -73,8 +73,9 @@
 //! | 24 | n | body |
 //!
 //! Body of `.live`: u64 first, u64 last, u32 generation, u32 version, u64 covered (the bytes of the
-//! segment that it describes), u32 chain there, u32 count; then per live record, in order, u32 main
-//! (high half), u32 main (low half), u32 sub, u32 offset, u32 length with tombstone in bit 31.
+//! segment that it describes), u32 chain there (of a collected segment: the salt, or 0), u32 count;
+//! then per live record, in order, u32 main (high half), u32 main (low half), u32 sub, u32 offset,
+//! u32 length with tombstone in bit 31.
 //!
 //! Body of `checkpoint`: u64 applied index, u64 term, i64 last main, i64 last sub, u64 dead-record
 //! count, u64 segment and u64 offset of the position, u32 chain there, u32 segments, u32 table

@@ -99,7 +99,7 @@ pub(super) struct Segment {
     /// Length with all emitted writes, and length with the completed ones only.
     pub(super) bytes: u64,
     pub(super) written: u64,
-    /// Chain value at `bytes`, for appended segments.
+    /// Chain value at `bytes`. A collected segment has the log's salt instead.
     pub(super) chain: u32,
     /// Last revision before this segment: all revisions here are above it.
     pub(super) low: (i64, i64),
@@ -328,6 +328,7 @@ impl Segment {
         if name != self.name
             || found_version != version
             || body.len() != count as usize * SLOT_BYTES
+            || self.is_foreign_salt(chain)
         {
             return None;
         }
@@ -351,6 +352,12 @@ impl Segment {
         self.live_version = version;
         self.live_version_emitted = version;
         Some(())
+    }
+
+    /// Whether a `.live` file with this chain value was written for a collected segment of another
+    /// log. Older versions wrote 0, in that file or in the segment's header.
+    fn is_foreign_salt(&self, chain: u32) -> bool {
+        self.name.generation > 0 && chain != 0 && self.chain != 0 && chain != self.chain
     }
 }
 

@@ -9,7 +9,7 @@ use norn_storage::revlog::{
 use norn_storage::{BatchId, Disk, DiskBatch, DiskOp, DiskQueue, DiskRead, MemDisk};
 use proptest::prelude::*;
 
-use crate::revlog_workload::{Workload, dir, fresh_disk, open, save_index, scan, tables};
+use crate::revlog_workload::{OPTS, Workload, dir, fresh_disk, open, save_index, scan, tables};
 use crate::support::{Rng, execute_ops, file_name};
 
 #[test]
@@ -243,6 +243,35 @@ fn missing_file_error_names_the_file() {
             }
         }
     }
+}
+
+/// Such a file may list other records as live, and every one of them has a valid checksum.
+#[test]
+fn live_file_of_another_logs_collected_segment_is_refused() {
+    let [mut own, other] = [1, 2].map(|salt| {
+        let mut disk = fresh_disk();
+        let reader = disk.clone();
+        RevisionLog::create(&mut disk, reader, dir(), OPTS, salt).unwrap();
+
+        let mut workload = Workload::new(disk, Rng(8)).unwrap();
+        for _ in 0..300 {
+            workload.step().unwrap();
+        }
+        workload.checkpoint().unwrap();
+        workload.disk.snapshot_image()
+    });
+    assert!(open(&mut own.snapshot_image()).is_ok());
+
+    // A segment that was never collected has the generation 0.
+    let is_collected = |name: &String| name.ends_with(".live") && !name.contains("-00000000.");
+    for name in other.list(&dir()).unwrap().into_iter().filter(is_collected) {
+        let file = dir().join(&name);
+        let data = other.read_at(&file, 0, usize::MAX).unwrap();
+        execute_ops(&mut own, &[DiskOp::Write { file, offset: 0, data }]).unwrap();
+    }
+
+    let error = open(&mut own).err().expect("the files are refused");
+    assert!(error.to_string().contains("about another segment"), "{error}");
 }
 
 #[test]
