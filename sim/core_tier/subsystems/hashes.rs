@@ -48,11 +48,12 @@ impl Hashes {
         });
     }
 
-    /// Runs a healed cluster until every call has ended.
+    /// Runs a healed cluster until every call has ended. A member computes one hash after the
+    /// other, with one step per tick, so each call has its own timeout.
     pub(super) fn finish(&mut self, faulty: &mut FaultyCluster) {
-        faulty.run_until("a response to every hash call", |faulty| {
-            self.pending.iter().all(|pending| faulty.has_ended(pending.call))
-        });
+        for pending in &self.pending {
+            faulty.run_until("a response to a hash call", |faulty| faulty.has_ended(pending.call));
+        }
         self.collect_responses(faulty);
     }
 }
