@@ -26,6 +26,8 @@ pub(super) struct Monitor {
     /// `wal_bytes` in the last turn in which the member had applied its whole log. Every entry
     /// after a later snapshot was written since then.
     wal_bytes_when_applied: Option<u64>,
+    /// The member's last entry after its first turn. It serves none up to there from its WAL.
+    last_at_start: Option<Index>,
     /// The last entry that the member had trimmed from its memory before this turn.
     trimmed: Index,
     /// By term: the first entry of that term that was the applied index after a turn.
@@ -91,6 +93,7 @@ impl Monitor {
     /// still have the entries after the first.
     pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
         let raft = turn.node.raft();
+        self.last_at_start.get_or_insert(raft.last_index());
         self.catch_ups.retain(|_, catch_up| raft.is_leader() && catch_up.term == raft.term());
 
         if raft.is_leader() {
@@ -160,6 +163,7 @@ impl Monitor {
             if progress.matched >= self.trimmed {
                 self.catch_ups.remove(&id.0);
             } else if progress.state == ProgressState::Snapshot
+                && Some(progress.pending_snapshot) >= self.last_at_start
                 && let Some(wal_start) = self.wal_bytes_when_applied
             {
                 let catch_up = CatchUp { term: raft.term(), wal_start, transfers: 0 };
