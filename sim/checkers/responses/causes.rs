@@ -62,9 +62,10 @@ impl ResponseCheck {
         let is_local = consistency(request) == Consistency::Local && exchange.path == Path::Node;
         match error {
             // As in etcd, raft drops a membership change while another is uncommitted.
-            Error::Timeout | Error::DeadlineExceeded => {
-                call.missed_deadline().or_else(|| self.overload(call))
-            }
+            Error::Timeout | Error::DeadlineExceeded => call
+                .missed_deadline()
+                .or_else(|| self.overload(call))
+                .or_else(|| self.dropped_read(call)),
             Error::TimeoutWaitAppliedIndex
             | Error::TimeoutDueToLeaderFail
             | Error::TimeoutDueToConnectionLost
@@ -239,6 +240,15 @@ impl ResponseCheck {
         let recent = self.requests_sent_us.iter().rev().take_while(|sent_us| **sent_us >= since_us);
 
         allow(Allowance::FullQueue, recent.count() > self.deployment.queued_proposals_max?)
+    }
+
+    /// Whether the leader may have dropped a read's round, because it keeps fewer rounds than the
+    /// members request at once. The retry can come after a short request timeout.
+    fn dropped_read(&self, call: &Call<'_>) -> Option<Allowance> {
+        let is_read = consistency(&call.exchange.request) == Consistency::Linearizable;
+        let members = &call.model.state(call.model.applied).tables.members;
+
+        allow(Allowance::FullQueue, is_read && members.len() > self.deployment.read_rounds_max?)
     }
 
     /// Whether another membership change was sent so recently that it may still be in progress.

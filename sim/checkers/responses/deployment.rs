@@ -13,6 +13,8 @@ pub(crate) struct Deployment {
     pub request_limits: BTreeSet<usize>,
     /// The smallest limit on queued proposals that a member has had.
     pub queued_proposals_max: Option<usize>,
+    /// The smallest limit on waiting rounds of reads that a member has had.
+    pub read_rounds_max: Option<usize>,
     pub election_ms_max: u64,
     pub token_ttl_us: u64,
     pub drift_ppm: u64,
@@ -82,6 +84,9 @@ impl Deployment {
 
         let limit = config.limits.held_proposals;
         self.queued_proposals_max = Some(self.queued_proposals_max.unwrap_or(limit).min(limit));
+
+        let limit = config.limits.reads;
+        self.read_rounds_max = Some(self.read_rounds_max.unwrap_or(limit).min(limit));
     }
 
     /// The most that a member's clock may advance in a real duration, unless it jumps. Members
