@@ -69,6 +69,11 @@ impl Log {
     }
 
     pub(crate) fn entry(&self, index: Index) -> Option<&Entry> {
+        // The storage keeps what a snapshot or a conflict has replaced until that is durable.
+        if !(self.first_index()..=self.last_index()).contains(&index) {
+            return None;
+        }
+
         self.unstable.entry(index).or_else(|| self.storage.entry(index))
     }
 

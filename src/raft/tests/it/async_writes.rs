@@ -1,7 +1,7 @@
 //! Asynchronous storage writes, which can be overtaken by writes that replace them.
 
 use crate::sim::{Sim, base_config, id};
-use norn_raft::{Config, Entry, Index, Message, MessageKind, Term};
+use norn_raft::{Config, Entry, Index, Message, MessageKind, Snapshot, Term};
 
 fn follower() -> Sim {
     Sim::with_voters(5, Config { async_storage_writes: true, ..base_config() })
@@ -94,4 +94,27 @@ fn entries_are_not_applied_before_they_are_stored_locally() {
     sim.step_append_thread(3);
     sim.process_ready(3);
     assert_eq!(sim.host(3).apply_work.len(), 1);
+}
+
+#[test]
+fn entries_before_a_pending_snapshot_are_not_returned() {
+    let mut sim = follower();
+    append(&mut sim, 1, 2, (1, 1), &[2, 2, 2]);
+    sim.step_append_thread(3);
+    assert!(sim.raw(3).entry(Index(2)).is_some());
+
+    // The snapshot is of another history, and ends among the stored entries.
+    let conf_state = sim.raw(3).storage().snapshot().unwrap().conf_state.clone();
+    let snapshot = Snapshot { index: Index(3), term: Term(3), conf_state, ..Snapshot::default() };
+    let message = Message {
+        from: id(2),
+        term: Term(3),
+        snapshot: Some(Box::new(snapshot)),
+        ..Message::new(MessageKind::Snap, id(3))
+    };
+    sim.raw(3).step(message).unwrap();
+
+    for index in 2..=4 {
+        assert_eq!(sim.raw(3).entry(Index(index)), None, "entry {index}");
+    }
 }
