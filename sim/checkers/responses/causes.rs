@@ -122,7 +122,7 @@ impl ResponseCheck {
             Request::Range(_) | Request::Txn(_) if self.has_installed_snapshot(call) => {
                 Some(Allowance::InstalledSnapshot)
             }
-            Request::Range(_) => {
+            Request::Range(_) | Request::Txn(_) => {
                 let states = call.model.table_changes(first.index);
                 let mut alarms = states.flat_map(|state| &state.tables.alarms);
                 let had_alarm = alarms.any(|(kind, _)| *kind == i32::from(pb::AlarmType::Nospace));
