@@ -361,7 +361,7 @@ impl<'a> FaultyCluster<'a> {
                 self.paused.extend(self.cluster.nodes.remove_entry(&member));
             }
             Step::Pause => self.resume(),
-            Step::Crash | Step::FailDisk if self.damaged.contains(&member) => {}
+            Step::Crash | Step::FailDisk | Step::FillDisk if self.damaged.contains(&member) => {}
             Step::Crash => self.crash(member),
             Step::SlowDisk => self.slow_down_disk(member),
             Step::FillDisk => self.fill_disk(member),
