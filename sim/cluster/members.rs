@@ -140,7 +140,11 @@ pub(super) fn on_exit(state: &Rc<State>, rng: &mut Rng, host: usize, how: Proces
 
     // Any other exit needs a cause. A joining member exits when it cannot reach the others.
     let is_joining = host >= state.options.nodes && !members[host].was_open;
-    let is_disk_full = world::disk_of(host).is_limited();
+    // The disk may have space again before a member that stops for lack of it has exited.
+    let is_out_of_space =
+        |line: &String| line.contains("\"fatal\"") && line.contains("no space left");
+    let is_disk_full =
+        world::disk_of(host).is_limited() || members[host].log.iter().any(is_out_of_space);
     let has_misfit = State::now_us() < state.misfit_until_us.get();
     let may_end = members[host].may_end
         || members[host].is_rotten
