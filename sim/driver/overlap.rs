@@ -74,9 +74,10 @@ pub(crate) async fn run(cluster: &mut impl Cluster, overlap: Overlap) -> CheckRe
         _ => *rng.pick(&[leader, others[0]]),
     };
 
-    // The others may remember the old address of the member that will need a snapshot.
-    if cluster.options().setting.moves_members {
-        let moved = if subject == leader { follower } else { subject };
+    // The others may remember the old address of the member that will need a snapshot. One that has
+    // joined stays, because a second request to add its old address may still be in flight.
+    let moved = if subject == leader { follower } else { subject };
+    if cluster.options().setting.moves_members && moved < cluster.options().nodes {
         cluster.change_address(moved).await;
         converge_under_rules(cluster).await?;
     }
