@@ -29,12 +29,13 @@ const PREFIX: &str = "covered ";
 const OVERLAPS_MIN: usize = 95;
 
 /// Errors that no client of the cluster tier gets, with the reason.
-const NEVER_RETURNED: [(&str, &str); 5] = [
+const NEVER_RETURNED: [(&str, &str); 6] = [
     ("BadPasswordHash", "as in etcd, such a request fails with NoPasswordUser"),
     ("InvalidClientApiVersion", "only a client whose metadata is not UTF-8 gets it"),
     ("MemberExists", "the ID of a new member comes from its URLs and the time"),
     ("NoInflightDowngrade", "a server reports every cancellation as a success"),
     ("NotCapable", "every simulated cluster has a known version"),
+    ("ProposalDropped", "a member queues a proposal until its raft has a leader and room for it"),
 ];
 /// Errors that only the core tier must return.
 const OF_NODES: [(&str, &str); 2] = [
