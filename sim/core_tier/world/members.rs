@@ -628,7 +628,7 @@ fn export_error(outputs: &TurnOutputs, parts: &[(FileName, ExportPart)]) -> Opti
     });
 
     of_replies.chain(of_parts).find_map(|error| match error {
-        Error::Storage(reason) => Some(reason.clone()),
+        Error::Storage(reason) if !error.is_key_limit() => Some(reason.clone()),
         _ => None,
     })
 }
