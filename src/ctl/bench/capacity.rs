@@ -42,7 +42,16 @@ pub(crate) fn measure(
     })
 }
 
-fn search(mut is_served: impl FnMut(u64) -> Result<bool, BenchError>) -> Result<u64, BenchError> {
+fn search(mut try_size: impl FnMut(u64) -> Result<bool, BenchError>) -> Result<u64, BenchError> {
+    // On a fast machine, the objects of a size can exceed the quota before its load begins.
+    let mut is_served = |nodes| match try_size(nodes) {
+        Err(BenchError::Call(failure)) if failure.is_quota_exceeded() => {
+            eprintln!("  {nodes} Kubernetes nodes: {failure}");
+            Ok(false)
+        }
+        result => result,
+    };
+
     let mut served = 0;
     let mut failed = u64::MAX;
     let mut nodes = FIRST_NODES;
@@ -72,6 +81,7 @@ fn search(mut is_served: impl FnMut(u64) -> Result<bool, BenchError>) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::status::CallFailure;
 
     #[test]
     fn search_ends_slightly_below_the_limit() {
@@ -79,5 +89,18 @@ mod tests {
             let found = search(|nodes| Ok(nodes <= limit)).unwrap();
             assert!((limit * 83 / 100..=limit).contains(&found), "{found} of {limit}");
         }
+    }
+
+    #[test]
+    fn only_an_exceeded_quota_lets_the_search_continue_after_an_error() {
+        let search_with_error_above = |limit, message: &str| {
+            let failure = CallFailure::new(message.to_owned());
+            search(|nodes| if nodes <= limit { Ok(true) } else { Err(failure.clone().into()) })
+        };
+
+        let no_space = "ResourceExhausted: etcdserver: mvcc: database space exceeded";
+        assert_eq!(search_with_error_above(256_000, no_space).unwrap(), 256_000);
+
+        assert!(search_with_error_above(256_000, "Unavailable: etcdserver: no leader").is_err());
     }
 }
