@@ -5,7 +5,7 @@
 //! norn-chaos --server /path/to/nornd --profile heavy --faults 12
 //! ```
 //!
-//! Each seed draws a [`schedule`] of one of the [`profiles`]. [`execute`] runs it on a cluster
+//! Each seed draws a [`schedule`] of one of the [`profiles`]. [`mod@execute`] runs it on a cluster
 //! ([`members`]) under load ([`clients`]), and ends with the [`check`] of every member's history.
 //! With `--etcd`, the schedule also runs on etcd at the same time, so that both meet the same load
 //! of the machine, and the [`verdict`] compares the two runs.
