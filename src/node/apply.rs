@@ -8,7 +8,7 @@ use norn_storage::revlog::Table;
 use crate::auth::{Access, Caller};
 use crate::backend::BackendError;
 use crate::calls::Proposals;
-use crate::calls::quota::check_quota_at_apply;
+use crate::calls::quota::raise_alarm_if_over_quota;
 use crate::command::cost::{put_cost, txn_cost};
 use crate::encoding::convert;
 use crate::large_reads::{Layout, PairsKind};
@@ -62,8 +62,7 @@ pub(crate) fn put<R: Reader>(
     let request = convert::put_request(message);
     state.check_put(caller, &request)?;
 
-    // A put that exceeds the quota is applied all the same, and only its response is an error.
-    let quota = check_quota_at_apply(turn, state, proposals, put_cost(message));
+    raise_alarm_if_over_quota(turn, state, proposals, put_cost(message));
     let lessor = &state.lessor;
     request.check_state::<BackendError>(&state.store, &|id| lessor.contains(id))?;
 
@@ -75,7 +74,6 @@ pub(crate) fn put<R: Reader>(
     turn.counters.add(&OpCounts::put(&request));
     record_changes(state, watchers, &changes)?;
 
-    quota?;
     let head = convert::put_reply(&state.header_at(result.revision), &result);
     Ok(Response::flat(head, PairsKind::Put, reads))
 }
@@ -109,7 +107,7 @@ pub(crate) fn delete<R: Reader>(
 }
 
 /// Applies a transaction. `reads` decides whether and when the key-value pairs of its response are
-/// read. A transaction over the quota is applied, and then returns an error.
+/// read.
 pub(crate) fn txn<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
@@ -122,7 +120,7 @@ pub(crate) fn txn<R: Reader>(
     let request = convert::txn_request(message)?;
     state.check_txn(caller, &request)?;
 
-    let quota = check_quota_at_apply(turn, state, proposals, txn_cost(message));
+    raise_alarm_if_over_quota(turn, state, proposals, txn_cost(message));
     let State { store, backend, lessor, .. } = state;
     let (result, changes) =
         request.apply_with(store, backend, &|id| lessor.contains(id), &mut reads)?;
@@ -131,7 +129,6 @@ pub(crate) fn txn<R: Reader>(
     turn.counters.add(&OpCounts::txn(&request, &result));
     record_changes(state, watchers, &changes)?;
 
-    quota?;
     let header = state.header_at(result.revision);
     let scans = reads.into_scans();
     if scans.is_empty() {

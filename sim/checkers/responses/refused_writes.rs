@@ -15,7 +15,8 @@ use crate::event_log::history::{CheckResult, Failure};
 use crate::workload::rpc::Request;
 
 /// The errors which promise that a request has had no effect, and will have none.
-const REFUSALS: [Error; 5] = [
+const REFUSALS: [Error; 6] = [
+    Error::NoSpace,
     Error::TooManyRequests,
     Error::TimeoutWaitAppliedIndex,
     Error::RequestTooLarge,

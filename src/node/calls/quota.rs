@@ -18,19 +18,22 @@ const UNUSED_BYTES_MAX: u64 = 1 << 20;
 /// The data may grow to this many times the quota while a compaction is removing some of it.
 const OVERSHOOT_FACTOR: u64 = 2;
 
-/// Like [`check_quota`], for the entry that is being applied. The request is executed in any case,
-/// and only its caller gets the error: members differ in size, but must not differ in content.
+/// Raises the NOSPACE alarm if the entry that is being applied exceeds the quota. The request is
+/// executed in any case, because members differ in size, but must not differ in content. So its
+/// caller gets no error, which would claim that it has had no effect.
 ///
 /// A replay is not checked. The quota may have changed since, and a store that is being rebuilt
 /// holds history that compactions have not removed yet.
-pub(crate) fn check_quota_at_apply<R: Reader>(
+pub(crate) fn raise_alarm_if_over_quota<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
     proposals: &mut Proposals,
     cost: u64,
-) -> Result<(), Error> {
+) {
     let is_replay = state.applied <= state.replay_until;
-    if is_replay { Ok(()) } else { check_quota(turn, state, proposals, cost) }
+    if !is_replay && !fits_quota(turn, state, cost) {
+        raise_no_space(turn, state, proposals, state.id, AlarmCause { is_disk_full: false });
+    }
 }
 
 /// Rejects a request that exceeds the quota, and raises the NOSPACE alarm.
@@ -40,7 +43,7 @@ pub(crate) fn check_quota<R: Reader>(
     proposals: &mut Proposals,
     cost: u64,
 ) -> Result<(), Error> {
-    if cost == 0 || fits_quota(turn, state, cost) {
+    if fits_quota(turn, state, cost) {
         return Ok(());
     }
 
@@ -69,7 +72,8 @@ pub(crate) fn is_overshoot_half_used<R: Reader>(turn: &Turn, state: &State<R>) -
 fn fits_quota<R: Reader>(turn: &Turn, state: &State<R>, cost: u64) -> bool {
     let Some(quota) = turn.config.quota() else { return true };
     let log = &state.backend.log;
-    log.size_on_disk() + cost < quota
+    cost == 0
+        || log.size_on_disk() + cost < quota
         || !is_quota_used_up(turn, state, cost)
         || (state.store.is_compacting()
             && log.size_in_use() + cost < quota.saturating_mul(OVERSHOOT_FACTOR))

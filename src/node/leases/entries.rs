@@ -9,7 +9,7 @@ use prost::Message;
 use crate::apply::record_changes;
 use crate::backend::Backend;
 use crate::calls::Proposals;
-use crate::calls::quota::check_quota_at_apply;
+use crate::calls::quota::raise_alarm_if_over_quota;
 use crate::command::cost::LEASE_COST;
 use crate::encoding::convert;
 use crate::encoding::wire::Writer;
@@ -22,14 +22,14 @@ use crate::turn::counters::OpCounts;
 use crate::watch::watchers::Watchers;
 use crate::{Error, Reader};
 
-/// Creates and stores a lease. A grant over the quota is applied, and then returns an error.
+/// Creates and stores a lease.
 pub(crate) fn grant<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
     proposals: &mut Proposals,
     request: &pb::LeaseGrantRequest,
 ) -> Result<Bytes, Error> {
-    let quota = check_quota_at_apply(turn, state, proposals, LEASE_COST);
+    raise_alarm_if_over_quota(turn, state, proposals, LEASE_COST);
     if request.id == 0 {
         return Err(Error::LeaseNotFound);
     }
@@ -47,7 +47,6 @@ pub(crate) fn grant<R: Reader>(
     // the same value, so the requested TTL is stored. The remaining TTL of 0 means no checkpoint.
     store_lease(&mut state.backend, LeaseId(request.id), request.ttl, 0);
 
-    quota?;
     let mut writer = Writer::default();
     writer.header(&state.header());
     writer.int(2, request.id);

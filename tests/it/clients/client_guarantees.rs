@@ -56,7 +56,7 @@ async fn lock_dropped_during_an_outage_is_released_afterwards() {
 }
 
 #[tokio::test]
-async fn write_that_is_stored_at_the_quota_may_have_happened() {
+async fn write_that_is_refused_at_the_quota_is_not_stored() {
     let (_server, client) =
         start(ServerSetup::single_member().flag("--quota-backend-bytes=2000000"));
     for round in 0.. {
@@ -66,7 +66,7 @@ async fn write_that_is_stored_at_the_quota_may_have_happened() {
         for (key, result) in keys.iter().zip(&results) {
             let Err(error) = result else { continue };
             assert_eq!(error.etcd_error(), Some(EtcdError::NoSpace));
-            assert!(error.may_have_happened() || client.get(key).await.unwrap().is_none());
+            assert!(client.get(key).await.unwrap().is_none());
         }
         if results.iter().any(Result::is_err) {
             break;

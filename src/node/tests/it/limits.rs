@@ -468,7 +468,7 @@ fn defragmentation_does_not_wait_for_later_compactions() {
 
 /// Both requests were admitted while there was space for one.
 #[test]
-fn write_over_quota_at_apply_is_applied_but_returns_no_space() {
+fn write_over_quota_at_apply_succeeds_and_raises_the_alarm() {
     const QUOTA: u64 = 60_000;
     let mut world = TestCluster::new(1, |config| config.quota_bytes = QUOTA as i64);
     let id = world.run_until_serving();
@@ -480,8 +480,7 @@ fn write_over_quota_at_apply_is_applied_but_returns_no_space() {
     world.disks[&id].defer(false);
 
     let _: pb::PutResponse = world.wait_for_response(id, first).unwrap();
-    let over = world.wait_for_response::<pb::PutResponse>(id, second);
-    assert_eq!(over.unwrap_err(), Error::NoSpace);
+    let _: pb::PutResponse = world.wait_for_response(id, second).unwrap();
 
     assert_eq!(world.get(id, "second"), Some(value), "members of other sizes have it, too");
     world.run(100);
