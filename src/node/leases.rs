@@ -2,3 +2,4 @@
 
 pub(crate) mod calls;
 pub(crate) mod entries;
+pub(crate) mod reused_ids;

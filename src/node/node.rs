@@ -26,6 +26,7 @@ use crate::calls::{Calls, EndedCall, bind_to_term, can_append, watches};
 use crate::input::{NodeEvent, NodeInput, NodeOutput};
 use crate::large_reads::LargeReads;
 use crate::leases::calls::Leases;
+use crate::leases::reused_ids;
 use crate::log::Log;
 use crate::log::writes::{BulkPart, WriteOutcome};
 use crate::members::Member;
@@ -392,6 +393,7 @@ impl<R: Reader> Node<R> {
         }
 
         if liveness.can_propose(&log.raft) {
+            reused_ids::withdraw_before_regrants(&mut calls.proposals, &log.raft, state.applied);
             calls.proposals.flush(turn, &mut log.raft);
             membership.changes.flush(turn, &mut log.raft);
         }

@@ -65,6 +65,8 @@ pub(crate) struct Proposals {
     /// Request ids and encoded requests to submit to raft as one batch at the end of the turn.
     /// Without a leader they stay queued.
     held: Vec<(u64, Bytes)>,
+    /// Whether an internal proposal was queued since `held` was last submitted as a whole.
+    has_held_internal: bool,
     /// No pending proposal was submitted before this term. `None` if none was submitted.
     oldest_term: Option<Term>,
     /// Total size of all [`Proposal::retained`].
@@ -104,6 +106,16 @@ impl Proposals {
         self.held.len()
     }
 
+    /// The encoded requests that are queued, in the order in which they will be submitted.
+    pub(crate) fn queued(&self) -> impl Iterator<Item = &Bytes> {
+        self.held.iter().map(|(_, data)| data)
+    }
+
+    /// Whether a queued proposal may be internal.
+    pub(crate) fn has_queued_internal(&self) -> bool {
+        self.has_held_internal
+    }
+
     /// Removes a proposal that was applied or has failed.
     pub(crate) fn take(&mut self, id: u64) -> Option<Proposal> {
         let proposal = self.pending.remove(&id)?;
@@ -131,6 +143,10 @@ impl Proposals {
 
     /// Removes the queued internal proposals whose command satisfies `predicate`.
     pub(crate) fn remove_queued_internal(&mut self, predicate: impl Fn(&Command) -> bool) {
+        if !self.has_held_internal {
+            return;
+        }
+
         let pending = &mut self.pending;
         self.held.retain(|(id, data)| {
             let is_internal = pending.get(id).is_some_and(|proposal| proposal.call_id.is_none());
@@ -219,6 +235,7 @@ impl Proposals {
         let is_physical = false;
         let proposal = Proposal::new(None, turn.now, is_physical);
         self.enqueue(turn, id, data.into(), proposal);
+        self.has_held_internal = true;
         id
     }
 
@@ -285,6 +302,7 @@ impl Proposals {
         }
 
         self.held.extend(rest);
+        self.has_held_internal &= !self.held.is_empty();
     }
 
     /// Notes that a proposal was submitted in `term`, and keeps its request for a retry.

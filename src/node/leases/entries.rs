@@ -15,6 +15,7 @@ use crate::encoding::convert;
 use crate::encoding::wire::Writer;
 use crate::ids::LeaseId;
 use crate::leases::calls::{Leases, keep_alive_reply};
+use crate::leases::reused_ids;
 use crate::state::State;
 use crate::state::lessor::TTL_MAX;
 use crate::turn::Turn;
@@ -40,6 +41,9 @@ pub(crate) fn grant<R: Reader>(
         sometimes!("a lease grant names an ID that exists");
         return Err(Error::LeaseExists);
     }
+
+    // What is still queued for this ID was meant for an earlier lease.
+    reused_ids::withdraw(proposals, request.id);
 
     let ttl = state.lessor.grant(request.id, request.ttl, turn.now);
     turn.counters.lease_granted(ttl);

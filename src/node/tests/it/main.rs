@@ -18,6 +18,7 @@ mod old_contract;
 mod repair;
 mod replacement;
 mod replay;
+mod reused_lease_ids;
 mod single;
 mod snapshot_records;
 mod takeover;
