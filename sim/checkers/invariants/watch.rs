@@ -92,11 +92,13 @@ pub(crate) fn check_with_compactions(
                 problem,
             );
         }
-        last_header = now;
 
+        // The creation names the current revision, and the history that follows names earlier ones.
         if response.created {
             continue;
         }
+        last_header = now;
+
         if response.events.is_empty() && !response.canceled && now < delivered.max(start - 1) {
             let problem =
                 format!("progress at {now}, delivered up to {delivered}, start revision {start}");
@@ -160,6 +162,10 @@ pub(crate) fn check_with_compactions(
                 "A progress notification follows all events up to its revision.",
                 problem,
             );
+        }
+        if undelivered.is_some_and(|kv| kv.mod_revision <= now) || now < delivered {
+            let problem = format!("revision {now} with {delivered}, undelivered: {undelivered:?}");
+            return violated("A watch can resume after the revision of any response.", problem);
         }
     }
 

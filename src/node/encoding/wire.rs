@@ -6,7 +6,7 @@ use norn_words::put_varint;
 pub(crate) use norn_words::varint_len;
 
 /// The header of every reply: cluster, member, revision and term.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 pub struct Header {
     pub cluster_id: u64,
     pub member_id: u64,

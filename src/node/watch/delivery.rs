@@ -119,7 +119,7 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
 
         // The events are one large revision, which is read from history instead.
         if found.len() > CATCH_UP_RECORDS_MAX.get() && self.is_one_revision() {
-            self.stream(to, main_at(0));
+            self.stream(to, main_at(0), None);
             return Ok(None);
         }
 
@@ -188,8 +188,9 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
             && self.encoded.is_empty()
             && !waits_for_prefetch
         {
-            self.stream(to, main);
-            return Ok(rest.iter().map(|i| self.main_at(*i)).find(|other| *other > main));
+            let unsent = rest.iter().map(|i| self.main_at(*i)).find(|other| *other > main);
+            self.stream(to, main, unsent);
+            return Ok(unsent);
         }
 
         let Target { id, watcher, responses, outbox } = to;
@@ -198,7 +199,9 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
             watcher.had_events = true;
         }
         self.sent_events += self.encoded.len() as u64;
-        self.encoder.encode_fragments(watch_id, watcher.fragment, &self.encoded, |response| {
+
+        let encoder = self.encoder.before(unsent);
+        encoder.encode_fragments(watch_id, watcher.fragment, &self.encoded, |response| {
             self.sent_bytes += response.len();
             responses.send_ordered(id, response, outbox);
         });
@@ -235,13 +238,14 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
         Ok(None)
     }
 
-    /// Queues a revision to be read from history.
-    fn stream(&self, to: Target<'_>, main: i64) {
+    /// Queues the revision `main` to be read from history. `unsent` is the next revision of this
+    /// batch that the watcher lacks.
+    fn stream(&self, to: Target<'_>, main: i64, unsent: Option<i64>) {
         let Target { id: (stream, watch_id), watcher, responses, outbox } = to;
         let (store, _) = self.source;
 
         let with_previous = watcher.prev_kv && has_previous_state(store, main);
-        let encoder = self.encoder.clone();
+        let encoder = self.encoder.before(unsent).into_owned();
         let filter = watcher.filter.clone();
         let streamed =
             StreamedResponse::new(encoder, filter, with_previous, watcher.fragment, main);

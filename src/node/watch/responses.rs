@@ -1,5 +1,7 @@
 //! Encoding of `WatchResponse`s.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 
 use crate::encoding::wire::{Header, Writer, field_bytes, varint_len};
@@ -23,6 +25,8 @@ pub(super) fn encode_response(header: &Header, id: i64, rest: impl FnOnce(&mut W
 /// Encodes event responses for many watchers. The shared header is encoded once.
 #[derive(Clone, Debug, norn_words::Codec)]
 pub(super) struct EventResponseEncoder {
+    header: Header,
+    /// `header`, encoded.
     head: Bytes,
     /// Encoded size at which a response is fragmented, if its watcher requested that.
     fragment_bytes: usize,
@@ -32,7 +36,16 @@ impl EventResponseEncoder {
     pub(super) fn new(header: &Header, fragment_bytes: usize) -> EventResponseEncoder {
         let mut writer = Writer::default();
         writer.header(header);
-        EventResponseEncoder { head: writer.finish(), fragment_bytes }
+        EventResponseEncoder { header: *header, head: writer.finish(), fragment_bytes }
+    }
+
+    /// The encoder for a response after which its watcher still lacks the revision `unsent`. Some
+    /// clients resume after the header's revision, so it must be an earlier one.
+    pub(super) fn before(&self, unsent: Option<i64>) -> Cow<'_, EventResponseEncoder> {
+        let Some(unsent) = unsent else { return Cow::Borrowed(self) };
+
+        let header = Header { revision: unsent - 1, ..self.header };
+        Cow::Owned(EventResponseEncoder::new(&header, self.fragment_bytes))
     }
 
     /// The total length of events at which a response is fragmented. `u64::MAX`, which is never

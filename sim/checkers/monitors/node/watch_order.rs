@@ -22,6 +22,8 @@ pub(super) struct Monitor {
 struct Stream {
     continues_fragment: bool,
     watchers: BTreeMap<i64, Watcher>,
+    /// The revision at which each watcher was created.
+    created_at: BTreeMap<i64, i64>,
 }
 
 struct Watcher {
@@ -42,6 +44,7 @@ impl Monitor {
         let stream = self.streams.entry(id).or_default();
         if response.created || response.canceled {
             stream.watchers.remove(&response.watch_id);
+            stream.created_at.insert(response.watch_id, header_revision(response));
         }
 
         let is_continued = std::mem::replace(&mut stream.continues_fragment, response.fragment);
@@ -59,8 +62,9 @@ impl Monitor {
                 Some(format!("watch {watch} lacked {first} when one at {ahead} was fed"));
         }
 
-        // Events that are older than the header come from history.
-        if first < header_revision(response) {
+        // Events that are older than the header, or than their watcher, come from history.
+        let created_at = stream.created_at.get(&response.watch_id);
+        if first < header_revision(response) || created_at.is_some_and(|at| first <= *at) {
             for watcher in stream.watchers.values_mut() {
                 if first - watcher.delivered <= FAR_BEHIND {
                     watcher.passed_at = watcher.passed_at.max(before.delivered);

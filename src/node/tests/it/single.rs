@@ -745,3 +745,33 @@ fn a_node_that_cannot_read_its_disk_stops() {
     let call_id = world.start_call(id, Method::Range, &request);
     assert!(!world.nodes[&id].outputs.replies.contains_key(&call_id));
 }
+
+/// Some clients resume after the revision in the header of the last response.
+#[test]
+fn header_of_a_replayed_event_is_before_the_next_event() {
+    let mut world = TestCluster::new(1, |_| {});
+    let id = world.run_until_serving();
+    for _ in 0..3 {
+        world.put(id, "watched", "v");
+        for _ in 0..1_100 {
+            world.start_call(id, Method::Put, &put_request("other", "v"));
+        }
+        world.run(100);
+    }
+
+    let stream = StreamId(1);
+    world.input(id, NodeInput::WatchOpen { stream, credentials: Credentials::None });
+    world.input(id, NodeInput::WatchRequest { stream, body: watch_request("watched", "", 1) });
+    world.run(1_000);
+
+    let mut resumed_after = 0;
+    let mut event_count = 0;
+    for response in world.take_watch_responses(id).iter().filter(|response| !response.created) {
+        for event in &response.events {
+            assert!(event.kv.as_ref().unwrap().mod_revision > resumed_after, "{response:?}");
+            event_count += 1;
+        }
+        resumed_after = response.header.unwrap().revision;
+    }
+    assert_eq!(event_count, 3);
+}

@@ -221,7 +221,9 @@ impl Watchers {
             return Ok(());
         }
 
-        let mut delivery = self.delivery(events, header, (store, values));
+        // The watchers may lack events after this step, so its responses name no later revision.
+        let header = Header { revision: upto, ..*header };
+        let mut delivery = self.delivery(events, &header, (store, values));
         let is_replay = upto < current;
         delivery.keep_if_large(by_key);
 

@@ -252,7 +252,9 @@ impl SharedWatches {
                 Some(response) => {
                     *previous = None;
                     let revision = response.header.unwrap_or_default().revision;
-                    if response.events.last().is_none_or(|last| event_revision(last) >= revision) {
+                    let is_newest =
+                        |last| event_revision(last) >= revision.max(watch.header.revision);
+                    if response.events.last().is_none_or(is_newest) {
                         shared.is_synced.set(true);
                     }
 

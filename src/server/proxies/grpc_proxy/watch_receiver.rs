@@ -36,7 +36,8 @@ pub(crate) struct WatchReceiver {
     out: ReceiverOutput,
     /// Next revision that the client needs. Older events are skipped.
     next: Cell<i64>,
-    /// The last header sent to the client. After a failover, the new member may lag behind it.
+    /// The last header, with the highest revision that the client has seen. After a failover, the
+    /// new member may lag behind it.
     last_header: Cell<ResponseHeader>,
     wants_prev_kv: bool,
     wants_progress: bool,
@@ -76,7 +77,7 @@ impl WatchReceiver {
             is_paused: Cell::new(false),
             is_ended: Cell::new(false),
         };
-        receiver.send(WatchResponse { created: true, ..WatchResponse::default() });
+        receiver.send(watch.header, WatchResponse { created: true, ..WatchResponse::default() });
         receiver
     }
 
@@ -111,7 +112,11 @@ impl WatchReceiver {
             let events = wanted.map(own_copy).collect();
             for batch in event_batches::split(events, self.wants_fragments) {
                 let EventBatch { events, is_fragment: fragment } = batch;
-                self.send(WatchResponse { header, events, fragment, ..WatchResponse::default() });
+
+                // Some clients resume after the header's revision, so it is that of the last event.
+                let revision = events.last().map_or(0, event_revision);
+                let header = ResponseHeader { revision, ..header.unwrap_or_default() };
+                self.send(header, WatchResponse { events, fragment, ..WatchResponse::default() });
             }
         }
 
@@ -151,18 +156,15 @@ impl WatchReceiver {
             && revision >= self.last_header.get().revision
             && !self.out.responses.is_full()
         {
-            self.send(WatchResponse { header, ..WatchResponse::default() });
+            self.send(header.unwrap_or_default(), WatchResponse::default());
         }
     }
 
-    /// Sends a response, keeping the header revision monotonic.
-    fn send(&self, mut response: WatchResponse) {
-        let last = self.last_header.get();
-        let header = response.header.get_or_insert(last);
-        header.revision = header.revision.max(last.revision);
-        self.last_header.set(*header);
+    fn send(&self, header: ResponseHeader, response: WatchResponse) {
+        let revision = header.revision.max(self.last_header.get().revision);
+        self.last_header.set(ResponseHeader { revision, ..header });
 
-        response.watch_id = self.id;
+        let response = WatchResponse { header: Some(header), watch_id: self.id, ..response };
         self.out.responses.push(&response.encode_to_vec());
     }
 
