@@ -5,12 +5,16 @@
 //! user and the auth revision at that time. Permissions are checked when the entry is applied.
 
 mod apply;
+mod interval_tree;
+mod permission_order;
 mod permissions;
 mod request;
 mod store;
 mod tokens;
 
 use std::sync::Arc;
+
+use bytes::Bytes;
 
 pub(crate) use apply::log_line;
 pub use request::{AuthCall, AuthRequest};
@@ -42,6 +46,27 @@ pub(crate) struct Caller {
     pub(crate) name: String,
     /// The auth revision at which this caller was authenticated. 0 if it was not.
     pub(crate) revision: u64,
+}
+
+/// What a client has proved. It outlives the client's token, and ends when the user is deleted or
+/// gets another password.
+#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
+pub(crate) struct Login {
+    pub(crate) name: String,
+    /// The hash of the user's password at that time. `None` if the proof was a certificate.
+    password: Option<Bytes>,
+}
+
+impl Login {
+    /// The login of credentials that hold whenever their user exists.
+    pub(crate) fn without_password(credentials: &Credentials) -> Option<Login> {
+        let name = match credentials {
+            Credentials::Name(name) => name.to_string(),
+            Credentials::Server => ROOT.to_owned(),
+            Credentials::None | Credentials::Token(_) | Credentials::Signed { .. } => return None,
+        };
+        Some(Login { name, password: None })
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

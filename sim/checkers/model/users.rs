@@ -71,7 +71,7 @@ impl AuthModel {
             .filter_map(|role| self.roles.get(role))
             .flatten()
             .filter(|permission| {
-                [kind, permission::Type::Readwrite].contains(&permission.perm_type())
+                [kind, permission::Type::Readwrite].map(i32::from).contains(&permission.perm_type)
             })
             .collect();
 

@@ -77,6 +77,31 @@ impl AuthStore {
     }
 }
 
+impl AuthRequest {
+    /// Whether a user may have less access after this request. A grant can narrow a permission.
+    pub(crate) fn may_revoke_access(&self) -> bool {
+        match self {
+            AuthRequest::Enable(_)
+            | AuthRequest::UserDelete(_)
+            | AuthRequest::UserChangePassword(_)
+            | AuthRequest::UserRevokeRole(_)
+            | AuthRequest::RoleDelete(_)
+            | AuthRequest::RoleGrantPermission(_)
+            | AuthRequest::RoleRevokePermission(_) => true,
+            AuthRequest::Disable(_)
+            | AuthRequest::Status(_)
+            | AuthRequest::Authenticate(_)
+            | AuthRequest::UserAdd(_)
+            | AuthRequest::UserGrantRole(_)
+            | AuthRequest::UserGet(_)
+            | AuthRequest::UserList(_)
+            | AuthRequest::RoleAdd(_)
+            | AuthRequest::RoleList(_)
+            | AuthRequest::RoleGet(_) => false,
+        }
+    }
+}
+
 /// Returns etcd's log message and fields for a change, never with a password. `None` for read-only
 /// requests.
 pub(crate) fn log_line(

@@ -1,97 +1,56 @@
-//! The keys that a user may read and write: the permissions of all its roles, merged into disjoint
-//! ranges.
+//! The keys that a user may read and write: the permissions of all its roles.
 
-use bytes::Bytes;
 use norn_mvcc::KeyRange;
 use norn_proto::authpb::{Permission, permission};
 
 use super::Access;
-
-/// A key range: inclusive start and exclusive end. `None` means unbounded.
-type Span = (Bytes, Option<Bytes>);
+use super::interval_tree::{Interval, IntervalTree};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct MergedPermissions {
-    read: Vec<Span>,
-    write: Vec<Span>,
+pub(super) struct UserPermissions {
+    read: IntervalTree,
+    write: IntervalTree,
 }
 
-impl MergedPermissions {
-    pub(super) fn new<'a>(permissions: impl Iterator<Item = &'a Permission>) -> MergedPermissions {
-        let mut read = Vec::new();
-        let mut write = Vec::new();
+impl UserPermissions {
+    /// `permissions` must come in the order of the user's roles, which shapes the trees.
+    pub(super) fn new<'a>(permissions: impl Iterator<Item = &'a Permission>) -> UserPermissions {
+        let mut granted = UserPermissions::default();
 
         for permission in permissions {
-            let span = span(&KeyRange::new(permission.key.clone(), permission.range_end.clone()));
-            let kind = permission.perm_type();
+            // A client can store any number as the type. An unknown one grants nothing.
+            let Ok(kind) = permission::Type::try_from(permission.perm_type) else { continue };
+            let range = KeyRange::new(permission.key.clone(), permission.range_end.clone());
+
             if kind != permission::Type::Write {
-                read.push(span.clone());
+                granted.read.insert(Interval::new(&range));
             }
             if kind != permission::Type::Read {
-                write.push(span);
+                granted.write.insert(Interval::new(&range));
             }
         }
 
-        MergedPermissions { read: merge_spans(read), write: merge_spans(write) }
+        granted
     }
 
     /// Whether the user has this access to all keys of the range.
     pub(super) fn allows(&self, access: Access, range: &KeyRange) -> bool {
-        let spans = match access {
+        let granted = match access {
             Access::Read => &self.read,
             Access::Write => &self.write,
         };
-        let (start, end) = span(range);
+        let wanted = Interval::new(range);
 
-        // Spans are disjoint and not adjacent, so a range is granted only if a single span contains
-        // it.
-        let before = spans.partition_point(|(from, _)| *from <= start);
-        let Some((_, to)) = spans[..before].last() else { return false };
-        match (to, end) {
-            (None, _) => true,
-            (Some(_), None) => false,
-            (Some(to), Some(end)) => start < *to && end <= *to,
+        match range {
+            KeyRange::Key(_) => granted.overlaps(&wanted),
+            KeyRange::Between(..) | KeyRange::From(_) => granted.covers(&wanted),
         }
     }
-}
-
-fn span(range: &KeyRange) -> Span {
-    match range {
-        KeyRange::Key(key) => {
-            // Appending a zero byte gives the smallest key after `key`.
-            let next = [&key[..], &[0]].concat();
-            (key.clone(), Some(next.into()))
-        }
-        KeyRange::Between(start, end) => (start.clone(), Some(end.clone())),
-        KeyRange::From(start) => (start.clone(), None),
-    }
-}
-
-/// Sorts the spans, and joins those that overlap or are adjacent.
-fn merge_spans(mut spans: Vec<Span>) -> Vec<Span> {
-    spans.sort();
-    let mut merged: Vec<Span> = Vec::new();
-
-    for (from, to) in spans {
-        match merged.last_mut() {
-            // An unbounded span contains all later ones.
-            Some((_, None)) => break,
-            Some((_, Some(end))) if from <= *end => match to {
-                Some(to) => *end = to.max(std::mem::take(end)),
-                None => merged.last_mut().expect("matched above").1 = None,
-            },
-            _ => merged.push((from, to)),
-        }
-    }
-
-    let are_apart =
-        |(_, end): &Span, (next_start, _): &Span| end.as_ref().is_some_and(|end| end < next_start);
-    assert!(merged.is_sorted_by(are_apart), "spans touch: {merged:?}");
-    merged
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use proptest::prelude::*;
 
     use super::*;
@@ -113,7 +72,7 @@ mod tests {
             permission(Write, "x", "\0"),
             permission(Read, "k", ""),
         ];
-        let granted = MergedPermissions::new(all.iter());
+        let granted = UserPermissions::new(all.iter());
         let has = |access, key, end| granted.allows(access, &KeyRange::new(bytes(key), bytes(end)));
 
         assert!(has(Access::Read, "b", "e"), "spans two permissions");
@@ -125,12 +84,21 @@ mod tests {
         assert!(!has(Access::Write, "w", "\0"));
     }
 
+    #[test]
+    fn permission_of_an_unknown_type_grants_nothing() {
+        let unknown = Permission { perm_type: 7, key: bytes("a"), range_end: bytes("") };
+        let granted = UserPermissions::new([&unknown].into_iter());
+
+        assert!(!granted.allows(Access::Read, &KeyRange::Key(bytes("a"))));
+        assert!(!granted.allows(Access::Write, &KeyRange::Key(bytes("a"))));
+    }
+
     proptest! {
         /// With single-letter keys, checking a range agrees with checking each of its keys.
         #[test]
         fn a_range_is_granted_if_each_of_its_keys_is(
-            given in prop::collection::vec((0u8..12, 1u8..6), 0..6),
-            start in 0u8..12,
+            given in prop::collection::vec((0u8..40, 1u8..6), 0..24),
+            start in 0u8..40,
             len in 1u8..8,
         ) {
             let letter = |offset: u8| Bytes::copy_from_slice(&[b'a' + offset]);
@@ -143,7 +111,7 @@ mod tests {
                 })
                 .collect();
 
-            let granted = MergedPermissions::new(permissions.iter());
+            let granted = UserPermissions::new(permissions.iter());
             let naive =
                 |offset: u8| given.iter().any(|(from, len)| (*from..from + len).contains(&offset));
             let range = KeyRange::Between(letter(start), letter(start + len));

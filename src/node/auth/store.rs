@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
+use base64::alphabet;
+use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
 use norn_mvcc::KeyRange;
 use norn_proto::authpb::{Permission, Role, User, UserAddOptions, permission};
@@ -12,9 +13,10 @@ use norn_raft::Index;
 use norn_storage::revlog::Table;
 use prost::Message;
 
-use super::permissions::MergedPermissions;
+use super::permission_order;
+use super::permissions::UserPermissions;
 use super::tokens::SimpleTokens;
-use super::{Access, Caller, ROOT};
+use super::{Access, Caller, Login, ROOT};
 use crate::{Error, Time};
 
 const ENABLED: &[u8] = b"authEnabled";
@@ -36,7 +38,7 @@ pub(crate) struct AuthStore {
     roles: BTreeMap<String, Role>,
     tokens: SimpleTokens,
     /// Cached permissions of users that made a request since the last change.
-    permission_cache: BTreeMap<String, MergedPermissions>,
+    permission_cache: BTreeMap<String, UserPermissions>,
     /// Changed rows that are still to be stored.
     rows: Vec<RowChange>,
 }
@@ -115,7 +117,7 @@ impl AuthStore {
             let held = users.get(name).into_iter().flat_map(|user| &user.roles);
             let permissions =
                 held.filter_map(|role| roles.get(role)).flat_map(|role| &role.key_permission);
-            if *cached != MergedPermissions::new(permissions) {
+            if *cached != UserPermissions::new(permissions) {
                 add(format!("user {name}, stale permissions"), format!("{cached:?}"));
             }
         }
@@ -147,6 +149,23 @@ impl AuthStore {
             (Some(new), Some(old)) => new.password == old.password,
             _ => false,
         });
+    }
+
+    /// The login of a caller who has just shown a valid token.
+    pub(crate) fn password_login(&self, caller: &Caller) -> Option<Login> {
+        let user = self.users.get(&caller.name)?;
+        Some(Login { name: caller.name.clone(), password: Some(user.password.clone()) })
+    }
+
+    /// The caller that `login` stands for now. `None` if its password is no longer the user's.
+    pub(crate) fn renew_login(&self, login: &Login) -> Option<Caller> {
+        if let Some(password) = &login.password
+            && *password != self.users.get(&login.name)?.password
+        {
+            return None;
+        }
+
+        Some(Caller { name: login.name.clone(), revision: self.revision })
     }
 
     pub(crate) fn tokens(&self) -> &SimpleTokens {
@@ -201,7 +220,7 @@ impl AuthStore {
 
         let granted = self.permission_cache.entry(caller.name.clone()).or_insert_with(|| {
             let roles = user.roles.iter().filter_map(|role| self.roles.get(role));
-            MergedPermissions::new(roles.flat_map(|role| &role.key_permission))
+            UserPermissions::new(roles.flat_map(|role| &role.key_permission))
         });
         if granted.allows(access, range) { Ok(()) } else { Err(Error::PermissionDenied) }
     }
@@ -449,8 +468,7 @@ impl AuthStore {
                 // Copy the keys: slices would keep the buffer of the whole entry batch alive.
                 let key = Bytes::copy_from_slice(key);
                 let range_end = Bytes::copy_from_slice(end);
-                permissions.push(Permission { key, range_end, ..permission });
-                permissions.sort_by(|left, right| left.key.cmp(&right.key));
+                permission_order::insert(permissions, Permission { key, range_end, ..permission });
             }
         }
 
@@ -515,5 +533,11 @@ fn has_no_password(user: &User) -> bool {
 /// Decodes a password hash from its form in the log. The member that received the request computed
 /// the hash. The error is etcd's, although its message does not fit.
 fn decode_password_hash(encoded: &str) -> Result<Bytes, Error> {
-    BASE64_STANDARD.decode(encoded).map(Bytes::from).map_err(|_| Error::NoPasswordUser)
+    // A client may send a hash of its own. Go ignores line breaks in it, and unused bits at its end.
+    const LIKE_GO: GeneralPurposeConfig =
+        GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true);
+    const BASE64: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, LIKE_GO);
+
+    let hash = BASE64.decode(encoded.replace(['\r', '\n'], ""));
+    hash.map(Bytes::from).map_err(|_| Error::NoPasswordUser)
 }

@@ -5,7 +5,7 @@ use norn_proto::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use prost::Message;
 
-use crate::auth::Credentials;
+use crate::auth::Access;
 use crate::ids::StreamId;
 use crate::log::writes::WriteQueues;
 use crate::state::State;
@@ -32,8 +32,7 @@ pub(crate) fn handle_watch_request<R: Reader>(
 
     match request.request_union {
         Some(RequestUnion::CreateRequest(create)) => {
-            let credentials = watchers.stream_credentials(stream);
-            let permission = check_watch_permission(turn, state, credentials, &create);
+            let permission = check_watch_permission(turn, state, watchers, stream, &create);
             watchers.create(stream, &create, permission.err(), &header);
         }
         Some(RequestUnion::CancelRequest(cancel)) => {
@@ -44,18 +43,23 @@ pub(crate) fn handle_watch_request<R: Reader>(
     }
 }
 
-/// Checks that the stream's user may read the watched range. With authentication on, `credentials`
-/// replace those of the turn.
+/// Checks that the stream's user may read the watched range, and records who that is. With
+/// authentication on, the stream's credentials replace those of the turn.
 fn check_watch_permission<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
-    credentials: Credentials,
+    watchers: &mut Watchers,
+    stream: StreamId,
     request: &pb::WatchCreateRequest,
 ) -> Result<(), Error> {
     if !state.auth.is_enabled() {
         return Ok(());
     }
 
-    turn.credentials = credentials;
-    state.check_range(turn, &watched_range(request))
+    turn.credentials = watchers.stream_credentials(stream);
+    let caller = state.caller(turn)?;
+    state.auth.check_keys(&caller, Access::Read, &watched_range(request))?;
+
+    watchers.record_login(stream, || state.auth.password_login(&caller));
+    Ok(())
 }

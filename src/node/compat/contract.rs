@@ -200,7 +200,7 @@ impl WatchPart {
                 [&[PREVIEW][..], &length.to_be_bytes(), bytes].concat()
             }
             WatchPart::Next(bytes) => [&[NEXT][..], bytes].concat(),
-            WatchPart::Abort => vec![ABORT],
+            WatchPart::Abort | WatchPart::LoginRevoked => vec![ABORT],
         }
         .into()
     }

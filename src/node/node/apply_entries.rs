@@ -320,6 +320,11 @@ impl<R: Reader> Node<R> {
                 }
                 state.store_auth_changes();
 
+                if request.may_revoke_access() {
+                    let header = state.header();
+                    watchers.end_revoked(&mut state.auth, &header);
+                }
+
                 Ok(reply)
             }
             Command::ClusterVersionSet(request) => {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
 
 use super::Node;
-use crate::auth::{AuthRequest, Credentials};
+use crate::auth::{Access, AuthRequest, Credentials};
 use crate::calls::{keys, responses, status};
 use crate::command::Command;
 use crate::encoding::convert::{self, decode};
@@ -248,7 +248,14 @@ impl<R: Reader> Node<R> {
                 let may_wait = true;
                 leases::renew(turn, &log.raft, state, liveness, proposals, id, may_wait)
             }
-            ReadKind::LeaseTimeToLive { id, keys } => leases::time_left(turn, state, id, keys),
+            ReadKind::LeaseTimeToLive { id, keys } => {
+                // The lease may have got other keys while the call waited.
+                if keys {
+                    let caller = state.caller(turn)?;
+                    state.check_lease(&caller, Access::Read, id)?;
+                }
+                leases::time_left(turn, state, id, keys)
+            }
             ReadKind::LeaseTimeToLiveApplied { id, keys } => {
                 Ok(Dispatch::ReadIndex(ReadKind::LeaseTimeToLive { id, keys }))
             }

@@ -58,6 +58,9 @@ impl<R: Reader> Node<R> {
         membership.serve_clients(turn, state);
 
         self.watchers.reset();
+        let header = state.header();
+        self.watchers.end_revoked(&mut state.auth, &header);
+
         log.work.recreate_identity();
         turn.emit(NodeEvent::MembersChanged);
 

@@ -23,7 +23,7 @@ impl WatchOutput {
                 | WatchPart::Preview { bytes, .. }
                 | WatchPart::Next(bytes),
             ) => bytes,
-            WatchOutput::Part(WatchPart::Abort) => &[],
+            WatchOutput::Part(WatchPart::Abort | WatchPart::LoginRevoked) => &[],
         }
     }
 }
@@ -48,6 +48,9 @@ pub enum WatchPart {
         length: u64,
         bytes: Bytes,
     },
+    /// The client must log in before it watches on: authentication was enabled, or its user was
+    /// deleted or has another password. The host ends the stream as after `Abort`.
+    LoginRevoked,
 }
 
 /// Joins the parts of one stream into whole responses.
@@ -70,7 +73,7 @@ impl WatchAssembler {
                 self.bytes.extend_from_slice(&bytes);
             }
             WatchPart::Next(bytes) => self.bytes.extend_from_slice(&bytes),
-            WatchPart::Abort => {
+            WatchPart::Abort | WatchPart::LoginRevoked => {
                 *self = WatchAssembler::default();
                 return None;
             }

@@ -16,7 +16,7 @@ use super::part::WatchOutput;
 use super::replay::{ReplayPacer, quantum_bytes};
 use super::rounds::Rounds;
 use crate::Time;
-use crate::auth::Credentials;
+use crate::auth::{Credentials, Login};
 use crate::ids::StreamId;
 
 /// Size of the pool, in multiples of [`WatchLimits::bytes_in_flight`].
@@ -68,6 +68,8 @@ impl Watcher {
 #[derive(Debug, norn_words::Codec)]
 pub(super) struct WatchStream {
     pub(super) credentials: Credentials,
+    /// Who the client has proved to be. A token proves that when it creates a watcher.
+    pub(super) login: Option<Login>,
     pub(super) watchers: BTreeMap<i64, Watcher>,
     /// Sum of [`Watcher::bytes`].
     pub(super) watcher_bytes: usize,

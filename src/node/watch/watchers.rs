@@ -10,9 +10,11 @@
 //!
 //! - Events come in order of revision, none twice, and none is left out.
 //! - All events of a revision come in one response, unless it is fragmented.
-//! - A progress response at revision R comes only after all events up to R.
+//! - No event is sent once the user may not read it.
+//! - After a response with events or with progress at revision R, no event up to R is missing.
 
 mod feed;
+mod revocation;
 mod whole_responses;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +26,7 @@ use norn_proto::etcdserverpb as pb;
 use norn_words::{Codec, DecodeError, Image};
 
 use super::part::WatchOutput;
-use crate::auth::Credentials;
+use crate::auth::{Credentials, Login};
 use crate::encoding::wire::Header;
 use crate::ids::StreamId;
 use crate::watch::by_key::WatcherIndex;
@@ -174,6 +176,7 @@ impl Watchers {
         let interval_ms = self.progress_interval_ms + self.progress_interval_ms * spread / 10_000;
 
         let fresh = WatchStream {
+            login: Login::without_password(&credentials),
             credentials,
             watchers: BTreeMap::new(),
             watcher_bytes: 0,
@@ -369,6 +372,10 @@ impl Watchers {
 
     /// Removes a watcher with its queued responses, and confirms that. An unknown id is ignored.
     pub fn cancel(&mut self, stream: StreamId, id: i64, header: &Header) {
+        self.cancel_because(stream, id, header, "");
+    }
+
+    fn cancel_because(&mut self, stream: StreamId, id: i64, header: &Header, reason: &str) {
         let Some(state) = self.streams.get_mut(&stream) else { return };
         let Some(watcher) = state.watchers.remove(&id) else { return };
 
@@ -377,8 +384,11 @@ impl Watchers {
             state.synced_count -= 1;
         }
 
-        // Field 4 is `canceled`.
-        let response = encode_response(header, id, |writer| writer.bool(4, true));
+        let response = encode_response(header, id, |writer| {
+            // The fields are `canceled` and `cancel_reason`.
+            writer.bool(4, true);
+            writer.bytes(6, reason.as_bytes());
+        });
         state.responses.end_watcher((stream, id), response, &mut self.outbox);
         self.remove_from_indexes(&watcher, (stream, id));
     }
@@ -513,8 +523,7 @@ fn cancel_reason(
     if request.start_revision < 0 {
         Some("etcdserver: mvcc: required revision has been compacted".to_owned())
     } else if let Some(error) = refused {
-        // Go's gRPC prints errors in this form.
-        Some(format!("rpc error: code = {:?} desc = {error}", error.code()))
+        Some(grpc_error_text(&error))
     } else if range.is_empty() {
         Some("mvcc: watcher range is empty".to_owned())
     } else if is_id_taken {
@@ -522,6 +531,11 @@ fn cancel_reason(
     } else {
         None
     }
+}
+
+/// An error as Go's gRPC prints it.
+fn grpc_error_text(error: &Error) -> String {
+    format!("rpc error: code = {:?} desc = {error}", error.code())
 }
 
 /// The keys that a request watches. An empty key means the smallest possible key.

@@ -245,6 +245,10 @@ pub(super) fn failure(part: &WatchPart) -> Option<Status> {
             let text = "etcdserver: the rest of a watch response was compacted before it was read";
             Some(Status::new(Code::Unavailable, text))
         }
+        WatchPart::LoginRevoked => {
+            let text = "etcdserver: authentication has changed, so log in and watch again";
+            Some(Status::new(Code::Unavailable, text))
+        }
         WatchPart::First { length, .. } | WatchPart::Preview { length, .. }
             if *length > i32::MAX as u64 =>
         {

@@ -11,7 +11,7 @@ use crate::world::{TestCluster, bytes, put_request, watch_request};
 /// The hash "secret", base64-encoded as in requests.
 const HASH: &str = "c2VjcmV0";
 
-fn add_user(world: &mut TestCluster, id: u64, name: &str) -> Result<(), Error> {
+pub(crate) fn add_user(world: &mut TestCluster, id: u64, name: &str) -> Result<(), Error> {
     let name = name.to_owned();
     let hashed_password = HASH.to_owned();
     let request = pb::AuthUserAddRequest { name, hashed_password, ..Default::default() };
@@ -20,14 +20,19 @@ fn add_user(world: &mut TestCluster, id: u64, name: &str) -> Result<(), Error> {
     reply.map(|_| ())
 }
 
-fn grant_role(world: &mut TestCluster, id: u64, user: &str, role: &str) -> Result<(), Error> {
+pub(crate) fn grant_role(
+    world: &mut TestCluster,
+    id: u64,
+    user: &str,
+    role: &str,
+) -> Result<(), Error> {
     let request = pb::AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() };
     let method = Method::Auth(AuthCall::UserGrantRole);
     world.call::<pb::AuthUserGrantRoleResponse>(id, method, &request).map(|_| ())
 }
 
 /// Adds a role with one permission.
-fn add_role(
+pub(crate) fn add_role(
     world: &mut TestCluster,
     id: u64,
     name: &str,
@@ -44,14 +49,14 @@ fn add_role(
     world.call::<pb::AuthRoleGrantPermissionResponse>(id, method, &request).unwrap();
 }
 
-fn enable_auth(world: &mut TestCluster, id: u64) -> Result<(), Error> {
+pub(crate) fn enable_auth(world: &mut TestCluster, id: u64) -> Result<(), Error> {
     let request = pb::AuthEnableRequest {};
     let reply = world.call::<pb::AuthEnableResponse>(id, Method::Auth(AuthCall::Enable), &request);
     reply.map(|_| ())
 }
 
 /// Obtains a token as the server does after it has verified the password.
-fn authenticate(world: &mut TestCluster, id: u64, name: &str) -> Credentials {
+pub(crate) fn authenticate(world: &mut TestCluster, id: u64, name: &str) -> Credentials {
     let simple_token = format!("{:a>16}", name);
     let name = name.to_owned();
     let request = pb::InternalAuthenticateRequest { name, simple_token, password: String::new() };
@@ -64,7 +69,7 @@ fn authenticate(world: &mut TestCluster, id: u64, name: &str) -> Credentials {
 }
 
 /// A cluster with the users root and alice. Alice may write a..c and read b..e.
-fn cluster_with_auth(count: u64, tune: impl Fn(&mut Config)) -> (TestCluster, u64) {
+pub(crate) fn cluster_with_auth(count: u64, tune: impl Fn(&mut Config)) -> (TestCluster, u64) {
     use permission::Type::{Read, Write};
     let mut world = TestCluster::new(count, tune);
     let leader = world.run_until_serving();
@@ -225,7 +230,7 @@ fn admin_calls_require_root() {
 }
 
 #[test]
-fn watch_permission_is_checked_only_at_creation() {
+fn watch_needs_permission() {
     let (mut world, id) = cluster_with_auth(1, |_| {});
     let alice = authenticate(&mut world, id, "alice");
     let stream = StreamId(1);
@@ -239,14 +244,6 @@ fn watch_permission_is_checked_only_at_creation() {
     assert_eq!((responses[0].canceled, &*responses[0].cancel_reason), (true, refused));
     assert_eq!((responses[0].watch_id, responses[1].watch_id), (-1, 0));
     assert!(responses[1].created && !responses[1].canceled);
-
-    world.credentials = authenticate(&mut world, id, "root");
-    let revoke = pb::AuthRoleDeleteRequest { role: "reader".to_owned() };
-    let method = Method::Auth(AuthCall::RoleDelete);
-    world.call::<pb::AuthRoleDeleteResponse>(id, method, &revoke).unwrap();
-
-    try_put(&mut world, id, &put_request("b", "v")).unwrap();
-    assert_eq!(world.take_watch_responses(id).last().unwrap().events.len(), 1);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::world::{TestCluster, put_request, watch_request};
 const VALUE_BYTES: usize = 1_000;
 const SEGMENT_BYTES: u64 = 20_000;
 
-fn small_log(config: &mut Config) {
+pub(crate) fn small_log(config: &mut Config) {
     config.catch_up_entries = 5;
     config.memory_entries = 5;
     config.snapshot_count = 10;
@@ -20,7 +20,7 @@ fn small_log(config: &mut Config) {
     config.wals_max = 1;
 }
 
-fn write(world: &mut TestCluster, leader: u64, prefix: &str, count: usize) {
+pub(crate) fn write(world: &mut TestCluster, leader: u64, prefix: &str, count: usize) {
     for key in 0..count {
         world.put(leader, &format!("{prefix}{key}"), &"v".repeat(VALUE_BYTES));
 

@@ -19,6 +19,7 @@ mod repair;
 mod replacement;
 mod replay;
 mod reused_lease_ids;
+mod revoked_watches;
 mod single;
 mod snapshot_records;
 mod takeover;

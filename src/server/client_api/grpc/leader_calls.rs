@@ -79,7 +79,35 @@ pub(crate) async fn time_to_live(rpc: &Rpc, message: Bytes) -> Result<Bytes, Sta
 
     let method = Method::LeaseTimeToLive;
     let body = forwarded.encode_to_vec().into();
-    call_or_forward(rpc, method, message, "/leases/internal", body, from_leader, not_found).await
+    let path = "/leases/internal";
+    let reply = call_or_forward(rpc, method, message, path, body, from_leader, not_found).await?;
+
+    if rpc.with_node(|node| node.is_auth_enabled()) {
+        let reply = pb::LeaseTimeToLiveResponse::decode(reply.clone());
+        check_readable(rpc, &reply.unwrap_or_default().keys).await?;
+    }
+    Ok(reply)
+}
+
+/// Checks that the caller may read the keys that the leader has named. The leader does not know the
+/// caller, and this member may not yet know that those keys belong to the lease.
+async fn check_readable(rpc: &Rpc, keys: &[Bytes]) -> Result<(), Error> {
+    let may_read = |key: &Bytes, range_end: Bytes| {
+        let range = pb::RangeRequest { key: key.clone(), range_end, ..Default::default() };
+        rpc.call(Method::MayRead, range.encode_to_vec().into())
+    };
+    let Some((first, last)) = keys.iter().min().zip(keys.iter().max()) else { return Ok(()) };
+
+    // One permission usually covers all keys.
+    let after_last = [&last[..], &[0]].concat();
+    if may_read(first, after_last.into()).await.is_ok() {
+        return Ok(());
+    }
+
+    for key in keys {
+        may_read(key, Bytes::new()).await?;
+    }
+    Ok(())
 }
 
 pub(super) fn header(core: &Core) -> pb::ResponseHeader {

@@ -19,11 +19,7 @@ pub(super) async fn serve(caller: Caller, message: Bytes) -> Result<Bytes, Statu
     let request =
         TopRequest::decode(message).map_err(|error| Error::Malformed(error.to_string()))?;
 
-    // The check is skipped without authentication, so that the call does not queue behind the load
-    // that it is meant to explain.
-    if caller.with_node(|node| node.is_auth_enabled()) {
-        check_root(&caller).await?;
-    }
+    check_access(&caller).await?;
 
     let duration = Duration::from_millis(request.duration_ms.into());
     if duration.is_zero() || duration > DURATION_MAX || request.depth == 0 {
@@ -39,5 +35,14 @@ pub(super) async fn serve(caller: Caller, message: Bytes) -> Result<Bytes, Statu
         let text = format!("{MEASUREMENTS_MAX} measurements are running: stop another `top` first");
         Status::new(Code::ResourceExhausted, text)
     })?;
+
+    // The report names keys, and the caller may have lost its access during the measurement.
+    check_access(&caller).await?;
     Ok(report.encode_to_vec().into())
+}
+
+/// Skips the check without authentication, so that the call does not queue behind the load that it
+/// is meant to explain.
+async fn check_access(caller: &Caller) -> Result<(), Error> {
+    if caller.with_node(|node| node.is_auth_enabled()) { check_root(caller).await } else { Ok(()) }
 }
