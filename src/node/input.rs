@@ -166,11 +166,13 @@ pub struct JoinRequest {
     pub peer_urls: Vec<String>,
     /// The leader's commit index when the request arrived. A learner must hold it to be promoted.
     pub commit: u64,
+    /// If false, the member may only take the place of one that had the same URL.
+    pub may_use_new_url: bool,
 }
 
 impl JoinRequest {
     pub fn new(id: u64, peer_urls: Vec<String>, commit: u64) -> JoinRequest {
-        JoinRequest { id, peer_urls, commit }
+        JoinRequest { id, peer_urls, commit, may_use_new_url: true }
     }
 }
 

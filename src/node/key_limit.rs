@@ -36,6 +36,11 @@ impl KeyLimit {
         self.keys_max
     }
 
+    /// Whether `prefix` matches the pattern.
+    pub fn matches(&self, prefix: &[u8]) -> bool {
+        self.prefix_of(prefix) == Some(prefix)
+    }
+
     /// The beginning that all matching keys have in common.
     pub(crate) fn literal_start(&self) -> &[u8] {
         self.pattern.split('*').next().unwrap_or_default().as_bytes()

@@ -35,3 +35,4 @@ impl Membership {
         }
     }
 }
+mod vacated_urls;

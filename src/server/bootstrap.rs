@@ -11,6 +11,7 @@ pub(crate) mod monitor;
 pub(crate) mod protocol;
 mod registry_client;
 pub(crate) mod report;
+pub(crate) mod root_password;
 mod same_address;
 pub(crate) mod survey;
 

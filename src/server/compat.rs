@@ -651,7 +651,6 @@ pub mod api {
             norn_alias::reexport! { unescaped = crate::api::http::paths::percent_decode }
         }
         pub mod peer_api {
-            pub use crate::peer_api::*;
         }
         pub mod profiles {
             pub use crate::client_api::http::profiles::*;

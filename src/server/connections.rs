@@ -18,6 +18,7 @@ pub mod links;
 pub mod mailbox;
 pub mod messages;
 pub mod metadata;
+pub(crate) mod nonces;
 pub mod reply;
 pub mod threads;
 pub mod tls;

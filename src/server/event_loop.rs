@@ -114,6 +114,8 @@ pub struct Core {
     /// Whether a client certificate identifies the user. An auth token in the request takes
     /// precedence.
     pub certificates_name_users: bool,
+    /// Whether the operator demands a certificate from clients.
+    demands_certificates: bool,
 
     // Peers.
     pub transport: Rc<Transport>,
@@ -181,6 +183,8 @@ impl Core {
             bcrypt_cost: config.bcrypt_cost,
             signed_tokens: config.jwt.clone(),
             certificates_name_users: config.client_tls.client_cert_auth,
+            demands_certificates: config.client_tls.client_cert_auth
+                || !config.client_tls.trusted_ca_file.is_empty(),
             transport,
             membership: Membership::new(config, status),
             data_dir: config.data_dir.clone(),
@@ -207,6 +211,11 @@ impl Core {
 
     pub fn with_node<T>(&self, f: impl FnOnce(&Node<Reader>) -> T) -> T {
         self.event_loop.node().read(f)
+    }
+
+    /// Whether clients need a credential. Then no other route may give data away without one.
+    pub(crate) fn is_protected(&self) -> bool {
+        self.demands_certificates || self.with_node(Node::is_auth_enabled)
     }
 
     /// The node, for reads on other threads.

@@ -24,6 +24,8 @@ mod peers;
 pub mod platform;
 pub mod proxies;
 mod repair;
+#[doc(hidden)]
+pub mod routes;
 pub mod serve;
 pub mod telemetry;
 

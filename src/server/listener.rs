@@ -15,7 +15,6 @@ use hyper_util::rt::TokioIo;
 
 use crate::admission::connection_limiter::{self, ConnectionLimiter, Permit, RateLimiter};
 use crate::admission::stall::KERNEL_UNSENT_BYTES;
-use crate::bootstrap::auto::responder;
 use crate::client_api::http::own_chunks::{AllowsOwnChunks, SharedStream};
 use crate::client_api::http::{routes, websocket};
 use crate::client_api::http2;
@@ -342,10 +341,7 @@ async fn serve_http1(
         let drain = drain.clone();
         Box::pin(async move {
             let mut response = match serves {
-                ListenerKind::Peers if responder::is_request(&request) => {
-                    responder::serve(&core, &config, request).await
-                }
-                ListenerKind::Peers => peer_api::serve(core, request).await,
+                ListenerKind::Peers => peer_api::serve(&core, &config, request).await,
                 ListenerKind::Metrics => {
                     routes::serve_status_endpoints(&core, &drain.attach(request)).await
                 }

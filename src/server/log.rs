@@ -1,5 +1,6 @@
 //! Logging in etcd's format: one JSON object per line with the same keys, to stderr or files.
 
+pub mod arguments;
 pub(crate) mod file;
 mod lines;
 mod queue;

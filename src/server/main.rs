@@ -192,15 +192,7 @@ fn log_arguments(log: &Log, args: &[String]) {
 }
 
 fn without_password(args: &[String]) -> Vec<String> {
-    let is_secret = |flag: &str| flag.trim_start_matches('-') == "discovery-password";
-    let previous_args = [""].into_iter().chain(args.iter().map(String::as_str));
-
-    let shown = args.iter().zip(previous_args).map(|(arg, previous)| match arg.split_once('=') {
-        _ if is_secret(previous) => "****".to_owned(),
-        Some((flag, _)) if is_secret(flag) => format!("{flag}=****"),
-        _ => arg.clone(),
-    });
-    shown.collect()
+    norn_server::log::arguments::hide(args, &["discovery-password"])
 }
 
 /// Logs a flag error that etcd reports through its log. The flags cannot be trusted, so the logger

@@ -1,13 +1,15 @@
 //! The peer HTTP API: raft streams and messages, snapshots, members and leases.
 
 pub(crate) mod rejected;
+pub(crate) mod senders;
 mod snapshots;
 pub(crate) mod version_limit;
 
 use std::rc::Rc;
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, Method as HttpMethod, Request, Response};
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use norn_knobs::sometimes;
@@ -16,9 +18,12 @@ use norn_proto::{etcdserverpb as pb, leasepb};
 use norn_raft::codec;
 use prost::Message;
 
+use self::senders::Grounds;
+use crate::bootstrap::auto::responder;
 use crate::bootstrap::initial_state;
 use crate::client_api::auth::credentials;
-use crate::client_api::http::routes;
+use crate::client_api::http::{browsers, routes};
+use crate::config::MemberConfig;
 use crate::connections::dialer::{self, CLUSTER_ID};
 use crate::connections::reply::{Body, JSON, PLAIN, page};
 use crate::event_loop::Core;
@@ -27,18 +32,31 @@ use crate::peers::resumable;
 use crate::peers::transport::{FAST_FAILOVER, NORN_VERSION, STREAM_ESTABLISHED, hex_header};
 use crate::platform::runtime::time;
 use crate::repair::transfer;
+use crate::routes::pages::PeerPage;
+use crate::routes::{HttpRoute, Miss, Needs, find, table};
 use crate::telemetry::audit::PeerDownload;
 
 /// Largest raft message in a POST.
 const POST_BYTES_MAX: usize = 512 << 20;
 const LEASE_BYTES_MAX: usize = 64 << 10;
 
-pub async fn serve(core: Rc<Core>, request: Request<Incoming>) -> Response<Body> {
+pub(crate) async fn serve(
+    core: &Rc<Core>,
+    config: &MemberConfig,
+    request: Request<Incoming>,
+) -> Response<Body> {
+    if let Some(refused) = browsers::reject_at_peer_port(request.headers()) {
+        return refused;
+    }
+
     let path = request.uri().path().to_owned();
-    let method = request.method().clone();
-    let mut response = match check_cluster(&core, request.headers()) {
-        Ok(()) => route(&core, &method, &path, request).await,
-        Err(refused) => *refused,
+    let found = find(table::PEER, request.method(), &path);
+
+    let mut response = match (check_cluster(core, request.headers()), found) {
+        (Err(refused), _) => *refused,
+        (Ok(()), Err(Miss::Path)) => not_found(),
+        (Ok(()), Err(Miss::Method)) => page(405, PLAIN, "Method Not Allowed\n"),
+        (Ok(()), Ok((route, rest))) => serve_route(core, config, route, rest, request).await,
     };
 
     response.headers_mut().insert(CLUSTER_ID, hex_header(core.transport.cluster_id()));
@@ -51,64 +69,54 @@ pub async fn serve(core: Rc<Core>, request: Request<Incoming>) -> Response<Body>
     response
 }
 
-async fn route(
+/// `rest` is the end of the path, for which the route has a `*`.
+async fn serve_route(
     core: &Rc<Core>,
-    method: &HttpMethod,
-    path: &str,
+    config: &MemberConfig,
+    route: &HttpRoute<PeerPage>,
+    rest: &str,
     request: Request<Incoming>,
 ) -> Response<Body> {
-    let is_method = |wanted: HttpMethod| *method == wanted;
-    match path {
-        "/version" if is_method(HttpMethod::GET) => page(200, JSON, version_json(core)),
-        "/members" if is_method(HttpMethod::GET) => serve_members(core),
-        "/raft/probing" if is_method(HttpMethod::GET) => {
+    let needs = route.needs;
+
+    match route.page {
+        PeerPage::Version => page(200, JSON, version_json(core)),
+        PeerPage::Members => serve_members(core),
+        PeerPage::Probe => {
             let now = norn_go::timestamp(time::unix());
             page(200, JSON, format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n"))
         }
-        "/raft" if is_method(HttpMethod::POST) => serve_raft_message(core, request).await,
-        "/raft/snapshot" if is_method(HttpMethod::POST) => {
-            snapshots::receive_database(core, request).await
-        }
-        "/leases" if is_method(HttpMethod::POST) => serve_lease_renewal(core, request).await,
-        "/leases/internal" if is_method(HttpMethod::POST) => {
-            serve_lease_time_to_live(core, request).await
-        }
-        "/members/hashkv" if is_method(HttpMethod::GET) => hash_kv(core, request).await,
-        "/downgrade/enabled" if is_method(HttpMethod::GET) => downgrade_enabled(core).await,
-        transfer::PATH if is_method(HttpMethod::GET) => transfer::serve(core, &request),
-        transfer::PATH
-        | "/version"
-        | "/members"
-        | "/raft/probing"
-        | "/raft"
-        | "/raft/snapshot"
-        | "/leases"
-        | "/leases/internal"
-        | "/members/hashkv"
-        | "/downgrade/enabled" => page(405, PLAIN, "Method Not Allowed\n"),
-        _ => {
-            if let Some(rest) = path.strip_prefix("/raft/stream/") {
-                if !is_method(HttpMethod::GET) {
-                    return page(405, PLAIN, "Method Not Allowed\n");
-                }
-                return serve_stream(core, rest, &request);
-            }
-            if let Some(id) = path.strip_prefix("/members/promote/") {
-                if !is_method(HttpMethod::POST) {
-                    return page(405, PLAIN, "Method Not Allowed\n");
-                }
-                return promote(core, id, request.headers()).await;
-            }
-            if let Some(id) = path.strip_prefix(resumable::PATH_PREFIX) {
-                return match *method {
-                    HttpMethod::GET => snapshots::serve_state(core, id),
-                    HttpMethod::POST => snapshots::receive_segments(core, id, request).await,
-                    _ => page(405, PLAIN, "Method Not Allowed\n"),
-                };
-            }
-            page(404, PLAIN, "404 page not found\n")
+        PeerPage::Downgrade => downgrade_enabled(core).await,
+        PeerPage::Stream => serve_stream(core, needs, rest, &request.into_parts().0).await,
+        PeerPage::Hash => hash_kv(core, needs, request).await,
+        PeerPage::TimeToLive => serve_lease_time_to_live(core, needs, request).await,
+        PeerPage::Promote => promote(core, rest, request.headers()).await,
+        PeerPage::Message => serve_raft_message(core, request).await,
+        PeerPage::Database => snapshots::receive_database(core, request).await,
+        PeerPage::Renewal => serve_lease_renewal(core, request).await,
+        PeerPage::SegmentsState => snapshots::serve_state(core, rest),
+        PeerPage::Segments => snapshots::receive_segments(core, rest, request).await,
+        PeerPage::Repair => transfer::serve(core, needs, &request.into_parts().0).await,
+        PeerPage::Join => responder::serve_join(core, config, request).await,
+        PeerPage::Salt => responder::serve_salt(core).await,
+        PeerPage::Query => responder::serve_query(core, config, request).await,
+        // Only a server that waits for its cluster dials itself.
+        PeerPage::Itself => not_found(),
+        PeerPage::Confirm => {
+            let own_id = Some(core.transport.id());
+            senders::confirm(&core.transport.dialer.nonces, own_id, request).await
         }
     }
+}
+
+fn not_found() -> Response<Body> {
+    page(404, PLAIN, "404 page not found\n")
+}
+
+/// The member from which a request claims to come.
+pub(crate) fn sender_id(headers: &HeaderMap) -> Option<u64> {
+    let id = headers.get("X-Server-From")?.to_str().ok()?;
+    u64::from_str_radix(id, 16).ok()
 }
 
 /// Reports whether a downgrade is in progress. A linearizable barrier comes first, so the result
@@ -186,8 +194,8 @@ fn check_versions(core: &Core, headers: &HeaderMap) -> Result<(), Box<Response<B
     let own = parse_version(SERVER_VERSION);
 
     if version < Some((3, 0)) || min_cluster > own || parse_version(CLUSTER_VERSION) > own {
-        let from = text("X-Server-From").and_then(|id| u64::from_str_radix(id, 16).ok());
-        core.transport.log_drop(&core.log, from.unwrap_or(0), "incompatible version");
+        let from = sender_id(headers).unwrap_or(0);
+        core.transport.log_drop(&core.log, from, "incompatible version");
         return Err(Box::new(page(412, PLAIN, "incompatible version\n")));
     }
     Ok(())
@@ -196,8 +204,7 @@ fn check_versions(core: &Core, headers: &HeaderMap) -> Result<(), Box<Response<B
 /// Records what the headers of a request say about its sender.
 fn record_sender(core: &Core, headers: &HeaderMap) {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
-    let from = text("X-Server-From").and_then(|id| u64::from_str_radix(id, 16).ok());
-    let Some(from) = from else { return };
+    let Some(from) = sender_id(headers) else { return };
 
     // The sender may need a response before this member's log knows it.
     if let Some(urls) = text("X-PeerURLs").filter(|urls| !urls.is_empty()) {
@@ -211,8 +218,8 @@ fn record_sender(core: &Core, headers: &HeaderMap) {
     }
 }
 
-fn serve_stream(core: &Rc<Core>, path: &str, request: &Request<Incoming>) -> Response<Body> {
-    let headers = request.headers();
+async fn serve_stream(core: &Core, needs: Needs, path: &str, request: &Parts) -> Response<Body> {
+    let headers = &request.headers;
     if let Err(refused) = check_versions(core, headers) {
         return *refused;
     }
@@ -232,9 +239,21 @@ fn serve_stream(core: &Rc<Core>, path: &str, request: &Request<Incoming>) -> Res
         return page(412, PLAIN, "to field mismatch\n");
     }
 
-    let Some(parts) = core.transport.attach(from, kind) else {
-        return page(404, PLAIN, "error sender not found\n");
+    let unknown_sender = || page(404, PLAIN, "error sender not found\n");
+    if !core.transport.has_peer(from) {
+        return unknown_sender();
+    }
+
+    // The stream carries every later write, so it is audited like a download of the data.
+    let download = PeerDownload::new("PeerStream", &request.extensions, Some(from));
+    let is_proved = match senders::check(core, needs, from, request).await {
+        Ok(grounds) => grounds == Grounds::Proved,
+        Err(refusal) => {
+            core.transport.log_refused_stream(&core.log, from, &refusal.to_string());
+            return refusal.response();
+        }
     };
+    let Some(parts) = core.transport.attach(from, kind, is_proved) else { return unknown_sender() };
 
     let local = format!("{:x}", core.transport.id());
     let remote = format!("{from:x}");
@@ -244,8 +263,6 @@ fn serve_stream(core: &Rc<Core>, path: &str, request: &Request<Incoming>) -> Res
         ("remote-peer-id", (&remote).into()),
     ];
     core.log.info(STREAM_ESTABLISHED, &fields);
-    // The stream carries every later write, so it is audited like a download of the data.
-    let download = PeerDownload::new("PeerStream", request.extensions(), Some(from));
     core.observers.audit.record_download(&download, "started", false);
 
     let mut response = Response::new(Body::Stream(parts));
@@ -268,8 +285,8 @@ fn parse_stream_path(path: &str) -> Option<(StreamKind, u64)> {
 }
 
 /// Reads a body of at most `max` bytes. The error is the HTTP status for the response.
-async fn read_body(request: Request<Incoming>, max: usize) -> Result<Bytes, u16> {
-    let body = http_body_util::Limited::new(request.into_body(), max);
+async fn read_body(body: Incoming, max: usize) -> Result<Bytes, u16> {
+    let body = http_body_util::Limited::new(body, max);
     match body.collect().await {
         Ok(body) => Ok(body.to_bytes()),
         Err(error) if error.is::<http_body_util::LengthLimitError>() => Err(413),
@@ -283,7 +300,7 @@ async fn serve_raft_message(core: &Rc<Core>, request: Request<Incoming>) -> Resp
     }
     record_sender(core, request.headers());
 
-    let body = match read_body(request, POST_BYTES_MAX).await {
+    let body = match read_body(request.into_body(), POST_BYTES_MAX).await {
         Ok(body) => body,
         Err(status) => {
             core.transport.log_drop(&core.log, 0, "a POST is too large or incomplete");
@@ -339,7 +356,7 @@ fn empty_response(status: u16) -> Response<Body> {
 const NOT_APPLIED: &str = "waiting for node to catch up its applied index has timed out\n";
 
 async fn serve_lease_renewal(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
-    let body = match read_body(request, LEASE_BYTES_MAX).await {
+    let body = match read_body(request.into_body(), LEASE_BYTES_MAX).await {
         Ok(body) => body,
         Err(status) => return page(status, PLAIN, "error reading body\n"),
     };
@@ -361,8 +378,13 @@ async fn serve_lease_renewal(core: &Rc<Core>, request: Request<Incoming>) -> Res
     }
 }
 
-async fn serve_lease_time_to_live(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
-    let body = match read_body(request, LEASE_BYTES_MAX).await {
+async fn serve_lease_time_to_live(
+    core: &Core,
+    needs: Needs,
+    request: Request<Incoming>,
+) -> Response<Body> {
+    let (head, body) = request.into_parts();
+    let body = match read_body(body, LEASE_BYTES_MAX).await {
         Ok(body) => body,
         Err(status) => return page(status, PLAIN, "error reading body\n"),
     };
@@ -371,6 +393,12 @@ async fn serve_lease_time_to_live(core: &Rc<Core>, request: Request<Incoming>) -
     let Some(inner) = request.and_then(|request| request.lease_time_to_live_request) else {
         return page(400, PLAIN, "error unmarshalling request\n");
     };
+
+    if inner.keys
+        && let Err(refusal) = senders::check_if_protected(core, needs, &head).await
+    {
+        return refusal.response();
+    }
 
     match core.call(Method::LeaseTimeToLive, inner.encode_to_vec().into()).await {
         Ok(reply) => {
@@ -413,8 +441,14 @@ async fn promote(core: &Rc<Core>, id: &str, headers: &HeaderMap) -> Response<Bod
     }
 }
 
-async fn hash_kv(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
-    let body = match read_body(request, LEASE_BYTES_MAX).await {
+async fn hash_kv(core: &Core, needs: Needs, request: Request<Incoming>) -> Response<Body> {
+    // The hashes of two consecutive revisions would let a short value be guessed.
+    let (head, body) = request.into_parts();
+    if let Err(refusal) = senders::check_if_protected(core, needs, &head).await {
+        return refusal.response();
+    }
+
+    let body = match read_body(body, LEASE_BYTES_MAX).await {
         Ok(body) => body,
         Err(status) => return page(status, PLAIN, "error reading body\n"),
     };

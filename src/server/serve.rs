@@ -24,6 +24,7 @@ use self::listeners::Listeners;
 use self::owner::EmbedderLink;
 use self::shutdown::ShutdownTrigger;
 use self::startup::{OpenedMember, Opening};
+use self::waiting::Waiting;
 use crate::bootstrap::auto::Applicant;
 use crate::config::MemberConfig;
 use crate::log::{Level, Log};
@@ -32,6 +33,7 @@ use crate::platform::runtime;
 use crate::platform::runtime::signal::ShutdownSignals;
 use crate::platform::runtime::sync::watch;
 use crate::platform::runtime::time::Instant;
+use crate::repair::corruption_alarms;
 
 #[doc(hidden)]
 pub use crate::compat::in_serve::*;
@@ -211,9 +213,17 @@ async fn run_once(
         started,
         is_removed: process.is_removed,
     };
+    let nonces = dialer.nonces.clone();
+    let waiting = Waiting {
+        config: &config,
+        client_tls: &tls.client,
+        applicant: applicant.as_deref(),
+        nonces: &nonces,
+        log: &log,
+    };
     let member = runtime::select! {
         member = opening.open(Rc::clone(&config), dialer) => member?,
-        never = waiting::serve(listeners.all(), &tls.client, &config, applicant.as_deref(), &log) => match never {},
+        never = waiting::serve(listeners.all(), waiting) => match never {},
         _ = trigger.requested() => return Ok(CANCELLED),
     };
     let Some(member) = member else { return Ok(RunOutcome::StartOver) };
@@ -222,7 +232,17 @@ async fn run_once(
     let OpenedMember { core, config, .. } = &member;
     let _audit_log = core.observers.audit.start(config, core.event_loop.node(), &core.log)?;
     member.start(&tls)?;
-    member.start_corruption_checks(process.has_restarted).await?;
+
+    // The peers release their hashes only if this member confirms its requests.
+    let confirming = Waiting { applicant: None, ..waiting };
+    if member.has_initial_check() {
+        runtime::select! {
+            checked = corruption_alarms::check_before_serving(core) => checked?,
+            never = waiting::serve(listeners.all(), confirming) => match never {},
+        }
+    }
+    member.start_corruption_checks(process.has_restarted);
+
     let (stop, stopped) = watch::channel(false);
     let client_listeners = listeners.serve_peers(core, config, stopped);
 
@@ -230,7 +250,7 @@ async fn run_once(
     let clients = client_listeners.listeners.iter();
     let reached = runtime::select! {
         reached = member.wait_until_ready() => reached?,
-        never = waiting::serve(clients, &tls.client, config, applicant.as_deref(), &log) => match never {},
+        never = waiting::serve(clients, waiting) => match never {},
         _ = trigger.requested() => {
             core.close();
             return Ok(CANCELLED);

@@ -22,6 +22,7 @@ use crate::peers::liveness::PeerLiveness;
 use crate::peers::outbox::Outbox;
 use crate::reconfiguration::join::Replacement;
 use crate::reconfiguration::strict_checks::{check_addition, check_promotion, check_removal};
+use crate::reconfiguration::vacated_urls;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::turn::dispatch::{Dispatch, ReadKind};
@@ -346,7 +347,8 @@ impl PendingChanges {
         if result.is_ok() {
             record_member_change(turn, state, liveness, change, &context);
             self.check_queued_again(turn, state, liveness);
-            if let Ok(replacement) = serde_json::from_slice(&change.context) {
+            if let Ok(replacement) = serde_json::from_slice::<Replacement>(&change.context) {
+                vacated_urls::add(&mut state.backend, &replacement.predecessor.peer_urls);
                 if applied > state.replay_until {
                     self.replacements += 1;
                 }
@@ -422,6 +424,7 @@ fn record_member_change<R: Reader>(
         Some(member) => {
             let json = member.to_json();
             state.backend.set(Table::Members, key, json);
+            vacated_urls::remove(&mut state.backend, &member.peer_urls);
         }
         None => {
             state.backend.unset(Table::Members, key.clone());

@@ -15,6 +15,7 @@ use std::fmt;
 use norn_raft::{ConfChange, ConfChangeKind, NodeId, RawNode};
 use serde::{Deserialize, Serialize};
 
+use super::vacated_urls;
 use crate::Reader;
 use crate::input::JoinRequest;
 use crate::members::generated_id::is_generated_member_id;
@@ -63,6 +64,8 @@ pub enum JoinRefusal {
     TooManyVoters,
     TooManyLearners,
     Lagging,
+    /// The URL is new, and the cluster admits no stranger.
+    NoCredential,
 }
 
 impl fmt::Display for JoinRefusal {
@@ -92,6 +95,12 @@ impl fmt::Display for JoinRefusal {
                  joining, remove one or raise the limit"
             ),
             JoinRefusal::Lagging => write!(f, "this member is still catching up"),
+            JoinRefusal::NoCredential => write!(
+                f,
+                "the cluster demands credentials, and none of its members had this peer URL. Run \
+                 nornctl member add for this member, or start it with root's password in \
+                 --initial-root-password-file, or with a certificate of --peer-trusted-ca-file"
+            ),
         }
     }
 }
@@ -108,6 +117,8 @@ pub(crate) struct Leader<'a> {
     connected: Vec<(u64, u64)>,
     /// The members that may run etcd. They would judge a new learner by their own `--max-learners`.
     may_run_etcd: Vec<u64>,
+    /// The URLs of removed predecessors, whose successors are not added yet.
+    vacated_urls: Vec<String>,
 }
 
 impl<'a> Leader<'a> {
@@ -132,6 +143,7 @@ impl<'a> Leader<'a> {
         Leader {
             may_run_etcd: may_run_etcd.collect(),
             members: &state.members,
+            vacated_urls: vacated_urls::read(&state.backend),
             can_change: raft.is_leader()
                 && raft.has_committed_in_term()
                 && raft.pending_conf_index() <= raft.applied()
@@ -160,8 +172,12 @@ impl<'a> Leader<'a> {
         let (learners, voters): (Vec<_>, Vec<_>) = others.partition(|member| member.is_learner);
         let learners = self.counted_learners(learners, holder);
 
+        let is_vacated = |url| self.vacated_urls.contains(url);
+        let is_new_url = holder.is_none() && !request.peer_urls.iter().any(is_vacated);
+
         match holder {
             _ if !self.can_change => Err(JoinRefusal::Busy),
+            _ if is_new_url && !request.may_use_new_url => Err(JoinRefusal::NoCredential),
             _ if self.is_downgrading => Err(JoinRefusal::Downgrading),
             _ if self.members.is_removed(request.id) => Err(JoinRefusal::Removed),
             _ if own.is_some_and(|own| !own.is_learner) => Err(JoinRefusal::AlreadyVotes),

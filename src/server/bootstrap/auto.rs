@@ -10,6 +10,7 @@
 //! belongs to at most one data directory, and a server never reports an empty directory under an ID
 //! that was initialized.
 
+pub(crate) mod credential;
 pub(crate) mod directory_watch;
 pub(crate) mod holding;
 mod own_urls;
@@ -24,17 +25,19 @@ use hyper::body::Incoming;
 use norn_advice::{Advice, Lineage, Source, Step, Verdict, advise, decide};
 use norn_knobs::sometimes;
 use norn_node::{
-    Member, NodeInput, SERVER_VERSION, Start, generate_member_id, is_generated_member_id,
+    JoinRefusal, Member, NodeInput, SERVER_VERSION, Start, generate_member_id,
+    is_generated_member_id,
 };
 
+use self::credential::Signer;
 use self::directory_watch::DirectoryWatch;
 use self::own_urls::OwnUrls;
 use super::protocol::{
-    self, Details, Directory, JOIN_PATH, Join, Origin, QUERY_PATH, Query, Refusal, Report,
-    SELF_PATH, Sender,
+    self, Details, Directory, JOIN_PATH, Join, Origin, PeerError, Query, Refusal, Report,
+    SALT_PATH, Sender,
 };
-use super::report;
 use super::survey::{Round, Survey, data_of};
+use super::{report, root_password};
 use crate::config::{AutoMode, MemberConfig};
 use crate::connections::dialer::Dialer;
 use crate::connections::reply::Body;
@@ -92,6 +95,7 @@ pub(crate) struct Applicant {
     /// The clusters whose members have recently queried this server.
     callers: Encounters,
     own_urls: OwnUrls,
+    signer: Signer,
     /// The lineage with which the start begins again. A full disk may have kept it from being
     /// saved.
     pub(crate) lineage: Cell<Option<Lineage>>,
@@ -118,6 +122,7 @@ impl Applicant {
             init_requested_at: Cell::new(None),
             callers: Encounters::default(),
             own_urls: OwnUrls::new(),
+            signer: Signer::default(),
             lineage: Cell::new(None),
             directory: OnceCell::new(),
         }))
@@ -156,26 +161,18 @@ impl Applicant {
         id
     }
 
-    /// Responds on the peer port until the node is open. Without `is_trusted`, the connection has
-    /// bypassed the port's TLS.
-    pub(crate) async fn respond(
-        &self,
-        request: Request<Incoming>,
-        is_trusted: bool,
-    ) -> Response<Body> {
-        match request.uri().path() {
-            SELF_PATH => {
-                let nonce = protocol::read(request).await;
-                protocol::respond(nonce.and_then(|nonce| self.own_urls.check_nonce(nonce)))
-            }
-            QUERY_PATH if is_trusted => protocol::respond(self.respond_to_query(request).await),
-            _ => protocol::respond(Err::<(), _>(Refusal::NotRunning)),
-        }
+    /// Responds to the request by which a server finds out whether a URL leads to itself.
+    pub(crate) async fn serve_itself(&self, request: Request<Incoming>) -> Response<Body> {
+        let nonce = protocol::read(request).await;
+        protocol::respond(nonce.and_then(|nonce| self.own_urls.check_nonce(nonce)))
     }
 
     /// Returns the held report, or else reports an empty directory. Records that the query's URL
     /// leads here, and the sender's claim, which may change this server's ID.
-    async fn respond_to_query(&self, request: Request<Incoming>) -> Result<Report, Refusal> {
+    pub(crate) async fn respond_to_query(
+        &self,
+        request: Request<Incoming>,
+    ) -> Result<Report, Refusal> {
         let query: Query = protocol::read(request).await?;
         query.check(&self.config, self.held.borrow().as_ref())?;
         self.own_urls.record_arrival(&query.url);
@@ -427,19 +424,50 @@ impl Applicant {
     /// Asks the leader, at the URLs `leader`, for the next step of admitting the member `id` with
     /// the URLs `own`. Shows the response in the status, and returns whether the leader has agreed.
     async fn ask(&self, dialer: &Dialer, leader: &[String], id: u64, own: &[String]) -> bool {
-        let join = |_: &str| Join {
+        let mut join = Join {
             id,
             peer_urls: own.to_vec(),
             token: self.config.token.clone(),
             version: SERVER_VERSION.to_owned(),
+            proof: None,
         };
-        let response: Result<(), _> = protocol::post(dialer, leader, JOIN_PATH, join).await;
+        let mut response: Result<(), _> =
+            protocol::post(dialer, leader, JOIN_PATH, |_| &join).await;
+
+        // The password is used only on demand, because a replacement must work with an old one too.
+        let demand = JoinRefusal::NoCredential.to_string();
+        if response.as_ref().is_err_and(|error| error.cause == demand) {
+            match root_password::read(&self.config) {
+                Ok(None) => {}
+                Ok(Some(password)) => {
+                    response = self.ask_as_root(dialer, leader, &mut join, password).await;
+                }
+                Err(error) => {
+                    self.status.set(format!("cannot join without root's password: {error}"));
+                    return false;
+                }
+            }
+        }
 
         match &response {
             Ok(()) => self.status.set("the leader is admitting this member"),
             Err(error) => self.status.set(format!("cannot join through the leader at {error}")),
         }
         response.is_ok()
+    }
+
+    /// Repeats a request to join, with the proof that this member knows root's password.
+    async fn ask_as_root(
+        &self,
+        dialer: &Dialer,
+        leader: &[String],
+        join: &mut Join,
+        password: String,
+    ) -> Result<(), PeerError> {
+        let salt = protocol::post(dialer, leader, SALT_PATH, |_| ()).await?;
+        join.proof = self.signer.sign(join, password, salt).await;
+
+        protocol::post(dialer, leader, JOIN_PATH, |_| &*join).await
     }
 }
 

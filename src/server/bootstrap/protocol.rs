@@ -24,6 +24,8 @@ use crate::peers::transport::error_chain;
 pub(crate) const QUERY_PATH: &str = "/norn/member";
 /// Takes a [`Join`].
 pub(crate) const JOIN_PATH: &str = "/norn/join";
+/// Returns the [`Salt`](super::auto::credential::Salt) of root's password.
+pub(crate) const SALT_PATH: &str = "/norn/join/salt";
 /// Takes a number that only the sender knows, and succeeds if the sender has reached itself.
 pub(crate) const SELF_PATH: &str = "/norn/self";
 /// Maximum size of a request's body, which has only a token and a few URLs.
@@ -149,6 +151,9 @@ pub(crate) struct Join {
     pub(crate) peer_urls: Vec<String>,
     pub(crate) token: String,
     pub(crate) version: String,
+    /// Shows that the sender knows root's password.
+    #[serde(default)]
+    pub(crate) proof: Option<String>,
 }
 
 /// Why a server refuses a request. The text is sent to the sender of the request.
@@ -178,6 +183,11 @@ pub(crate) enum Refusal {
     OtherServer(String),
     #[error("it cannot reach a quorum: {0}")]
     NoQuorum(norn_node::Error),
+    #[error(
+        "root has another password than this member's --initial-root-password-file, or none. \
+         Correct the file, or let root run nornctl member add for this member's peer URLs"
+    )]
+    RootPassword,
     #[error(transparent)]
     Leader(norn_node::JoinRefusal),
 }
@@ -262,7 +272,7 @@ pub(crate) fn respond(result: Result<impl Serialize, Refusal>) -> Response<Body>
     }
 }
 
-fn to_json(value: &impl Serialize) -> Bytes {
+pub(crate) fn to_json(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value).expect("plain data has a JSON form").into()
 }
 

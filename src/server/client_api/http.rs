@@ -1,6 +1,7 @@
 //! HTTP requests of clients, browsers and other members.
 
 mod abortable_body;
+pub(crate) mod browsers;
 pub(crate) mod debug;
 pub(crate) mod gateway;
 mod json_converter;

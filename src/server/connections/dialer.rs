@@ -13,6 +13,7 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 
 use crate::connections::links::LinkFaults;
+use crate::connections::nonces::Nonces;
 use crate::connections::tls::{self, MaybeTlsStream, PeerTlsConnector};
 use crate::platform::runtime::net::Stream;
 use crate::platform::runtime::{self, task, time};
@@ -36,6 +37,7 @@ pub type DialError = Box<dyn std::error::Error>;
 pub struct Dialer {
     tls: PeerTlsConnector,
     links: Arc<LinkFaults>,
+    pub(crate) nonces: Nonces,
     /// Local address for connections. `None`: the system chooses.
     local: Option<IpAddr>,
     /// Timeout for the TCP handshake alone.
@@ -51,6 +53,7 @@ impl Dialer {
         Ok(Dialer {
             tls: PeerTlsConnector::from_options(options)?,
             links: Arc::default(),
+            nonces: Nonces::default(),
             local: None,
             connect_timeout: None,
         })
@@ -77,7 +80,8 @@ impl Dialer {
     pub(crate) fn with_connect_timeout(&self, connect_timeout: Duration) -> Dialer {
         let tls = self.tls.clone();
         let links = Arc::clone(&self.links);
-        Dialer { tls, links, local: self.local, connect_timeout: Some(connect_timeout) }
+        let nonces = self.nonces.clone();
+        Dialer { tls, links, nonces, local: self.local, connect_timeout: Some(connect_timeout) }
     }
 
     /// Names this cluster in all later TLS handshakes.

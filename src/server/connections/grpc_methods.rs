@@ -1,9 +1,11 @@
-//! The routing table of all gRPC methods.
+//! What the table of routes says about a gRPC method.
 
-use norn_node::{AuthCall, Method};
+use norn_node::Method;
 
 #[doc(hidden)]
 pub use crate::compat::in_connections_grpc_methods::*;
+use crate::routes::Needs;
+pub(crate) use crate::routes::table::METHODS;
 
 /// How a method is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +36,7 @@ pub(crate) struct GrpcMethod {
     pub(crate) name: &'static str,
     /// The value of the metric label `grpc_type`.
     kind: &'static str,
+    pub(crate) needs: Needs,
     pub(crate) route: Route,
 }
 
@@ -47,16 +50,31 @@ impl GrpcMethod {
     }
 }
 
-const fn unary(service: &'static str, name: &'static str, route: Route) -> GrpcMethod {
-    GrpcMethod { service, name, kind: "unary", route }
+pub(crate) const fn unary(
+    service: &'static str,
+    name: &'static str,
+    needs: Needs,
+    route: Route,
+) -> GrpcMethod {
+    GrpcMethod { service, name, kind: "unary", needs, route }
 }
 
-const fn server_stream(service: &'static str, name: &'static str, route: Route) -> GrpcMethod {
-    GrpcMethod { service, name, kind: "server_stream", route }
+pub(crate) const fn server_stream(
+    service: &'static str,
+    name: &'static str,
+    needs: Needs,
+    route: Route,
+) -> GrpcMethod {
+    GrpcMethod { service, name, kind: "server_stream", needs, route }
 }
 
-const fn bidi_stream(service: &'static str, name: &'static str, route: Route) -> GrpcMethod {
-    GrpcMethod { service, name, kind: "bidi_stream", route }
+pub(crate) const fn bidi_stream(
+    service: &'static str,
+    name: &'static str,
+    needs: Needs,
+    route: Route,
+) -> GrpcMethod {
+    GrpcMethod { service, name, kind: "bidi_stream", needs, route }
 }
 
 /// Service, method, kind and route.
@@ -67,68 +85,12 @@ pub const ROUTES: &[RouteEntry] = &{
     let mut routes = [("", "", "", Route::Watch); METHODS.len()];
     let mut at = 0;
     while at < routes.len() {
-        let GrpcMethod { service, name, kind, route } = METHODS[at];
+        let GrpcMethod { service, name, kind, route, .. } = METHODS[at];
         routes[at] = (service, name, kind, route);
         at += 1;
     }
     routes
 };
-
-#[rustfmt::skip]
-pub(crate) const METHODS: &[GrpcMethod] = &[
-    unary("etcdserverpb.KV", "Range", Route::Unary(Method::Range)),
-    unary("etcdserverpb.KV", "Put", Route::Unary(Method::Put)),
-    unary("etcdserverpb.KV", "Txn", Route::Unary(Method::Txn)),
-    unary("etcdserverpb.KV", "DeleteRange", Route::Unary(Method::DeleteRange)),
-    unary("etcdserverpb.KV", "Compact", Route::Unary(Method::Compact)),
-    server_stream("etcdserverpb.KV", "RangeStream", Route::RangeStream),
-    bidi_stream("etcdserverpb.Watch", "Watch", Route::Watch),
-    bidi_stream("etcdserverpb.Lease", "LeaseKeepAlive", Route::KeepAlive),
-    unary("etcdserverpb.Lease", "LeaseGrant", Route::Unary(Method::LeaseGrant)),
-    unary("etcdserverpb.Lease", "LeaseRevoke", Route::Unary(Method::LeaseRevoke)),
-    unary("etcdserverpb.Lease", "LeaseTimeToLive", Route::TimeToLive),
-    unary("etcdserverpb.Lease", "LeaseLeases", Route::Unary(Method::LeaseLeases)),
-    unary("etcdserverpb.Cluster", "MemberAdd", Route::Unary(Method::MemberAdd)),
-    unary("etcdserverpb.Cluster", "MemberRemove", Route::Unary(Method::MemberRemove)),
-    unary("etcdserverpb.Cluster", "MemberUpdate", Route::Unary(Method::MemberUpdate)),
-    unary("etcdserverpb.Cluster", "MemberList", Route::Unary(Method::MemberList)),
-    unary("etcdserverpb.Cluster", "MemberPromote", Route::Promote),
-    unary("etcdserverpb.Maintenance", "Alarm", Route::Unary(Method::Alarm)),
-    unary("etcdserverpb.Maintenance", "Status", Route::Unary(Method::Status)),
-    unary("etcdserverpb.Maintenance", "Defragment", Route::Unary(Method::Defragment)),
-    unary("etcdserverpb.Maintenance", "Hash", Route::Unary(Method::Hash)),
-    unary("etcdserverpb.Maintenance", "HashKV", Route::Unary(Method::HashKv)),
-    server_stream("etcdserverpb.Maintenance", "Snapshot", Route::Snapshot),
-    unary("etcdserverpb.Maintenance", "MoveLeader", Route::Unary(Method::MoveLeader)),
-    unary("etcdserverpb.Maintenance", "Downgrade", Route::Downgrade),
-    unary("etcdserverpb.Auth", "AuthStatus", Route::Unary(Method::Auth(AuthCall::Status))),
-    unary("etcdserverpb.Auth", "AuthEnable", Route::Unary(Method::Auth(AuthCall::Enable))),
-    unary("etcdserverpb.Auth", "AuthDisable", Route::Unary(Method::Auth(AuthCall::Disable))),
-    unary("etcdserverpb.Auth", "Authenticate", Route::Authenticate),
-    unary("etcdserverpb.Auth", "UserAdd", Route::UserAdd),
-    unary("etcdserverpb.Auth", "UserGet", Route::Unary(Method::Auth(AuthCall::UserGet))),
-    unary("etcdserverpb.Auth", "UserList", Route::Unary(Method::Auth(AuthCall::UserList))),
-    unary("etcdserverpb.Auth", "UserDelete", Route::Unary(Method::Auth(AuthCall::UserDelete))),
-    unary("etcdserverpb.Auth", "UserChangePassword", Route::ChangePassword),
-    unary("etcdserverpb.Auth", "UserGrantRole", Route::Unary(Method::Auth(AuthCall::UserGrantRole))),
-    unary("etcdserverpb.Auth", "UserRevokeRole", Route::Unary(Method::Auth(AuthCall::UserRevokeRole))),
-    unary("etcdserverpb.Auth", "RoleAdd", Route::Unary(Method::Auth(AuthCall::RoleAdd))),
-    unary("etcdserverpb.Auth", "RoleGet", Route::Unary(Method::Auth(AuthCall::RoleGet))),
-    unary("etcdserverpb.Auth", "RoleList", Route::Unary(Method::Auth(AuthCall::RoleList))),
-    unary("etcdserverpb.Auth", "RoleDelete", Route::Unary(Method::Auth(AuthCall::RoleDelete))),
-    unary("etcdserverpb.Auth", "RoleGrantPermission", Route::Unary(Method::Auth(AuthCall::RoleGrantPermission))),
-    unary("etcdserverpb.Auth", "RoleRevokePermission", Route::Unary(Method::Auth(AuthCall::RoleRevokePermission))),
-    unary("v3electionpb.Election", "Campaign", Route::Recipe(Recipe::Campaign)),
-    unary("v3electionpb.Election", "Proclaim", Route::Recipe(Recipe::Proclaim)),
-    unary("v3electionpb.Election", "Leader", Route::Recipe(Recipe::Leader)),
-    server_stream("v3electionpb.Election", "Observe", Route::Observe),
-    unary("v3electionpb.Election", "Resign", Route::Recipe(Recipe::Resign)),
-    unary("v3lockpb.Lock", "Lock", Route::Recipe(Recipe::Lock)),
-    unary("v3lockpb.Lock", "Unlock", Route::Recipe(Recipe::Unlock)),
-    unary("grpc.health.v1.Health", "Check", Route::HealthCheck),
-    unary("grpc.health.v1.Health", "List", Route::HealthList),
-    server_stream("grpc.health.v1.Health", "Watch", Route::HealthWatch),
-];
 
 /// Locks and elections. Each is made of several simpler calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -36,9 +36,16 @@ pub struct TlsPeerIdentity {
     /// The CommonName of the client's certificate. `None`: there is no certificate, or it has no
     /// name.
     pub common_name: Option<std::sync::Arc<str>>,
+    /// Whether the listener demands a certificate, and has verified this one against its CAs.
+    pub(crate) is_verified: bool,
 }
 
 impl TlsPeerIdentity {
+    /// Whether a request's connection has a verified certificate.
+    pub(crate) fn is_verified_in(extensions: &http::Extensions) -> bool {
+        extensions.get::<TlsPeerIdentity>().is_some_and(|identity| identity.is_verified)
+    }
+
     /// The CommonName of the certificate on a request's connection.
     pub(crate) fn common_name_of(extensions: &http::Extensions) -> Option<std::sync::Arc<str>> {
         extensions.get::<TlsPeerIdentity>()?.common_name.clone()

@@ -2,7 +2,7 @@
 
 use super::Core;
 use crate::formats::prometheus::MetricsPage;
-use crate::telemetry::metrics::{MetricSources, MetricsProvider};
+use crate::telemetry::metrics::{MetricSources, MetricsProvider, write_key_limits};
 
 impl MetricsProvider for Core {
     fn write_more(&self, page: &mut MetricsPage) {
@@ -12,6 +12,9 @@ impl MetricsProvider for Core {
             family.sample(&[("reason", reason)], count as f64);
         }
         drop(family);
+
+        let is_protected = self.is_protected();
+        self.with_node(|node| write_key_limits(page, node, is_protected));
 
         self.clients.write_metrics(page);
         self.observers.audit.write_metrics(page);

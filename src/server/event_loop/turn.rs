@@ -103,6 +103,10 @@ impl Core {
         }
 
         if !messages.is_empty() {
+            if self.is_protected() {
+                self.transport.close_unproved_streams();
+            }
+
             runtime::observe_messages(&messages);
             self.transport.send(self, messages);
         }

@@ -11,7 +11,6 @@ use hyper_util::rt::TokioIo;
 
 use super::check_cluster;
 use crate::bootstrap::auto::responder;
-use crate::bootstrap::protocol::QUERY_PATH;
 use crate::config::MemberConfig;
 use crate::connections::dialer::CLUSTER_ID;
 use crate::connections::reply::Body;
@@ -19,6 +18,8 @@ use crate::connections::tls::{MisplacedPeer, Rejection};
 use crate::event_loop::Core;
 use crate::peers::transport::hex_header;
 use crate::platform::runtime::time;
+use crate::routes::pages::PeerPage;
+use crate::routes::{self, table};
 
 /// Time for one small request and its response.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -53,7 +54,8 @@ async fn respond(
     request: Request<Incoming>,
     error: &str,
 ) -> Result<Response<Body>, NoResponse> {
-    if request.uri().path() == QUERY_PATH {
+    let found = routes::find(table::PEER, request.method(), request.uri().path());
+    if found.is_ok_and(|(route, _)| route.page == PeerPage::Query) {
         return Ok(responder::serve_misplaced_peer(core, config, request, error).await);
     }
 

@@ -10,6 +10,7 @@ use http_body_util::Full;
 
 use super::Transport;
 use crate::connections::dialer::{self, DialError};
+use crate::connections::nonces::{NONCE_HEADER, Nonce};
 
 impl Transport {
     pub async fn get(&self, url: &str, path: &str) -> Result<(u16, Bytes), DialError> {
@@ -35,7 +36,8 @@ impl Transport {
         path: &str,
         body: Bytes,
     ) -> Result<(u16, Bytes), DialError> {
-        self.send_request(url, dialer::request("GET", url, path), body).await
+        let (request, _nonce) = self.with_nonce(dialer::request("GET", url, path));
+        self.send_request(url, request, body).await
     }
 
     /// Sends a POST that the caller retries on failure. The connection is pooled.
@@ -47,10 +49,21 @@ impl Transport {
         body: Bytes,
     ) -> Result<(u16, Bytes), DialError> {
         let request = dialer::request("POST", url, path).header(CONTENT_TYPE, content_type);
+        let (request, _nonce) = self.with_nonce(request);
         let request = self.with_cluster_id(request, body)?;
 
         let response = self.pool.exchange(&self.dialer, url, request).await?;
         self.check_cluster_id(url, response)
+    }
+
+    /// Sends a POST on a new connection.
+    pub(crate) async fn post_once(
+        &self,
+        url: &str,
+        path: &str,
+        body: Bytes,
+    ) -> Result<(u16, Bytes), DialError> {
+        self.send_request(url, dialer::request("POST", url, path), body).await
     }
 
     /// Sends a POST on behalf of the client with this auth token.
@@ -77,6 +90,17 @@ impl Transport {
 
         let response = self.dialer.exchange(url, request).await?;
         self.check_cluster_id(url, response)
+    }
+
+    /// Names this member as the sender of a request for data. It confirms that until the nonce is
+    /// dropped.
+    fn with_nonce(&self, request: Builder) -> (Builder, Nonce) {
+        let nonce = self.dialer.nonces.issue();
+        let request = request
+            .header("X-Server-From", format!("{:x}", self.id()))
+            .header(NONCE_HEADER, &nonce.text);
+
+        (request, nonce)
     }
 
     /// Builds the request with the cluster ID header.

@@ -110,6 +110,8 @@ struct StreamWriter {
     encoder: Encoder,
     /// The messages of the current turn. It is empty between turns.
     encoded: ChunkedBuffer,
+    /// Whether the stream is known to lead to the member.
+    is_proved: bool,
 }
 
 impl StreamWriter {
@@ -226,6 +228,15 @@ impl Transport {
         self.peers.borrow().contains_key(&id)
     }
 
+    pub(crate) fn peer_ids(&self) -> Vec<u64> {
+        self.peers.borrow().keys().copied().collect()
+    }
+
+    /// The URLs that the cluster has recorded for a peer, and not those that a request claims.
+    pub(crate) fn registered_urls(&self, id: u64) -> Vec<String> {
+        self.peers.borrow().get(&id).map(|peer| peer.urls.clone()).unwrap_or_default()
+    }
+
     pub fn set_members(
         self: &Rc<Self>,
         local: &Rc<impl LocalMember + 'static>,
@@ -314,16 +325,37 @@ impl Transport {
         }
     }
 
+    /// Logs that a request for the stream of the member `from` is refused. Repeats are counted.
+    pub(crate) fn log_refused_stream(&self, log: &Log, from: u64, reason: &str) {
+        let from = format!("{from:x}");
+        if self.dial_errors.count("refused stream", &from).is_some() {
+            let fields = [("remote-peer-id", (&from).into()), ("reason", reason.into())];
+            log.warn("refused a streaming request", &fields);
+        }
+    }
+
     /// Creates the outgoing stream that a peer has requested.
-    pub fn attach(&self, peer: u64, kind: StreamKind) -> Option<mpsc::Receiver<BodyPart>> {
+    pub(crate) fn attach(
+        &self,
+        peer: u64,
+        kind: StreamKind,
+        is_proved: bool,
+    ) -> Option<mpsc::Receiver<BodyPart>> {
         let mut peers = self.peers.borrow_mut();
         let peer = peers.get_mut(&peer)?;
 
         let (parts, receiver) = mpsc::channel(QUEUE_MAX);
         let encoder = Encoder::new(kind);
         let encoded = ChunkedBuffer::default();
-        peer.writers.insert(kind, StreamWriter { parts, encoder, encoded });
+        peer.writers.insert(kind, StreamWriter { parts, encoder, encoded, is_proved });
         Some(receiver)
+    }
+
+    /// Closes the outgoing streams that may not lead to their member.
+    pub(crate) fn close_unproved_streams(&self) {
+        for peer in self.peers.borrow_mut().values_mut() {
+            peer.writers.retain(|_, writer| writer.is_proved);
+        }
     }
 
     /// Closes the outgoing streams to a peer. Messages are posted until it opens new ones.

@@ -4,7 +4,7 @@
 //! The damaged member requests it on the peer port instead, where etcd responds with 404.
 //!
 //! ```text
-//!   GET /norn/snapshot     X-Etcd-Cluster-ID, X-Server-From
+//!   GET /norn/snapshot     X-Etcd-Cluster-ID, X-Server-From, X-Norn-Nonce
 //!   200                    0x00 ...  0x01  database  SHA-256 of the database
 //! ```
 //!
@@ -20,7 +20,8 @@ use std::time::Duration;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::{Bytes, BytesMut};
-use http::{Request, Response};
+use http::Response;
+use http::request::Parts;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use norn_knobs::sometimes;
@@ -29,13 +30,17 @@ use norn_proto::etcdserverpb::AlarmType;
 use norn_storage::FileName;
 
 use crate::connections::dialer::{self, CLUSTER_ID, Dialer, RESPONSE_TIMEOUT};
+use crate::connections::nonces::NONCE_HEADER;
 use crate::connections::reply::{Body, BodyPart, PLAIN, page};
 use crate::event_loop::{Core, exports};
 use crate::log::Log;
+use crate::peer_api;
+use crate::peer_api::senders::{self, Refusal};
 use crate::peers::export_reader::ExportReader;
 use crate::platform::runtime::disk::SnapshotReceiver;
 use crate::platform::runtime::sync::{OwnedSemaphorePermit, mpsc};
 use crate::platform::runtime::{self, task, time};
+use crate::routes::Needs;
 use crate::telemetry::audit::PeerDownload;
 
 pub(crate) const PATH: &str = "/norn/snapshot";
@@ -55,10 +60,10 @@ pub(crate) fn peer_urls(members: &Members, own: u64) -> Vec<String> {
 }
 
 /// Handles a peer's request. The caller has checked the cluster ID if the request has one.
-pub(crate) fn serve(core: &Rc<Core>, request: &Request<Incoming>) -> Response<Body> {
-    let headers = request.headers();
-    let from = headers.get(FROM).and_then(|id| u64::from_str_radix(id.to_str().ok()?, 16).ok());
-    let download = PeerDownload::new("PeerSnapshot", request.extensions(), from);
+pub(crate) async fn serve(core: &Rc<Core>, needs: Needs, request: &Parts) -> Response<Body> {
+    let headers = &request.headers;
+    let from = peer_api::sender_id(headers);
+    let download = PeerDownload::new("PeerSnapshot", &request.extensions, from);
     let refuse = |status, text: &'static str| {
         core.observers.audit.record_download(&download, text.trim_end(), true);
         page(status, PLAIN, text)
@@ -85,6 +90,10 @@ pub(crate) fn serve(core: &Rc<Core>, request: &Request<Incoming>) -> Response<Bo
     });
     if let Some((status, text)) = refusal {
         return refuse(status, text);
+    }
+    if let Err(refusal) = senders::check(core, needs, from, request).await {
+        core.observers.audit.record_download(&download, &refusal.to_string(), true);
+        return refusal.response();
     }
     let Ok(permit) = Arc::clone(&core.repairs.transfers).try_acquire_owned() else {
         return refuse(429, "too many snapshots are being sent\n");
@@ -216,7 +225,9 @@ impl SnapshotFetcher<'_> {
 
     async fn request(&self, url: &str) -> Result<Incoming, FetchError> {
         let cluster = format!("{:x}", self.cluster);
+        let nonce = self.dialer.nonces.issue();
         let request = dialer::request("GET", url, PATH)
+            .header(NONCE_HEADER, &nonce.text)
             .header(CLUSTER_ID, &cluster)
             .header(FROM, format!("{:x}", self.member))
             .body(Full::<Bytes>::default())
@@ -231,6 +242,7 @@ impl SnapshotFetcher<'_> {
             404 => Err(FetchError::Unsupported),
             _ if !is_ours => Err(failed("the peer belongs to another cluster")),
             200 => Ok(response.into_body()),
+            401 => Err(failed(Refusal::Unconfirmed)),
             410 => Err(FetchError::Removed),
             503 => Err(failed("the peer's data is damaged, too")),
             507 => Err(failed("the peer's disk is stalled or full")),

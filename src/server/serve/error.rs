@@ -8,9 +8,9 @@ use std::time::Duration;
 use norn_flight::RecordError;
 use norn_storage::{ACCESS_REMEDY, DiskError};
 
-use super::initial_auth::PasswordFileError;
 use crate::bootstrap::BootstrapError;
 use crate::bootstrap::discovery::DiscoveryError;
+use crate::bootstrap::root_password::PasswordFileError;
 use crate::connections::tls;
 use crate::listener::ListenError;
 use crate::repair::corruption_alarms::InitialCheckError;

@@ -35,7 +35,7 @@ struct InitRequest {
 /// Serves the requests at one member.
 pub(super) struct InitService<'a> {
     config: &'a MemberConfig,
-    applicant: &'a Applicant,
+    pub(super) applicant: &'a Applicant,
     password_checks: Semaphore,
 }
 

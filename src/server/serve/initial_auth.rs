@@ -4,9 +4,7 @@
 //! idempotent and none changes a password, so all members may take them at once, and a crash may
 //! interrupt them.
 
-use std::fs::File;
-use std::io::{self, Read as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -17,13 +15,14 @@ use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
 use crate::bootstrap::protocol::{self, Failure, Origin, Report, Sender};
-use crate::client_api::auth::passwords::{self, PASSWORD_BYTES_MAX};
+use crate::bootstrap::root_password::{
+    self, FLAG, PasswordFileError, Problem, parse_password, read_text,
+};
+use crate::client_api::auth::passwords;
 use crate::config::MemberConfig;
-use crate::connections::reply::Status;
 use crate::event_loop::Core;
 use crate::platform::runtime::{task, time};
 
-const FLAG: &str = "initial-root-password-file";
 /// The name of the user, and of its role.
 const ROOT: &str = "root";
 /// Delay before a failed step is retried. A step fails when the leader changes, so this is about a
@@ -32,43 +31,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Interval at which a member asks again whether all members have the flag. The last member to get
 /// the flag enables authentication at its start, so this matters only if several start at once.
 const AGREEMENT_INTERVAL: Duration = Duration::from_secs(30);
-/// Maximum length of the password file. The limit guards against a path such as `/dev/urandom`.
-const FILE_BYTES_MAX: usize = 4096;
-
-#[derive(Debug, thiserror::Error)]
-#[error("--{FLAG} {path}: {problem}")]
-pub(super) struct PasswordFileError {
-    path: PathBuf,
-    problem: Problem,
-}
-
-#[derive(Debug, thiserror::Error)]
-enum Problem {
-    #[error("{0}; name a readable text file")]
-    Unreadable(#[from] io::Error),
-    #[error(transparent)]
-    Encoding(#[from] norn_text::DecodeError),
-    #[error("it must have one line, with a password of 1 to {PASSWORD_BYTES_MAX} bytes, but {0}")]
-    Malformed(Malformed),
-    #[error("{}", .0.message)]
-    Hash(Status),
-}
-
-#[derive(Debug, thiserror::Error)]
-enum Malformed {
-    #[error("it is empty")]
-    Empty,
-    #[error("it has text after the first line")]
-    SeveralLines,
-    #[error(
-        "it has control characters, as UTF-16 without a byte order mark does; save it as UTF-8"
-    )]
-    ControlCharacters,
-    #[error("its line has {0} bytes")]
-    LongLine(usize),
-    #[error("it has more than {FILE_BYTES_MAX} bytes")]
-    LongFile,
-}
 
 /// Why a password is not accepted as the one that root is to get.
 #[derive(Debug, thiserror::Error)]
@@ -84,14 +46,8 @@ pub(super) fn check_root_password(
     config: &MemberConfig,
     given: &str,
 ) -> Result<(), RootPasswordError> {
-    let Some(path) = config.root_password_file() else { return Ok(()) };
-
-    // A pipe can be read only once, and the password is needed after the bootstrap.
-    if !path.is_file() {
-        return Err(RootPasswordError::Unreadable);
-    }
-    let text = read_text(path).map_err(|_| RootPasswordError::Unreadable)?;
-    let password = parse_password(&text).map_err(|_| RootPasswordError::Unreadable)?;
+    let password = root_password::read(config).map_err(|_| RootPasswordError::Unreadable)?;
+    let Some(password) = password else { return Ok(()) };
 
     let compared = constant_time::verify_slices_are_equal(password.as_bytes(), given.as_bytes());
     compared.map_err(|_| RootPasswordError::Wrong)
@@ -213,37 +169,6 @@ async fn hash_password(core: &Rc<Core>, path: &Path) -> Result<String, Problem> 
     }
 
     passwords::hash(core, password.to_owned()).await.map_err(Problem::Hash)
-}
-
-fn read_text(path: &Path) -> Result<String, Problem> {
-    let mut bytes = Vec::new();
-    // One byte beyond the limit shows that the file is too long.
-    File::open(path)?.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
-    if bytes.len() > FILE_BYTES_MAX {
-        return Err(Problem::Malformed(Malformed::LongFile));
-    }
-
-    Ok(norn_text::decode_verbatim(&bytes)?)
-}
-
-fn parse_password(text: &str) -> Result<&str, Malformed> {
-    // Refuse control characters: they suggest another encoding that is valid UTF-8 by chance, and
-    // nobody could type that password.
-    let is_unusual = |character: char| character.is_ascii_control() && !character.is_whitespace();
-    if text.contains(is_unusual) {
-        return Err(Malformed::ControlCharacters);
-    }
-
-    let line = norn_text::single_line(text).ok_or(Malformed::SeveralLines)?;
-    if line.contains('\r') {
-        return Err(Malformed::SeveralLines);
-    }
-
-    match line.len() {
-        0 => Err(Malformed::Empty),
-        1..=PASSWORD_BYTES_MAX => Ok(line),
-        len => Err(Malformed::LongLine(len)),
-    }
 }
 
 /// Adds the user and the role `root`, and enables authentication.

@@ -34,7 +34,6 @@ use crate::platform::runtime::disk::{Disk, Reader};
 use crate::platform::runtime::sync::Notify;
 use crate::platform::runtime::time::{self, Instant};
 use crate::platform::runtime::{self, task};
-use crate::repair::corruption_alarms::InitialCheckError;
 use crate::repair::startup::Startup;
 use crate::repair::{corruption_alarms, corruption_check, presence, scrub};
 use crate::telemetry::spans::RequestTracer;
@@ -420,15 +419,14 @@ impl OpenedMember {
         Ok(())
     }
 
-    /// Runs the corruption checks that precede serving, and spawns the periodic ones.
-    pub(super) async fn start_corruption_checks(
-        &self,
-        has_restarted: bool,
-    ) -> Result<(), InitialCheckError> {
-        let OpenedMember { core, config, is_initialized, repair, .. } = self;
-        if *is_initialized && config.gates.is_on("InitialCorruptCheck") {
-            corruption_alarms::check_before_serving(core).await?;
-        }
+    /// Whether the member compares its hash with its peers' before it serves.
+    pub(super) fn has_initial_check(&self) -> bool {
+        self.is_initialized && self.config.gates.is_on("InitialCorruptCheck")
+    }
+
+    /// Spawns the periodic corruption checks.
+    pub(super) fn start_corruption_checks(&self, has_restarted: bool) {
+        let OpenedMember { core, config, repair, .. } = self;
 
         task::spawn_local(corruption_check::run(Rc::clone(core)));
         task::spawn_local(presence::monitor(Rc::clone(core)));
@@ -445,7 +443,6 @@ impl OpenedMember {
             let interval = config.compact_hash_check_time;
             task::spawn_local(corruption_alarms::run_compact_hash_check(Rc::clone(core), interval));
         }
-        Ok(())
     }
 
     /// Waits until the member may serve clients or has ended, and returns its phase.

@@ -17,6 +17,7 @@ mod network;
 mod process;
 mod turns;
 
+pub(crate) use self::member::write_key_limits;
 pub use grpc::{CLIENT_API_VERSION, GrpcMetrics, StartedCall, StreamFailure};
 pub use health::HealthMetrics;
 pub use network::NetworkMetrics;

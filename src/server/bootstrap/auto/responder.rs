@@ -3,21 +3,19 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Request, Response};
+use http::{Extensions, Request, Response};
 use hyper::body::Incoming;
 use norn_node::{
     JoinRefusal, JoinRequest, JoinStep, Method, NodeInput, is_peer_url, parse_version,
 };
 
-use crate::bootstrap::protocol::{
-    self, JOIN_PATH, Join, Origin, QUERY_PATH, Query, Refusal, Report, Sender,
-};
+use super::credential;
+use crate::bootstrap::protocol::{self, Join, Origin, Query, Refusal, Report, Sender};
 use crate::bootstrap::report;
 use crate::config::MemberConfig;
-use crate::connections::dialer::CLUSTER_ID;
 use crate::connections::reply::Body;
+use crate::connections::tls::TlsPeerIdentity;
 use crate::event_loop::Core;
-use crate::peers::transport::hex_header;
 use crate::platform::runtime::time::{self, Instant};
 use crate::telemetry::audit::PeerDownload;
 
@@ -25,26 +23,29 @@ use crate::telemetry::audit::PeerDownload;
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Time within which a learner must catch up with the commit index at which its request arrived.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time for which a wrong proof keeps its permit. A login is slowed down by bcrypt, and a join
+/// must not be a faster way to guess root's password.
+const WRONG_PROOF_DELAY: Duration = Duration::from_millis(500);
 
-pub(crate) fn is_request(request: &Request<Incoming>) -> bool {
-    request.method() == http::Method::POST
-        && [QUERY_PATH, JOIN_PATH].contains(&request.uri().path())
-}
-
-pub(crate) async fn serve(
+pub(crate) async fn serve_query(
     core: &Core,
     config: &MemberConfig,
     request: Request<Incoming>,
 ) -> Response<Body> {
-    let mut response = match request.uri().path() {
-        QUERY_PATH => {
-            let query = protocol::read(request).await;
-            protocol::respond(query.and_then(|query| respond_to_query(core, config, &query)))
-        }
-        _ => protocol::respond(admit(core, config, request).await),
-    };
-    response.headers_mut().insert(CLUSTER_ID, hex_header(core.transport.cluster_id()));
-    response
+    let query = protocol::read(request).await;
+    protocol::respond(query.and_then(|query| respond_to_query(core, config, &query)))
+}
+
+pub(crate) async fn serve_join(
+    core: &Core,
+    config: &MemberConfig,
+    request: Request<Incoming>,
+) -> Response<Body> {
+    protocol::respond(admit(core, config, request).await)
+}
+
+pub(crate) async fn serve_salt(core: &Core) -> Response<Body> {
+    protocol::respond(credential::root_salt(core).await)
 }
 
 /// Responds to the query of a peer whose certificate is not valid for its address, as `error` says.
@@ -89,9 +90,12 @@ async fn admit(
     check_sender(core, config, &join)?;
     let _permit = core.transport.join_requests.try_acquire().map_err(|_| Refusal::Overloaded)?;
 
-    // A learner that is only a few entries behind gets time to catch up.
+    let has_credential = check_credential(core, &join, &extensions).await?;
     let commit = core.with_node(|node| node.raft().committed().0);
-    let request = JoinRequest::new(join.id, join.peer_urls, commit);
+    let mut request = JoinRequest::new(join.id, join.peer_urls, commit);
+    request.may_use_new_url = has_credential || !core.is_protected();
+
+    // A learner that is only a few entries behind gets time to catch up.
     let began = Instant::now();
     let next_step = || core.with_node(|node| node.join_step(&request));
     while next_step() == Err(JoinRefusal::Lagging) && began.elapsed() < CATCH_UP_TIMEOUT {
@@ -105,7 +109,10 @@ async fn admit(
         core.call(Method::Barrier, Bytes::new()).await.map_err(Refusal::NoQuorum)?;
     }
 
-    let result = match next_step() {
+    // The barrier may have applied the entry that enables authentication.
+    request.may_use_new_url = has_credential || !core.is_protected();
+
+    let result = match core.with_node(|node| node.join_step(&request)) {
         Err(JoinRefusal::AlreadyVotes) => return Ok(()),
         Err(refusal) => return Err(Refusal::Leader(refusal)),
         Ok(JoinStep::Promote) => "promoting",
@@ -119,6 +126,27 @@ async fn admit(
     core.observers.audit.record_download(&download, result, is_rejected);
     core.enqueue(NodeInput::Join(request));
     Ok(())
+}
+
+/// Whether the sender has shown a credential. A wrong proof is an error.
+async fn check_credential(
+    core: &Core,
+    join: &Join,
+    extensions: &Extensions,
+) -> Result<bool, Refusal> {
+    // The leader verifies the certificate for the host of each URL when it dials that URL. So a
+    // client's certificate of the same CA admits nobody.
+    let has_only_tls = join.peer_urls.iter().all(|url| url.starts_with("https:"));
+    if has_only_tls && TlsPeerIdentity::is_verified_in(extensions) {
+        return Ok(true);
+    }
+
+    let Some(proof) = &join.proof else { return Ok(false) };
+    let verified = credential::verify(core, join, proof).await;
+    if verified.is_err() {
+        time::sleep(WRONG_PROOF_DELAY).await;
+    }
+    verified.map(|()| true)
 }
 
 fn check_sender(core: &Core, config: &MemberConfig, join: &Join) -> Result<(), Refusal> {

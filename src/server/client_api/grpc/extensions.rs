@@ -1,5 +1,4 @@
-//! Norn's own methods. They are not among the routes, which are etcd's methods and label its
-//! metrics.
+//! Serves Norn's own methods.
 
 use std::future::poll_fn;
 use std::time::Duration;
@@ -14,20 +13,13 @@ use crate::connections::grpc_deadline::Deadline;
 use crate::connections::http2_stream::{self, RequestBody, Responder, send_status};
 use crate::connections::reply::{Body, BodyPart, Status, framed, grpc_response};
 use crate::platform::runtime;
-
-#[derive(Clone, Copy)]
-pub(super) enum Extension {
-    Scrub,
-    Top,
-}
+pub(super) use crate::routes::pages::Extension;
+use crate::routes::table::EXTENSIONS;
 
 impl Extension {
     pub(super) fn at(path: &[u8]) -> Option<Extension> {
-        match path {
-            b"/nornpb.Maintenance/Scrub" => Some(Extension::Scrub),
-            b"/nornpb.Diagnostics/Top" => Some(Extension::Top),
-            _ => None,
-        }
+        let found = EXTENSIONS.iter().find(|(known, ..)| known.as_bytes() == path);
+        found.map(|(.., extension)| *extension)
     }
 
     pub(super) async fn serve(

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use http::header::CONTENT_DISPOSITION;
-use http::{HeaderValue, Response, Uri};
+use http::{HeaderValue, Method, Response, Uri};
 use norn_raft::{ProgressState, Role};
 use serde_json::{Map, Value, json};
 
@@ -15,6 +15,8 @@ use crate::connections::reply::{Body, PLAIN, page};
 use crate::event_loop::Core;
 use crate::platform::runtime::profile::Sampling;
 use crate::platform::runtime::time;
+use crate::routes::pages::DebugPage;
+use crate::routes::{self, table};
 
 const HTML: &str = "text/html; charset=utf-8";
 const PPROF: &str = "/debug/pprof/";
@@ -22,6 +24,9 @@ const PPROF: &str = "/debug/pprof/";
 /// interrupts the thread.
 const PROFILE_SECONDS: u64 = 30;
 const PROFILE_SECONDS_MAX: u64 = 600;
+/// The flags whose values give access to the cluster, or to its discovery service.
+const SECRET_FLAGS: &[&str] =
+    &["discovery-password", "discovery-user", "discovery-token", "initial-cluster-token"];
 const PPROF_PAGES: &[(&str, &str)] = &[
     ("cmdline", "The command line of this process"),
     ("profile", "CPU profile, over the seconds given as ?seconds=N: go tool pprof reads it"),
@@ -31,32 +36,35 @@ const PPROF_PAGES: &[(&str, &str)] = &[
 /// Serves a debug page. `None` if there is no such page.
 pub async fn serve_page(core: &Core, config: &MemberConfig, uri: &Uri) -> Option<Response<Body>> {
     let path = uri.path();
-    if path == "/debug/vars" {
-        return Some(page(200, "application/json; charset=utf-8", expvar_json(core)));
-    }
+    let query = uri.query().unwrap_or_default();
+    let (route, _) = routes::find(table::DEBUG, &Method::GET, path).ok()?;
 
-    let is_tracing = matches!(path, "/debug/requests" | "/debug/events") && config.is_debugging;
-    if is_tracing {
-        let rows = if path == "/debug/requests" { request_table_rows(core) } else { String::new() };
-        return Some(page(200, HTML, html_table(path, &rows)));
-    }
-
-    let name = path.strip_prefix(PPROF)?;
-    if !config.pprof && !config.is_debugging {
+    let is_enabled = match route.page {
+        DebugPage::Variables => true,
+        DebugPage::Requests | DebugPage::Events => config.is_debugging,
+        _ => config.pprof || config.is_debugging,
+    };
+    if !is_enabled {
         return None;
     }
 
-    Some(match name {
-        "" => page(200, HTML, pprof_index()),
-        "cmdline" => page(200, PLAIN, arguments().join("\0")),
+    Some(match route.page {
+        DebugPage::Variables => page(200, "application/json; charset=utf-8", expvar_json(core)),
+        DebugPage::Requests => page(200, HTML, html_table(path, &request_table_rows(core))),
+        DebugPage::Events => page(200, HTML, html_table(path, "")),
+        DebugPage::Index => page(200, HTML, pprof_index()),
+        DebugPage::CommandLine => page(200, PLAIN, arguments().join("\0")),
         // The response of a Go program without symbols.
-        "symbol" => page(200, PLAIN, "num_symbols: 0\n"),
-        "profile" => profile(uri.query().unwrap_or_default()).await,
+        DebugPage::Symbol => page(200, PLAIN, "num_symbols: 0\n"),
+        DebugPage::CpuProfile => profile(query).await,
         // Traces exist only in Go's runtime.
-        "trace" => page(501, PLAIN, format!("Norn makes no trace: there is {PPROF}profile.\n")),
-        name => {
+        DebugPage::Trace => {
+            page(501, PLAIN, format!("Norn makes no trace: there is {PPROF}profile.\n"))
+        }
+        DebugPage::InstantProfile => {
+            let name = path.strip_prefix(PPROF)?;
             let snapshot = InstantProfile::take(name, core)?;
-            if wants_text(uri.query().unwrap_or_default()) {
+            if wants_text(query) {
                 page(200, PLAIN, snapshot.to_text())
             } else {
                 attachment(name, snapshot.to_pprof())
@@ -94,8 +102,10 @@ pub async fn profile(query: &str) -> Response<Body> {
     }
 }
 
+/// The command line, as anybody may see it.
 fn arguments() -> Vec<String> {
-    std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()).collect()
+    let all: Vec<_> = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()).collect();
+    crate::log::arguments::hide(&all, SECRET_FLAGS)
 }
 
 fn attachment(name: &str, profile: Vec<u8>) -> Response<Body> {

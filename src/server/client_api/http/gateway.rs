@@ -31,6 +31,7 @@ use crate::event_loop::Core;
 use crate::formats::json::MethodTypes;
 use crate::platform::runtime::sync::mpsc;
 use crate::platform::runtime::task;
+use crate::routes::table::GATEWAY;
 
 /// Number of stream requests buffered for the call before reading the body pauses.
 const REQUEST_BUFFER: usize = 4;
@@ -39,62 +40,6 @@ pub const JSON_SIZE_FACTOR: usize = 2;
 const FORM: &str = "application/x-www-form-urlencoded";
 const METADATA_PREFIX: &str = "grpc-metadata-";
 const GRPC_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
-
-/// Path, service and method.
-#[rustfmt::skip]
-const BINDINGS: &[(&str, &str, &str)] = &[
-    ("/kv/range", "etcdserverpb.KV", "Range"),
-    ("/kv/put", "etcdserverpb.KV", "Put"),
-    ("/kv/deleterange", "etcdserverpb.KV", "DeleteRange"),
-    ("/kv/txn", "etcdserverpb.KV", "Txn"),
-    ("/kv/compaction", "etcdserverpb.KV", "Compact"),
-    ("/watch", "etcdserverpb.Watch", "Watch"),
-    ("/lease/grant", "etcdserverpb.Lease", "LeaseGrant"),
-    ("/lease/revoke", "etcdserverpb.Lease", "LeaseRevoke"),
-    ("/kv/lease/revoke", "etcdserverpb.Lease", "LeaseRevoke"),
-    ("/lease/keepalive", "etcdserverpb.Lease", "LeaseKeepAlive"),
-    ("/lease/timetolive", "etcdserverpb.Lease", "LeaseTimeToLive"),
-    ("/kv/lease/timetolive", "etcdserverpb.Lease", "LeaseTimeToLive"),
-    ("/lease/leases", "etcdserverpb.Lease", "LeaseLeases"),
-    ("/kv/lease/leases", "etcdserverpb.Lease", "LeaseLeases"),
-    ("/cluster/member/add", "etcdserverpb.Cluster", "MemberAdd"),
-    ("/cluster/member/remove", "etcdserverpb.Cluster", "MemberRemove"),
-    ("/cluster/member/update", "etcdserverpb.Cluster", "MemberUpdate"),
-    ("/cluster/member/list", "etcdserverpb.Cluster", "MemberList"),
-    ("/cluster/member/promote", "etcdserverpb.Cluster", "MemberPromote"),
-    ("/maintenance/alarm", "etcdserverpb.Maintenance", "Alarm"),
-    ("/maintenance/status", "etcdserverpb.Maintenance", "Status"),
-    ("/maintenance/defragment", "etcdserverpb.Maintenance", "Defragment"),
-    ("/maintenance/hash", "etcdserverpb.Maintenance", "Hash"),
-    ("/maintenance/hashkv", "etcdserverpb.Maintenance", "HashKV"),
-    ("/maintenance/snapshot", "etcdserverpb.Maintenance", "Snapshot"),
-    ("/maintenance/transfer-leadership", "etcdserverpb.Maintenance", "MoveLeader"),
-    ("/maintenance/downgrade", "etcdserverpb.Maintenance", "Downgrade"),
-    ("/auth/enable", "etcdserverpb.Auth", "AuthEnable"),
-    ("/auth/disable", "etcdserverpb.Auth", "AuthDisable"),
-    ("/auth/status", "etcdserverpb.Auth", "AuthStatus"),
-    ("/auth/authenticate", "etcdserverpb.Auth", "Authenticate"),
-    ("/auth/user/add", "etcdserverpb.Auth", "UserAdd"),
-    ("/auth/user/get", "etcdserverpb.Auth", "UserGet"),
-    ("/auth/user/list", "etcdserverpb.Auth", "UserList"),
-    ("/auth/user/delete", "etcdserverpb.Auth", "UserDelete"),
-    ("/auth/user/changepw", "etcdserverpb.Auth", "UserChangePassword"),
-    ("/auth/user/grant", "etcdserverpb.Auth", "UserGrantRole"),
-    ("/auth/user/revoke", "etcdserverpb.Auth", "UserRevokeRole"),
-    ("/auth/role/add", "etcdserverpb.Auth", "RoleAdd"),
-    ("/auth/role/get", "etcdserverpb.Auth", "RoleGet"),
-    ("/auth/role/list", "etcdserverpb.Auth", "RoleList"),
-    ("/auth/role/delete", "etcdserverpb.Auth", "RoleDelete"),
-    ("/auth/role/grant", "etcdserverpb.Auth", "RoleGrantPermission"),
-    ("/auth/role/revoke", "etcdserverpb.Auth", "RoleRevokePermission"),
-    ("/lock/lock", "v3lockpb.Lock", "Lock"),
-    ("/lock/unlock", "v3lockpb.Lock", "Unlock"),
-    ("/election/campaign", "v3electionpb.Election", "Campaign"),
-    ("/election/proclaim", "v3electionpb.Election", "Proclaim"),
-    ("/election/leader", "v3electionpb.Election", "Leader"),
-    ("/election/observe", "v3electionpb.Election", "Observe"),
-    ("/election/resign", "v3electionpb.Election", "Resign"),
-];
 
 /// Prefix of the gateway's paths.
 pub const PATH_PREFIX: &str = "/v3/";
@@ -115,7 +60,7 @@ fn strip_version(path: &str) -> Option<String> {
 /// The service and method of a path.
 pub fn method_for_path(path: &str) -> Option<(&'static str, &'static str)> {
     let path = strip_version(path)?;
-    let (_, service, method) = BINDINGS.iter().find(|(bound, _, _)| *bound == path)?;
+    let (_, service, method) = GATEWAY.iter().find(|(bound, _, _)| *bound == path)?;
     Some((service, method))
 }
 
@@ -410,7 +355,7 @@ mod tests {
 
     #[test]
     fn every_binding_has_a_route_and_descriptors() {
-        for (path, service, method) in BINDINGS {
+        for (path, service, method) in GATEWAY {
             assert!(MethodTypes::lookup(service, method).is_some(), "{path}");
             assert!(grpc::route(&format!("/{service}/{method}")).is_ok(), "{path}");
             assert_eq!(strip_version(&format!("/v3{path}")).as_deref(), Some(*path));

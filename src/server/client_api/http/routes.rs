@@ -4,21 +4,21 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use http::header::{
-    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST,
-    HeaderMap, HeaderValue, ORIGIN, X_CONTENT_TYPE_OPTIONS,
+    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
+    HeaderValue, X_CONTENT_TYPE_OPTIONS,
 };
 use http::{Method as HttpMethod, Request, Response, StatusCode};
 use norn_node::{Error, Method};
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
-use super::{debug, gateway, paths, websocket};
+use super::{browsers, debug, gateway, paths, websocket};
 use crate::client_api::auth::user_from_certificate;
 use crate::config::MemberConfig;
 use crate::connections::reply::{Body, JSON, PLAIN, page};
-use crate::connections::tls::TlsPeerIdentity;
 use crate::event_loop::Core;
-use crate::telemetry::wait_status::{ADVICE_PATH, INIT_PATH};
+use crate::routes::pages::StatusPage;
+use crate::routes::{self, Miss, table};
 
 /// Serves a client's HTTP request: a gateway call, a debug page, or health, version and metrics.
 pub async fn serve_request<B>(
@@ -32,14 +32,15 @@ where
     if let Some(refused) = paths::reject_invalid(request.uri()) {
         return refused;
     }
-    if let Some(refused) = reject_unlisted_host(config, &request) {
+    let is_auth_enabled = core.with_node(|node| node.is_auth_enabled());
+    if let Some(refused) = browsers::reject(config, &request, is_auth_enabled) {
         return refused;
     }
 
-    let origin = allowed_origin(config, request.headers());
+    let origin = browsers::allowed_origin(config, request.headers());
     let is_gateway_path = config.gateway && gateway::is_gateway_path(request.uri().path());
     if is_gateway_path
-        && core.with_node(|node| node.is_auth_enabled())
+        && is_auth_enabled
         && user_from_certificate(&core, request.extensions()).is_some()
     {
         return page(400, PLAIN, format!("{COMMON_NAME_IGNORED}\n"));
@@ -75,70 +76,34 @@ where
     response
 }
 
-/// Rejects a request for a host that is not in `--host-whitelist`. This protects against DNS
-/// rebinding.
-fn reject_unlisted_host<B>(config: &MemberConfig, request: &Request<B>) -> Option<Response<Body>> {
-    // With TLS the certificate has already proved the server's name.
-    if request.extensions().get::<TlsPeerIdentity>().is_some() {
-        return None;
-    }
-
-    let named = request.headers().get(HOST).and_then(|host| host.to_str().ok());
-    let host =
-        named.or(request.uri().authority().map(|authority| authority.as_str())).unwrap_or_default();
-    let name = match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
-        _ => host,
-    };
-
-    let is_listed =
-        |listed: &String| ["*", name, name.trim_matches(['[', ']'])].contains(&&**listed);
-    if config.host_whitelist.is_empty() || config.host_whitelist.iter().any(is_listed) {
-        return None;
-    }
-
-    let text = format!(
-        "A request for the host {name:?}, which --host-whitelist does not name, is refused: \
-         against DNS rebinding. Start the server with --host-whitelist={name} to allow it.\n"
-    );
-    Some(page(421, PLAIN, text))
-}
-
 /// etcd's error for a client certificate at the gateway. etcd's gateway is a separate gRPC client,
 /// so the user in the certificate would be ignored.
 const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
 
-/// The value of `Access-Control-Allow-Origin`. `None` if the origin is not allowed.
-fn allowed_origin(config: &MemberConfig, headers: &HeaderMap) -> Option<HeaderValue> {
-    let allows = |origin: &str| config.cors.iter().any(|allowed| allowed == origin);
-    if config.cors.is_empty() || allows("*") {
-        return Some(HeaderValue::from_static("*"));
-    }
-
-    let origin = headers.get(ORIGIN)?;
-    origin.to_str().is_ok_and(allows).then(|| origin.clone())
-}
-
 /// Serves the health, version and metrics endpoints.
 pub async fn serve_status_endpoints<B>(core: &Rc<Core>, request: &Request<B>) -> Response<Body> {
     let path = paths::percent_decode(request.uri().path()).unwrap_or_default();
-    let query = request.uri().query().unwrap_or_default().to_owned();
-    let is_get = request.method() == HttpMethod::GET;
-    match path.as_str() {
-        "/version" | "/health" if !is_get => method_not_allowed(),
-        "/version" => page(200, JSON, version(core)),
-        "/health" => health(core, &query).await,
-        ADVICE_PATH => page(200, JSON, core.membership.status.advice_json()),
-        INIT_PATH => page(409, PLAIN, "it serves clients\n"),
-        "/metrics" => {
+    let query = request.uri().query().unwrap_or_default();
+    let route = match routes::find(table::STATUS, request.method(), &path) {
+        Ok((route, _)) => route,
+        Err(Miss::Method) => return method_not_allowed(),
+        Err(Miss::Path) => return not_found(),
+    };
+
+    // The path of a probe may name one check, as `/readyz/non_learner` does.
+    let check = path.split('/').nth(2);
+
+    match route.page {
+        StatusPage::Version => page(200, JSON, version(core)),
+        StatusPage::Health => health(core, query).await,
+        StatusPage::Live => serve_probe(core, "livez", check, query).await,
+        StatusPage::Ready => serve_probe(core, "readyz", check, query).await,
+        StatusPage::Advice => page(200, JSON, core.membership.status.advice_json()),
+        StatusPage::Init => page(409, PLAIN, "it serves clients\n"),
+        StatusPage::Metrics => {
             let text = crate::telemetry::metrics::render(&**core);
             page(200, "text/plain; version=0.0.4; charset=utf-8; escaping=underscores", text)
         }
-        _ => match parse_probe_path(&path) {
-            Some(_) if !is_get => method_not_allowed(),
-            Some((kind, check)) => serve_probe(core, kind, check, &query).await,
-            None => not_found(),
-        },
     }
 }
 
@@ -157,20 +122,6 @@ fn probe_checks(kind: &str) -> Option<&'static [&'static str]> {
         }
         _ => None,
     }
-}
-
-/// Parses a path such as `/readyz` or `/readyz/CHECK`. Without `CHECK`, all checks are selected.
-fn parse_probe_path(path: &str) -> Option<(&'static str, Option<&str>)> {
-    let path = path.strip_prefix('/')?;
-    let (kind, check) = match path.split_once('/') {
-        None => (path, None),
-        Some((kind, check)) => (kind, Some(check)),
-    };
-
-    let kind = ["livez", "readyz"].into_iter().find(|known| *known == kind)?;
-    let is_known =
-        check.is_none_or(|check| probe_checks(kind).unwrap_or_default().contains(&check));
-    is_known.then_some((kind, check))
 }
 
 fn method_not_allowed() -> Response<Body> {

@@ -232,7 +232,8 @@ impl Acceptor {
             }
 
             let common_name = names.common_name.filter(|name| !name.is_empty()).map(Arc::from);
-            Ok((MaybeTlsStream::tls(stream), TlsPeerIdentity { common_name }))
+            let is_verified = self.handshakes.client_auth.is_some();
+            Ok((MaybeTlsStream::tls(stream), TlsPeerIdentity { common_name, is_verified }))
         });
 
         let result = result.await;

@@ -17,6 +17,7 @@ use super::{
     Transport, error_chain, error_text,
 };
 use crate::connections::dialer;
+use crate::connections::nonces::NONCE_HEADER;
 use crate::log::{Level, Value};
 use crate::peers::codec::{Decoder, StreamDecodeError, StreamKind};
 use crate::platform::runtime::time::Instant;
@@ -124,10 +125,12 @@ impl<L: LocalMember> StreamReader<L> {
         let mut sender = self.transport.dialer.connect::<Full<Bytes>>(url).await?;
 
         let path = format!("/raft/stream/{}/{:x}", self.kind.path(), self.transport.id());
+        let nonce = self.transport.dialer.nonces.issue();
         let request = self
             .transport
             .add_peer_headers(dialer::request("GET", url, &path))
             .header("X-Raft-To", format!("{:x}", self.peer))
+            .header(NONCE_HEADER, &nonce.text)
             .body(Full::default())?;
 
         let result = time::timeout(READ_TIMEOUT, sender.send_request(request)).await?;
@@ -145,7 +148,7 @@ impl<L: LocalMember> StreamReader<L> {
                 return Err("removed member".into());
             }
             // The body is the whole error, as in etcd's log: "cluster ID mismatch", for example.
-            412 => return Err(error_text(response.into_body()).await.into()),
+            401 | 412 => return Err(error_text(response.into_body()).await.into()),
             // A member that does not know this member reads no stream from it. An outgoing stream
             // that seems open belongs to an earlier process of that member, and its reset may never
             // arrive, so it is closed here. But while the other incoming stream is live, the 404

@@ -15,6 +15,8 @@ use crate::client_api::http::debug;
 use crate::connections::reply::{Body, JSON, PLAIN, page};
 use crate::formats::prometheus::MetricsPage;
 use crate::platform::runtime::time;
+use crate::routes::pages::ProxyPage;
+use crate::routes::{self, table};
 
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Key that health checks read. etcd's proxy reads the same.
@@ -24,18 +26,20 @@ pub(crate) async fn serve<B>(proxy: &Rc<Proxy>, request: &Request<B>) -> Respons
     if request.method() != Method::GET {
         return page(405, PLAIN, "Method Not Allowed\n");
     }
-    match request.uri().path() {
-        "/metrics" => upstream_metrics(proxy).await,
-        "/health" => health_response(upstream_health(proxy).await),
-        "/proxy/metrics" => {
+
+    let found = routes::find(table::PROXY, request.method(), request.uri().path());
+    match found.map(|(route, _)| route.page) {
+        Ok(ProxyPage::ClusterMetrics) => upstream_metrics(proxy).await,
+        Ok(ProxyPage::ClusterHealth) => health_response(upstream_health(proxy).await),
+        Ok(ProxyPage::Metrics) => {
             let text = proxy_metrics(proxy);
             page(200, "text/plain; version=0.0.4; charset=utf-8; escaping=underscores", text)
         }
-        "/proxy/health" => health_response(proxy_health(proxy).await),
-        "/debug/pprof/profile" if proxy.pprof_enabled => {
+        Ok(ProxyPage::Health) => health_response(proxy_health(proxy).await),
+        Ok(ProxyPage::CpuProfile) if proxy.pprof_enabled => {
             debug::profile(request.uri().query().unwrap_or_default()).await
         }
-        _ => page(404, PLAIN, "404 page not found\n"),
+        Ok(ProxyPage::CpuProfile) | Err(_) => page(404, PLAIN, "404 page not found\n"),
     }
 }
 

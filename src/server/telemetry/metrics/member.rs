@@ -19,10 +19,14 @@ pub(super) fn write<R: Reader>(page: &mut MetricsPage, node: &Node<R>, io_thread
     write_store_counters(page, node, io_thread_ranges);
     write_store_gauges(page, node);
     write_leases(page, node.counters());
-    write_key_limits(page, node);
 }
 
-fn write_key_limits<R: Reader>(page: &mut MetricsPage, node: &Node<R>) {
+/// If `is_protected`, clients need credentials, so no label may show a part of a key.
+pub(crate) fn write_key_limits<R: Reader>(
+    page: &mut MetricsPage,
+    node: &Node<R>,
+    is_protected: bool,
+) {
     page.counter(
         "norn_prefix_rejections_total",
         "Requests that were rejected for --max-keys-per-prefix.",
@@ -51,10 +55,21 @@ fn write_key_limits<R: Reader>(page: &mut MetricsPage, node: &Node<R>) {
     }
     drop(family);
 
-    // Prefixes that differ only in bytes which are not UTF-8 would repeat a series.
-    let usage: BTreeMap<String, PrefixUsage> = (node.prefix_usage().into_iter())
-        .map(|usage| (String::from_utf8_lossy(&usage.prefix).into_owned(), usage))
-        .collect();
+    // A prefix is a part of keys, and anybody may read the metrics.
+    let label = |prefix: &[u8]| {
+        if is_protected {
+            let limit = in_force.iter().rfind(|(limit, _)| limit.matches(prefix));
+            limit.map_or("", |(limit, _)| limit.pattern()).to_owned()
+        } else {
+            String::from_utf8_lossy(prefix).into_owned()
+        }
+    };
+
+    // Of the prefixes with one label, the fullest comes last and is kept.
+    let mut all = node.prefix_usage();
+    all.sort_by_key(|usage| usage.keys);
+    let usage: BTreeMap<String, PrefixUsage> =
+        all.into_iter().map(|usage| (label(&usage.prefix), usage)).collect();
     if usage.is_empty() {
         return;
     }
