@@ -10,3 +10,8 @@ pub(crate) mod peer_tls_files;
 pub(crate) mod rotation;
 pub(crate) mod strict_verification;
 pub(crate) mod tls;
+pub(crate) mod generated_permissions;
+pub(crate) mod joins;
+pub(crate) mod revoked_watches;
+pub(crate) mod routes;
+pub(crate) mod web_pages;

@@ -19,10 +19,10 @@ use serde_json::{Value, json};
 /// The method, its gateway path, and a request. In base64, `aw==` is the key `k`, and `ZQ==` the
 /// election `e`. No request changes users or roles, because that would invalidate every JWT: those
 /// that could are made to fail after they are authorized.
-type Row = (&'static str, Option<&'static str>, &'static str);
+pub(crate) type Row = (&'static str, Option<&'static str>, &'static str);
 
 #[rustfmt::skip]
-const ROWS: &[Row] = &[
+pub(crate) const ROWS: &[Row] = &[
     ("etcdserverpb.KV.Range", Some("kv/range"), r#"{"key":"aw=="}"#),
     ("etcdserverpb.KV.Range", Some("kv/range"), CACHED_READ),
     ("etcdserverpb.KV.RangeStream", None, r#"{"key":"aw=="}"#),
@@ -97,7 +97,7 @@ const TOKEN_TTL: Duration = Duration::from_secs(5);
 const EXPIRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The errors that deny a caller.
-const DENIALS: [&str; 4] = [
+pub(crate) const DENIALS: [&str; 4] = [
     "permission denied",
     "user name is empty",
     "invalid auth token",
@@ -151,7 +151,7 @@ impl Verdict {
     }
 }
 
-fn methods() -> Vec<MethodDescriptor> {
+pub(crate) fn methods() -> Vec<MethodDescriptor> {
     let pool = DescriptorPool::decode(norn_proto::DESCRIPTORS).expect("valid descriptors");
     pool.services().flat_map(|service| service.methods().collect::<Vec<_>>()).collect()
 }

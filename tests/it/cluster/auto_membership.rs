@@ -25,7 +25,7 @@ fn set_state(server: &mut Server, state: &str) {
 }
 
 /// Servers whose URLs follow from the list.
-fn prepare(count: usize) -> Cluster {
+pub(crate) fn prepare(count: usize) -> Cluster {
     let derived =
         ["--advertise-client-urls", "--listen-peer-urls", "--initial-advertise-peer-urls"];
     let setup = ServerSetup { omitted: derived.map(str::to_owned).into(), ..Default::default() };
@@ -36,27 +36,27 @@ fn prepare(count: usize) -> Cluster {
     Cluster { servers }
 }
 
-fn set_list(servers: &mut [Server]) {
+pub(crate) fn set_list(servers: &mut [Server]) {
     let list = initial_cluster(servers);
     servers.iter_mut().for_each(|server| server.setup.initial_cluster = Some(list.clone()));
 }
 
 /// A running cluster that has the key `k`.
-async fn start(count: usize) -> Cluster {
+pub(crate) async fn start(count: usize) -> Cluster {
     let mut cluster = prepare(count);
     start_all(&mut cluster);
     cluster.servers[0].client().put(put("k", "saved")).await.unwrap();
     cluster
 }
 
-fn wipe_and_launch(server: &mut Server) {
+pub(crate) fn wipe_and_launch(server: &mut Server) {
     server.kill();
     server.wipe();
     server.launch();
 }
 
 /// Waits until `/readyz` gives this reason, and checks that the member is live.
-fn wait_for_reason(server: &Server, reason: &str) {
+pub(crate) fn wait_for_reason(server: &Server, reason: &str) {
     let address = server.client_address();
     until(reason, TIMEOUT, || {
         let page = http::try_exchange(&address, "GET", "/readyz?verbose", &[], TIMEOUT).ok()?;

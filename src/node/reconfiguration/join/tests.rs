@@ -41,6 +41,7 @@ fn decide(members: &str, request: &str, change: fn(&mut Leader)) -> Result<JoinS
         can_change: true,
         is_downgrading: false,
         learners_max: 1,
+        vacated_urls: Vec::new(),
         may_run_etcd: runs_etcd.map(|word| member(word).id).collect(),
         connected: connected.map(|word| (member(word).id, matched(word))).collect(),
     };
