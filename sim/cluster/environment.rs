@@ -239,7 +239,21 @@ impl Environment for SeededEnvironment {
             ("a snapshot for a repair", "Only a corrupt disk needs a repair from a peer."),
         ];
 
-        let is_intact = self.state.counts.borrow().flipped_bits == 0;
+        let mut members = self.state.members.borrow_mut();
+        let has_false_report = members.iter().any(|member| member.had_false_hash);
+        let is_own_false = members.get(host).is_some_and(|member| member.had_false_hash);
+        if is_own_false && line.contains("rebuilt the revision log from a peer's snapshot") {
+            members[host].has_false_hash = false;
+        }
+        drop(members);
+
+        // Bit rot is caught by checksums, so it never leads to a wrong hash.
+        if !is_own_false && line.contains("a majority contradicts") {
+            let invariant = "A member with correct data is never contradicted.";
+            self.state.fail(Failure::new(invariant, format!("n{}: {line}", host + 1)));
+        }
+
+        let is_intact = self.state.counts.borrow().flipped_bits == 0 && !has_false_report;
         for (message, invariant) in NEED_CORRUPTION {
             if is_intact && line.contains(message) {
                 self.state.fail(Failure::new(invariant, format!("n{}: {line}", host + 1)));
@@ -273,6 +287,11 @@ impl Environment for SeededEnvironment {
         let invariant = "A member closes a peer connection that carries invalid data.";
         let detail = format!("n{} keeps reading from n{}", to + 1, from + 1);
         self.state.fail(Failure::new(invariant, detail));
+    }
+
+    fn reported_hash(&mut self, host: Host, hash: u32) -> u32 {
+        let members = self.state.members.borrow();
+        if members.get(host).is_some_and(|member| member.has_false_hash) { !hash } else { hash }
     }
 
     fn sends(&mut self, host: Host, messages: &[Message]) {

@@ -15,12 +15,15 @@ const VOTERS_MIN: usize = 3;
 
 /// Whether this member's disk may be corrupted now: the others must be able to continue without it.
 pub(super) fn may_rot(state: &State, node: usize) -> bool {
+    (is_bearable(state) || state.options.profile == Profile::Ruin) && world::is_running(node)
+}
+
+/// Whether the cluster can do without one more member's data.
+pub(super) fn is_bearable(state: &State) -> bool {
     let members = state.members.borrow();
     let voters = members.iter().filter(|member| member.is_member && !member.is_learner).count();
-    let is_first = !members.iter().any(|member| member.is_rotten);
-    drop(members);
-    let is_bearable = (voters >= VOTERS_MIN && is_first) || state.options.profile == Profile::Ruin;
-    is_bearable && world::is_running(node)
+
+    voters >= VOTERS_MIN && !members.iter().any(|member| member.is_rotten)
 }
 
 /// Damages the disk of a member that does not run.

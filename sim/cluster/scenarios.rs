@@ -8,6 +8,7 @@
 mod stop;
 
 mod client_library;
+mod contradiction;
 mod latency;
 mod long_idle;
 mod metrics;
@@ -45,7 +46,7 @@ use crate::run_plan::reductions;
 use crate::workload;
 
 /// In the order in which they run alone. `long_idle` leaves the members with slow heartbeats.
-static SCENARIOS: [Scenario; 11] = [
+static SCENARIOS: [Scenario; 12] = [
     paused_member::SCENARIO,
     client_library::SCENARIO,
     shared_connection::SCENARIO,
@@ -57,6 +58,7 @@ static SCENARIOS: [Scenario; 11] = [
     top::SCENARIO,
     stalled_clients::SCENARIO,
     repair::SCENARIO,
+    contradiction::SCENARIO,
 ];
 
 /// The default limit on in-flight responses per watch stream. A seed may choose fewer.

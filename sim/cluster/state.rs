@@ -77,6 +77,9 @@ pub(crate) struct Member {
     pub asked_to_end: Option<u64>,
     /// A file on its disk was corrupted: it may stop, but must give no wrong response.
     pub is_rotten: bool,
+    /// It reports a hash that is not its data's, and whether it has ever done so.
+    pub has_false_hash: bool,
+    pub had_false_hash: bool,
     /// That file was part of the WAL: it may refuse to start, and is replaced then.
     pub has_damaged_wal: bool,
     /// It is not started again.

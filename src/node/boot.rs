@@ -235,7 +235,10 @@ impl<R: Reader> Inspection<R> {
             other => other?,
         }
 
-        Ok(Node::assemble(config, store, reader, identity, work, notes, now))
+        let is_contradicted = disk.len(&config.contradicted_marker())?.is_some();
+        let mut node = Node::assemble(config, store, reader, identity, work, notes, now);
+        node.health.is_contradicted = is_contradicted;
+        Ok(node)
     }
 }
 

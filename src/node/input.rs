@@ -149,6 +149,9 @@ pub enum NodeInput {
     FreeWalSpace {
         bytes: u64,
     },
+    /// Whether a majority holds other data than this member. While it does, the member serves no
+    /// client, but votes and stores entries. The verdict outlasts a restart.
+    Contradicted(bool),
     /// The duration of the previous turn, which the node cannot measure. With it, compactions and
     /// checkpoints take at most half of the thread while clients are active.
     TurnDuration {

@@ -169,6 +169,8 @@ impl<R: Reader> Node<R> {
                 let jitter = (turn.config.seed ^ stream.0.wrapping_mul(0x9e37_79b9)) % 1000;
                 watchers.open(stream, credentials, turn.now, jitter);
             }
+            // The host ends the streams of a member that serves no clients.
+            NodeInput::WatchRequest { .. } if self.health.is_contradicted => {}
             NodeInput::WatchRequest { stream, body } => {
                 watches::handle_watch_request(turn, &mut log.work, state, watchers, stream, &body);
             }
@@ -181,6 +183,7 @@ impl<R: Reader> Node<R> {
                 self.tasks.reclaim.set_free_space(state, bytes);
                 self.health.space.on_free_space(turn, log, state, bytes);
             }
+            NodeInput::Contradicted(is_contradicted) => self.set_contradicted(is_contradicted),
             NodeInput::FreeWalSpace { bytes } => self.tasks.reclaim.set_free_wal_space(bytes),
             NodeInput::TurnDuration { began, took_ms } => self.tasks.record_turn(began, took_ms),
             NodeInput::Join(request) => {

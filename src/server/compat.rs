@@ -546,7 +546,6 @@ mod methods {
     norn_alias::method! { TurnMetrics: turned = record_turn<R: norn_node::Reader>(self: &Self, began: Instant, node: &Node<R>) -> Option<Duration> }
     norn_alias::method! { crate::metrics::HealthMetrics: answered = record_health(self: &Self, is_healthy: bool) }
     norn_alias::method! { crate::metrics::HealthMetrics: checked = record_check(self: &Self, kind: &'static str, check: &'static str, passed: bool) }
-    norn_alias::method! { Transport: async get_with = get_with_body(self: &Self, url: &str, path: &str, body: Bytes) -> Result<(u16, Bytes), DialError> }
     norn_alias::method! { Transport: async post_body = post_pooled(self: &Self, url: &str, path: &str, content_type: &str, body: Bytes) -> Result<(u16, Bytes), DialError> }
     norn_alias::method! { Transport: async post_for = post_with_token(self: &Self, url: &str, path: &str, token: Option<&str>) -> Result<(u16, Bytes), DialError> }
     norn_alias::method! { Transport: knows = has_peer(self: &Self, id: u64) -> bool }
@@ -650,8 +649,7 @@ pub mod api {
             norn_alias::function! { refused = reject_invalid(uri: &http::Uri) -> Option<http::Response<crate::reply::Body>> }
             norn_alias::reexport! { unescaped = crate::api::http::paths::percent_decode }
         }
-        pub mod peer_api {
-        }
+        pub mod peer_api {}
         pub mod profiles {
             pub use crate::client_api::http::profiles::*;
             norn_alias::constant! { MOMENTS = INSTANT_PROFILES: &[(&str, &str)] }

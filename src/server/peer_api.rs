@@ -31,6 +31,7 @@ use crate::peers::codec::StreamKind;
 use crate::peers::resumable;
 use crate::peers::transport::{FAST_FAILOVER, NORN_VERSION, STREAM_ESTABLISHED, hex_header};
 use crate::platform::runtime::time;
+use crate::repair::data_hash::{self, SUMMARY_FIELD, Summary};
 use crate::repair::transfer;
 use crate::routes::pages::PeerPage;
 use crate::routes::{HttpRoute, Miss, Needs, find, table};
@@ -455,20 +456,18 @@ async fn hash_kv(core: &Core, needs: Needs, request: Request<Incoming>) -> Respo
 
     let json: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
     let revision = json.get("revision").and_then(serde_json::Value::as_i64).unwrap_or(0);
-    let body = pb::HashKvRequest { revision }.encode_to_vec().into();
-    let reply = match core.call(Method::HashKv, body).await {
-        Ok(reply) => reply,
+    let own = match data_hash::local_hash(core, revision).await {
+        Ok(own) => own,
         Err(error) => return page(400, PLAIN, format!("{error}\n")),
     };
-    let Ok(reply) = pb::HashKvResponse::decode(reply) else {
-        return page(500, PLAIN, "bad reply\n");
-    };
 
-    let json = serde_json::json!({
-        "header": { "revision": reply.header.unwrap_or_default().revision },
-        "hash": reply.hash,
-        "compact_revision": reply.compact_revision,
-        "hash_revision": reply.hash_revision,
+    let mut json = serde_json::json!({
+        "header": { "revision": own.newest },
+        "hash": own.hash,
+        "compact_revision": own.compacted,
+        "hash_revision": own.revision,
     });
+    json[SUMMARY_FIELD] = serde_json::json!(Summary::of(core));
+
     page(200, JSON, json.to_string())
 }

@@ -10,3 +10,4 @@ pub(crate) mod remedies;
 pub(crate) mod salvage;
 pub(crate) mod scrub;
 pub(crate) mod wal_safety;
+pub(crate) mod contradiction;

@@ -73,6 +73,8 @@ impl ResponseCheck {
             {
                 call.missed_deadline().or_else(|| self.unavailability(call))
             }
+            // A member that a majority contradicts serves no local read either.
+            Error::TimeoutWaitAppliedIndex => self.storage_fault(call, ""),
             Error::TransferTimeout if matches!(request, Request::MoveLeader(_)) => {
                 self.unavailability(call)
             }

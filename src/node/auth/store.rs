@@ -123,6 +123,18 @@ impl AuthStore {
         }
     }
 
+    /// A checksum of what the users and roles mean. Their stored bytes may differ between members,
+    /// because versions of etcd have encoded the absence of options differently.
+    pub(crate) fn checksum(&self) -> u32 {
+        let users = self.users.values().map(|user| {
+            let options = Some(UserAddOptions { no_password: has_no_password(user) });
+            User { options, ..user.clone() }.encode_length_delimited_to_vec()
+        });
+        let roles = self.roles.values().map(Role::encode_length_delimited_to_vec);
+
+        users.chain(roles).fold(0, |checksum, row| crc32c::crc32c_append(checksum, &row))
+    }
+
     // Identity.
 
     /// Returns the user of a token, or an error if the token is unknown or expired. A valid token

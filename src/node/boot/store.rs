@@ -215,6 +215,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
         obsolete.extend(received.into_values());
         if config.force_new_cluster {
             obsolete.push(config.lost_entries_marker());
+            obsolete.push(config.contradicted_marker());
         }
 
         for file in obsolete {

@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 
+use norn_knobs::sometimes;
 use norn_storage::identity::Identity;
 use norn_storage::revlog::{InspectedLog, RevLogError, Table};
 use norn_storage::scrub::ScrubError;
@@ -145,7 +146,12 @@ impl<R: Reader> Survey<R> {
         let base = log.start().index;
         self.is_suspect = reader.len(&config.verify_marker())?.is_some()
             || reader.len(&config.fetched_database_file())?.is_some();
-        let store = self.read_store(reader, config, log)?;
+        let store = if self.is_store_rejected(reader, config, log)? {
+            sometimes!("a start replaces a store that a majority has contradicted");
+            CandidateState::Damaged("a majority of the members holds other data".to_owned())
+        } else {
+            self.read_store(reader, config, log)?
+        };
 
         let db = config.etcd_database_file();
         let has_placeholder = dir_entries::is_directory(reader, &db)?
@@ -202,6 +208,22 @@ impl<R: Reader> Survey<R> {
 
         self.findings.states = CandidateStates { store, ..states };
         Ok(())
+    }
+
+    /// Whether a majority has contradicted the store, and a peer's database can replace it. Without
+    /// such a database the member starts on its store, because the cluster may need its vote.
+    fn is_store_rejected(
+        &mut self,
+        reader: &R,
+        config: &Config,
+        log: &LogOnDisk,
+    ) -> Result<bool, BootError> {
+        if config.force_new_cluster || reader.len(&config.contradicted_marker())?.is_none() {
+            return Ok(false);
+        }
+
+        let fetched = self.read_fetched(reader, config, log)?;
+        Ok(matches!(fetched, CandidateState::Intact { fit, .. } if fit != WalFit::TooOld))
     }
 
     /// Judges the revision log as a candidate, and keeps it in `self.store` if it is readable.

@@ -76,6 +76,7 @@ impl Input {
             NodeInput::DataLost { .. }
             | NodeInput::FreeSpace { .. }
             | NodeInput::FreeWalSpace { .. }
+            | NodeInput::Contradicted(_)
             | NodeInput::TurnDuration { .. }
             | NodeInput::Join(_)
             | NodeInput::StreamSnapshots

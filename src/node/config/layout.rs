@@ -67,6 +67,12 @@ impl Config {
         self.rev_dir.join("verify")
     }
 
+    /// A marker that a majority holds other data than this store. It is among the store's files, so
+    /// whatever replaces the store removes it.
+    pub(crate) fn contradicted_marker(&self) -> FileName {
+        self.rev_dir.join("contradicted")
+    }
+
     /// A marker that a replay of the whole WAL may not yield the member's data: etcd can be started
     /// on a database without a WAL. The marker is in the WAL directory, to outlive the store.
     pub(crate) fn imported_marker(&self) -> FileName {

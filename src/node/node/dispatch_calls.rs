@@ -91,6 +91,9 @@ impl<R: Reader> Node<R> {
         if state.is_learner() && !is_allowed_on_learner(method, &body)? {
             return Err(Error::NotSupportedForLearner);
         }
+        if self.health.is_contradicted && !is_allowed_if_contradicted(method, &turn.credentials) {
+            return Err(Error::TimeoutWaitAppliedIndex);
+        }
         state.check_method(turn, method)?;
         turn.journal.record_call(call_id, method);
 
@@ -274,6 +277,16 @@ fn is_allowed_on_learner(method: Method, body: &Bytes) -> Result<bool, Error> {
         Method::Range => decode::<pb::RangeRequest>(body.clone())?.serializable,
         _ => false,
     })
+}
+
+/// Whether a member serves this call although a majority contradicts its data.
+fn is_allowed_if_contradicted(method: Method, credentials: &Credentials) -> bool {
+    match method {
+        Method::Status | Method::Hash | Method::HashKv | Method::MoveLeader => true,
+        // The liveness probe reads a key. If it failed, a supervisor would interrupt the repair.
+        Method::Range => *credentials == Credentials::Server,
+        _ => false,
+    }
 }
 
 /// Whether the request raises or disarms an alarm, and does not only list them.

@@ -57,6 +57,7 @@ impl<R: Reader> Node<R> {
         state.log_id.inherit(&install.snapshot.data);
         membership.serve_clients(turn, state);
 
+        self.health.is_contradicted = false;
         self.watchers.reset();
         let header = state.header();
         self.watchers.end_revoked(&mut state.auth, &header);

@@ -90,6 +90,34 @@ impl<R: Reader> Node<R> {
             || self.state.backend.log.has_segment_to_rewrite()
     }
 
+    /// Whether a majority holds other data. See [`NodeInput::Contradicted`](crate::NodeInput).
+    pub fn is_contradicted(&self) -> bool {
+        self.health.is_contradicted
+    }
+
+    pub(super) fn set_contradicted(&mut self, is_contradicted: bool) {
+        if std::mem::replace(&mut self.health.is_contradicted, is_contradicted) == is_contradicted {
+            return;
+        }
+
+        let file = self.turn.config.contradicted_marker();
+        let dir = file.parent();
+        let changes = if is_contradicted {
+            vec![DiskOp::Create { file: file.clone() }, DiskOp::Close { file }]
+        } else {
+            vec![DiskOp::Remove { file }]
+        };
+
+        for op in changes.into_iter().chain([DiskOp::SyncDir { dir }]) {
+            self.log.work.next_bulk.add(op, BulkPart::Other);
+        }
+    }
+
+    /// A checksum of the users and the roles. Members at one auth revision have the same.
+    pub fn auth_checksum(&self) -> u32 {
+        self.state.auth.checksum()
+    }
+
     /// The corrupt revision that a read has hit. The node then fails, and a restart can repair it.
     pub fn store_damage(&self) -> Option<ScrubError> {
         self.state.backend.log.damage().cloned().map(ScrubError::from)
@@ -119,7 +147,12 @@ impl<R: Reader> Node<R> {
     /// # Errors
     /// The disk cannot be written to.
     pub fn mark_store_suspect(&self, disk: &mut impl Disk) -> Result<(), DiskError> {
-        write_marker(disk, self.turn.config.verify_marker(), "")
+        let config = &self.turn.config;
+        if self.health.is_contradicted {
+            write_marker(disk, config.contradicted_marker(), "")?;
+        }
+
+        write_marker(disk, config.verify_marker(), "")
     }
 }
 

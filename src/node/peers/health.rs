@@ -46,6 +46,8 @@ pub(crate) struct Health {
     pub(crate) space: SpaceMonitor,
     pub(crate) followers: Followers,
     pub(crate) condition: Condition,
+    /// Whether a majority holds other data than this member's store.
+    pub(crate) is_contradicted: bool,
     /// Whether part of an append has arrived since the last heartbeat response.
     pub(crate) is_receiving: bool,
     /// The last member that asked for a vote, and until when that is reported to the leader.
@@ -90,7 +92,8 @@ impl Health {
     pub(crate) fn serves_clients(&self, turn: &Turn) -> bool {
         let disk = &self.disk;
         let ticks = turn.config.election_ticks;
-        policy::serves_clients(disk.lacks_space(turn), disk.blocked_ticks(), ticks)
+        !self.is_contradicted
+            && policy::serves_clients(disk.lacks_space(turn), disk.blocked_ticks(), ticks)
     }
 
     pub(crate) fn can_write(&self, turn: &Turn, log: &Log) -> bool {
@@ -180,7 +183,10 @@ impl Health {
             Condition::Full
         } else if self.disk.is_stalled(turn) {
             Condition::Stalled
-        } else if log.work.install.is_some() || state.applied < state.replay_until {
+        } else if self.is_contradicted
+            || log.work.install.is_some()
+            || state.applied < state.replay_until
+        {
             Condition::Repairing
         } else if self.disk.is_slow(turn) || turn.now < self.probation_until {
             Condition::Slow

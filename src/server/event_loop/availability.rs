@@ -1,8 +1,8 @@
 //! Sends clients to other members while this one cannot apply entries.
 //!
-//! A stall may end at any moment, so only calls and streams are rejected during one. A full disk is
-//! a lasting condition, and a gRPC channel keeps using a connection for as long as it is open, so
-//! the connections are closed too.
+//! A stall may end at any moment, so only calls and streams are rejected during one. A full disk and
+//! wrong data are lasting conditions, and a gRPC channel keeps using a connection for as long as it
+//! is open, so the connections are closed too.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ const RETRY_FOR_TIMEOUTS: u64 = 3;
 pub(crate) struct Availability {
     /// Whether the node could not apply entries at the end of the last turn.
     is_unavailable: Cell<bool>,
-    /// Whether the node cannot apply entries for lack of disk space, and other voters exist.
+    /// Whether the node is unavailable for a lasting reason, and other voters exist.
     closes_channels: watch::Sender<bool>,
     /// The connections whose streams that require a leader were ended recently.
     ended: RefCell<BTreeMap<Option<SocketAddr>, EndedStreams>>,
@@ -97,8 +97,8 @@ impl Availability {
             return;
         }
 
-        let closes =
-            is_unavailable && node.lacks_disk_space() && node.members().voters().count() > 1;
+        let is_lasting = node.lacks_disk_space() || node.is_contradicted();
+        let closes = is_unavailable && is_lasting && node.members().voters().count() > 1;
         self.closes_channels.send_if_modified(|before| std::mem::replace(before, closes) != closes);
 
         let now = node.now();

@@ -25,7 +25,7 @@ impl MetricsProvider for Core {
         );
         page.gauge(
             "norn_hash_mismatches",
-            "Members whose data differed from this leader's when they were last compared.",
+            "Members whose data differed from this member's when they were last compared.",
             self.repairs.hash_mismatches.get() as f64,
         );
         self.membership.status.write_metrics(self.transport.encounters.recent().len(), page);

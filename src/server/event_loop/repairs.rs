@@ -25,7 +25,7 @@ pub(crate) struct Repairs {
     pub(crate) scrub_now: Notify,
     /// Whether the node was stopped in order to start over with a new ID.
     pub(crate) starts_over: Cell<bool>,
-    /// Members whose data differed from this leader's when they were last compared.
+    /// Members whose data differed from this member's when they were last compared.
     pub(crate) hash_mismatches: Cell<usize>,
     disk_metrics: Arc<DiskMetrics>,
 }

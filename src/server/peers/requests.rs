@@ -3,6 +3,8 @@
 //! An address may have been, or may later be, used by a member of another cluster. Every request
 //! therefore carries the cluster ID, and a response from another cluster is treated as a failure.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::request::Builder;
@@ -11,6 +13,7 @@ use http_body_util::Full;
 use super::Transport;
 use crate::connections::dialer::{self, DialError};
 use crate::connections::nonces::{NONCE_HEADER, Nonce};
+use crate::platform::runtime::time;
 
 impl Transport {
     pub async fn get(&self, url: &str, path: &str) -> Result<(u16, Bytes), DialError> {
@@ -29,15 +32,21 @@ impl Transport {
         self.check_cluster_id(url, response)
     }
 
-    /// Sends a GET with a body.
-    pub async fn get_with_body(
+    /// Sends a GET with a body, for which the peer may need as long as `timeout`.
+    pub(crate) async fn get_with_body(
         &self,
         url: &str,
         path: &str,
         body: Bytes,
+        timeout: Duration,
     ) -> Result<(u16, Bytes), DialError> {
         let (request, _nonce) = self.with_nonce(dialer::request("GET", url, path));
-        self.send_request(url, request, body).await
+        let request = self.with_cluster_id(request, body)?;
+
+        let exchange =
+            async { dialer::exchange_on(&mut self.dialer.connect(url).await?, request).await };
+        let response = time::timeout(timeout, exchange).await??;
+        self.check_cluster_id(url, response)
     }
 
     /// Sends a POST that the caller retries on failure. The connection is pooled.

@@ -194,6 +194,7 @@ async fn compare_compactions(core: &Rc<Core>, verified: &mut i64) -> Result<(), 
     for stored in hashes {
         let revision = stored.hash_revision;
         let own = DataHash {
+            summary: None,
             hash: stored.hash,
             revision,
             compacted: stored.compact_revision,

@@ -1,5 +1,4 @@
-//! Periodic corruption check: the leader compares its KV hash with that of every other member and
-//! logs an error on a mismatch.
+//! The default corruption check: each member compares its data with its peers'.
 //!
 //! Raft keeps replicas identical only as long as each one retains what it has stored. A restored
 //! old copy of a data directory, or a disk that returns wrong bytes, can leave members with
@@ -13,71 +12,137 @@ use bytes::Bytes;
 use norn_node::{Method, NodeInput, Time};
 use norn_storage::REMEDY;
 
-use super::data_hash::{self, FetchHashError, HashVerdict};
+use super::comparison::{self, Comparison, Peer, Verdict};
+use super::contradiction;
+use super::data_hash::{self, HashVerdict};
 use crate::event_loop::Core;
-use crate::log::{Level, Value};
 use crate::platform::runtime::time;
 
-/// How often to check which members are connected and due for a comparison.
+/// How often to check whether a comparison is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between comparisons with a member that stays connected. A member that reconnects is
-/// compared immediately.
+/// Interval between two comparisons with peers that stay connected.
 const COMPARE_INTERVAL_MS: u64 = 300_000;
-/// Largest store that is hashed on demand, which costs some CPU time. Larger stores are compared by
-/// the hashes that compaction computes anyway.
-const HASHED_BYTES_MAX: u64 = 4 << 20;
-/// Time after which a compaction on the leader is assumed to have finished on the other members
-/// too.
-const COMPACTION_SETTLE_MS: u64 = 60_000;
-/// First version that computes the same hash. Older members use a different one.
-const SAME_HASH_SINCE: (u64, u64) = (3, 6);
+/// Pause after a comparison that has left a question open, as one does during a compaction.
+const RETRY_PAUSE_MS: u64 = 2_000;
+/// The pause after a comparison is at least this many times as long as it took. So the routine
+/// comparisons of a large store take a thousandth of the time, and those with a cause a fiftieth.
+const ROUTINE_PAUSE_FACTOR: u64 = 1_000;
+const URGENT_PAUSE_FACTOR: u64 = 50;
+/// Largest store that is hashed in so little time that a comparison only waits for the network.
+const SMALL_STORE_BYTES: u64 = 4 << 20;
+/// Pause after an attempt to replace the store, which costs a peer a snapshot.
+const REPAIR_RETRY: Duration = Duration::from_secs(10);
 
-/// The last comparison with one member.
-struct LastComparison {
+/// The last comparison with one peer.
+struct PeerResult {
     at: Time,
-    revision: i64,
     differs: bool,
 }
 
-/// The leader's last compaction.
-#[derive(Clone, Copy)]
-struct Compaction {
-    revision: i64,
-    /// When the check first saw this revision.
-    seen_at: Time,
+/// What a member knows from its comparisons so far.
+#[derive(Default)]
+struct History {
+    peers: BTreeMap<u64, PeerResult>,
+    /// When the last comparison began and ended, and what it found.
+    began_at: Time,
+    ended_at: Time,
+    verdict: Option<Verdict>,
+    /// The work of the last comparison, as a time.
+    cost_ms: u64,
 }
 
-/// Runs the check for the lifetime of the server, whenever this member is the leader.
-pub(crate) async fn run(core: Rc<Core>) {
-    let mut compared = BTreeMap::<u64, LastComparison>::new();
-    let mut compaction = Compaction { revision: 0, seen_at: core.now() };
-    loop {
-        time::sleep(POLL_INTERVAL).await;
-
+impl History {
+    fn is_due(&self, core: &Core, peers: &[Peer]) -> bool {
         let is_leader = core.with_node(|node| node.is_leader());
-        let is_member = |id| core.with_node(|node| node.members().member(id).is_some());
-        compared.retain(|id, _| is_leader && is_member(*id));
-        core.repairs.hash_mismatches.set(compared.values().filter(|last| last.differs).count());
-        if !is_leader {
+        let has_stopped = core.with_node(|node| node.is_contradicted());
+        let connected_at = |id| core.with_node(|node| node.active_since(id)).unwrap_or_default();
+
+        // A result holds only while the peer stays connected, because it may return with other data.
+        let is_new = |peer: &Peer| connected_at(peer.id) >= self.began_at;
+        let is_known = |peer: &Peer| {
+            self.peers.get(&peer.id).is_some_and(|result| result.at > connected_at(peer.id))
+        };
+        let is_settled = peers.iter().all(is_known) && !has_stopped;
+
+        let urgent_ms = self.cost_ms * URGENT_PAUSE_FACTOR;
+        let routine_ms = COMPARE_INTERVAL_MS.max(self.cost_ms * ROUTINE_PAUSE_FACTOR);
+        let pause_ms = match self.verdict {
+            // A wrong member serves until the second verdict.
+            Some(Verdict::Contradicted(_)) if !has_stopped => 0,
+            Some(Verdict::Confirmed) if !is_leader => routine_ms,
+            _ if peers.iter().any(is_new) => urgent_ms,
+            _ if is_settled => routine_ms,
+            _ => RETRY_PAUSE_MS.max(urgent_ms),
+        };
+        core.now().since(self.ended_at) >= pause_ms
+    }
+
+    /// Records a comparison that has just ended. Returns the verdict of the one before.
+    fn record(&mut self, core: &Core, began_at: Time, comparison: &Comparison) -> Option<Verdict> {
+        let now = core.now();
+        let is_small = core.with_node(|node| node.db_bytes().1) <= SMALL_STORE_BYTES;
+        self.cost_ms = if is_small { 0 } else { now.since(began_at) };
+
+        self.began_at = began_at;
+        self.ended_at = now;
+
+        for (id, differs) in comparison.results() {
+            self.peers.insert(id, PeerResult { at: now, differs });
+        }
+        self.verdict.replace(comparison.verdict())
+    }
+
+    /// The number of present members that differed when they were last compared.
+    fn count_mismatches(&mut self, core: &Core) -> usize {
+        self.peers.retain(|id, _| core.with_node(|node| node.members().member(*id).is_some()));
+
+        // A confirmed follower has not asked all peers, so it leaves the report to the leader.
+        let is_leader = core.with_node(|node| node.is_leader());
+        if self.verdict == Some(Verdict::Confirmed) && !is_leader {
+            self.peers.clear();
+        }
+        self.peers.values().filter(|result| result.differs).count()
+    }
+}
+
+/// Runs the check for the lifetime of the server.
+pub(crate) async fn run(core: Rc<Core>) {
+    let mut history = History::default();
+
+    loop {
+        // The peers reach this revision during the pause.
+        let revision = core.with_node(|node| node.store().current());
+        time::sleep(POLL_INTERVAL).await;
+        core.repairs.hash_mismatches.set(history.count_mismatches(&core));
+
+        // Without a leader, the peers may have another log. Then this member may have the only copy
+        // of its data, and only an operator can choose.
+        let peers = comparison::comparable_peers(&core);
+        let has_leader = || core.with_node(|node| node.has_leader());
+        if peers.is_empty() || !has_leader() || !history.is_due(&core, &peers) {
             continue;
         }
 
-        let compacted = core.with_node(|node| node.store().compacted());
-        if compacted != compaction.revision {
-            compaction = Compaction { revision: compacted, seen_at: core.now() };
-        }
-        let Some((revision, since)) = pick_revision(&core, compaction) else { continue };
+        let began_at = core.now();
+        let comparison = comparison::compare(&core, &peers, revision).await;
+        let previous = history.record(&core, began_at, &comparison);
 
-        for (id, urls) in connected_members(&core, since) {
-            // A comparison is valid only while the member stays connected.
-            let connected_at = core.with_node(|node| node.active_since(id)).unwrap_or_default();
-            let is_known = compared.get(&id).is_some_and(|last| {
-                let is_recent = core.now().since(last.at) < COMPARE_INTERVAL_MS;
-                last.at > connected_at && (is_recent || last.revision == revision)
-            });
-            if !is_known && let Some(differs) = compare(&core, id, &urls, revision).await {
-                compared.insert(id, LastComparison { at: core.now(), revision, differs });
+        let was_contradicted = matches!(previous, Some(Verdict::Contradicted(_)));
+        let has_stopped = core.with_node(|node| node.is_contradicted());
+        match comparison.verdict() {
+            Verdict::Confirmed if has_stopped => contradiction::resume_serving(&core),
+            Verdict::Contradicted(majority)
+                if has_stopped || (was_contradicted && has_leader()) =>
+            {
+                if !has_stopped {
+                    contradiction::stop_serving(&core, &majority);
+                }
+                core.repairs.hash_mismatches.set(history.count_mismatches(&core));
+
+                contradiction::repair(&core, &majority).await;
+                time::sleep(REPAIR_RETRY).await;
             }
+            _ => {}
         }
     }
 }
@@ -87,7 +152,7 @@ pub(crate) async fn run(core: Rc<Core>) {
 /// can be compared differ.
 pub(crate) async fn verify_rebuilt_store(core: &Rc<Core>) -> bool {
     let mut differing = Vec::new();
-    for (id, urls) in connected_members(core, core.now()) {
+    for Peer { id, urls, .. } in comparison::comparable_peers(core) {
         let Ok(theirs) = data_hash::fetch_from_member(core, &urls, 0).await else { continue };
         // Under load the peer is ahead. A read barrier brings this member to its revision.
         let _ = core.call(Method::Barrier, Bytes::new()).await;
@@ -119,77 +184,4 @@ pub(crate) async fn verify_rebuilt_store(core: &Rc<Core>) -> bool {
     );
     core.enqueue(NodeInput::DataLost { reason });
     false
-}
-
-fn is_cheap_to_hash(core: &Core) -> bool {
-    core.with_node(|node| node.db_bytes().1 <= HASHED_BYTES_MAX)
-}
-
-/// Picks a revision that is cheap to compare. Members that have been connected since the returned
-/// time can hash it cheaply too.
-fn pick_revision(core: &Core, compaction: Compaction) -> Option<(i64, Time)> {
-    let is_cheap = is_cheap_to_hash(core);
-    core.with_node(|node| {
-        let store = node.store();
-        if is_cheap {
-            return Some((store.current(), core.now()));
-        }
-
-        let Compaction { revision, seen_at } = compaction;
-        let has_settled = core.now().since(seen_at) >= COMPACTION_SETTLE_MS;
-        (has_settled && store.compaction_hash(revision).is_some()).then_some((revision, seen_at))
-    })
-}
-
-/// The IDs and peer URLs of the members that compute the same hash, and have been connected at
-/// least since `since`.
-fn connected_members(core: &Core, since: Time) -> Vec<(u64, Vec<String>)> {
-    core.with_node(|node| {
-        let others = node.members().iter().filter(|member| member.id != node.id());
-        let eligible = others.filter(|member| {
-            let is_connected = node.active_since(member.id).is_some_and(|active| active <= since);
-            is_connected && node.version_of(member.id) >= Some(SAME_HASH_SINCE)
-        });
-        eligible.map(|member| (member.id, member.peer_urls.clone())).collect()
-    })
-}
-
-/// Compares hashes with one member and logs a mismatch. Returns whether there is one, or `None` if
-/// no comparable hash was obtained.
-async fn compare(core: &Rc<Core>, id: u64, urls: &[String], revision: i64) -> Option<bool> {
-    let (theirs, revision) = match data_hash::fetch_from_member(core, urls, revision).await {
-        Ok(theirs) => (theirs, revision),
-        // A member that has lost writes never reaches the leader's revision.
-        Err(FetchHashError::Refused { .. }) if is_cheap_to_hash(core) => {
-            let theirs = data_hash::fetch_from_member(core, urls, 0).await.ok()?;
-            (theirs, theirs.revision)
-        }
-        Err(_) => return None,
-    };
-
-    let ours = data_hash::local_hash(core, revision).await.ok()?;
-    let verdict = ours.compare(&theirs);
-    if verdict == HashVerdict::CompactedDifferently {
-        return None;
-    }
-
-    let differs = verdict == HashVerdict::Different;
-    if differs {
-        let own = format!("{:x}", core.transport.id());
-        let remedy = format!(
-            "find the member that differs from the majority (nornctl endpoint hashkv --cluster \
-             --rev {revision}), move its files aside, and replace it"
-        );
-        let fields = [
-            ("revision", Value::Number(revision)),
-            ("leader-id", Value::Text(&own)),
-            ("leader-hash", Value::Text(&ours.hash.to_string())),
-            ("member-id", Value::Text(&format!("{id:x}"))),
-            ("member-hash", Value::Text(&theirs.hash.to_string())),
-            ("remedy", (&remedy).into()),
-        ];
-        let text = "corrupt: members hold different data at the same revision";
-        core.log.line(Level::Error, None, text, &fields);
-    }
-    Some(differs)
 }

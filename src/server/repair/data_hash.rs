@@ -1,13 +1,15 @@
 //! KV hashes up to a revision, from this member and from its peers.
 
-use std::rc::Rc;
+use std::time::Duration;
 
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
+use serde::{Deserialize, Serialize};
 
-use crate::connections::dialer::DialError;
+use crate::connections::dialer::{DialError, RESPONSE_TIMEOUT};
 use crate::event_loop::Core;
+use crate::platform::runtime;
 
 /// A member's response to a hash request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +23,35 @@ pub(crate) struct DataHash {
     pub newest: i64,
     /// Whether identical data can yield a different hash. Only known for the local member's hashes.
     pub is_ambiguous: bool,
+    /// `None` from etcd and Norn 0.5, and for the local member's hashes.
+    pub summary: Option<Summary>,
+}
+
+/// The state of a member that the hash does not cover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub(crate) struct Summary {
+    /// The index of the last applied entry, which determines all other fields.
+    pub(crate) applied: u64,
+    pub(crate) revision: i64,
+    pub(crate) is_auth_enabled: bool,
+    /// It determines the checksum.
+    pub(crate) auth_revision: u64,
+    pub(crate) auth_checksum: u32,
+}
+
+/// The field of a hash response that has the [`Summary`]. etcd ignores it.
+pub(crate) const SUMMARY_FIELD: &str = "norn_summary";
+
+impl Summary {
+    pub(crate) fn of(core: &Core) -> Summary {
+        core.with_node(|node| Summary {
+            applied: node.applied(),
+            revision: node.store().current(),
+            is_auth_enabled: node.is_auth_enabled(),
+            auth_revision: node.auth_revision(),
+            auth_checksum: node.auth_checksum(),
+        })
+    }
 }
 
 /// What two hashes say about the data of their members. Every corruption check decides by this.
@@ -86,11 +117,12 @@ pub(crate) async fn local_hash(core: &Core, revision: i64) -> Result<DataHash, C
     let reply = pb::HashKvResponse::decode(reply)?;
 
     Ok(DataHash {
-        hash: reply.hash,
+        hash: runtime::reported_hash(reply.hash),
         revision: reply.hash_revision,
         compacted: reply.compact_revision,
         newest: reply.header.unwrap_or_default().revision,
         is_ambiguous: is_ambiguous(core, reply.hash_revision, reply.compact_revision),
+        summary: None,
     })
 }
 
@@ -104,13 +136,23 @@ pub(crate) fn is_ambiguous(core: &Core, revision: i64, compacted: i64) -> bool {
 /// # Errors
 /// The member is down, is lagging, or has compacted the revision.
 pub(crate) async fn fetch_from_member(
-    core: &Rc<Core>,
+    core: &Core,
     urls: &[String],
     revision: i64,
 ) -> Result<DataHash, FetchHashError> {
+    fetch_within(core, urls, revision, RESPONSE_TIMEOUT).await
+}
+
+/// Like [`fetch_from_member`], but each URL has `timeout` to respond.
+pub(super) async fn fetch_within(
+    core: &Core,
+    urls: &[String],
+    revision: i64,
+    timeout: Duration,
+) -> Result<DataHash, FetchHashError> {
     let mut last_error = FetchHashError::NoUrl;
     for url in urls {
-        match fetch_from_url(core, url, revision).await {
+        match fetch_from_url(core, url, revision, timeout).await {
             Ok(hash) => return Ok(hash),
             Err(error) => last_error = error,
         }
@@ -119,12 +161,13 @@ pub(crate) async fn fetch_from_member(
 }
 
 async fn fetch_from_url(
-    core: &Rc<Core>,
+    core: &Core,
     url: &str,
     revision: i64,
+    timeout: Duration,
 ) -> Result<DataHash, FetchHashError> {
     let body = format!("{{\"revision\":{revision}}}").into();
-    let response = core.transport.get_with_body(url, "/members/hashkv", body).await;
+    let response = core.transport.get_with_body(url, "/members/hashkv", body, timeout).await;
     let (status, body) = response.map_err(FetchHashError::Request)?;
     if status != 200 {
         let body = String::from_utf8_lossy(&body).trim().to_owned();
@@ -143,6 +186,7 @@ async fn fetch_from_url(
         compacted: number("compact_revision").ok_or(FetchHashError::Missing("compact revision"))?,
         newest: newest.unwrap_or(revision),
         is_ambiguous: false,
+        summary: json.get(SUMMARY_FIELD).and_then(|summary| Summary::deserialize(summary).ok()),
     })
 }
 
@@ -160,7 +204,14 @@ mod tests {
 
     #[test]
     fn only_unambiguous_hashes_of_the_same_revisions_differ() {
-        let own = DataHash { hash: 1, revision: 10, compacted: 5, newest: 10, is_ambiguous: false };
+        let own = DataHash {
+            hash: 1,
+            revision: 10,
+            compacted: 5,
+            newest: 10,
+            is_ambiguous: false,
+            summary: None,
+        };
         let other = DataHash { hash: 2, ..own };
 
         for (theirs, verdict) in [

@@ -19,7 +19,7 @@ use norn_proto::nornpb::{DamagedFile, ScrubResponse};
 use norn_storage::scrub::{ScrubError, ScrubTarget};
 use norn_storage::{DiskError, FileName, REMEDY};
 
-use super::transfer::{self, SnapshotFetcher};
+use super::{rebuild, transfer};
 use crate::event_loop::Core;
 use crate::log::Value;
 use crate::platform::runtime::disk;
@@ -35,9 +35,6 @@ const RETRY_AFTER: Duration = Duration::from_secs(10 * 60);
 /// Time allowed for the node to rewrite a file. It may first have to finish a large compaction.
 const REWRITE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const REWRITE_POLL: Duration = Duration::from_millis(20);
-/// Free space that a rebuild needs, in multiples of the live data: one for the new store, and up to
-/// two for the snapshot, whose pages are not full.
-const REBUILD_SPACE_FACTOR: u64 = 3;
 
 /// Scrubs periodically for the lifetime of the server.
 pub(crate) async fn run_periodically(core: Rc<Core>, first_after: Duration) {
@@ -164,12 +161,8 @@ enum RepairError {
         norn_go::format_duration(REWRITE_TIMEOUT)
     )]
     RewriteTimeout,
-    #[error(
-        "{LOST}. A rebuild of the store needs {} of disk space, and {} is free: free some space \
-         and scrub again",
-        norn_go::format_size(*.needed), norn_go::format_size(*.free)
-    )]
-    NoSpace { needed: u64, free: u64 },
+    #[error("{LOST}. {0}: free some space and scrub again")]
+    NoSpace(rebuild::NoSpace),
     #[error(
         "{LOST}. There is no peer to repair from: stop the member, and pass its data directory and \
          your backup to nornutl recover"
@@ -257,40 +250,19 @@ async fn rewrite(core: &Core, target: ScrubTarget) -> Result<(), RepairError> {
 /// member keeps serving meanwhile, and also if there is no source, because most of its data is
 /// intact. The error explains why there is no source.
 async fn prepare_rebuild(core: &Core) -> Result<(), RepairError> {
-    let reader = core.reader();
+    rebuild::check_space(core).await.map_err(RepairError::NoSpace)?;
+
     let config = core.with_node(|node| node.config().clone());
-
-    let needed = REBUILD_SPACE_FACTOR * core.with_node(|node| node.db_bytes().1);
-    if let Some(free) = disk::free_bytes(&reader).await
-        && free < needed
-    {
-        return Err(RepairError::NoSpace { needed, free });
-    }
-
-    let file = config.fetched_database_file();
-    let wal = core.with_node(|node| node.synced_wal(reader));
+    let wal = core.with_node(|node| node.synced_wal(core.reader()));
     let in_wal = disk::in_background(move |_| Inspection::can_rebuild_from_wal(&wal, &config));
     if in_wal.await == Ok(true) {
         return Ok(());
     }
 
-    let member = core.transport.id();
-    let cluster = core.transport.cluster_id();
-    let urls = core.with_node(|node| transfer::peer_urls(node.members(), member));
+    let urls = core.with_node(|node| transfer::peer_urls(node.members(), node.id()));
     if urls.is_empty() {
         return Err(RepairError::NoPeer);
     }
 
-    let dialer = &core.transport.dialer;
-    let data_dir = core.data_dir();
-    let fetcher =
-        SnapshotFetcher { dialer, log: &core.log, member, cluster, data_dir, file: &file };
-    let mut failures = Vec::new();
-    for url in &urls {
-        match fetcher.fetch(url).await {
-            Ok(()) => return Ok(()),
-            Err(error) => failures.push(format!("{url}: {error}")),
-        }
-    }
-    Err(RepairError::NoSnapshot { failures })
+    rebuild::fetch(core, &urls).await.map_err(|failures| RepairError::NoSnapshot { failures })
 }

@@ -79,7 +79,8 @@ pub(crate) async fn serve(core: &Rc<Core>, needs: Needs, request: &Parts) -> Res
             Some((410, "removed member\n"))
         } else if node.members().member(from).is_none() {
             Some((412, "unknown member\n"))
-        } else if is_corrupt || core.disk_metrics.repair.has_unrepaired() {
+        } else if is_corrupt || node.is_contradicted() || core.disk_metrics.repair.has_unrepaired()
+        {
             sometimes!("a damaged member is asked for a snapshot for a repair");
             Some((503, "this member's data is damaged, too\n"))
         } else if !node.can_write() {

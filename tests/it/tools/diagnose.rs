@@ -253,7 +253,7 @@ async fn member_that_was_restored_from_an_older_snapshot_is_named() {
     let url = cluster.servers[0].client_url();
     let client = cluster.servers[0].client();
     let mut snapshots = Vec::new();
-    for server in &cluster.servers[..2] {
+    for server in &cluster.servers {
         server.client().put(put(&server.setup.name, "v")).await.unwrap();
         snapshots.push(save_snapshot(server).await);
     }
@@ -267,11 +267,11 @@ async fn member_that_was_restored_from_an_older_snapshot_is_named() {
     lineage.initial_state = Some(1);
 
     cluster.servers.iter_mut().for_each(Server::kill);
-    for (server, snapshot) in cluster.servers.iter_mut().zip([1, 1, 0]) {
+    // No two members agree, so none is contradicted by a majority, and none repairs itself.
+    for (server, snapshot) in cluster.servers.iter_mut().zip([2, 1, 0]) {
         restore_with(&etcdutl, server, &snapshots[snapshot], &members);
         std::fs::write(server.data_dir().join("member/lineage.json"), lineage.to_json()).unwrap();
     }
-    // One of the first two must lead, and the leader compares a member when it connects.
     cluster.servers[..2].iter_mut().for_each(Server::launch);
     cluster.servers[..2].iter_mut().for_each(Server::wait_ready);
     cluster.servers[2].launch();
@@ -284,7 +284,7 @@ async fn member_that_was_restored_from_an_older_snapshot_is_named() {
     expect(&url, CRITICAL, &["hashes-differ: the hashes at one revision"]);
     let reports = |server: &Server| {
         let page = norn_tests::http::get(&server.client_address(), "/metrics").text();
-        page.contains("\nnorn_hash_mismatches 1\n")
+        page.contains("\nnorn_hash_mismatches 2\n")
     };
     until("the metric", TIMEOUT, || cluster.servers[..2].iter().any(reports).then_some(()));
 }

@@ -11,7 +11,7 @@ pub(crate) enum Condition {
     Slow = 2,
     /// A write has recently failed for lack of space.
     Full = 3,
-    /// It is replaying its WAL, or installing a snapshot.
+    /// It is replaying its WAL, installing a snapshot, or waiting for another store.
     Repairing = 4,
     /// A write does not return, or it cannot apply entries that the others have committed.
     Stalled = 5,

@@ -148,12 +148,16 @@ pub(crate) fn version_of(core: &Core, server: &str) -> String {
     })
 }
 
+/// Why a member is unhealthy until its store is replaced.
+const CONTRADICTED: &str = "a majority of the members holds other data";
+
 async fn health(core: &Rc<Core>, query: &str) -> Response<Body> {
     let excluded = paths::query_values(query, "exclude");
     let serializable = paths::query_values(query, "serializable");
     let is_serializable = serializable.first().is_some_and(|value| value == "true");
     let reason = match first_active_alarm(core, |name| excluded.iter().any(|other| other == name)) {
         Some(alarm) => Some(format!("ALARM {alarm}")),
+        None if core.with_node(|node| node.is_contradicted()) => Some(CONTRADICTED.to_owned()),
         None if !is_serializable && !core.with_node(|node| node.has_leader()) => {
             Some("RAFT NO LEADER".to_owned())
         }
@@ -231,6 +235,9 @@ async fn serve_probe(
         let result = match *check {
             "data_corruption" => match first_active_alarm(core, |name| name != "CORRUPT") {
                 Some(_) => Err("alarm activated: CORRUPT".to_owned()),
+                None if core.with_node(|node| node.is_contradicted()) => {
+                    Err(CONTRADICTED.to_owned())
+                }
                 None => Ok(()),
             },
             "non_learner" => {

@@ -282,7 +282,8 @@ impl LocalReads {
             // A connection without memory waits on the node thread.
             let account = read.call.from.account();
             let has_memory = account.is_none_or(|account| account.fits(RESPONSE_BYTES_MAX.get()));
-            let response = if has_memory {
+            // The node thread has the refusal of a member whose data is wrong.
+            let response = if has_memory && !node.is_contradicted() {
                 read.range.try_serve_within(node, RESPONSE_BYTES_MAX.get())
             } else {
                 None

@@ -59,6 +59,11 @@ impl RepairMetrics {
         self.restarts.fetch_add(1, Relaxed) + 1
     }
 
+    /// How often this process has replaced its store by a peer's.
+    pub(crate) fn rebuilds_from_peers(&self) -> u64 {
+        self.from_peer.load(Relaxed)
+    }
+
     pub(crate) fn has_unrepaired(&self) -> bool {
         self.unrepaired.load(Relaxed) > 0
     }

@@ -242,6 +242,12 @@ pub fn observe_turn_inputs(_: &[NodeInput]) {}
 #[inline(always)]
 pub(crate) fn observe_host_event(_: &HostEvent<'_>) {}
 
+/// The hash that this member compares with its peers'. A simulation can falsify it.
+#[inline(always)]
+pub fn reported_hash(hash: u32) -> u32 {
+    hash
+}
+
 #[inline(always)]
 pub fn observe_messages(_: &[Message]) {}
 

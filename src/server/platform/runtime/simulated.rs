@@ -78,6 +78,10 @@ pub trait Environment {
     fn resolve(&mut self, _from: Host, _name: &str) -> (Duration, Option<Host>) {
         (Duration::ZERO, None)
     }
+    /// The hash that a member reports for its data, whose true hash is `hash`.
+    fn reported_hash(&mut self, _host: Host, hash: u32) -> u32 {
+        hash
+    }
     /// Time from the repair of a link until held data is retransmitted.
     fn resend_delay(&mut self) -> Duration;
     /// Time that a batch takes on the disk.
@@ -452,6 +456,11 @@ pub(crate) fn observe_host_event(event: &HostEvent<'_>) {
         HostEvent::DiskCompleted(completion) => world.fate.on_disk_completion(host, completion),
         _ => {}
     });
+}
+
+/// The hash that this member compares with its peers'.
+pub fn reported_hash(hash: u32) -> u32 {
+    current_host().map_or(hash, |host| with_world(|world| world.fate.reported_hash(host, hash)))
 }
 
 pub fn observe_messages(messages: &[Message]) {

@@ -1,0 +1,91 @@
+//! What a member does once a majority has contradicted its data.
+//!
+//! It stops serving at once, because clients have other members. It keeps voting, because its log is
+//! intact and the cluster may need it. It restarts only with a peer's snapshot on its disk, and only
+//! while the others are a quorum without it. That start quarantines the old store.
+
+use std::time::Duration;
+
+use norn_node::{Method, NodeInput};
+use norn_proto::etcdserverpb as pb;
+use prost::Message as _;
+
+use super::rebuild;
+use crate::event_loop::Core;
+use crate::platform::runtime::time;
+
+/// Maximum number of stores that one process replaces for a contradiction. If its data diverges
+/// again and again, another snapshot does not help, and each old store stays on the disk.
+const REBUILDS_MAX: u64 = 3;
+/// Time for the successor's election.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Debug, thiserror::Error)]
+enum Obstacle {
+    #[error(
+        "the data has diverged again after {REBUILDS_MAX} repairs. Check this machine's memory and disk"
+    )]
+    Repeated,
+    #[error(transparent)]
+    NoSpace(#[from] rebuild::NoSpace),
+    #[error("no snapshot was fetched from a peer ({})", .0.join(", "))]
+    NoSnapshot(Vec<String>),
+    #[error("the other members are no quorum now")]
+    NoQuorum,
+}
+
+pub(super) fn stop_serving(core: &Core, majority: &[u64]) {
+    let ids: Vec<String> = majority.iter().map(|id| format!("{id:x}")).collect();
+    let text = "a majority contradicts this member's data; serving no clients until it is repaired";
+    core.log.error(text, &[("majority", ids.as_slice().into())]);
+
+    core.enqueue(NodeInput::Contradicted(true));
+}
+
+pub(super) fn resume_serving(core: &Core) {
+    core.log.warn("this member's data matches its peers' again; serving clients", &[]);
+    core.enqueue(NodeInput::Contradicted(false));
+}
+
+/// Restarts the server with a snapshot of the `majority`. Logs why, if that is not possible now.
+pub(super) async fn repair(core: &Core, majority: &[u64]) {
+    hand_over(core, majority[0]).await;
+
+    // A scrub may be fetching into the same file.
+    let _scrubbing = core.repairs.scrubbing.lock().await;
+
+    match prepare_restart(core, majority).await {
+        Ok(()) => core.repairs.restart.notify_one(),
+        Err(obstacle) => {
+            let error = obstacle.to_string();
+            let remedy = "the member tries again. Otherwise replace it, and keep its directory";
+            let fields = [("error", (&error).into()), ("remedy", remedy.into())];
+            core.log.error("the contradicted store is not replaced", &fields);
+        }
+    }
+}
+
+/// Gives up the leadership, because a leader sends its store to the members that lag.
+async fn hand_over(core: &Core, successor: u64) {
+    if core.with_node(|node| node.is_leader()) {
+        let request = pb::MoveLeaderRequest { target_id: successor }.encode_to_vec();
+
+        // If this fails, the next attempt or the restart hands over.
+        let _ =
+            time::timeout(HANDOVER_TIMEOUT, core.call(Method::MoveLeader, request.into())).await;
+    }
+}
+
+async fn prepare_restart(core: &Core, majority: &[u64]) -> Result<(), Obstacle> {
+    if core.disk_metrics.repair.rebuilds_from_peers() >= REBUILDS_MAX {
+        return Err(Obstacle::Repeated);
+    }
+    rebuild::check_space(core).await?;
+
+    let urls: Vec<_> = majority.iter().flat_map(|id| core.transport.registered_urls(*id)).collect();
+    rebuild::fetch(core, &urls).await.map_err(Obstacle::NoSnapshot)?;
+
+    // The transfer may have taken minutes.
+    let is_connected = |id: &u64| core.with_node(|node| node.active_since(*id).is_some());
+    if majority.iter().all(is_connected) { Ok(()) } else { Err(Obstacle::NoQuorum) }
+}

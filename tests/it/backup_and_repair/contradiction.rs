@@ -1,0 +1,99 @@
+//! A member whose data differs from the majority's stops serving, and repairs itself.
+
+use std::path::Path;
+use std::time::Duration;
+
+use norn_tests::command::{find_tool, server_path};
+use norn_tests::pb::{AuthRoleAddRequest, AuthRoleListRequest, RangeRequest};
+use norn_tests::poll::until_async;
+use norn_tests::req::{get, put};
+use norn_tests::{Cluster, Server, ServerSetup, http};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const CONTRADICTED: &str = "a majority contradicts this member's data";
+
+/// Three stopped members of etcd. In the last one's database, which has no checksums, `1000` has
+/// become `9000` in the text `changed`. The store is larger than one that is hashed in a moment.
+async fn diverged_cluster(etcd: &Path, changed: &str) -> Cluster {
+    let setup = ServerSetup::with_binary(etcd).flag("--snapshot-count=5");
+    let mut cluster = Cluster::start_with(3, &setup);
+
+    let client = cluster.servers[0].client();
+    client.put(put("balance", "amount-1000")).await.unwrap();
+    client.auth.clone().role_add(AuthRoleAddRequest { name: "role-1000".into() }).await.unwrap();
+    for number in 0..12 {
+        client.put(put(&format!("large-{number}"), &"v".repeat(400_000))).await.unwrap();
+    }
+    cluster.assert_same_hash().await;
+    cluster.servers.iter_mut().for_each(|server| {
+        server.terminate();
+    });
+
+    let file = cluster.servers[2].data_dir().join("member/snap/db");
+    let pattern = regex::bytes::Regex::new(changed).unwrap();
+    let wrong = changed.replace("1000", "9000");
+    let database = std::fs::read(&file).unwrap();
+    std::fs::write(&file, pattern.replace_all(&database, wrong.as_bytes())).unwrap();
+
+    cluster
+}
+
+fn launch_as_norn(server: &mut Server) {
+    server.setup.binary = server_path().to_owned();
+    server.launch();
+}
+
+async fn local_balance(server: &Server) -> Option<String> {
+    let read = server.client().range(RangeRequest { serializable: true, ..get("balance") }).await;
+    Some(String::from_utf8_lossy(&read.ok()?.kvs[0].value).into_owned())
+}
+
+#[tokio::test]
+async fn wrong_value_or_role_is_replaced_by_the_majoritys() {
+    let Some(etcd) = find_tool("NORN_TEST_ETCD", "etcd") else { return };
+
+    for changed in ["amount-1000", "role-1000"] {
+        let mut cluster = diverged_cluster(&etcd, changed).await;
+        cluster.servers.iter_mut().for_each(launch_as_norn);
+
+        let wrong = &mut cluster.servers[2];
+        wrong.wait_log(CONTRADICTED);
+        wrong.wait_log("rebuilt the revision log from a peer's snapshot");
+
+        let balance = until_async("a read", TIMEOUT, async || local_balance(wrong).await).await;
+        assert_eq!(balance, "amount-1000");
+        let roles = wrong.client().auth.role_list(AuthRoleListRequest {}).await.unwrap();
+        assert_eq!(roles.into_inner().roles, ["role-1000"]);
+
+        let quarantine = wrong.data_dir().join("member/quarantine");
+        assert_eq!(std::fs::read_dir(quarantine).unwrap().count(), 1);
+        for healthy in &cluster.servers[..2] {
+            assert_eq!(healthy.count_lines(CONTRADICTED), 0);
+        }
+    }
+}
+
+/// etcd provides no snapshot for a repair.
+#[tokio::test]
+async fn member_that_cannot_repair_itself_votes_but_serves_nobody() {
+    let Some(etcd) = find_tool("NORN_TEST_ETCD", "etcd") else { return };
+    let mut cluster = diverged_cluster(&etcd, "amount-1000").await;
+    cluster.servers[..2].iter_mut().for_each(Server::launch);
+    launch_as_norn(&mut cluster.servers[2]);
+    cluster.servers[2].wait_log("the contradicted store is not replaced");
+
+    // No majority is left to repeat the verdict, so the member must have stored it.
+    cluster.servers[1].kill();
+    cluster.servers[2].terminate();
+    cluster.servers[2].launch();
+
+    let client = cluster.servers[0].client();
+    until_async("a write", TIMEOUT, async || client.put(put("k", "v")).await.ok()).await;
+
+    let wrong = &mut cluster.servers[2];
+    wrong.wait_log("ready to serve client requests");
+    assert_eq!(local_balance(wrong).await, None);
+    assert!(http::get(&wrong.client_address(), "/health").text().contains("holds other data"));
+    assert_eq!(http::get(&wrong.client_address(), "/readyz").status, 503);
+    assert_eq!(http::get(&wrong.client_address(), "/livez").status, 200);
+}
