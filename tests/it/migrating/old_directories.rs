@@ -96,6 +96,11 @@ fn data_dir_of_version_552cf8ed_opens() {
     assert_opens_with_all_data("norn-552cf8ed", 3_231_193_697, false);
 }
 
+#[test]
+fn data_dir_of_version_af681793_opens() {
+    assert_opens_with_all_data("norn-af681793", 910_392_379, false);
+}
+
 /// Prepares a member of the sample `norn-552cf8ed-transfer`.
 ///
 /// The member `n2` has the same data as the other samples. It was killed early in a transfer of
