@@ -56,8 +56,6 @@ struct Episode {
     twin: Channel,
     streams: Vec<StreamPair>,
     revision: i64,
-    /// Whether a write has bypassed the proxy, so that its cache may be stale.
-    is_bypassed: bool,
 }
 
 pub(super) async fn run(setup: Setup) -> Check {
@@ -74,8 +72,7 @@ pub(super) async fn run(setup: Setup) -> Check {
     let twin = connect(TWIN).await;
     write_initial_keys(&setup, &twin).await?;
 
-    let mut episode =
-        Episode { setup, twin, streams, revision: FIRST_REVISION, is_bypassed: false };
+    let mut episode = Episode { setup, twin, streams, revision: FIRST_REVISION };
 
     let grant = pb::LeaseGrantRequest { id: LEASE, ttl: 10_000 };
     let take_header = |response: &mut pb::LeaseGrantResponse| response.header.take();
@@ -164,10 +161,7 @@ impl Episode {
     async fn make_key_request(&mut self) -> Check {
         match self.draw_request(0) {
             Request::RequestRange(request) => {
-                // A cached response has an old header.
-                let is_fresh = !request.serializable;
-                let take_header =
-                    |response: &mut pb::RangeResponse| response.header.take().filter(|_| is_fresh);
+                let take_header = |response: &mut pb::RangeResponse| response.header.take();
                 self.compare(Method::Range, request, take_header).await
             }
             Request::RequestPut(request) => {
@@ -231,7 +225,7 @@ impl Episode {
                 range_end,
                 revision: if rng.chance_permille(200) { revision } else { 0 },
                 keys_only: rng.chance_permille(100),
-                serializable: !self.is_bypassed && rng.chance_permille(800),
+                serializable: rng.chance_permille(800),
                 ..Default::default()
             }),
             4..=6 => {
@@ -286,8 +280,7 @@ impl Episode {
     /// Reads race with a write and with one that fails. What they leave in the cache is read next.
     async fn race(&mut self) -> Check {
         let (key, range_end) = self.draw_range();
-        let serializable = !self.is_bypassed;
-        let read = pb::RangeRequest { key, range_end, serializable, ..Default::default() };
+        let read = pb::RangeRequest { key, range_end, serializable: true, ..Default::default() };
 
         let Setup { rng, proxy, .. } = &mut self.setup;
         let twin = &self.twin;
@@ -310,12 +303,8 @@ impl Episode {
         self.revision += 1;
         self.setup.note(format!("a race with {write:?}"));
 
-        // A cached response has an old header.
-        let ignore_header = |response: &mut pb::RangeResponse| {
-            response.header = None;
-            None
-        };
-        self.compare(Method::Range, read, ignore_header).await
+        let take_header = |response: &mut pb::RangeResponse| response.header.take();
+        self.compare(Method::Range, read, take_header).await
     }
 
     /// The proxy must resume its watches without a gap, and on a member that lags without a repeat.
@@ -366,7 +355,6 @@ impl Episode {
             call::<()>(&self.twin, Method::Put, &put(&key.into(), &value, 0)).await?;
 
             self.revision += 1;
-            self.is_bypassed = true;
         }
         Ok(())
     }

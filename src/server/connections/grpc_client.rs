@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{HeaderMap, HeaderName};
+use http::header::{HeaderMap, HeaderName, HeaderValue};
 use norn_client::method::Idempotency;
 use norn_client::{Client, EndpointFilter, Error, Options, RelayedCall, RelayedStream, Tls};
 use norn_node::Code;
 
 use crate::connections::client_runtime::LocalClientRuntime;
+use crate::connections::metadata::FORWARDED_MARKER;
 use crate::connections::reply::Status;
 use crate::connections::tls;
 use crate::log::Log;
@@ -44,7 +45,10 @@ impl UpstreamCall {
         let forwarded = FORWARDED_HEADERS
             .iter()
             .filter_map(|name| Some((HeaderName::from_static(name), headers.get(*name)?.clone())));
-        UpstreamCall { path: path.to_owned(), headers: forwarded.collect() }
+
+        let mut headers: HeaderMap = forwarded.collect();
+        headers.insert(FORWARDED_MARKER, HeaderValue::from_static("*/*"));
+        UpstreamCall { path: path.to_owned(), headers }
     }
 
     /// A call of the server itself.

@@ -3,6 +3,10 @@
 use http::{HeaderMap, HeaderValue};
 use norn_grpc::RequestHead;
 
+/// Marks a call that is made for somebody else, so that the certificate of its connection names no
+/// user. etcd's JSON gateway marks its calls in this way, and etcd obeys it from any caller.
+pub(crate) const FORWARDED_MARKER: &str = "grpcgateway-accept";
+
 pub trait Metadata {
     /// The first value with this name. The name is in lower case.
     fn value(&self, name: &str) -> Option<&[u8]>;

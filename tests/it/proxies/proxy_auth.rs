@@ -1,7 +1,9 @@
 //! `nornd grpc-proxy` serves nothing from shared state that a member would refuse to the client.
 
+use std::process::Command;
 use std::time::Duration;
 
+use norn_tests::authority::TestCa;
 use norn_tests::command::{find_tool, server_is_etcd, server_path};
 use norn_tests::pb::watch_request::RequestUnion;
 use norn_tests::pb::*;
@@ -13,6 +15,7 @@ use tonic::{Code, Streaming};
 use crate::api::auth::{authenticate, enable_auth, with_metadata};
 use crate::assert_refused;
 use crate::proxies::forwarding::Forwarder;
+use crate::security::tls::start_with_client_certificates;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const NO_USER: &str = "etcdserver: user name is empty";
@@ -102,4 +105,42 @@ async fn a_user_shares_watches_and_cached_reads_until_access_is_revoked() {
         assert!(refused.cancel_reason.contains("permission denied"), "{refused:?}");
         assert_refused(read().await, Code::PermissionDenied, "etcdserver: permission denied");
     }
+}
+
+#[tokio::test]
+async fn name_in_the_proxys_certificate_gives_its_clients_no_rights() {
+    if server_is_etcd() {
+        return; // The member needs a flag that only Norn has.
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let ca = TestCa::new(dir.path(), "ca");
+    let password = dir.path().join("password");
+    std::fs::write(&password, "secret").unwrap();
+    let flag = format!("--initial-root-password-file={}", password.display());
+    let mut server = start_with_client_certificates(&ca, flag);
+
+    let own = ca.issue_for("", 2, &["proxy"]);
+    let mut command = Command::new(server_path());
+    command.args(["grpc-proxy", "start"]).args([
+        format!("--endpoints={}", server.client_address()),
+        format!("--cacert={}", ca.file),
+        format!("--cert={}", own.cert),
+        format!("--key={}", own.key),
+    ]);
+    let proxy = Forwarder::start(&mut command);
+
+    // The proxy refuses a name at its start, but reads the files again for each connection.
+    let named = ca.issue("root");
+    std::fs::copy(named.cert, own.cert).unwrap();
+    std::fs::copy(named.key, own.key).unwrap();
+    server.crash_and_restart();
+
+    let client = Client::new(&proxy.port.url());
+    let response = norn_tests::poll::until_async("a new connection", TIMEOUT, async || {
+        let response = client.range(get("a")).await;
+        let is_unavailable =
+            response.as_ref().is_err_and(|error| error.code() == Code::Unavailable);
+        (!is_unavailable).then_some(response)
+    });
+    assert_refused(response.await, Code::InvalidArgument, NO_USER);
 }

@@ -231,23 +231,37 @@ async fn proxy_namespace_hides_other_keys_of_a_lease_and_has_no_empty_key() {
 }
 
 #[tokio::test]
-async fn proxy_cache_drops_what_a_call_has_shown_to_be_stale() {
-    let Setup { member, client, .. } = &Setup::start(&[]);
-    let cached = async || {
-        let response = client.range(RangeRequest { serializable: true, ..get("k") }).await.unwrap();
-        response.kvs.first().map(|kv| kv.version)
-    };
-    member.lease_grant(7, 600).await.unwrap();
-    assert_eq!(cached().await, None);
-    let is_absent = compare("k", CompareResult::Equal, TargetUnion::Version(0));
-    let revealing =
-        [txn(vec![is_absent], vec![], vec![]), txn(vec![], vec![op_get(get("k"))], vec![])];
-    for (version, txn) in (1..).zip(revealing) {
-        member.put(PutRequest { lease: 7, ..put("k", "") }).await.unwrap();
-        assert_ne!(cached().await, Some(version));
-        client.txn(txn).await.unwrap();
-        assert_eq!(cached().await, Some(version));
+async fn proxy_cache_never_serves_what_its_member_would_not() {
+    if server_is_etcd() {
+        return; // etcd's proxy notices only the writes that go through it.
     }
-    client.lease_revoke(7).await.unwrap();
-    assert!(cached().await.is_none() || server_is_etcd());
+    let Setup { member, client, .. } = &Setup::start(&[]);
+    let read = async |revision| {
+        let response =
+            client.range(RangeRequest { serializable: true, revision, ..get("k") }).await;
+        response.map(|response| response.kvs.first().map(|kv| kv.version))
+    };
+    assert_eq!(read(0).await.unwrap(), None);
+
+    member.lease_grant(7, 600).await.unwrap();
+    member.put(PutRequest { lease: 7, ..put("k", "") }).await.unwrap();
+    assert_eq!(read(0).await.unwrap(), Some(1));
+
+    member.lease_revoke(7).await.unwrap();
+    assert_eq!(read(0).await.unwrap(), None);
+    assert_eq!(read(2).await.unwrap(), Some(1));
+
+    member.kv.clone().compact(CompactionRequest { revision: 3, physical: true }).await.unwrap();
+    assert_eq!(read(2).await.unwrap_err().code(), Code::OutOfRange);
+}
+
+#[tokio::test]
+async fn proxy_with_a_namespace_refuses_snapshots() {
+    if server_is_etcd() {
+        return; // etcd's proxy forwards them.
+    }
+    let Setup { client, .. } = &Setup::start(&["--namespace=a/"]);
+
+    let refusal = client.maintenance.clone().snapshot(SnapshotRequest {}).await.unwrap_err();
+    assert_eq!(refusal.code(), Code::PermissionDenied);
 }

@@ -381,7 +381,7 @@ async fn call(
             Op::Range(range) => {
                 let request = pair::range_request(range, reached);
                 let mut response = kv.range(with_token(token, request)).await?;
-                // A cached response has an older header.
+                // A response from the cache of etcd's proxy has an older header.
                 response.get_mut().header.take_if(|_| range.serializable);
                 render(response)
             }

@@ -10,7 +10,7 @@ use http::Extensions;
 use norn_node::{Credentials, Error, Method, StreamId};
 
 use super::user_from_certificate;
-use crate::connections::metadata::Metadata;
+use crate::connections::metadata::{FORWARDED_MARKER, Metadata};
 use crate::connections::reply::BodyPart;
 use crate::event_loop::Core;
 use crate::formats::jwt::Claims;
@@ -83,6 +83,7 @@ pub(crate) fn token(headers: &impl Metadata) -> Option<&str> {
 pub fn credentials(core: &Core, headers: &impl Metadata, extensions: &Extensions) -> Credentials {
     let Some(token) = token(headers) else {
         return user_from_certificate(core, extensions)
+            .filter(|_| headers.value(FORWARDED_MARKER).is_none())
             .map_or(Credentials::None, Credentials::Name);
     };
 

@@ -5,9 +5,10 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue};
-use norn_proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest, request_op};
+use norn_proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest, TxnResponse, request_op};
 use prost::Message;
 
+use super::range_cache::StoreVersion;
 use crate::connections::grpc_client::{GrpcClient, UpstreamCall};
 
 /// The call's auth token. Responses are shared only among clients with the same token.
@@ -15,14 +16,15 @@ pub(crate) fn auth_token(headers: &HeaderMap) -> Option<HeaderValue> {
     headers.get("token").or_else(|| headers.get("authorization")).cloned()
 }
 
-/// Whether a member confirms that the client that sent `headers` may read the range now. If not,
-/// the caller forwards the client's request, so that the client gets the member's own response.
-pub(crate) async fn may_read(
+/// The version of a member's store, if that member confirms that the client that sent `headers` may
+/// read the range now. If not, the caller forwards the client's request, so that the client gets the
+/// member's own response.
+pub(crate) async fn readable_version(
     upstream: &GrpcClient,
     headers: &HeaderMap,
     key: &Bytes,
     end: &Bytes,
-) -> bool {
+) -> Option<StoreVersion> {
     let key = key.clone();
     let range_end = end.clone();
     let range = RangeRequest { key, range_end, serializable: true, ..RangeRequest::default() };
@@ -32,5 +34,6 @@ pub(crate) async fn may_read(
     let request = TxnRequest { failure, ..TxnRequest::default() }.encode_to_vec().into();
 
     let call = UpstreamCall::for_client("/etcdserverpb.KV/Txn", headers);
-    upstream.call_unary(&call, &request, true).await.is_ok()
+    let response = upstream.call_unary(&call, &request, true).await.ok()?;
+    TxnResponse::decode(response).ok()?.header.map(StoreVersion::from)
 }

@@ -7,13 +7,13 @@ use std::rc::Rc;
 use bytes::Bytes;
 use http::HeaderMap;
 use norn_node::{Code, Error};
-use norn_proto::etcdserverpb::{self as pb, request_op::Request};
+use norn_proto::etcdserverpb as pb;
 use norn_proto::{v3electionpb, v3lockpb};
 use prost::Message;
 
-use super::authorization::{auth_token, may_read};
+use super::authorization::{auth_token, readable_version};
 use super::namespace::Namespace;
-use super::range_cache::{CacheKey, RangeCache};
+use super::range_cache::{CacheKey, RangeCache, StoreVersion};
 use super::{registration, wait_queue};
 use crate::connections::grpc_client::{GrpcClient, UpstreamCall, is_interrupted};
 use crate::connections::reply::Status;
@@ -56,21 +56,6 @@ fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
     M::decode(message).map_err(|error| Error::Malformed(error.to_string()).into())
 }
 
-/// Invalidates the cached responses for some keys when a call ends. A call that failed or was
-/// cancelled may still have been applied.
-struct Invalidation<'a> {
-    cache: &'a RefCell<RangeCache>,
-    keys: Vec<(Bytes, Bytes)>,
-    /// The revision of the call's response, or 0 without one.
-    revision: i64,
-}
-
-impl Drop for Invalidation<'_> {
-    fn drop(&mut self) {
-        self.cache.borrow_mut().invalidate(&self.keys, self.revision);
-    }
-}
-
 impl UnaryProxy {
     /// # Errors
     /// The status for the client.
@@ -86,34 +71,23 @@ impl UnaryProxy {
             "/etcdserverpb.KV/Put" => {
                 let mut request: pb::PutRequest = decode(message)?;
                 self.namespace.prefix_key(&mut request.key);
-                let keys = vec![(request.key.clone(), Bytes::new())];
-                let mut response: pb::PutResponse = self.write(&call, &request, keys).await?;
+                let mut response: pb::PutResponse = self.write(&call, &request).await?;
                 self.namespace.strip_kvs(&mut response.prev_kv);
                 Ok(response.encode_to_vec().into())
             }
             "/etcdserverpb.KV/DeleteRange" => {
                 let mut request: pb::DeleteRangeRequest = decode(message)?;
                 self.namespace.prefix_range(&mut request.key, &mut request.range_end);
-                let keys = vec![(request.key.clone(), request.range_end.clone())];
-                let mut response: pb::DeleteRangeResponse =
-                    self.write(&call, &request, keys).await?;
+                let mut response: pb::DeleteRangeResponse = self.write(&call, &request).await?;
                 self.namespace.strip_kvs(&mut response.prev_kvs);
                 Ok(response.encode_to_vec().into())
             }
             "/etcdserverpb.KV/Txn" => {
                 let mut request: pb::TxnRequest = decode(message)?;
                 self.namespace.prefix_txn(&mut request);
-                let mut keys = Vec::new();
-                collect_keys(&request, &mut keys);
-                let mut response: pb::TxnResponse = self.write(&call, &request, keys).await?;
+                let mut response: pb::TxnResponse = self.write(&call, &request).await?;
                 self.namespace.strip_txn(&mut response);
                 Ok(response.encode_to_vec().into())
-            }
-            "/etcdserverpb.KV/Compact" => {
-                let request: pb::CompactionRequest = decode(message.clone())?;
-                let response = self.upstream.call_unary(&call, &message, false).await?;
-                self.cache.borrow_mut().set_compacted(request.revision);
-                Ok(response)
             }
             "/etcdserverpb.Lease/LeaseTimeToLive" => {
                 let response = self.upstream.call_unary(&call, &message, true).await?;
@@ -122,7 +96,7 @@ impl UnaryProxy {
                 Ok(response.encode_to_vec().into())
             }
             "/etcdserverpb.Lease/LeaseRevoke" => {
-                self.write_unknown_keys(self.upstream.call_unary(&call, &message, true)).await
+                self.observe_write(self.upstream.call_unary(&call, &message, true)).await
             }
             "/etcdserverpb.Cluster/MemberList" if !self.advertised.is_empty() => {
                 // A member decides whether this client may list members. It needs no quorum for
@@ -133,10 +107,10 @@ impl UnaryProxy {
             }
             LEADER => self.forward_lock_or_election(&call, path, message).await,
             "/v3lockpb.Lock/Lock" | "/v3electionpb.Election/Campaign" => {
-                self.write_unknown_keys(self.wait_in_queue(&call, path, message)).await
+                self.observe_write(self.wait_in_queue(&call, path, message)).await
             }
             path if path.starts_with("/v3lockpb.") || path.starts_with("/v3electionpb.") => {
-                self.write_unknown_keys(self.forward_lock_or_election(&call, path, message)).await
+                self.observe_write(self.forward_lock_or_election(&call, path, message)).await
             }
             path => {
                 self.upstream.call_unary(&call, &message, RETRYABLE_METHODS.contains(&path)).await
@@ -257,37 +231,30 @@ impl UnaryProxy {
         Ok(response.encode_to_vec().into())
     }
 
-    /// Forwards a call after which the cached responses for `keys` may be stale.
     async fn write<Resp: Message + Default>(
         &self,
         call: &UpstreamCall,
         request: &impl Message,
-        keys: Vec<(Bytes, Bytes)>,
     ) -> Result<Resp, Status> {
         let request = request.encode_to_vec().into();
-        decode(self.invalidate_after(keys, self.upstream.call_unary(call, &request, false)).await?)
+        decode(self.observe_write(self.upstream.call_unary(call, &request, false)).await?)
     }
 
-    /// Runs a call that writes keys without naming them.
-    async fn write_unknown_keys(
+    /// Runs a call that may write, and records the revision that its client sees.
+    async fn observe_write(
         &self,
         call: impl Future<Output = Result<Bytes, Status>>,
     ) -> Result<Bytes, Status> {
-        self.invalidate_after(vec![(Bytes::new(), Bytes::from_static(b"\0"))], call).await
-    }
-
-    async fn invalidate_after(
-        &self,
-        keys: Vec<(Bytes, Bytes)>,
-        call: impl Future<Output = Result<Bytes, Status>>,
-    ) -> Result<Bytes, Status> {
-        let mut invalidation = Invalidation { cache: &self.cache, keys, revision: 0 };
         let response = call.await?;
 
         let AnyResponse { header } = decode(response.clone())?;
-        invalidation.revision = header.unwrap_or_default().revision;
-        self.observe_revision(invalidation.revision);
+        self.observe_revision(header.unwrap_or_default().revision);
         Ok(response)
+    }
+
+    /// Whether a client may get a response from this revision.
+    fn is_in_order(&self, revision: i64) -> bool {
+        !self.serializable_ordering || revision >= self.max_revision.get()
     }
 
     fn observe_revision(&self, revision: i64) {
@@ -301,7 +268,6 @@ impl UnaryProxy {
         mut request: pb::RangeRequest,
     ) -> Result<Bytes, Status> {
         self.namespace.prefix_range(&mut request.key, &mut request.range_end);
-        let keys = (request.key.clone(), request.range_end.clone());
         let encoded: Bytes = request.encode_to_vec().into();
 
         // Linearizable reads fill the cache too, so the cache key is always that of a serializable
@@ -309,20 +275,24 @@ impl UnaryProxy {
         let is_serializable = std::mem::replace(&mut request.serializable, true);
         let cache_key =
             CacheKey { token: auth_token(headers), request: request.encode_to_vec().into() };
+
+        // A compaction does not change the store's version, but makes reads of the past fail.
+        let is_cacheable = request.revision <= 0;
         if is_serializable
-            && let Some(response) = self.cached(headers, &cache_key, &keys, request.revision).await
+            && is_cacheable
+            && let Some(response) = self.cached(headers, &cache_key, &request).await
         {
             return Ok(response);
         }
 
         // With serializable ordering, try each member until one is recent enough.
         let mut tries = 0;
-        let (mut response, revision) = loop {
+        let (mut response, version) = loop {
             let response = self.upstream.call_unary(call, &encoded, true).await?;
             let decoded: pb::RangeResponse = decode(response)?;
-            let revision = decoded.header.unwrap_or_default().revision;
-            if !self.serializable_ordering || revision >= self.max_revision.get() {
-                break (decoded, revision);
+            let version = StoreVersion::from(decoded.header.unwrap_or_default());
+            if self.is_in_order(version.revision) {
+                break (decoded, version);
             }
 
             tries += 1;
@@ -333,30 +303,31 @@ impl UnaryProxy {
             }
         };
 
-        self.observe_revision(revision);
+        self.observe_revision(version.revision);
         self.namespace.strip_kvs(&mut response.kvs);
         let response = Bytes::from(response.encode_to_vec());
-        self.cache.borrow_mut().put(cache_key, keys, response.clone(), revision);
+        if is_cacheable {
+            self.cache.borrow_mut().put(cache_key, response.clone(), version);
+        }
         Ok(response)
     }
 
-    /// The cached response, if its revision is not compacted and the client may still read the
-    /// keys.
+    /// The cached response, if the store has not changed and the client may still read the keys.
     async fn cached(
         &self,
         headers: &HeaderMap,
         cache_key: &CacheKey,
-        (key, end): &(Bytes, Bytes),
-        revision: i64,
+        request: &pb::RangeRequest,
     ) -> Option<Bytes> {
         let is_cached = self.cache.borrow().contains(cache_key);
-        let is_authorized = is_cached && may_read(&self.upstream, headers, key, end).await;
+        let current = if is_cached {
+            readable_version(&self.upstream, headers, &request.key, &request.range_end).await
+        } else {
+            None
+        };
 
-        let mut cache = self.cache.borrow_mut();
-        if !is_authorized || cache.is_compacted(revision) {
-            cache.remove(cache_key);
-        }
-        cache.get(cache_key)
+        let current = current.filter(|version| self.is_in_order(version.revision));
+        self.cache.borrow_mut().get(cache_key, current)
     }
 
     /// Lists the proxies as members, so that clients that discover endpoints stay with the proxies.
@@ -373,25 +344,6 @@ impl UnaryProxy {
 
         let header = Some(pb::ResponseHeader::default());
         Ok(pb::MemberListResponse { header, members }.encode_to_vec().into())
-    }
-}
-
-/// Adds all keys that a transaction names. Its comparisons and reads may show the client that a
-/// cached response is stale, and the client then expects a newer one.
-fn collect_keys(txn: &pb::TxnRequest, keys: &mut Vec<(Bytes, Bytes)>) {
-    keys.extend(txn.compare.iter().map(|compare| (compare.key.clone(), compare.range_end.clone())));
-    for op in txn.success.iter().chain(&txn.failure) {
-        match &op.request {
-            Some(Request::RequestPut(put)) => keys.push((put.key.clone(), Bytes::new())),
-            Some(Request::RequestDeleteRange(delete)) => {
-                keys.push((delete.key.clone(), delete.range_end.clone()));
-            }
-            Some(Request::RequestRange(range)) => {
-                keys.push((range.key.clone(), range.range_end.clone()));
-            }
-            Some(Request::RequestTxn(txn)) => collect_keys(txn, keys),
-            None => {}
-        }
     }
 }
 

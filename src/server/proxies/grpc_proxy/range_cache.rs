@@ -1,10 +1,14 @@
-//! An LRU cache of responses to serializable reads, whose clients accept stale data.
+//! An LRU cache of responses to serializable reads.
+//!
+//! Nothing invalidates an entry. It is served only while a member's store is still at the version
+//! from which it was read, so it is what that member would respond.
 
 use std::collections::HashMap;
 
 use bytes::Bytes;
 use http::HeaderValue;
 use norn_knobs::Knob;
+use norn_proto::etcdserverpb::ResponseHeader;
 
 /// Cache limits in entries and bytes. The entry count matches etcd's proxy, and the byte limit is
 /// what a small machine can spare.
@@ -19,10 +23,25 @@ pub(crate) struct CacheKey {
     pub request: Bytes,
 }
 
+/// Identifies the keys of a store. A revision alone does not: a restored cluster may repeat it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct StoreVersion {
+    cluster_id: u64,
+    term: u64,
+    pub revision: i64,
+}
+
+impl From<ResponseHeader> for StoreVersion {
+    fn from(header: ResponseHeader) -> StoreVersion {
+        let ResponseHeader { cluster_id, raft_term: term, revision, .. } = header;
+        StoreVersion { cluster_id, term, revision }
+    }
+}
+
 #[derive(Debug)]
 struct Entry {
     response: Bytes,
-    keys: (Bytes, Bytes),
+    version: StoreVersion,
     last_used: u64,
 }
 
@@ -31,11 +50,6 @@ pub(crate) struct RangeCache {
     entries: HashMap<CacheKey, Entry>,
     bytes: usize,
     clock: u64,
-    /// Newest revision that a client has compacted. Reads below it fail.
-    compacted: i64,
-    /// Newest revision of a write through the proxy. Older responses may not reflect it, so they
-    /// are not cached.
-    written: i64,
     pub hits: u64,
     pub misses: u64,
 }
@@ -49,41 +63,40 @@ impl RangeCache {
         self.entries.contains_key(cache_key)
     }
 
-    pub(crate) fn remove(&mut self, cache_key: &CacheKey) {
+    fn remove(&mut self, cache_key: &CacheKey) {
         if let Some(old) = self.entries.remove(cache_key) {
             self.bytes -= old.response.len();
         }
     }
 
-    pub(crate) fn get(&mut self, cache_key: &CacheKey) -> Option<Bytes> {
-        self.clock += 1;
-        let Some(entry) = self.entries.get_mut(cache_key) else {
+    /// The response that was read at the version `current`. Any other is removed.
+    pub(crate) fn get(
+        &mut self,
+        cache_key: &CacheKey,
+        current: Option<StoreVersion>,
+    ) -> Option<Bytes> {
+        let entry = self.entries.get_mut(cache_key);
+        let Some(entry) = entry.filter(|entry| Some(entry.version) == current) else {
             self.misses += 1;
+            self.remove(cache_key);
             return None;
         };
 
         self.hits += 1;
+        self.clock += 1;
         entry.last_used = self.clock;
         Some(entry.response.clone())
     }
 
-    pub(crate) fn put(
-        &mut self,
-        cache_key: CacheKey,
-        keys: (Bytes, Bytes),
-        response: Bytes,
-        revision: i64,
-    ) {
-        if revision < self.written || response.len() > BYTES_MAX / 8 {
+    pub(crate) fn put(&mut self, cache_key: CacheKey, response: Bytes, version: StoreVersion) {
+        self.remove(&cache_key);
+        if response.len() > BYTES_MAX / 8 {
             return;
         }
 
         self.clock += 1;
         self.bytes += response.len();
-        let entry = Entry { response, keys, last_used: self.clock };
-        if let Some(old) = self.entries.insert(cache_key, entry) {
-            self.bytes -= old.response.len();
-        }
+        self.entries.insert(cache_key, Entry { response, version, last_used: self.clock });
 
         while self.entries.len() > ENTRIES_MAX.get() || self.bytes > BYTES_MAX {
             let oldest = self.entries.iter().min_by_key(|(_, entry)| entry.last_used);
@@ -91,81 +104,44 @@ impl RangeCache {
             self.remove(&oldest);
         }
     }
-
-    /// Invalidates the responses that cover these keys, which may have changed by `revision`.
-    pub(crate) fn invalidate(&mut self, keys: &[(Bytes, Bytes)], revision: i64) {
-        self.written = self.written.max(revision);
-        let bytes = &mut self.bytes;
-        self.entries.retain(|_, entry| {
-            let is_kept = !keys.iter().any(|keys| overlap(keys, &entry.keys));
-            if !is_kept {
-                *bytes -= entry.response.len();
-            }
-            is_kept
-        });
-    }
-
-    pub(crate) fn set_compacted(&mut self, revision: i64) {
-        self.compacted = self.compacted.max(revision);
-    }
-
-    /// Whether a read at this revision fails, because history was compacted. 0 stands for the
-    /// newest revision.
-    pub(crate) fn is_compacted(&self, revision: i64) -> bool {
-        revision > 0 && revision < self.compacted
-    }
-}
-
-/// Whether two ranges overlap. They are written as in requests: an empty end means a single key,
-/// and the end "\0" means all keys from the start on.
-fn overlap(one: &(Bytes, Bytes), other: &(Bytes, Bytes)) -> bool {
-    fn begins_before_end((start, _): &(Bytes, Bytes), (key, end): &(Bytes, Bytes)) -> bool {
-        match &end[..] {
-            b"" => start <= key,
-            b"\0" => true,
-            end => &start[..] < end,
-        }
-    }
-    begins_before_end(one, other) && begins_before_end(other, one)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn bytes(text: &'static str) -> Bytes {
-        Bytes::from_static(text.as_bytes())
-    }
+    const VERSION: StoreVersion = StoreVersion { cluster_id: 1, term: 2, revision: 3 };
 
-    fn cache_key_for(request: &'static str) -> CacheKey {
-        CacheKey { token: None, request: bytes(request) }
+    fn cache_key(number: usize) -> CacheKey {
+        CacheKey { token: None, request: number.to_string().into() }
     }
 
     #[test]
-    fn write_invalidates_overlapping_and_blocks_stale_entries() {
+    fn response_is_served_only_at_its_version() {
         let mut cache = RangeCache::default();
-        for (request, key, end) in [("b", "b", ""), ("a-c", "a", "c"), ("d-", "d", "\0")] {
-            cache.put(cache_key_for(request), (bytes(key), bytes(end)), bytes(request), 5);
+        for other in [
+            None,
+            Some(StoreVersion { cluster_id: 9, ..VERSION }),
+            Some(StoreVersion { term: 9, ..VERSION }),
+            Some(StoreVersion { revision: 9, ..VERSION }),
+        ] {
+            cache.put(cache_key(0), "x".into(), VERSION);
+
+            assert_eq!(cache.get(&cache_key(0), Some(VERSION)), Some("x".into()));
+            assert_eq!(cache.get(&cache_key(0), other), None);
+            assert_eq!((cache.len(), cache.bytes), (0, 0));
         }
-        cache.invalidate(&[(bytes("b"), bytes(""))], 6);
-        assert_eq!(cache.get(&cache_key_for("b")), None);
-        assert_eq!(cache.get(&cache_key_for("a-c")), None);
-        assert_eq!(cache.get(&cache_key_for("d-")), Some(bytes("d-")));
-        cache.put(cache_key_for("b"), (bytes("b"), bytes("")), bytes("old"), 5);
-        assert_eq!(cache.get(&cache_key_for("b")), None);
-        cache.invalidate(&[(bytes("x"), bytes("z"))], 7);
-        assert_eq!((cache.len(), cache.bytes, cache.hits, cache.misses), (0, 0, 1, 3));
     }
 
     #[test]
     fn evicts_least_recently_used() {
         let mut cache = RangeCache::default();
-        let ask = |number: usize| CacheKey { token: None, request: number.to_string().into() };
         for number in 0..=ENTRIES_MAX.get() {
-            cache.put(ask(number), (bytes("a"), bytes("")), bytes("x"), 1);
-            cache.get(&ask(0));
+            cache.put(cache_key(number), "x".into(), VERSION);
+            cache.get(&cache_key(0), Some(VERSION));
         }
+
         assert_eq!(cache.len(), ENTRIES_MAX.get());
-        assert!(cache.get(&ask(0)).is_some() && cache.get(&ask(1)).is_none());
+        assert!(cache.contains(&cache_key(0)) && !cache.contains(&cache_key(1)));
     }
 }
