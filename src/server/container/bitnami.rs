@@ -34,9 +34,6 @@ const INIT_SNAPSHOTS_DIR: &str = "/init-snapshot";
 /// ignored the root password. Once Norn has taken the store over, nothing else shows that.
 const IGNORES_PASSWORD_MARKER: &str = "member/image-ignores-root-password";
 
-/// The password reaches the server through a pipe, which holds at least this much without a reader.
-const PASSWORD_BYTES_MAX: usize = 4096;
-
 /// For each of these, the variable `NAME_FILE` names a file with the value.
 const READ_FROM_FILES: &[&str] = &[
     ALLOW_NO_AUTH,
@@ -71,21 +68,27 @@ pub(super) fn read_variable_files(
 ) -> Result<(), Refusal> {
     let mut result = Ok(());
     for name in READ_FROM_FILES {
-        let file_variable = format!("{name}_FILE");
-        let Some(path) = variables.get(&file_variable).map(PathBuf::from) else { continue };
-
-        match read_value(files, &file_variable, path) {
-            Ok(value) => {
-                // Spaces may belong to a password.
-                let value = if *name == ROOT_PASSWORD { &value } else { norn_text::trim(&value) };
-                variables.set(name, value);
-                variables.remove(&file_variable);
-            }
-            Err(refusal) => result = result.and(Err(refusal)),
-        }
+        result = result.and(read_variable_file(variables, name, files));
     }
 
     result
+}
+
+/// Replaces the variable `NAME_FILE` with `NAME`, if it is set.
+pub(super) fn read_variable_file(
+    variables: &mut Variables,
+    name: &str,
+    files: &dyn FileSystem,
+) -> Result<(), Refusal> {
+    let file_variable = format!("{name}_FILE");
+    let Some(path) = variables.get(&file_variable).map(PathBuf::from) else { return Ok(()) };
+    let value = read_value(files, &file_variable, path)?;
+
+    // Spaces may belong to a password.
+    let value = if name == ROOT_PASSWORD { &value } else { norn_text::trim(&value) };
+    variables.set(name, value);
+    variables.remove(&file_variable);
+    Ok(())
 }
 
 fn read_value(files: &dyn FileSystem, variable: &str, path: PathBuf) -> Result<String, Refusal> {
@@ -110,12 +113,17 @@ pub(super) fn has_variables(variables: &Variables) -> bool {
         || !variables.with_prefix(CONFIG_PREFIX).is_empty()
 }
 
-/// Whether the user expects something of Bitnami's start script. An empty password counts: its
-/// secret may be missing, and the member must not serve without it.
-pub(super) fn expects_start_script(variables: &Variables) -> bool {
-    let is_defined = |name| !variables.with_prefix(name).is_empty();
+/// Whether a variable says anything about authentication. An empty password counts: its secret may
+/// be missing, and the member must not serve without it.
+pub(super) fn mentions_authentication(variables: &Variables) -> bool {
+    variables.is_defined(ROOT_PASSWORD) || variables.has(ALLOW_NO_AUTH)
+}
 
-    is_defined(ROOT_PASSWORD) || is_defined(ALLOW_NO_AUTH) || variables.is_yes(START_FROM_SNAPSHOT)
+/// Whether the user expects something of Bitnami's start script.
+pub(super) fn expects_start_script(variables: &Variables) -> bool {
+    mentions_authentication(variables)
+        || variables.is_defined(ALLOW_NO_AUTH)
+        || variables.is_yes(START_FROM_SNAPSHOT)
 }
 
 pub(super) fn has_mounts(mounts: &Mounts) -> bool {
@@ -226,9 +234,6 @@ impl Bitnami<'_> {
             let is_allowed = start.variables.is_yes(ALLOW_NO_AUTH);
             return if is_allowed { Ok(()) } else { Err(Refusal::NoPassword) };
         };
-        if password.len() > PASSWORD_BYTES_MAX {
-            return Err(Refusal::LongPassword(PASSWORD_BYTES_MAX));
-        }
 
         start.variables.remove(ROOT_PASSWORD);
         start.variables.remove(ALLOW_NO_AUTH);

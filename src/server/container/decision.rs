@@ -93,12 +93,7 @@ fn decide_server(
     if settings::starts_member(arguments) {
         let member = Member { invocation, files, mounts: &Mounts::read(files)? };
         match (invocation.image, command) {
-            (Image::Default, ServerCommand::Implicit) => {
-                member.apply_defaults(&mut start, Some(NORN_DATA_DIR))?;
-            }
-            (Image::Default, _) => {
-                member.apply_defaults(&mut start, None)?;
-            }
+            (Image::Default, _) => member.prepare_default(&mut start, command)?,
             (Image::DropIn, _) => member.prepare_drop_in(&mut start, command)?,
         }
     }
@@ -114,6 +109,37 @@ struct Member<'a> {
 }
 
 impl Member<'_> {
+    fn prepare_default(
+        &self,
+        start: &mut ServerStart,
+        command: ServerCommand,
+    ) -> Result<(), Refusal> {
+        bitnami::read_variable_file(&mut start.variables, bitnami::ROOT_PASSWORD, self.files)?;
+
+        let default_data_dir = (command == ServerCommand::Implicit).then_some(NORN_DATA_DIR);
+        self.prepare_without_start_script(start, default_data_dir)
+    }
+
+    /// A root password applies here too, because most guides to etcd in containers set one.
+    fn prepare_without_start_script(
+        &self,
+        start: &mut ServerStart,
+        default_data_dir: Option<&str>,
+    ) -> Result<(), Refusal> {
+        let data_dir = self.apply_defaults(start, default_data_dir)?;
+        if !bitnami::mentions_authentication(&start.variables) {
+            return Ok(());
+        }
+
+        let settings = Settings::read(&start.arguments, &start.variables, self.files);
+        let member = settings.as_ref().zip(data_dir.as_ref().map(|data_dir| &*data_dir.path));
+        self.bitnami().choose_authentication(start, member, false)
+    }
+
+    fn bitnami(&self) -> Bitnami<'_> {
+        Bitnami { invocation: self.invocation, files: self.files, mounts: self.mounts }
+    }
+
     fn prepare_drop_in(
         &self,
         start: &mut ServerStart,
@@ -139,11 +165,10 @@ impl Member<'_> {
             ServerCommand::Implicit => has_variables || (has_mounts && !is_for_etcd),
         };
         if !is_for_bitnami {
-            return self.apply_defaults(start, None).map(drop);
+            return self.prepare_without_start_script(start, None);
         }
 
-        let bitnami =
-            Bitnami { invocation: self.invocation, files: self.files, mounts: self.mounts };
+        let bitnami = self.bitnami();
 
         // Bitnami's image runs its start script only for its own command.
         let runs_start_script = !matches!(command, ServerCommand::Named(_));
@@ -164,6 +189,9 @@ impl Member<'_> {
                 command == ServerCommand::Implicit && names_data_dir && !is_data_dir_ignored;
             bitnami.choose_authentication(start, member, may_be_for_etcd)?;
             bitnami.choose_restore(start, member)?;
+        } else if bitnami::mentions_authentication(&start.variables) {
+            // With this command, both of the other images have ignored the password.
+            bitnami.choose_authentication(start, member, true)?;
         }
         Ok(())
     }

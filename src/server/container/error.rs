@@ -62,12 +62,10 @@ pub(super) enum Refusal {
     )]
     UnsupportedVariables(Vec<String>),
     #[error(
-        "Bitnami's settings require a password. Set ETCD_ROOT_PASSWORD, or \
+        "these settings require a password. Set ETCD_ROOT_PASSWORD, or \
          ALLOW_NONE_AUTHENTICATION=yes to do without authentication"
     )]
     NoPassword,
-    #[error("ETCD_ROOT_PASSWORD has more than {0} bytes. Choose a shorter password")]
-    LongPassword(usize),
     #[error(
         "ETCD_START_FROM_SNAPSHOT is set, but {0} is not a file. Mount the snapshot in \
          ETCD_INIT_SNAPSHOTS_DIR, and name it in ETCD_INIT_SNAPSHOT_FILENAME"
@@ -111,7 +109,7 @@ pub(super) enum ExecuteError {
     #[error("nornd is not started: cannot create {path}: {source}. Make its directory writable")]
     Marker { path: PathBuf, source: io::Error },
     #[error("nornd is not started: cannot pass the root password to it: {0}")]
-    PasswordPipe(#[source] io::Error),
+    PasswordFile(#[source] io::Error),
     #[error("nornd is not started, and no snapshot is restored: {0}")]
     RestoreSettings(#[source] Box<ConfigError>),
     #[error(

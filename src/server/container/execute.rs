@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
-use std::io::{self, PipeReader, Write as _};
+use std::fs::File;
+use std::io::{self, Write as _};
 use std::net::{IpAddr, ToSocketAddrs as _};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::process::CommandExt as _;
@@ -13,7 +14,7 @@ use std::time::SystemTime;
 use norn_files::entries;
 use norn_go as go;
 use norn_server::config::{MemberConfig, default_host};
-use rustix::io::FdFlags;
+use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::{Gid, Uid};
 
 use super::bitnami_jobs::{expired_snapshots, snapshot_name};
@@ -49,7 +50,7 @@ fn start_server(mut start: ServerStart) -> Result<(), ExecuteError> {
         restore_snapshot(&restore, &start.variables)?;
     }
 
-    // The files and the pipe that follow must belong to the server's user.
+    // The files that follow must belong to the server's user.
     if let Some(user) = &start.user {
         change_user(user).map_err(|source| ExecuteError::ChangeUser { uid: user.uid, source })?;
     }
@@ -62,11 +63,11 @@ fn start_server(mut start: ServerStart) -> Result<(), ExecuteError> {
         restore_snapshot(restore, &start.variables)?;
     }
 
-    // The pipe must stay open until the server has inherited it.
-    let pipe = start.root_password.as_deref().map(fill_pipe).transpose();
-    let pipe = pipe.map_err(ExecuteError::PasswordPipe)?;
-    if let Some(pipe) = &pipe {
-        let path = format!("/proc/self/fd/{}", pipe.as_raw_fd());
+    // The file must stay open until the server has inherited it.
+    let password_file = start.root_password.as_deref().map(write_to_memory).transpose();
+    let password_file = password_file.map_err(ExecuteError::PasswordFile)?;
+    if let Some(file) = &password_file {
+        let path = format!("/proc/self/fd/{}", file.as_raw_fd());
         start.variables.set("ETCD_INITIAL_ROOT_PASSWORD_FILE", path);
     }
 
@@ -89,13 +90,12 @@ fn create_marker(path: &Path) -> io::Result<()> {
     entries::sync_dir(entries::parent(path))
 }
 
-/// A pipe needs no writable directory, and leaves no file with the password.
-fn fill_pipe(password: &OsStr) -> io::Result<PipeReader> {
-    let (reader, mut writer) = io::pipe()?;
-    writer.write_all(password.as_encoded_bytes())?;
-
-    rustix::io::fcntl_setfd(&reader, FdFlags::empty())?;
-    Ok(reader)
+/// A file in memory needs no writable directory, and ends with the process. Unlike a pipe, the
+/// server can read it more than once.
+fn write_to_memory(password: &OsStr) -> io::Result<File> {
+    let mut file = File::from(memfd_create("root-password", MemfdFlags::empty())?);
+    file.write_all(password.as_encoded_bytes())?;
+    Ok(file)
 }
 
 /// `nornutl` creates the member with one rename, so the next start repeats a restore that was

@@ -23,6 +23,11 @@ impl Variables {
         self.get(name).is_some()
     }
 
+    /// Whether the variable exists, even with an empty value.
+    pub(super) fn is_defined(&self, name: &str) -> bool {
+        self.0.contains_key(OsStr::new(name))
+    }
+
     /// Whether the value is one that Bitnami's scripts take for true.
     pub(super) fn is_yes(&self, name: &str) -> bool {
         let Some(value) = self.get(name) else { return false };

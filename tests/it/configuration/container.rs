@@ -92,6 +92,18 @@ fn other_commands_run_as_in_a_shell() {
 }
 
 #[test]
+fn password_protects_a_member_of_the_default_image() {
+    let image = Image::new();
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/entrypoint");
+    std::os::unix::fs::symlink(script, image.path("norn-container")).unwrap();
+
+    let server = with_empty_store(image.setup("norn-container", &[("ETCD_ROOT_PASSWORD", "a")]));
+
+    assert!(ctl(&server, "get key").stderr.contains("user name is empty"));
+    assert_eq!(ctl(&server, "--user root:a put key value").ok(), "OK\n");
+}
+
+#[test]
 fn password_protects_the_member_and_serves_its_jobs() {
     let image = Image::new();
     let password_file = image.path("password");

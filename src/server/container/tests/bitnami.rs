@@ -60,11 +60,25 @@ fn password_leaves_the_environment() {
     assert_eq!(start.root_password.unwrap(), "secret");
     assert!(!start.variables.has("ETCD_ROOT_PASSWORD"));
     assert!(!start.variables.has("ALLOW_NONE_AUTHENTICATION"));
+}
 
-    assert!(with_password().script("etcd").start().root_password.is_none());
+#[test]
+fn password_applies_in_both_images_and_with_every_command() {
+    for image in [Container::default_image(), Container::drop_in()] {
+        for container in [image.clone(), image.clone().script("etcd"), image.args("nornd")] {
+            let with = |variables| container.clone().file("/p", "secret\n").env(variables);
 
-    let long = format!("ETCD_ROOT_PASSWORD={}", "x".repeat(5000));
-    with_password().env(&long).assert_refused("more than 4096 bytes");
+            for variable in ["ETCD_ROOT_PASSWORD=secret", "ETCD_ROOT_PASSWORD_FILE=/p"] {
+                assert_eq!(with(variable).start().root_password.unwrap(), "secret");
+            }
+            for variable in ["ETCD_ROOT_PASSWORD=", "ALLOW_NONE_AUTHENTICATION=no"] {
+                with(variable).assert_refused("Set ETCD_ROOT_PASSWORD");
+            }
+
+            let waived = with("ETCD_ROOT_PASSWORD= ALLOW_NONE_AUTHENTICATION=yes");
+            assert!(waived.start().root_password.is_none());
+        }
+    }
 }
 
 #[test]
