@@ -12,7 +12,9 @@ mod key_limits;
 mod listed_member;
 mod member_urls;
 mod memory_budget;
+pub(crate) mod protections;
 pub mod removed_flags;
+mod security_settings;
 mod size;
 pub mod start_line;
 mod tls_flags;
@@ -35,6 +37,7 @@ use self::flags::FlagValues;
 use self::gates::Gates;
 pub(crate) use self::listed_member::AutoMode;
 use self::member_urls::MemberUrls;
+pub use self::protections::DroppedProtection;
 use self::tracing_flags::TracingConfig;
 use crate::connections::tls;
 use crate::formats::jwt::{self, JwtProvider};
@@ -167,6 +170,7 @@ impl AuditLogConfig {
 const ELECTION_MS_MAX: u64 = 50_000;
 /// Default of Go's gRPC server. The flag's value 0 stands for it.
 const KEEPALIVE_MIN: Duration = Duration::from_secs(300);
+const AUTH_TOKEN_TTL_S: u64 = 300;
 const HOUR_MS: u64 = 3_600_000;
 /// Largest quota that was tested.
 const QUOTA_TESTED_MAX: i64 = 28 << 30;
@@ -253,7 +257,7 @@ impl MemberConfig {
             force_new_cluster: values.bool("force-new-cluster"),
             auth_token_ttl_ms: auth_token_ttl_ms(values)?,
             jwt: JwtProvider::from_flag(values.text("auth-token"))?.map(Arc::new),
-            bcrypt_cost: bcrypt_cost(values),
+            bcrypt_cost: bcrypt_cost(values)?,
             no_fsync: values.bool("unsafe-no-fsync"),
             pprof: values.bool("enable-pprof"),
             is_debugging: Level::parse(values.text("log-level")) == Some(Level::Debug),
@@ -278,6 +282,9 @@ impl MemberConfig {
             flags: values.clone(),
             warnings: Vec::new(),
         };
+
+        protections::check(&config)?;
+        check_token_options(values, config.jwt.as_deref())?;
 
         config.add_warnings(values);
         Ok(config)
@@ -333,16 +340,6 @@ impl MemberConfig {
             warn(warning);
         }
 
-        if tls_flags::ignores_peer_verification(values) {
-            warn(
-                "peers are not authenticated: --peer-client-cert-auth and --peer-trusted-ca-file \
-                 have no effect with --peer-auto-tls; set --peer-cert-file and --peer-key-file",
-            );
-        }
-        for name in jwt::unknown_options(values.text("auth-token")) {
-            warn(&format!("unknown JWT options: --auth-token has no option {name:?}"));
-        }
-
         // As in etcd, these values are accepted, although they do not do what they say.
         if !matches!(values.text("metrics"), "" | "basic" | "extensive") {
             warn("--metrics is neither basic nor extensive: using basic");
@@ -356,7 +353,7 @@ impl MemberConfig {
             );
         }
         if u64::from(self.bcrypt_cost) != values.uint("bcrypt-cost") {
-            warn("--bcrypt-cost is not between 4 and 31: using 10");
+            warn("--bcrypt-cost is below 4: using 10");
         }
 
         deprecated_flag_warnings(values, &mut warn);
@@ -450,7 +447,9 @@ fn compact_records(values: &FlagValues) -> usize {
 
 fn auth_token_ttl_ms(values: &FlagValues) -> Result<u64, ConfigError> {
     Ok(match values.text("auth-token").split(',').next() {
-        Some("simple") => or_default(values.uint("auth-token-ttl"), 300).saturating_mul(1_000),
+        Some("simple") => {
+            or_default(values.uint("auth-token-ttl"), AUTH_TOKEN_TTL_S).saturating_mul(1_000)
+        }
         Some("") | None => 0,
         // JWTs carry their own expiry, so this value is not used for them.
         Some("jwt") => 300_000,
@@ -458,9 +457,27 @@ fn auth_token_ttl_ms(values: &FlagValues) -> Result<u64, ConfigError> {
     })
 }
 
-fn bcrypt_cost(values: &FlagValues) -> u32 {
-    let cost = u32::try_from(values.uint("bcrypt-cost")).ok();
-    cost.filter(|cost| (4..=31).contains(cost)).unwrap_or(10)
+/// Refuses the settings for tokens that would be ignored.
+fn check_token_options(values: &FlagValues, jwt: Option<&JwtProvider>) -> Result<(), ConfigError> {
+    if let Some(option) = jwt::unknown_options(values.text("auth-token")).next() {
+        return Err(ConfigError::UnknownTokenOption(option.to_owned()));
+    }
+
+    // Templates often spell out the default, which asks for nothing.
+    let ttl_s = or_default(values.uint("auth-token-ttl"), AUTH_TOKEN_TTL_S);
+    let is_outlived = jwt.is_some_and(|jwt| jwt.ttl() > Duration::from_secs(ttl_s));
+    if is_outlived && ttl_s != AUTH_TOKEN_TTL_S {
+        return Err(ConfigError::TokenTtlWithJwt { ttl_s });
+    }
+    Ok(())
+}
+
+fn bcrypt_cost(values: &FlagValues) -> Result<u32, ConfigError> {
+    match values.uint("bcrypt-cost") {
+        ..4 => Ok(10),
+        cost @ 4..=31 => Ok(cost as u32),
+        _ => Err(ConfigError::BcryptCostTooHigh),
+    }
 }
 
 /// `--memory-budget`, which the flag parser has validated.

@@ -96,8 +96,13 @@ impl Server {
         let text = |name| values.text(name);
         let rotation = values.bool("enable-log-rotation").then(|| text("log-rotation-config-json"));
         let log = Log::open(text("log-level"), text("log-format"), text("log-outputs"), rotation)?;
+        values.log_notes(&log);
 
-        Ok(Self::start_with_config(MemberConfig::from_flags(&values)?, log))
+        let config = MemberConfig::from_flags(&values)?;
+        for warning in &config.warnings {
+            log.warn(warning, &[]);
+        }
+        Ok(Self::start_with_config(config, log))
     }
 
     pub fn start_with_config(config: MemberConfig, log: Log) -> Server {

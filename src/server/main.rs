@@ -143,10 +143,7 @@ fn configure(
     args: &[String],
     log: &Log,
 ) -> Option<MemberConfig> {
-    for (level, text, field, value) in &values.notes {
-        let level = if *level == "warn" { Level::Warn } else { Level::Info };
-        log.line(level, None, text, &[(field, value.into())]);
-    }
+    values.log_notes(log);
 
     let host = default_host::detect();
     let config = MemberConfig::from_flags_with_host(values, host);
@@ -172,11 +169,16 @@ fn configure(
     }
 
     if let Some(tracing) = &mut config.tracing {
-        let warnings = match go::utf8_env_vars("OTEL_") {
-            Ok(variables) => tracing.apply_env(variables),
-            Err(error) => vec![error.to_string()],
+        // Without these variables, the export would lack the TLS that they may ask for.
+        let variables = match go::utf8_env_vars("OTEL_") {
+            Ok(variables) => variables,
+            Err(error) => {
+                log.warn("failed to verify flags", &[("error", (&error.to_string()).into())]);
+                return None;
+            }
         };
-        for error in &warnings {
+
+        for error in &tracing.apply_env(variables) {
             log.warn(
                 "a variable for the OpenTelemetry collector is ignored",
                 &[("error", error.into())],

@@ -9,5 +9,6 @@ pub(crate) mod flag_extremes;
 pub(crate) mod flags;
 pub(crate) mod go_behaviour;
 pub(crate) mod programs;
+pub(crate) mod protections;
 pub(crate) mod setting_sources;
 pub(crate) mod text_input;

@@ -1,9 +1,10 @@
-//! Why a configuration is rejected. The messages are etcd's.
+//! Why a configuration is rejected. The messages are etcd's where it has them.
 
 use std::str::ParseBoolError;
 
 use norn_go::urls::ClusterError;
 
+use super::DroppedProtection;
 use crate::connections::tls;
 use crate::formats::jwt::JwtError;
 
@@ -80,6 +81,20 @@ pub enum ConfigError {
     SamplingRateTooHigh,
     #[error("auth: invalid auth options")]
     UnknownTokenType,
+    #[error(
+        "--auth-token has no option {0:?}. The options of jwt are sign-method, priv-key, pub-key \
+         and ttl, and simple has none"
+    )]
+    UnknownTokenOption(String),
+    #[error(
+        "--auth-token-ttl does not apply to JWTs, which would be valid for longer. Set \
+         ttl={ttl_s}s in --auth-token, or remove --auth-token-ttl"
+    )]
+    TokenTtlWithJwt { ttl_s: u64 },
+    #[error("--bcrypt-cost must be at most 31")]
+    BcryptCostTooHigh,
+    #[error(transparent)]
+    Protection(#[from] DroppedProtection),
     #[error(transparent)]
     Jwt(#[from] JwtError),
     #[error(transparent)]

@@ -1,6 +1,7 @@
 //! The configuration file: YAML with the names of the flags as keys, and a few sections. It
 //! replaces etcd's flags and environment variables, but not Norn's own. Unknown keys are skipped,
-//! as in etcd, but with a warning.
+//! as in etcd, but with a warning. Whatever could drop a protection unnoticed is refused: a repeated
+//! key, a second document, and an unknown key that looks like a security setting.
 
 mod ignored_keys;
 mod sections;
@@ -14,6 +15,8 @@ use self::ignored_keys::IgnoredKey;
 use self::sections::{find_key, find_section};
 use super::flags::value::{self, ValueError};
 use super::flags::{DeprecatedFlag, FLAGS, Flag, FlagKind, FlagValues, KnownFlag};
+use super::removed_flags::removed_mode_advice;
+use super::security_settings::UnusedSetting;
 use super::size;
 
 #[doc(hidden)]
@@ -59,8 +62,8 @@ const IGNORED_KEYS_MAX: usize = 100;
 /// warning in [`FlagValues::notes`].
 ///
 /// # Errors
-/// The file is missing or larger than [`FILE_BYTES_MAX`], [`read`] refuses it, or it contradicts
-/// one of Norn's own settings in `flags`.
+/// The file is missing or larger than [`FILE_BYTES_MAX`], [`read`] refuses it, it contradicts
+/// one of Norn's own settings in `flags`, or it lacks a protection that `flags` ask for.
 pub fn load(path: &str, flags: &FlagValues) -> Result<FlagValues, ConfigFileError> {
     let failed = |error: std::io::Error| {
         ConfigFileError::Verify(format!("open {path}: {}", go_io_error(&error)))
@@ -99,6 +102,14 @@ pub fn load(path: &str, flags: &FlagValues) -> Result<FlagValues, ConfigFileErro
         }
         values.set(flag, beside.to_owned());
     }
+
+    if let Some(UnusedSetting { spelling, flag, .. }) = flags.find_dropped(&values) {
+        return Err(ConfigFileError::Verify(format!(
+            "{spelling} asks for a protection, but {path} replaces the flags and environment \
+             variables: set {} to that value in the file, or remove {spelling}",
+            flag.name
+        )));
+    }
     Ok(values)
 }
 
@@ -114,15 +125,20 @@ pub fn go_io_error(error: &std::io::Error) -> String {
 /// Reads the values of a file.
 ///
 /// # Errors
-/// The text is not valid YAML, or a value has the wrong type. The message is etcd's where known.
+/// The text is not valid YAML, a value has the wrong type, or a key is repeated or is a misspelt
+/// security setting. The message is etcd's where known.
 pub fn read(yaml: &str) -> Result<FlagValues, ConfigFileError> {
     parse(yaml).map(|(values, _)| values)
 }
 
 fn parse(yaml: &str) -> Result<(FlagValues, Vec<IgnoredKey>), ConfigFileError> {
-    let document = first_document(yaml).map_err(|error| {
-        ConfigFileError::Verify(format!("error converting YAML to JSON: yaml: {error}"))
-    })?;
+    let mut documents = read_documents(yaml).map_err(yaml_error)?;
+    if documents.len() > 1 {
+        let text = "the configuration file has several YAML documents, but only one can be read: \
+                    remove the `---` between them";
+        return Err(ConfigFileError::Verify(text.to_owned()));
+    }
+    let document = documents.pop().unwrap_or_default();
 
     let mut values = FlagValues::for_file();
     let ignored = match document {
@@ -136,25 +152,46 @@ fn parse(yaml: &str) -> Result<(FlagValues, Vec<IgnoredKey>), ConfigFileError> {
         other => return Err(type_mismatch(kind_of(&other), "value", "embed.configYAML")),
     };
 
+    if let Some(key) = ignored.iter().find(|key| key.is_protection()) {
+        return Err(ConfigFileError::Verify(format!(
+            "correct or remove what looks like a security setting in the configuration file: {key}"
+        )));
+    }
+
     values.apply_deprecated();
     Ok((values, ignored))
 }
 
-/// The first YAML document of a file. As in Go, documents after a `---` line are ignored.
-fn first_document(yaml: &str) -> Result<Value, serde_saphyr::Error> {
+fn yaml_error(error: serde_saphyr::Error) -> ConfigFileError {
+    match error {
+        serde_saphyr::Error::DuplicateMappingKey { key: Some(key), location } => {
+            repeated_key(&format!("{key} in line {}", location.line()))
+        }
+        error => ConfigFileError::Verify(format!("error converting YAML to JSON: yaml: {error}")),
+    }
+}
+
+fn repeated_key(key: &str) -> ConfigFileError {
+    ConfigFileError::Verify(format!(
+        "the configuration file repeats the key {key}: merge the two, or remove one"
+    ))
+}
+
+/// The first two YAML documents of a file that are not empty.
+fn read_documents(yaml: &str) -> Result<Vec<Value>, serde_saphyr::Error> {
     let mut yaml = yaml.to_owned();
     let mut quoted = 0;
     loop {
         let options = serde_saphyr::options! {
-            duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins,
+            duplicate_keys: serde_saphyr::DuplicateKeyPolicy::Error,
             // Go reads octal numbers by the rules of YAML 1.1.
             legacy_octal_numbers: true,
             with_snippet: false,
         };
         let mut bytes = yaml.as_bytes();
-        let first = serde_saphyr::read_with_options(&mut bytes, options).next();
+        let documents = serde_saphyr::read_with_options(&mut bytes, options).take(2).collect();
 
-        match first.unwrap_or(Ok(Value::Null)) {
+        match documents {
             // Go treats a token such as `12e4567` as a string, because it is out of range. It is
             // quoted, and the file is parsed again.
             Err(serde_saphyr::Error::NonFiniteFloat { value, location })
@@ -168,9 +205,23 @@ fn first_document(yaml: &str) -> Result<Value, serde_saphyr::Error> {
                 yaml.replace_range(start..start + value.len(), &format!("'{value}'"));
                 quoted += 1;
             }
-            document => return document,
+            documents => return documents,
         }
     }
+}
+
+/// The fields with their keys in lower case, because Go ignores the case of field names. They are
+/// sorted, so that the first error is the same as etcd's.
+fn by_lowercase_key(
+    fields: Map<String, Value>,
+) -> Result<BTreeMap<String, Value>, ConfigFileError> {
+    let mut sorted = BTreeMap::new();
+    for (key, value) in fields {
+        if sorted.insert(key.to_ascii_lowercase(), value).is_some() {
+            return Err(repeated_key(&key));
+        }
+    }
+    Ok(sorted)
 }
 
 fn read_fields(
@@ -178,13 +229,14 @@ fn read_fields(
     fields: Map<String, Value>,
 ) -> Result<Vec<IgnoredKey>, ConfigFileError> {
     let mut ignored = Vec::new();
-    // Sorted, so that the first error is the same as etcd's.
-    for (key, value) in fields.into_iter().collect::<BTreeMap<_, _>>() {
-        // Go ignores the case of field names.
-        let key = key.to_ascii_lowercase();
+    for (key, value) in by_lowercase_key(fields)? {
         if let Some(section) = find_section(&key) {
             ignored.extend(read_section(values, section, value)?);
             continue;
+        }
+
+        if let Some(advice) = value.as_str().and_then(|text| removed_mode_advice(&key, text)) {
+            return Err(ConfigFileError::Verify(format!("remove the key {key}: {advice}")));
         }
 
         let owner = if READ_AS_TEXT.contains(&key.as_str()) || key.ends_with("-urls") {
@@ -195,7 +247,7 @@ fn read_fields(
         let known = KnownFlag::find(&key, DeprecatedFlag::find_with_successor);
         match known.filter(|_| !matches!(&*key, "config-file" | "version")) {
             Some(flag) => set_flag(values, flag, &format!("{owner}.{key}"), &value)?,
-            None => ignored.push(IgnoredKey { section: None, key }),
+            None => ignored.push(IgnoredKey { section: None, key, value }),
         }
     }
     Ok(ignored)
@@ -226,12 +278,17 @@ fn read_section(
         }
     };
 
+    // Files for etcd 3.3 often have the CA under its old name too.
+    let mut fields = by_lowercase_key(fields)?;
+    if fields.get("ca-file") == fields.get("trusted-ca-file") {
+        fields.remove("ca-file");
+    }
+
     let mut ignored = Vec::new();
-    for (key, value) in fields.into_iter().collect::<BTreeMap<_, _>>() {
-        let key = key.to_ascii_lowercase();
+    for (key, value) in fields {
         if let Some(flag) = find_key(section, &key) {
             let value = match value {
-                // These are single strings. An empty one must not clear the other section's list.
+                // These are single strings, of which an empty one is no item.
                 Value::String(text) if is_tls_info && text.is_empty() => Value::Null,
                 Value::String(_) if is_tls_info && LISTS.contains(&flag.name) => vec![value].into(),
                 value => value,
@@ -245,7 +302,7 @@ fn read_section(
         } else if let Some(nested) = find_section(&format!("{section}.{key}")) {
             ignored.extend(read_section(values, nested, value)?);
         } else {
-            ignored.push(IgnoredKey { section: Some(section), key });
+            ignored.push(IgnoredKey { section: Some(section), key, value });
         }
     }
     Ok(ignored)
@@ -274,9 +331,9 @@ fn set_flag(
             let Some(items) = items.collect::<Option<Vec<_>>>() else {
                 return wrong("number".to_owned());
             };
-            // An empty list must not lift a restriction that another key has set.
             if let KnownFlag::Current(flag) = known
                 && !items.is_empty()
+                && is_first_value(values, flag, &items.join(","))?
             {
                 values.set_list(flag, items);
             }
@@ -327,8 +384,30 @@ fn set_flag(
     };
 
     value::check(flag, &text).map_err(|error| invalid_value(flag, &text, &error))?;
-    known.set(values, text);
+    if is_first_value(values, flag, &text)? {
+        known.set(values, text);
+    }
     Ok(())
+}
+
+/// Some settings have a key at the top level and others in sections. Returns whether none of those
+/// has had a value so far. An empty value does not lift what another key has set.
+///
+/// # Errors
+/// Two of the keys have different values.
+fn is_first_value(values: &FlagValues, flag: &Flag, text: &str) -> Result<bool, ConfigFileError> {
+    let name = flag.name;
+    if !values.is_set(name) || DeprecatedFlag::find(name).is_some() || values.text(name).is_empty()
+    {
+        return Ok(true);
+    }
+    if text.is_empty() || value::is_same(flag, text, values.text(name)) {
+        return Ok(false);
+    }
+
+    Err(ConfigFileError::Verify(format!(
+        "two keys of the configuration file give {name} different values: remove one of them"
+    )))
 }
 
 /// The value of a number with an exponent or a point, if it is whole. Helm writes large numbers as
@@ -523,10 +602,9 @@ quota-backend-bytes: 0
     }
 
     #[test]
-    fn only_the_first_document_counts() {
-        let values = read("---\nname: a\n---\nname: b\n").unwrap();
-        assert_eq!(values.text("name"), "a");
-        assert_eq!(read("name: a\n...\n---\n[").unwrap().text("name"), "a");
+    fn second_document_is_refused_unless_it_is_empty() {
+        assert_eq!(read("---\nname: a\n---\n# end\n").unwrap().text("name"), "a");
+        assert!(verify_error("name: a\n---\nclient-cert-auth: true\n").contains("several YAML"));
     }
 
     #[test]

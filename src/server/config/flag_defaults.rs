@@ -639,7 +639,7 @@ pub const FLAGS: &[Flag] = &[
         "config-file",
         FlagKind::Text,
         "",
-        "YAML configuration file; other flags and environment variables are then ignored, except those that only Norn has.",
+        "YAML configuration file; it replaces etcd's flags and environment variables, and must have the security settings among them.",
     ),
     flag("version", FlagKind::Bool, "false", "Print the version and exit."),
 ];
@@ -657,25 +657,6 @@ pub(super) const NO_EFFECT: &[(&str, &str)] = &[
     ("discovery-keepalive-timeout", "discovery polls, and each request has its own timeout"),
     ("raft-read-timeout", "heartbeats detect a silent member"),
     ("raft-write-timeout", "heartbeats detect a member that does not read"),
-];
-
-/// Flags of etcd 0.4 that etcd still accepts and ignores.
-pub(super) const IGNORED: &[&str] = &[
-    "cluster-active-size",
-    "cluster-remove-delay",
-    "cluster-sync-interval",
-    "config",
-    "force",
-    "max-result-buffer",
-    "max-retry-attempts",
-    "peer-heartbeat-interval",
-    "peer-election-timeout",
-    "retry-interval",
-    "snapshot",
-    "v",
-    "vv",
-    "test.coverprofile",
-    "test.outputdir",
 ];
 
 /// Feature gates of etcd 3.7 and 3.8. Some have no effect here.

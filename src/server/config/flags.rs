@@ -18,9 +18,10 @@ pub(super) use self::deprecated::DeprecatedFlag;
 use self::value::{check, split_urls};
 pub use self::variables::environment;
 use super::error::GateError;
-use super::flag_defaults::IGNORED;
 pub(crate) use super::flag_defaults::flag;
 pub use super::flag_defaults::{FLAGS, Flag, FlagKind, GATES};
+use super::security_settings::{UnusedSetting, is_security_setting};
+use crate::log::{Level, Log};
 use norn_go::urls as url;
 
 #[doc(hidden)]
@@ -41,6 +42,7 @@ pub struct FlagValues {
     /// Deprecated flags and their values, by name, until their successors are known.
     deprecated: BTreeMap<&'static str, (DeprecatedFlag, String)>,
     deprecation_warnings: Vec<String>,
+    unused: Vec<UnusedSetting>,
 }
 
 impl FlagValues {
@@ -48,8 +50,7 @@ impl FlagValues {
         match self.set.get(name) {
             Some(value) => value,
             None => {
-                let flag =
-                    find(name).or((name == CLIENT_ALLOWED_CN.name).then_some(&CLIENT_ALLOWED_CN));
+                let flag = find_setting(name);
                 // Otherwise a typo in a lookup would mean 0 or false.
                 debug_assert!(flag.is_some(), "there is no flag --{name}");
                 flag.map_or("", |flag| flag.default)
@@ -111,9 +112,25 @@ impl FlagValues {
         &self.deprecation_warnings
     }
 
-    /// Warns of a flag or a variable that has no effect because there is a configuration file.
-    fn note_ignored_beside_file(&mut self, name: String) {
-        self.notes.push(("warn", "ignoring a setting beside the configuration file", "name", name));
+    /// Records a flag or a variable that has no effect because there is a configuration file.
+    fn note_ignored_beside_file(&mut self, spelling: String, name: &str, value: String) {
+        let text = "ignoring a setting beside the configuration file";
+        self.notes.push(("warn", text, "name", spelling.clone()));
+
+        self.unused.extend(find(name).map(|flag| UnusedSetting { spelling, flag, value }));
+    }
+
+    /// An unused flag or variable whose protection a member with the values `used` would lack.
+    pub(super) fn find_dropped(&self, used: &FlagValues) -> Option<&UnusedSetting> {
+        self.unused.iter().find(|setting| setting.is_dropped_by(used))
+    }
+
+    /// Logs what was noticed about variables and about the keys of a file.
+    pub fn log_notes(&self, log: &Log) {
+        for (level, text, field, value) in &self.notes {
+            let level = if *level == "warn" { Level::Warn } else { Level::Info };
+            log.line(level, None, text, &[(field, value.into())]);
+        }
     }
 
     pub fn is_set(&self, name: &str) -> bool {
@@ -202,10 +219,15 @@ pub fn nearest_of<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Optio
 }
 
 /// A setting for which etcd has no flag.
-pub(super) static CLIENT_ALLOWED_CN: Flag = flag("client-cert-allowed-cn", FlagKind::Text, "", "");
+static CLIENT_ALLOWED_CN: Flag = flag("client-cert-allowed-cn", FlagKind::Text, "", "");
 
 pub fn find(name: &str) -> Option<&'static Flag> {
     FLAGS.iter().find(|flag| flag.name == name)
+}
+
+/// Like [`find`], but also finds the setting that only a configuration file has.
+pub(super) fn find_setting(name: &str) -> Option<&'static Flag> {
+    find(name).or((name == CLIENT_ALLOWED_CN.name).then_some(&CLIENT_ALLOWED_CN))
 }
 
 /// A flag under its current name or a deprecated one.
@@ -277,15 +299,29 @@ pub fn parse_args(
     variables::read(&mut values, env.into_iter().collect()).map_err(ParseArgsError::Invalid)?;
     if values.text("config-file").is_empty() {
         values.apply_deprecated();
+        check_misspelt_variables(&values).map_err(ParseArgsError::Invalid)?;
         return Ok(values);
     }
 
     for name in given {
         if name != "config-file" && !find(name).is_some_and(Flag::is_norn_only) {
-            values.note_ignored_beside_file(format!("--{name}"));
+            let value = values.set.get(name).cloned().unwrap_or_default();
+            values.note_ignored_beside_file(format!("--{name}"), name, value);
         }
     }
     Ok(values)
+}
+
+fn check_misspelt_variables(values: &FlagValues) -> Result<(), FlagsError> {
+    let Some(UnusedSetting { spelling, flag, .. }) = values.find_dropped(values) else {
+        return Ok(());
+    };
+
+    let meant = flag.name.to_ascii_uppercase().replace('-', "_");
+    Err(FlagsError::Verify(format!(
+        "the environment variable {spelling} is unknown, and looks like a security setting: write \
+         ETCD_{meant}, or remove it"
+    )))
 }
 
 fn parse_command_line(args: &[String]) -> Result<FlagValues, ParseArgsError> {
@@ -296,14 +332,12 @@ fn parse_command_line(args: &[String]) -> Result<FlagValues, ParseArgsError> {
         if name == "help" || name == "h" {
             return Err(ParseArgsError::Invalid(FlagsError::Help));
         }
-        if IGNORED.contains(&name) {
-            continue;
-        }
 
         let unknown = || ParseArgsError::Unknown { name: name.to_owned() };
         let known = KnownFlag::find(name, DeprecatedFlag::find).ok_or_else(unknown)?;
         let flag = known.flag();
-        let Some(value) = arguments.value_of(argument, flag.kind) else {
+        let value = arguments.value_of(argument, flag.kind);
+        let Some(value) = value.filter(|value| !is_security_flag(value)) else {
             let text = format!("flag needs an argument: -{name}");
             return Err(ParseArgsError::Invalid(FlagsError::Usage(text)));
         };
@@ -319,9 +353,20 @@ fn parse_command_line(args: &[String]) -> Result<FlagValues, ParseArgsError> {
             };
             return Err(ParseArgsError::Invalid(FlagsError::Usage(text)));
         }
+        if name == "config-file" && !["", &value].contains(&values.text(name)) {
+            let text = "--config-file is given twice, but only one file can be read: merge them";
+            return Err(ParseArgsError::Invalid(FlagsError::Usage(text.to_owned())));
+        }
         known.set(&mut values, value);
     }
     Ok(values)
+}
+
+/// Such an argument takes the place of a value when a script's variable is empty, as in
+/// `--name $NAME --client-cert-auth`.
+fn is_security_flag(argument: &str) -> bool {
+    let name = argument.split('=').next().unwrap_or_default();
+    name.starts_with('-') && is_security_setting(name.trim_start_matches('-'))
 }
 
 fn unexpected_argument(error: UnexpectedArgument<'_>) -> ParseArgsError {

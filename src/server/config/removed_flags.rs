@@ -52,6 +52,17 @@ pub fn removed_flag_advice(name: &str) -> Option<String> {
     Some(format!("etcd 3.7 removed --{name}; use {instead}"))
 }
 
+/// Advice for a variable or a key that makes a member of etcd 3.5 a proxy, or has it discover its
+/// cluster. A member that ignored it would start an empty cluster of its own.
+pub(super) fn removed_mode_advice(name: &str, value: &str) -> Option<String> {
+    let is_on = match name {
+        "proxy" => matches!(value, "on" | "readonly"),
+        "discovery" => value.starts_with("http"),
+        _ => false,
+    };
+    is_on.then(|| removed_flag_advice(name)).flatten()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -26,13 +26,11 @@ impl Options {
     /// # Errors
     /// The peer TLS flags conflict or are incomplete.
     pub fn for_peers(values: &FlagValues) -> Result<Options, OptionsError> {
-        let verifies = !ignores_peer_verification(values);
-        let trusted_ca_file = if verifies { values.text("peer-trusted-ca-file") } else { "" };
         Options {
             own: pair(values, "peer-cert-file", "peer-key-file"),
             dialling: pair(values, "peer-client-cert-file", "peer-client-key-file"),
-            trusted_ca_file: trusted_ca_file.to_owned(),
-            client_cert_auth: verifies && values.bool("peer-client-cert-auth"),
+            trusted_ca_file: values.text("peer-trusted-ca-file").to_owned(),
+            client_cert_auth: values.bool("peer-client-cert-auth"),
             crl_file: values.text("peer-crl-file").to_owned(),
             allowed_cns: values.list("peer-cert-allowed-cn"),
             allowed_hostnames: values.list("peer-cert-allowed-hostname"),
@@ -64,15 +62,6 @@ impl Options {
         self.validate_suites()?;
         Ok(self)
     }
-}
-
-/// Whether peers are to be verified, although members have only self-signed certificates and would
-/// reject each other. etcd then verifies nothing.
-pub(super) fn ignores_peer_verification(values: &FlagValues) -> bool {
-    let is_empty = |flag| values.text(flag).is_empty();
-    values.bool("peer-auto-tls")
-        && ["peer-cert-file", "peer-key-file", "peer-client-cert-file"].into_iter().all(is_empty)
-        && (values.bool("peer-client-cert-auth") || !is_empty("peer-trusted-ca-file"))
 }
 
 fn pair(values: &FlagValues, cert: &str, key: &str) -> KeyPairPaths {

@@ -148,14 +148,21 @@ pub struct Claims {
     pub revision: u64,
 }
 
-/// The options in `--auth-token` that are ignored, as in etcd.
+/// The options in `--auth-token` that its type of token does not have.
 pub(crate) fn unknown_options(flag: &str) -> impl Iterator<Item = &str> {
-    let options = flag.strip_prefix("jwt,").unwrap_or_default().split(',');
-    let names = options.filter_map(|option| Some(option.split_once('=')?.0));
-    names.filter(|name| !matches!(*name, "sign-method" | "pub-key" | "priv-key" | "ttl"))
+    let known: &[&str] =
+        if flag.starts_with("jwt,") { &["sign-method", "pub-key", "priv-key", "ttl"] } else { &[] };
+
+    let names = flag.split(',').skip(1).filter_map(|option| option.split('=').next());
+    names.filter(move |name| !name.is_empty() && !known.contains(name))
 }
 
 impl JwtProvider {
+    /// How long the tokens that this member issues are valid.
+    pub(crate) fn ttl(&self) -> Duration {
+        self.ttl
+    }
+
     /// Parses `--auth-token`. `None` if it does not select JWTs.
     ///
     /// # Errors

@@ -43,8 +43,10 @@ impl CommandFlags {
             let flag = &table[index];
             let name = flag.name;
 
-            let value =
-                arguments.value_of(argument, flag.kind).ok_or(FlagError::MissingValue { name })?;
+            // If a script's variable is empty, the next flag takes the place of the value.
+            let value = arguments.value_of(argument, flag.kind);
+            let value = value.filter(|value| !is_flag(table, value));
+            let value = value.ok_or(FlagError::MissingValue { name })?;
             if let Some(source) = find_problem(flag, &value) {
                 return Err(FlagError::InvalidValue { name, value, source });
             }
@@ -88,6 +90,11 @@ impl CommandFlags {
     pub(crate) fn duration(&self, name: &str) -> Duration {
         parse_unsigned_duration(self.str(name)).unwrap_or_default()
     }
+}
+
+fn is_flag(table: &[Flag], argument: &str) -> bool {
+    let name = argument.strip_prefix("--").and_then(|rest| rest.split('=').next());
+    table.iter().any(|flag| Some(flag.name) == name)
 }
 
 fn unknown_argument(error: UnexpectedArgument<'_>) -> FlagError {

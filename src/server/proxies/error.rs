@@ -5,6 +5,7 @@ use std::io;
 
 use norn_go::quote;
 
+use crate::config::DroppedProtection;
 use crate::connections::tls;
 use crate::listener::ListenError;
 use crate::log::LogError;
@@ -57,6 +58,13 @@ pub(crate) enum FlagError {
     NoEndpoints,
     #[error("--trusted-ca-file needs TLS: set --cert-file and --key-file")]
     CaWithoutCertificate,
+    #[error(
+        "--trusted-ca-file would have no effect: the gateway does not take part in TLS, and verifies \
+         only what --discovery-srv finds without --insecure-discovery. Remove the flag"
+    )]
+    CaWithoutDiscovery,
+    #[error(transparent)]
+    Protection(#[from] DroppedProtection),
     /// The proxy would forward `traffic` to itself.
     #[error("--endpoints has {address}, which is --listen-addr: {traffic} would go in a circle")]
     OwnEndpoint { address: String, traffic: &'static str },

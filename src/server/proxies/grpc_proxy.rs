@@ -170,6 +170,8 @@ fn build_proxy(options: &mut Options, log: &Rc<Log>) -> Result<Proxy, ErrorKind>
 /// Periodically refreshes the endpoints from the cluster's member list.
 async fn sync_endpoints(upstream: Rc<GrpcClient>, interval: std::time::Duration) {
     let call = UpstreamCall::internal("/etcdserverpb.Cluster/MemberList");
+    let needs_tls = upstream.endpoints().iter().all(|url| tls::is_tls_url(url));
+
     loop {
         time::sleep(interval).await;
         let request = MemberListRequest { linearizable: true }.encode_to_vec().into();
@@ -178,7 +180,10 @@ async fn sync_endpoints(upstream: Rc<GrpcClient>, interval: std::time::Duration)
 
         // Skip learners, which serve only a few kinds of calls.
         let voters = response.members.into_iter().filter(|member| !member.is_learner);
-        let urls: Vec<String> = voters.flat_map(|member| member.client_ur_ls).collect();
+        let mut urls: Vec<String> = voters.flat_map(|member| member.client_ur_ls).collect();
+
+        // A member may also advertise a plain URL, which must not end the proxy's use of TLS.
+        urls.retain(|url| !needs_tls || tls::is_tls_url(url));
         if !urls.is_empty() {
             upstream.set_endpoints(&urls);
         }

@@ -57,7 +57,7 @@ pub struct Options {
 
 impl Options {
     /// # Errors
-    /// `--endpoints` contains the gateway's own address.
+    /// `--endpoints` contains the gateway's own address, or a CA would verify nothing.
     fn from_flags(flags: &CommandFlags) -> Result<Options, FlagError> {
         let options = Options {
             listen: flags.string("listen-addr"),
@@ -73,6 +73,12 @@ impl Options {
 
         if options.endpoints.contains(&options.listen) {
             return Err(FlagError::OwnEndpoint { address: options.listen, traffic: "connections" });
+        }
+
+        let domain = &options.domain;
+        let verifies = !domain.name.is_empty() && !domain.allow_plaintext;
+        if !verifies && !domain.trusted_ca_file.is_empty() {
+            return Err(FlagError::CaWithoutDiscovery);
         }
         Ok(options)
     }
@@ -212,5 +218,7 @@ mod tests {
         assert!(
             read("--listen-addr=a:1 --endpoints=a:1").unwrap_err().to_string().contains("circle")
         );
+        assert!(matches!(read("--trusted-ca-file=x"), Err(FlagError::CaWithoutDiscovery)));
+        assert!(read("--trusted-ca-file=x --discovery-srv=example.com").is_ok());
     }
 }

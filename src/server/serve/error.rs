@@ -11,6 +11,7 @@ use norn_storage::{ACCESS_REMEDY, DiskError};
 use crate::bootstrap::BootstrapError;
 use crate::bootstrap::discovery::DiscoveryError;
 use crate::bootstrap::root_password::PasswordFileError;
+use crate::config::DroppedProtection;
 use crate::connections::tls;
 use crate::listener::ListenError;
 use crate::repair::corruption_alarms::InitialCheckError;
@@ -25,6 +26,8 @@ pub(super) enum ServeError {
     Runtime(io::Error),
     #[error(transparent)]
     Tls(#[from] tls::SetupError),
+    #[error(transparent)]
+    Protection(#[from] DroppedProtection),
     #[error("cannot start the thread that reloads TLS files: {0}")]
     TlsMonitor(#[source] io::Error),
     #[error(transparent)]

@@ -8,7 +8,7 @@ use norn_trust::Verification;
 
 use super::error::ServeError;
 use crate::admission::connection_limiter::ConnectionLimiter;
-use crate::config::MemberConfig;
+use crate::config::{MemberConfig, protections};
 use crate::connections::dialer::Dialer;
 use crate::connections::tls;
 use crate::connections::traffic::ListenerKind;
@@ -38,6 +38,9 @@ impl Listeners {
         config: &MemberConfig,
         log: &Log,
     ) -> Result<(Listeners, TlsSetup, Dialer), ServeError> {
+        // A program that embeds the server may have changed the configuration after it was checked.
+        protections::check(config)?;
+
         let fixtures = config.data_dir.join("fixtures");
 
         let urls = config.listen_peer_urls.as_slice();

@@ -55,7 +55,8 @@ fn empty_and_zero_values_in_a_file_mean_the_default() {
     let log = server.dir().join("member.log");
     let rest = format!(
         "initial-cluster-state: ''\nauto-compaction-retention: ''\nlog-format: ''\n\
-         self-signed-cert-validity: 0\npeer-transport-security: {{auto-tls: true}}\n\
+         self-signed-cert-validity: 0\nclient-transport-security: {{auto-tls: true}}\n\
+         listen-metrics-urls: https://127.0.0.1:0\n\
          log-outputs: [stderr, 'file://{}']\n",
         log.display()
     );
@@ -123,10 +124,10 @@ fn ignored_keys_are_logged_with_advice() {
     let mut server = Server::prepare(ServerSetup::single_member());
     let path = server.dir().join("etcd.yml");
     // As saved on Windows. `proxy` is in etcd's sample file.
-    let rest = "max-cluster-verison: 3.5\nETCD_SNAPSHOT_COUNT: 5\nproxy: 'off'\nallowed-cn: [a]\n\
+    let rest = "max-cluster-verison: 3.5\nETCD_SNAPSHOT_COUNT: 5\nproxy: 'off'\nallowed-cn: []\n\
                 Log-Level: info\nexperimental-initial-corrupt-check: false\nzzz:\n\
                 client-transport-securty: {}\n\
-                peer-transport-security:\n  peer-key-file: a\n  cert-fle: a\n  max-wals: 1\n";
+                peer-transport-security:\n  peer-key-file:\n  cert-fle:\n  max-wals: 1\n";
     let yaml = format!("\u{feff}{}{rest}", flags_to_yaml(&server.arguments()));
     std::fs::write(&path, yaml.replace('\n', "\r\n")).unwrap();
     server.setup.flags.push(format!("--config-file={}", path.display()));

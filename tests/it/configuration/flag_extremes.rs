@@ -33,6 +33,8 @@ const KNOWN_DIFFERENCES: &[(&str, &str)] = &[
     ("--initial-memory-map-size=18446744073709551615", SIGNED),
     ("restore --bump-revision=18446744073709551615", SIGNED),
     ("restore --bump-revision=9223372036854775807", "etcdutl lets the revision overflow"),
+    ("--bcrypt-cost=9223372036854775807", WEAKER_HASH),
+    ("--bcrypt-cost=18446744073709551615", WEAKER_HASH),
     ("--max-learners=-1", "Norn reads it as 0, and etcd refuses to start"),
     ("--max-concurrent-streams=9223372036854775807", NO_LIMIT),
     ("--max-concurrent-streams=18446744073709551615", NO_LIMIT),
@@ -44,6 +46,7 @@ const KNOWN_DIFFERENCES: &[(&str, &str)] = &[
     ("nornd --max-request-bytes=0", "Norn rejects all writes, and etcd never becomes ready"),
 ];
 const SIGNED: &str = "the integer flags of Norn's tools are signed";
+const WEAKER_HASH: &str = "Norn refuses to start, and etcd uses a lower cost";
 const NO_LIMIT: &str = "Norn reads it as no limit, and etcd refuses it or stops working";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -338,7 +341,7 @@ fn nornd_flags_match_etcd() {
             .arg(format!("--initial-advertise-peer-urls={peer}"))
             .arg(format!("--initial-cluster=default={peer}"));
         if case.flag == "self-signed-cert-validity" {
-            command.arg("--peer-auto-tls");
+            command.args(["--auto-tls", "--listen-metrics-urls=https://127.0.0.1:0"]);
         }
         Process::spawn(command.arg(case.argument()), ports)
     });

@@ -129,15 +129,20 @@ fn beside_a_file_norns_settings_apply_and_etcds_are_reported() {
             |value: &String| flags::parse(&[format!("--{}={value}", flag.name)], []).is_ok();
         let (valid, invalid): (Vec<_>, Vec<_>) = samples(flag).into_iter().partition(is_valid);
         std::fs::write(&path, "").unwrap();
-        let loaded = beside_file(&path, flag, &valid[0]).map(Option::unwrap);
+        let loaded = beside_file(&path, flag, &valid[0]);
         if !flag.help.contains("Norn only") {
-            for (values, name) in loaded.iter().zip([format!("--{}", flag.name), variable(flag)]) {
+            // A protection is refused instead, from both sources.
+            assert_eq!(loaded[0].is_some(), loaded[1].is_some(), "{}", flag.name);
+
+            let names = [format!("--{}", flag.name), variable(flag)];
+            for (values, name) in loaded.iter().flatten().zip(names) {
                 let warned: Vec<_> = values.notes.iter().map(|note| (note.0, &note.3)).collect();
                 assert_eq!((values.is_set(flag.name), warned), (false, vec![("warn", &name)]));
             }
             continue;
         }
         own.push(flag.name);
+        let loaded = loaded.map(Option::unwrap);
         let is_refused =
             |value: &String| beside_file(&path, flag, value).iter().all(Option::is_none);
         assert!(loaded.iter().all(|values| values.is_set(flag.name)), "{}", flag.name);

@@ -504,15 +504,28 @@ async fn auto_tls_certs_are_reused_after_restart() {
 }
 
 #[test]
-fn members_with_auto_tls_do_not_verify_each_other() {
+fn member_does_not_dial_a_peer_whose_certificate_is_revoked() {
     let dir = tempfile::tempdir().unwrap();
-    let ca = format!("--peer-trusted-ca-file={}", TestCa::new(dir.path(), "ca").file);
-    let setup = ServerSetup::default().flag("--peer-auto-tls").flag("--peer-client-cert-auth");
-    let mut cluster = prepare_tls_peers(2, &setup.flag(ca));
-    start_all(&mut cluster);
-    if !norn_tests::command::server_is_etcd() {
-        cluster.servers[0].wait_log("peers are not authenticated");
+    let ca = TestCa::new(dir.path(), "ca");
+    let setup = ServerSetup::default().flag(format!("--peer-trusted-ca-file={}", ca.file));
+    let mut cluster = prepare_tls_peers(2, &setup);
+
+    // The second member dials with a valid certificate, and listens with a revoked one.
+    let [valid, revoked] = [("valid", 2), ("revoked", 3)]
+        .map(|(name, serial)| ca.issue_for(name, serial, &["127.0.0.1"]));
+    for (server, own) in cluster.servers.iter_mut().zip([&valid, &revoked]) {
+        server.setup.flags.extend([
+            format!("--peer-cert-file={}", own.cert),
+            format!("--peer-key-file={}", own.key),
+            format!("--peer-client-cert-file={}", valid.cert),
+            format!("--peer-client-key-file={}", valid.key),
+        ]);
     }
+    cluster.servers[0].setup.flags.push(format!("--peer-crl-file={}", ca.revoke(&[3])));
+    cluster.servers.iter_mut().for_each(Server::launch);
+
+    let line = cluster.servers[1].wait_log("rejected connection on peer endpoint");
+    assert!(line.contains("does not accept our certificate"), "{line}");
 }
 
 #[test]

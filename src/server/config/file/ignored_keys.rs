@@ -2,9 +2,19 @@
 
 use std::fmt;
 
-use super::sections::SECTIONS;
+use serde_json::Value;
+
+use super::sections::{SECTIONS, is_security_section};
 use crate::config::flags::{find, nearest, nearest_of};
 use crate::config::removed_flags::removed_flag_advice;
+use crate::config::security_settings::{find_misspelt, is_security_setting, typos};
+
+/// A key with one of these words is taken for a security setting, however the rest is spelt.
+#[rustfmt::skip]
+const SECURITY_WORDS: &[&str] = &[
+    "allowed", "auth", "authentication", "ca", "cacert", "cert", "certificate", "certificates",
+    "certs", "cipher", "ciphers", "crl", "mtls", "password", "security", "ssl", "tls", "whitelist",
+];
 
 /// Longer keys get no suggestion: no flag is nearly as long, and the search takes quadratic time.
 const SUGGESTED_BYTES_MAX: usize = 100;
@@ -15,9 +25,18 @@ pub(super) struct IgnoredKey {
     pub(super) section: Option<&'static str>,
     /// In lower case.
     pub(super) key: String,
+    pub(super) value: Value,
 }
 
 impl IgnoredKey {
+    /// Whether the key seems to ask for a protection, so that it must not be ignored.
+    pub(super) fn is_protection(&self) -> bool {
+        let is_elsewhere = find(&self.key).is_some() && !is_security_setting(&self.key);
+        let is_in_security_section = self.section.is_some_and(is_security_section) && !is_elsewhere;
+
+        is_protection(&self.key, &self.value, is_in_security_section)
+    }
+
     fn advice(&self) -> Option<String> {
         if self.key.len() > SUGGESTED_BYTES_MAX {
             return None;
@@ -42,6 +61,33 @@ impl fmt::Display for IgnoredKey {
         }
         Ok(())
     }
+}
+
+fn is_protection(key: &str, value: &Value, is_in_security_section: bool) -> bool {
+    // By convention, a key with `x-` only holds an anchor. To ignore a key that skips a check is safe.
+    if key.starts_with("x-") || key.contains("skip") {
+        return false;
+    }
+
+    let is_security = is_in_security_section || is_security_name(key);
+    match value {
+        Value::Null | Value::Bool(false) => false,
+        Value::String(text) if text.is_empty() => false,
+        Value::Array(items) => items.iter().any(|item| is_protection("", item, is_security)),
+        Value::Object(fields) => {
+            fields.iter().any(|(key, value)| is_protection(&key.to_lowercase(), value, is_security))
+        }
+        _ => is_security,
+    }
+}
+
+fn is_security_name(key: &str) -> bool {
+    let mut words = key.split(|c: char| !c.is_alphanumeric());
+    let mut sections = SECTIONS.iter().map(|(section, _, _)| *section);
+
+    words.any(|word| SECURITY_WORDS.contains(&word))
+        || find_misspelt(key.trim_start_matches("etcd")).is_some()
+        || sections.any(|section| is_security_section(section) && typos(key, section).is_some())
 }
 
 fn advice_at_top_level(name: &str) -> Option<String> {

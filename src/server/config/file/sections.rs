@@ -1,6 +1,6 @@
 //! The sections of the configuration file, whose keys are not the names of their flags.
 
-use crate::config::flags::{CLIENT_ALLOWED_CN, Flag, find};
+use crate::config::flags::{Flag, find_setting};
 
 /// Section, key in that section, and name of the flag. A dot separates nested sections.
 #[rustfmt::skip]
@@ -26,6 +26,8 @@ pub(super) const SECTIONS: &[(&str, &str, &str)] = &[
     ("peer-transport-security", "allowed-cn", "peer-cert-allowed-cn"),
     ("peer-transport-security", "allowed-hostname", "peer-cert-allowed-hostname"),
     ("peer-transport-security", "skip-client-san-verification", "peer-skip-client-san-verification"),
+    // The sample file of older versions of etcd has this key, although etcd ignores it.
+    ("peer-transport-security", "peer-client-cert-auth", "peer-client-cert-auth"),
     // etcd also reads these by the names of their Go fields. Ignoring them would admit clients.
     ("clienttlsinfo", "crlfile", "client-crl-file"),
     ("clienttlsinfo", "allowedcn", "client-cert-allowed-cn"),
@@ -54,5 +56,10 @@ pub(super) fn find_section(name: &str) -> Option<&'static str> {
 
 pub(super) fn find_key(section: &str, key: &str) -> Option<&'static Flag> {
     let (_, _, name) = SECTIONS.iter().find(|row| (row.0, row.1) == (section, key))?;
-    if *name == CLIENT_ALLOWED_CN.name { Some(&CLIENT_ALLOWED_CN) } else { find(name) }
+    find_setting(name)
+}
+
+/// Whether all keys of this section concern TLS or credentials.
+pub(super) fn is_security_section(section: &str) -> bool {
+    ["-security", "tlsinfo", ".secure", ".auth"].iter().any(|suffix| section.ends_with(suffix))
 }

@@ -63,6 +63,7 @@ pub(in crate::config) fn is_same(flag: &Flag, a: &str, b: &str) -> bool {
         FlagKind::Uint => parse_uint(a) == parse_uint(b),
         FlagKind::Int => parse_int(a) == parse_int(b),
         FlagKind::Duration => parse_duration_ns(a) == parse_duration_ns(b),
+        FlagKind::Urls | FlagKind::Origins => split_urls(a) == split_urls(b),
         _ if flag.name == "memory-budget" => {
             memory_budget::parse(a).ok() == memory_budget::parse(b).ok()
         }
@@ -71,7 +72,7 @@ pub(in crate::config) fn is_same(flag: &Flag, a: &str, b: &str) -> bool {
 }
 
 /// Splits a list of URLs, and sorts it, because its order has no meaning.
-pub(super) fn split_urls(text: &str) -> Vec<String> {
+pub(in crate::config) fn split_urls(text: &str) -> Vec<String> {
     let parts = text.split(',').map(str::trim).filter(|url| !url.is_empty());
     let mut urls: Vec<String> = parts.map(str::to_owned).collect();
     urls.sort();

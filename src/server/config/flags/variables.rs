@@ -3,7 +3,9 @@
 
 use norn_go::{NotUtf8Error, quote};
 
-use super::{DeprecatedFlag, FlagValues, FlagsError, KnownFlag, find, value};
+use super::{DeprecatedFlag, Flag, FlagValues, FlagsError, KnownFlag, find, value};
+use crate::config::removed_flags::removed_mode_advice;
+use crate::config::security_settings::{UnusedSetting, find_misspelt};
 
 const PREFIX: &str = "ETCD_";
 
@@ -40,18 +42,28 @@ pub(super) fn read(
 
     let has_file = !values.text("config-file").is_empty();
     for (name, value) in variables {
+        let setting = name.trim_start_matches(PREFIX).to_ascii_lowercase();
+        if !has_file && let Some(advice) = removed_mode_advice(&setting, &value) {
+            return Err(FlagsError::Verify(format!("remove {name}: {advice}")));
+        }
+
         match flag_of(&name) {
             Some(known) if !has_file || known.flag().is_norn_only() => {
                 read_one(values, known, name, value)?;
             }
             Some(known) if value.is_empty() || known.flag().name == "config-file" => {}
-            Some(_) => values.note_ignored_beside_file(name),
+            Some(known) => values.note_ignored_beside_file(name, known.flag().name, value),
             None if asks_for_authentication(&name, &value) => {
                 let text = "this environment variable does not enable authentication in Norn: \
                             unless it is enabled already, set --initial-root-password-file";
                 values.notes.push(("warn", text, FIELD, name));
             }
-            None if name.starts_with(PREFIX) => note_unrecognized(values, name),
+            None if name.starts_with(PREFIX) => {
+                let meant = meant_security_setting(&name);
+                let spelling = name.clone();
+                values.unused.extend(meant.map(|flag| UnusedSetting { spelling, flag, value }));
+                note_unrecognized(values, name);
+            }
             None => {}
         }
     }
@@ -63,6 +75,15 @@ pub(super) fn read(
 fn flag_of(variable: &str) -> Option<KnownFlag> {
     let name = variable.strip_prefix(PREFIX)?.to_ascii_lowercase().replace('_', "-");
     KnownFlag::find(&name, DeprecatedFlag::find_with_successor).filter(|_| name != "version")
+}
+
+/// The security setting that an unknown variable stands for. Besides misspellings, those are the
+/// forms of Bitnami's image: `ETCD_CFG_NAME`, and `ETCD_NAME_FILE` for a file with the value.
+fn meant_security_setting(variable: &str) -> Option<&'static Flag> {
+    let name = variable.strip_prefix(PREFIX)?;
+    let name = name.strip_prefix("CFG_").unwrap_or(name);
+
+    find_misspelt(name).or_else(|| find_misspelt(name.strip_suffix("_FILE")?))
 }
 
 fn asks_for_authentication(name: &str, value: &str) -> bool {

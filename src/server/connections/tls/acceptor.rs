@@ -153,7 +153,7 @@ impl Acceptor {
         key_pair.load()?;
         let client_auth = if options.client_cert_auth || !options.trusted_ca_file.is_empty() {
             let trust_store = ReloadingTrustStore::load(&options.trusted_ca_file)?;
-            Some((trust_store, PeerCertPolicy::for_incoming(options)))
+            Some((trust_store, PeerCertPolicy::new(options)))
         } else {
             None
         };

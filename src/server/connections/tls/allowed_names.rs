@@ -11,25 +11,18 @@ use super::Options;
 pub(crate) struct PeerCertPolicy {
     common_names: Vec<String>,
     hostnames: Vec<String>,
-    /// Path of the CRL. It applies to incoming connections, not to members that we dial.
+    /// Path of the CRL. It also applies to members that we dial, because they get the data.
     crl_file: String,
     /// The CRL's contents, if they were read in advance.
     crl: Option<Result<Arc<RevocationList>, LoadError>>,
 }
 
 impl PeerCertPolicy {
-    pub(crate) fn for_incoming(options: &Options) -> PeerCertPolicy {
-        PeerCertPolicy {
-            crl_file: options.crl_file.clone(),
-            ..PeerCertPolicy::for_outgoing(options)
-        }
-    }
-
-    pub(crate) fn for_outgoing(options: &Options) -> PeerCertPolicy {
+    pub(crate) fn new(options: &Options) -> PeerCertPolicy {
         PeerCertPolicy {
             common_names: options.allowed_cns.clone(),
             hostnames: options.allowed_hostnames.clone(),
-            crl_file: String::new(),
+            crl_file: options.crl_file.clone(),
             crl: None,
         }
     }

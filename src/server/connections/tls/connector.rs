@@ -31,6 +31,7 @@ pub struct PeerTlsConnector {
 struct FileContents {
     certificate: Option<Arc<SingleCertAndKey>>,
     authorities: Option<Arc<TrustStore>>,
+    policy: Arc<PeerCertPolicy>,
 }
 
 #[derive(Debug)]
@@ -47,7 +48,8 @@ impl Files {
     fn read(&self) -> Result<FileContents, SetupError> {
         let authorities = self.trust_store()?;
         let certificate = self.key_pair.as_ref().map(ReloadingKeyPair::load).transpose()?;
-        Ok(FileContents { certificate, authorities })
+        let policy = Arc::new(PeerCertPolicy::new(&self.options).with_current_crl());
+        Ok(FileContents { certificate, authorities, policy })
     }
 
     fn trust_store(&self) -> Result<Option<Arc<TrustStore>>, SetupError> {
@@ -112,11 +114,10 @@ impl PeerTlsConnector {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
 
         let files = Arc::clone(&self.files);
-        let FileContents { certificate, authorities } =
+        let FileContents { certificate, authorities, policy } =
             self.loader.load(move || files.read()).await.map_err(io::Error::other)?;
 
-        let policy = PeerCertPolicy::for_outgoing(&self.files.options);
-        let verifier = CertVerifier::new(authorities, Some(Arc::new(policy)));
+        let verifier = CertVerifier::new(authorities, Some(policy));
         let verifier = Arc::new(verifier.with_verification(self.verification));
         let config = self.config(certificate, Arc::clone(&verifier)).map_err(io::Error::other)?;
 

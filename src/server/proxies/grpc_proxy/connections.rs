@@ -184,6 +184,11 @@ async fn handle_grpc(
         }
         Route::KeepAlive => return Ok(renewals::serve(Rc::clone(&calls.upstream), call, requests)),
         Route::RangeStream => return Err(client_streams::unimplemented_status(method)),
+        Route::Snapshot if !calls.namespace.is_empty() => {
+            let text =
+                "a snapshot has the keys outside this proxy's namespace: ask a member for it";
+            return Err(Status::new(Code::PermissionDenied, text));
+        }
         _ => {}
     }
 

@@ -7,6 +7,7 @@ use norn_go::urls;
 use norn_trust::{Certificate, ContentError, KeyPairPaths};
 
 use crate::client_api::http2::Http2Limits;
+use crate::config::DroppedProtection;
 use crate::config::flags::{Flag, FlagKind, flag};
 use crate::connections::grpc_client::UpstreamKeepalive;
 use crate::connections::tls::{self, TlsVersions};
@@ -117,6 +118,9 @@ impl Options {
         if endpoints.iter().any(|url| urls::address(url) == listen) {
             return Err(FlagError::OwnEndpoint { address: listen, traffic: "calls" });
         }
+        if flags.str("discovery-srv").is_empty() {
+            check_endpoints_use_tls(flags, &endpoints)?;
+        }
 
         // A limit that is not positive selects the default of etcd's client library.
         let size_limit = |name, default| match flags.uint(name) {
@@ -166,6 +170,19 @@ impl Options {
     }
 }
 
+fn check_endpoints_use_tls(flags: &CommandFlags, endpoints: &[String]) -> Result<(), FlagError> {
+    if endpoints.iter().any(|url| tls::is_tls_url(url)) {
+        return Ok(());
+    }
+
+    for (name, setting) in [("cacert", "--cacert"), ("cert", "--cert")] {
+        if !flags.str(name).is_empty() {
+            return Err(DroppedProtection::NoTlsUrl { setting, urls: "--endpoints" }.into());
+        }
+    }
+    Ok(())
+}
+
 fn resolver_options(flags: &CommandFlags) -> Result<Option<ResolverOptions>, FlagError> {
     let prefix = flags.string("resolver-prefix");
     let ttl_s = flags.str("resolver-ttl");
@@ -184,8 +201,8 @@ fn resolver_options(flags: &CommandFlags) -> Result<Option<ResolverOptions>, Fla
 fn upstream_tls_options(flags: &CommandFlags) -> Result<tls::Options, FlagError> {
     let own = KeyPairPaths { cert: flags.string("cert"), key: flags.string("key") };
     if !own.cert.is_empty() {
-        // A certificate with a common name would authenticate every client of the proxy as that
-        // user.
+        // Members of older releases would take every client of the proxy for the user with this
+        // common name.
         let file = &own.cert;
         let certificate = first_certificate(file)
             .map_err(|source| FlagError::Certificate { path: file.clone(), source })?;
@@ -227,6 +244,10 @@ fn listener_tls_options(flags: &CommandFlags) -> Result<tls::Options, FlagError>
     if !options.has_certificate() && !options.trusted_ca_file.is_empty() {
         return Err(FlagError::CaWithoutCertificate);
     }
+    if !options.crl_file.is_empty() && options.trusted_ca_file.is_empty() {
+        let (setting, ca_file) = ("--client-crl-file", "--trusted-ca-file");
+        return Err(DroppedProtection::NoCertificateDemanded { setting, ca_file }.into());
+    }
     Ok(options)
 }
 
@@ -237,6 +258,18 @@ mod tests {
     fn parse(line: &str) -> Result<Options, FlagError> {
         let words = line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
         CommandFlags::parse(FLAGS, &words).and_then(|flags| Options::from_flags(&flags))
+    }
+
+    #[test]
+    fn protection_without_effect_is_refused() {
+        for (line, text) in [
+            ("--cacert=x --endpoints=http://a:1", "--cacert would have no effect"),
+            ("--auto-tls --client-crl-file=x", "--client-crl-file would have no effect"),
+            ("--data-dir --trusted-ca-file=x", "flag needs an argument: --data-dir"),
+        ] {
+            let error = parse(line).unwrap_err().to_string();
+            assert!(error.starts_with(text), "{line}: {error}");
+        }
     }
 
     #[test]
