@@ -222,6 +222,17 @@ fn archive_of_release_0_4_is_restored_verified_and_continued() {
     });
 }
 
+#[test]
+fn archive_of_release_0_5_is_restored_verified_and_continued() {
+    restore_verify_and_continue(&ReleaseSample {
+        directory: "release-0.5.0",
+        hashes: include_str!("../format-1/release-0.5.0.hashes"),
+        last_revision: 42,
+        counts: "Intact segments: 51. Replayed snapshots: 2. Matching hashes: 11.",
+        lease: 0x694d_ac27_2d59_ba69,
+    });
+}
+
 fn restore_verify_and_continue(sample: &ReleaseSample) {
     let mut backup = crate::errors::fixture(sample.directory);
     assert!(backup.path("backup/timeline-1/packs/00000000/000000000001-000000000032").exists());
