@@ -1,10 +1,11 @@
 //! `lock` and `elect`. They use the same keys as etcd's Go `concurrency` package, so both kinds of
 //! program share a queue.
 
+mod descendants;
+pub mod supervisor;
+
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
-use std::os::unix::process::ExitStatusExt as _;
-use std::process::ExitStatus;
 use std::time::Duration;
 
 use norn_client::{Error, Lock, Session, method};
@@ -17,7 +18,7 @@ use crate::connect::{CallFailure, Client};
 use crate::context::Context;
 use crate::print::Reply;
 
-/// TTL in seconds of a leader's session, and of a lock's if `--ttl` is not positive.
+/// TTL in seconds of a leader's session, and of a lock's if `--ttl` is 0.
 const DEFAULT_TTL: i64 = 60;
 /// Timeout of a call before the exit, so that an interrupted command ends without a cluster, too.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,8 +28,10 @@ pub async fn lock(context: &Context) -> CommandResult {
         return bad_args("lock takes a lock name argument and an optional command to execute");
     };
 
+    let ttl = context.line.uint("ttl")?.cast_signed();
+
     let client = context.long_running_client().await?;
-    let session = open_session(&client, context.line.int("ttl")).await?;
+    let session = open_session(&client, ttl).await?;
     let lock = tokio::select! {
         lock = session.lock(go::unescape_bytes(name)) => lock.map_err(|error| session_error("", error))?,
         () = wait_for_interrupt() => {
@@ -39,7 +42,7 @@ pub async fn lock(context: &Context) -> CommandResult {
 
     let outcome = match command {
         [] => print_lock_and_hold(context, &client, &lock).await,
-        [program, args @ ..] => run_under_lock(program, args, &lock).await,
+        command => run_under_lock(command, &lock).await,
     };
 
     clean_up(lock.unlock()).await;
@@ -72,41 +75,37 @@ async fn wait_for_interrupt() {
     tokio::select! { _ = int.recv() => {}, _ = term.recv() => {} }
 }
 
-/// Runs the command that needs the lock, and waits for it to exit.
-async fn run_under_lock(program: &str, args: &[String], lock: &Lock) -> CommandResult {
-    let to_os_string = |arg: &str| OsString::from_vec(go::unescape_bytes(arg));
-    let started = tokio::process::Command::new(to_os_string(program))
-        .args(args.iter().map(|arg| to_os_string(arg)))
+/// Runs the command that needs the lock, for as long as the lock is certainly held.
+async fn run_under_lock(command: &[String], lock: &Lock) -> CommandResult {
+    if !lock.is_held() {
+        return failed("session expired");
+    }
+
+    let started = supervisor::command()
+        .args(command.iter().map(|word| OsString::from_vec(go::unescape_bytes(word))))
         .env("ETCD_LOCK_KEY", OsString::from_vec(lock.key().to_vec()))
         .env("ETCD_LOCK_REV", lock.revision().to_string())
         .spawn();
-    let mut child = started.or_else(|error| failed(format!("exec: \"{program}\": {error}")))?;
+    let mut child = started.or_else(|error| failed(format!("cannot start nornctl: {error}")))?;
 
+    // A command that has ended during a pause of this process may have outlived the lock, so the
+    // loss comes first.
     let status = tokio::select! {
         biased;
-        status = child.wait() => status,
         () = lock.lost() => {
-            eprintln!("Warning: the lock may be lost, and another client may get it while the command is still running.");
-            child.wait().await
+            supervisor::stop(&mut child).await.or_else(failed)?;
+            return failed(
+                "the lock may be lost, so the command was killed. A longer --ttl outlasts longer \
+                 outages",
+            );
         }
+        status = child.wait() => status.or_else(failed)?,
     };
-    match status {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(child_exit_error(status)),
-        Err(error) => failed(format!("exec: \"{program}\": {error}")),
-    }
-}
 
-/// The error for a command that failed, worded as in Go's standard library.
-fn child_exit_error(status: ExitStatus) -> CommandError {
-    /// Go's exit code -1, as the system reports it.
-    const SIGNALED: i32 = 255;
-    match status.signal() {
-        Some(signal) => CommandError::new(SIGNALED, format!("signal: {}", go::signal_name(signal))),
-        None => {
-            let code = status.code().unwrap_or(exit::ERROR);
-            CommandError::new(code, format!("exit status {code}"))
-        }
+    // The supervisor has printed the error.
+    match status.code() {
+        Some(0) => Ok(()),
+        code => Err(CommandError::new(code.unwrap_or(exit::ERROR), "")),
     }
 }
 

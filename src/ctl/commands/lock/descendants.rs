@@ -1,0 +1,54 @@
+//! The processes below this one. Only Linux can find those whose parent has exited.
+
+use std::io;
+
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
+
+/// Makes this process the parent of each descendant that loses its own. It gets `on_parent_death`
+/// when it loses its parent itself.
+#[cfg(target_os = "linux")]
+pub(super) fn adopt(on_parent_death: Signal) -> io::Result<()> {
+    rustix::process::set_parent_process_death_signal(Some(on_parent_death))?;
+
+    // An emulator may lack this call. The command itself can still be killed then.
+    let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
+    Ok(())
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn adopt(_on_parent_death: Signal) -> io::Result<()> {
+    Ok(())
+}
+
+/// Kills all descendants, and waits for their end. `child` must not have been collected yet.
+///
+/// Only children are killed, because their IDs cannot be reused meanwhile. Their own children then
+/// take their place.
+pub(super) fn kill_all(mut child: Option<Pid>) {
+    loop {
+        for pid in child.take().into_iter().chain(children()) {
+            // A process of another user cannot be killed, and is waited for.
+            let _ = kill_process(pid, Signal::KILL);
+        }
+
+        if matches!(wait(WaitOptions::empty()), Err(Errno::CHILD)) {
+            return;
+        }
+    }
+}
+
+fn children() -> Vec<Pid> {
+    let own = std::process::id().to_string();
+    let if_child = |entry: std::fs::DirEntry| {
+        let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
+        let stat = std::fs::read(entry.path().join("stat")).ok()?;
+
+        // The state and the parent follow the name, which may contain any character.
+        let stat = String::from_utf8_lossy(&stat);
+        let parent = stat.rsplit_once(')')?.1.split_whitespace().nth(1)?;
+        (parent == own).then_some(pid)
+    };
+
+    std::fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(if_child).collect()
+}
