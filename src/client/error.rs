@@ -17,7 +17,8 @@ pub enum Error {
     /// still do so.
     Unanswered(Status),
     /// The revisions before `revision` are compacted, so a watch cannot deliver their events. Read
-    /// the keys again, and watch from the revision of that read.
+    /// the keys again, and watch from the revision of that read. A watch also ends so if the
+    /// cluster was restored or replaced.
     Compacted {
         /// The oldest revision that can still be watched.
         revision: i64,
@@ -182,8 +183,8 @@ impl AttemptError {
 }
 
 /// Whether a server may send this error after it has applied the request, although its code
-/// otherwise means a rejection. The write that exceeds the quota is applied and then reported as
-/// failed, and the size of a response is known only after the apply.
+/// otherwise means a rejection. etcd applies the write that exceeds the quota and then reports it
+/// as failed, and the size of a response is known only after the apply.
 fn may_follow_apply(status: &Status) -> bool {
     status.etcd_error() == Some(EtcdError::NoSpace)
         || status.code == Code::ResourceExhausted

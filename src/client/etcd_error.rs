@@ -19,8 +19,8 @@ pub enum EtcdError {
     Compacted,
     /// The lease has expired, was revoked, or never existed.
     LeaseNotFound,
-    /// The quota is exceeded, and the NOSPACE alarm is active. A write that fails with this error
-    /// may have been applied.
+    /// The quota is exceeded, and the NOSPACE alarm is active. etcd may have applied a write that
+    /// fails with this error. Norn has not.
     NoSpace,
     /// The user's roles do not permit the request.
     PermissionDenied,

@@ -1,5 +1,6 @@
 //! Watches that resume after failures and deliver each event exactly once, in order.
 
+mod continuity;
 mod resumed;
 
 use std::future::IntoFuture;
@@ -83,7 +84,8 @@ impl IntoFuture for WatchRequest {
 }
 
 /// A watch that resumes after member and connection failures. It ends with an error if the
-/// revisions that it needs are compacted, or the user loses read permission.
+/// revisions that it needs are compacted, the cluster is restored or replaced, or the user loses
+/// read permission.
 pub struct Watch(ResumedWatch);
 
 /// A batch of events. The events of one revision are never split across batches.

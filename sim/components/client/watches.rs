@@ -41,6 +41,9 @@ struct Watcher {
     /// The last revision whose events were delivered, and the highest header revision.
     delivered: i64,
     header_revision: i64,
+    /// The highest header revision and the last event's revision that the client has been sent.
+    highest_sent: i64,
+    last_event: Option<i64>,
     pace: Pace,
 }
 
@@ -180,6 +183,8 @@ pub(super) fn run(members: &mut Members<'_>) -> Check {
         resume_at: start,
         delivered: if start == 0 { FIRST_REVISION } else { start - 1 },
         header_revision: 0,
+        highest_sent: FIRST_REVISION,
+        last_event: None,
         pace: Pace::default(),
     };
     let task = members.executor.spawn(consume(client, consumer, start, watcher.received.clone()));
@@ -224,7 +229,25 @@ impl Watcher {
         if self.resume_at == 0 {
             self.resume_at = FIRST_REVISION + 1;
         }
+        self.confirm_history(members)?;
         Ok(call)
+    }
+
+    /// Demands the reads by which the client tells a lagging member from a restored cluster.
+    fn confirm_history(&self, members: &mut Members<'_>) -> Check {
+        let mut response =
+            pb::RangeResponse { header: header(self.highest_sent), ..Default::default() };
+        if self.highest_sent > FIRST_REVISION {
+            let request: pb::RangeRequest = members.serve("KV/Range", &response)?;
+            require_eq!((request.revision, request.serializable), (0, false));
+        }
+
+        if let Some(revision) = self.last_event {
+            response.kvs.extend(events(revision).filter_map(|event| event.kv).take(1));
+            let request: pb::RangeRequest = members.serve("KV/Range", &response)?;
+            require_eq!(request.revision, revision);
+        }
+        Ok(())
     }
 
     /// Sends events and progress notifications. Returns the next revision.
@@ -253,6 +276,9 @@ impl Watcher {
 
     /// Updates the model for a response, and returns what the consumer must receive for it.
     fn expect_delivery(&mut self, revision: i64, mut events: Vec<i64>) -> Option<Delivery> {
+        self.highest_sent = self.highest_sent.max(revision);
+        self.last_event = events.last().copied().or(self.last_event);
+
         // A response without events is a progress notification.
         if events.is_empty() {
             self.resume_at = self.resume_at.max(revision);
@@ -267,7 +293,7 @@ impl Watcher {
         self.delivered = *events.last()?;
         self.resume_at = self.delivered + 1;
         self.header_revision = self.header_revision.max(revision);
-        Some((self.header_revision, events))
+        Some((revision, events))
     }
 
     /// Ends a stream in a way that the client must recover from.

@@ -9,6 +9,7 @@ use norn_proto::{etcdserverpb as pb, mvccpb};
 use pb::watch_request::RequestUnion;
 use prost::Message;
 
+use super::continuity::Seen;
 use crate::call::{EncodedRequest, OpenedStream, RetryState, backoff};
 use crate::client::Client;
 use crate::connection::CallKind;
@@ -30,8 +31,9 @@ pub struct ResumedWatch {
     request: pb::WatchCreateRequest,
     /// The last revision whose events were delivered. 0: none.
     delivered_revision: i64,
-    /// The highest header revision delivered, which keeps headers monotonic.
+    /// The highest header revision delivered. An older progress notification is dropped.
     header_revision: i64,
+    seen: Seen,
     fail_without_leader: bool,
     /// Whether progress notifications are delivered to the caller.
     delivers_progress: bool,
@@ -104,6 +106,7 @@ impl ResumedWatch {
             request,
             delivered_revision,
             header_revision: 0,
+            seen: Seen::new(&created),
             fail_without_leader,
             delivers_progress,
             last_message: created,
@@ -184,6 +187,8 @@ impl ResumedWatch {
             reply.events = std::mem::take(&mut self.fragments);
         }
 
+        self.seen.record(&reply);
+
         let delivered = self.delivered_revision;
         let revision = |event: &mvccpb::Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
         let header_revision = reply.header.as_ref().map_or(0, |header| header.revision);
@@ -202,9 +207,6 @@ impl ResumedWatch {
         self.delivered_revision = revision(last);
         self.request.start_revision = self.delivered_revision.saturating_add(1);
         self.header_revision = self.header_revision.max(header_revision);
-        if let Some(header) = &mut reply.header {
-            header.revision = self.header_revision;
-        }
         Ok(Some(reply))
     }
 
@@ -224,6 +226,7 @@ impl ResumedWatch {
     fn reopen(&mut self, failure: AttemptError) {
         let client = self.client.clone();
         let request = self.request.clone();
+        let seen = self.seen.clone();
         self.fragments.clear();
         let mut retry = retry_state(self.fail_without_leader);
         if let StreamState::Open(opened) = &self.state {
@@ -242,7 +245,12 @@ impl ResumedWatch {
             }
             let opened = retry.run(&client.inner, &encoded, None).await?;
             let created = decode_response(&opened.first)?;
-            Ok((opened, created))
+            if created.canceled {
+                return Ok((opened, created));
+            }
+
+            let cancellation = seen.check(&client, &request.key, &created).await;
+            Ok((opened, cancellation.unwrap_or(created)))
         }));
     }
 

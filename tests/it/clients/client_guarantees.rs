@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use norn_client::{Client, EtcdError, ResumedWatch, prefix};
+use norn_client::{Client, Error, EtcdError, ResumedWatch, prefix};
 use norn_tests::command::{nornctl_path, run};
 use norn_tests::pb::WatchCreateRequest;
 use norn_tests::{Server, ServerSetup};
@@ -88,6 +88,29 @@ async fn fragments_of_a_revision_are_delivered_together() {
     client.delete(prefix("f/")).await.unwrap();
     let response = timeout(TIMEOUT, watch.next()).await.unwrap().unwrap().unwrap();
     assert_eq!((response.events.len(), response.fragment), (8, false));
+}
+
+#[tokio::test]
+async fn watch_ends_if_the_cluster_has_another_history() {
+    // The new history is shorter than the old one, or has passed it.
+    for later_writes in [0, 5] {
+        let (mut server, client) = start(ServerSetup::single_member());
+        let mut watch = client.watch("k").await.unwrap();
+        client.put("k", "old").await.unwrap();
+        watch.next().await.unwrap().unwrap();
+
+        server.kill();
+        server.wipe();
+        server.launch();
+        server.wait_ready();
+        let writer = Client::new(server.client_url()).unwrap();
+        for _ in 0..later_writes {
+            writer.put("k", "new").await.unwrap();
+        }
+
+        let end = timeout(TIMEOUT, watch.next()).await.unwrap().unwrap();
+        assert!(matches!(end, Err(Error::Compacted { .. })), "{end:?}");
+    }
 }
 
 #[tokio::test]
