@@ -4,6 +4,7 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +13,8 @@ use norn_archive::ports::{ObjectStore, StoreFuture};
 use norn_command::temporary::Temporary;
 use norn_files::entries;
 use walkdir::WalkDir;
+
+use super::mounts::{MountTables, Mounts};
 
 /// An object is written under a name with this prefix in the root, and then renamed. The next
 /// upload removes those of killed processes.
@@ -23,11 +26,19 @@ const DEPTH_MAX: usize = 4;
 
 pub(crate) struct Directory {
     root: PathBuf,
+    /// The mounts that a writer depends on. `None`: the directory is only read.
+    mounts: Option<Arc<Mounts>>,
 }
 
 impl Directory {
     pub(crate) fn open(root: PathBuf, is_writable: bool) -> io::Result<Directory> {
+        Directory::open_with(root, is_writable, MountTables::of_system())
+    }
+
+    fn open_with(root: PathBuf, is_writable: bool, tables: MountTables) -> io::Result<Directory> {
+        let mut mounts = None;
         if is_writable {
+            mounts = Some(Arc::new(Mounts::of(&root, tables)?));
             entries::create_dir_durably(&root)?;
         }
 
@@ -39,7 +50,7 @@ impl Directory {
                 ignore_not_found(fs::remove_file(entry.path()))?;
             }
         }
-        Ok(Directory { root })
+        Ok(Directory { root, mounts })
     }
 
     /// Runs `operation` with the root and the object's path.
@@ -50,6 +61,7 @@ impl Directory {
     ) -> StoreFuture<'static, T> {
         let root = self.root.clone();
         let path = self.root.join(name);
+        let mounts = self.mounts.clone();
         Box::pin(async move {
             let run = move || {
                 let describe = |error: io::Error| {
@@ -63,7 +75,13 @@ impl Directory {
                     };
                     io::Error::new(kind, format!("{}: {error}", root.display()))
                 };
-                operation(&root, &path).map_err(describe)
+                let check_mounts = || mounts.as_deref().map_or(Ok(()), Mounts::check);
+
+                // The second check finds an operation that has gone to the directory underneath.
+                check_mounts().map_err(describe)?;
+                let result = operation(&root, &path).map_err(describe)?;
+                check_mounts().map_err(describe)?;
+                Ok(result)
             };
             tokio::task::spawn_blocking(run).await?
         })
@@ -119,8 +137,8 @@ fn write(
     content: &[u8],
     rename: fn(&Path, &Path) -> io::Result<()>,
 ) -> io::Result<bool> {
-    // Create the file first. If the root is gone, as after an unmount, this fails before the
-    // directories would be created again.
+    // Create the file first. If the root is gone, this fails before the directories would be
+    // created again.
     let upload = Temporary::file_beside(&root.join(UPLOAD_PREFIX))?;
     upload.as_file().write_all(content)?;
     upload.as_file().sync_all()?;
@@ -186,5 +204,72 @@ fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if is_not_found(&error) => Ok(None),
         other => other.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A target in the directory `my disk`, with mount tables that the test writes.
+    struct Machine(tempfile::TempDir);
+
+    impl Machine {
+        fn new() -> Machine {
+            let machine = Machine(tempfile::tempdir().unwrap());
+            fs::create_dir(machine.path("my disk")).unwrap();
+            machine.set_mounts("mounts", 0);
+            machine
+        }
+
+        fn path(&self, name: &str) -> PathBuf {
+            self.0.path().canonicalize().unwrap().join(name)
+        }
+
+        /// Lists `count` file systems at `my disk` in a table.
+        fn set_mounts(&self, table: &str, count: usize) {
+            let entry = format!("nas:/b {} nfs rw 0 0\n", self.path("my\\040disk").display());
+            let text = format!("# a /tmp\n/dev/a / ext4 rw 0 0\n{}", entry.repeat(count));
+            fs::write(self.path(table), text).unwrap();
+        }
+
+        fn open(&self) -> io::Result<Directory> {
+            let tables =
+                MountTables { present: self.path("mounts"), configured: self.path("fstab") };
+            Directory::open_with(self.path("my disk/norn"), true, tables)
+        }
+    }
+
+    #[tokio::test]
+    async fn nothing_is_written_underneath_a_lost_mount() {
+        // The mount is there from the start, comes late, or covers another one.
+        for (at_start, mounted) in [(1, 1), (0, 1), (2, 2)] {
+            let machine = Machine::new();
+            machine.set_mounts("mounts", at_start);
+            let directory = machine.open().unwrap();
+            machine.set_mounts("mounts", mounted);
+            assert!(directory.create("first", Bytes::new()).await.unwrap());
+
+            machine.set_mounts("mounts", mounted - 1);
+            let error = directory.create("second", Bytes::new()).await.unwrap_err();
+            assert!(error.to_string().contains("my disk is no longer mounted"), "{error}");
+            assert!(directory.read("first").await.is_err());
+
+            machine.set_mounts("mounts", mounted);
+            assert!(directory.create("second", Bytes::new()).await.unwrap());
+        }
+    }
+
+    #[test]
+    fn target_is_not_created_underneath_a_configured_mount() {
+        let machine = Machine::new();
+        machine.set_mounts("fstab", 1);
+
+        let error = machine.open().err().unwrap();
+        assert!(error.to_string().contains("my disk is not mounted"), "{error}");
+        assert!(!machine.path("my disk/norn").exists());
+
+        machine.set_mounts("mounts", 1);
+        machine.open().unwrap();
     }
 }

@@ -3,6 +3,7 @@
 mod directory;
 mod error;
 mod listing;
+mod mounts;
 mod s3;
 mod slow_listing;
 mod transport;
