@@ -25,6 +25,7 @@ mod scrub;
 pub mod snapshot;
 mod top;
 pub mod txn;
+mod usage;
 pub mod watch;
 
 use norn_command::completion;
@@ -40,6 +41,8 @@ pub use crate::compat::session;
 
 pub async fn run(context: Context) -> CommandResult {
     let context = &context;
+    usage::check(context)?;
+
     match context.line.path.as_slice() {
         ["get"] => kv::get(context).await,
         ["put"] => kv::put(context).await,

@@ -266,7 +266,7 @@ pub static COMMANDS: &[CommandSpec] = &[
         leaf_command(
             "lock",
             "<lockname> [exec-command arg1 arg2 ...]",
-            "Acquires a named lock",
+            "Acquires a named lock. A command is killed if the lock is lost",
             &[flag("ttl", Int, "10", "timeout for session")],
         ),
     ),
@@ -668,7 +668,7 @@ mod tests {
 
     #[test]
     fn parent_commands_print_help() {
-        assert!(matches!(parse("member foo", &[]), Ok(ParseOutcome::Help(_))));
+        assert!(matches!(parse("member", &[]), Ok(ParseOutcome::Help(_))));
         assert!(matches!(parse("get --help", &[]), Ok(ParseOutcome::Help(_))));
         assert!(matches!(parse("--endpoints x", &[]), Ok(ParseOutcome::Help(_))));
     }

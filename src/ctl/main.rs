@@ -25,6 +25,8 @@ const BINARY_ARG_COMMANDS: [&[&str]; 10] = [
 ];
 
 fn main() {
+    norn_ctl::commands::lock::supervisor::run_if_requested();
+
     // Arguments are not checked for UTF-8 here, because keys and values may be any bytes.
     norn_command::program::run_with(&go::escaped_arguments(), "nornctl", "etcdctl", run_command);
 }

@@ -121,8 +121,13 @@ impl Printer {
         Ok(out)
     }
 
-    pub fn print(&self, reply: &Reply<'_>) -> CommandResult {
-        let out = self.render(reply).map_err(|Unsupported| {
+    /// Fails if the format cannot show this kind of reply.
+    pub(crate) fn check(&self, reply: &Reply<'_>) -> CommandResult {
+        self.render_or_fail(reply).map(drop)
+    }
+
+    fn render_or_fail(&self, reply: &Reply<'_>) -> CommandResult<Vec<u8>> {
+        self.render(reply).map_err(|Unsupported| {
             let name = match self.format {
                 Format::Fields => "fields",
                 Format::Json => "json",
@@ -131,7 +136,11 @@ impl Printer {
                 Format::Table => "table",
             };
             CommandError::new(exit::BAD_FEATURE, format!("{name} not supported as output format"))
-        })?;
+        })
+    }
+
+    pub fn print(&self, reply: &Reply<'_>) -> CommandResult {
+        let out = self.render_or_fail(reply)?;
 
         let mut stdout = std::io::stdout().lock();
         match stdout.write_all(&out).and_then(|()| stdout.flush()) {

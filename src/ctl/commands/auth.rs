@@ -114,9 +114,7 @@ pub async fn user(context: &Context, action: &str) -> CommandResult {
 
 fn new_password(context: &Context, name: &str) -> CommandResult<String> {
     if !context.line.bool("interactive") {
-        let line = norn_text::read_stdin_line().or_else(bad_args)?;
-        let word = norn_text::trim(&line).split_whitespace().next();
-        return Ok(word.unwrap_or_default().to_owned());
+        return piped_password();
     }
 
     let ask = |prompt: String| -> CommandResult<String> {
@@ -133,9 +131,30 @@ fn new_password(context: &Context, name: &str) -> CommandResult<String> {
     Ok(first)
 }
 
+/// Reads a line of standard input as a password.
+fn piped_password() -> CommandResult<String> {
+    let line = norn_text::read_stdin_line().or_else(bad_args)?;
+    let password = norn_text::single_line(&line).unwrap_or_default();
+
+    if password.is_empty() {
+        return bad_args("empty password: a user without one needs `user add --no-password`");
+    }
+    // etcdctl drops such spaces, and a login with the same input keeps them.
+    if password != password.trim() {
+        return bad_args(
+            "the password begins or ends with white space: remove that, or set it at the prompt",
+        );
+    }
+    Ok(password.to_owned())
+}
+
 async fn user_add(context: &Context, arg: &str) -> CommandResult {
     let no_password = context.line.bool("no-password");
     let given = context.line.text("new-user-password");
+    if no_password && !given.is_empty() {
+        return bad_args("--no-password and --new-user-password are mutually exclusive");
+    }
+
     let (name, password) = match arg.split_once(':') {
         _ if no_password => (arg, String::new()),
         _ if !given.is_empty() => (arg, given.to_owned()),

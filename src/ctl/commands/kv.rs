@@ -33,7 +33,10 @@ pub async fn get(context: &Context) -> CommandResult {
     }
 
     let client = context.client().await?;
-    let reply = if context.line.bool("stream") {
+    // Servers stream only in key order, and ignore another sort target unless it has an order.
+    let is_order_ignored =
+        request.sort_target() != SortTarget::Key && request.sort_order() == SortOrder::None;
+    let reply = if context.line.bool("stream") && !is_order_ignored {
         let responses = client.stream(&method::RANGE_STREAM, &request).await;
         let mut responses = responses.map_err(CallFailure::from)?;
         let mut merged = pb::RangeResponse::default();
@@ -69,6 +72,7 @@ pub fn range_request(line: &CommandLine) -> CommandResult<pb::RangeRequest> {
 
     let serializable = is_serializable(line)?;
     let (key, range_end) = key_range(line)?;
+    line.limit_arguments(2)?;
 
     let bad_feature = |text: String| Err(CommandError::new(exit::BAD_FEATURE, text));
     let order = line.text("order");
@@ -105,22 +109,21 @@ pub fn range_request(line: &CommandLine) -> CommandResult<pb::RangeRequest> {
         }
     }
 
-    // As in etcdctl, a negative revision counts as not given.
-    let revision = |name| line.int(name).max(0);
+    let revision = |name| line.uint(name).map(u64::cast_signed);
     Ok(pb::RangeRequest {
         key,
         range_end,
         limit: line.int("limit"),
-        revision: revision("rev"),
+        revision: revision("rev")?,
         sort_order: sort_order as i32,
         sort_target: sort_target as i32,
         serializable,
         keys_only: line.bool("keys-only"),
         count_only: line.bool("count-only"),
-        min_mod_revision: revision("min-mod-rev"),
-        max_mod_revision: revision("max-mod-rev"),
-        min_create_revision: revision("min-create-rev"),
-        max_create_revision: revision("max-create-rev"),
+        min_mod_revision: revision("min-mod-rev")?,
+        max_mod_revision: revision("max-mod-rev")?,
+        min_create_revision: revision("min-create-rev")?,
+        max_create_revision: revision("max-create-rev")?,
     })
 }
 
@@ -180,6 +183,7 @@ pub fn put_request(line: &CommandLine, stdin: bool) -> CommandResult<pb::PutRequ
     if ignore_value && line.args.len() > 1 {
         return bad_args("put command needs only 1 argument when 'ignore-value' is set");
     }
+    line.limit_arguments(2)?;
 
     let lease = go::parse_int_radix(line.text("lease"), 16).map_err(|error| {
         CommandError::new(exit::BAD_ARGS, format!("bad lease ID ({error}), expecting ID in Hex"))

@@ -34,6 +34,11 @@ pub async fn make_mirror(context: &Context) -> CommandResult {
         );
     }
 
+    if !context.line.text("dest-password").is_empty() && context.line.text("dest-user").is_empty() {
+        return bad_args("--dest-password needs --dest-user");
+    }
+    let revision = context.line.uint("rev")?.cast_signed();
+
     let prefix = context.line.text("prefix");
     let new_prefix = match (keeps_no_prefix, context.line.text("dest-prefix")) {
         (true, _) => "",
@@ -58,7 +63,7 @@ pub async fn make_mirror(context: &Context) -> CommandResult {
     };
 
     tokio::select! {
-        result = mirror.run(context.line.int("rev")) => result,
+        result = mirror.run(revision) => result,
         never = mirror.report_progress() => match never {},
     }
 }

@@ -1,12 +1,14 @@
 //! `txn`: comparisons and two lists of requests, read from stdin.
 
 use std::io::BufRead;
+use std::time::Duration;
 
 use norn_command::exit::{self, CommandError, CommandResult, bad_args};
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
+use tokio::sync::oneshot;
 
 use super::kv;
 use crate::context::Context;
@@ -16,21 +18,58 @@ pub use crate::typed_line::split_words as words;
 use crate::typed_line::{self, quoted_prefix, split_words};
 use norn_client::method;
 
+/// How long to wait for text after the last section. A terminal or a pipe may stay open.
+const END_OF_INPUT_TIMEOUT: Duration = Duration::from_millis(100);
+
 pub async fn txn(context: &Context) -> CommandResult {
     if !context.line.args.is_empty() {
         return bad_args("txn command does not accept argument");
     }
 
-    let interactive = context.line.bool("interactive");
-    let request = read_txn(&mut std::io::stdin().lock(), |prompt| {
-        if interactive {
-            println!("{prompt}");
-        }
-    })?;
+    let request = read_stdin(context.line.bool("interactive")).await?;
 
     let client = context.client().await?;
     let reply = client.call(&method::TXN, &request).await?;
     context.printer.print(&Reply::Txn(&reply))
+}
+
+/// Reads a transaction, and checks that no text follows it. One empty line too many would otherwise
+/// turn the requests of one section into those of the next, and drop the last ones.
+async fn read_stdin(is_interactive: bool) -> CommandResult<pb::TxnRequest> {
+    let (sender, request) = oneshot::channel();
+    let rest = tokio::task::spawn_blocking(move || {
+        let mut stdin = std::io::stdin().lock();
+        let mut input = typed_line::decode_to_utf8(&mut stdin).map_err(invalid)?;
+        let request = read_txn(&mut *input, |prompt| {
+            if is_interactive {
+                println!("{prompt}");
+            }
+        })?;
+
+        // The receiver is gone only if the program is ending.
+        let _ = sender.send(request);
+        require_end(&mut *input)
+    });
+
+    let Ok(request) = request.await else {
+        return Err(rest.await.map_err(invalid)?.expect_err("only an error prevents the request"));
+    };
+    if let Ok(checked) = tokio::time::timeout(END_OF_INPUT_TIMEOUT, rest).await {
+        checked.map_err(invalid)??;
+    }
+    Ok(request)
+}
+
+fn require_end(input: &mut dyn BufRead) -> CommandResult {
+    for line in input.lines() {
+        let line = line.map_err(invalid)?;
+        if !line.trim().is_empty() {
+            return Err(invalid(format!(
+                "unexpected {line:?} after the failure requests: each empty line ends a section"
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn invalid(message: impl std::fmt::Display) -> CommandError {
@@ -44,7 +83,6 @@ fn read_txn(
     mut prompt_for: impl FnMut(&str),
 ) -> CommandResult<pb::TxnRequest> {
     prompt_for("compares:");
-    let input = &mut *typed_line::decode_to_utf8(input).map_err(invalid)?;
     let mut compare = Vec::new();
     for line in read_section(input, false)? {
         compare.push(parse_compare(&line)?);
@@ -84,12 +122,16 @@ fn read_section(input: &mut dyn BufRead, is_last: bool) -> CommandResult<Vec<Str
 /// Reads a comparison of the form `target("key") op "value"`.
 fn parse_compare(line: &str) -> CommandResult<pb::Compare> {
     let parts = split_compare(line);
-    let Some((target, key, op, value)) = parts else {
+    let Some(Comparison { target, key, op, value, rest }) = parts else {
         return Err(invalid(format!(
             "malformed comparison: {line}; got {}",
             PartialComparison(line)
         )));
     };
+
+    if !rest.is_empty() {
+        return Err(invalid(format!("unexpected {rest:?}: put each comparison on its own line")));
+    }
 
     let invalid_request = || invalid(format!("invalid txn compare request: {line}"));
     let number =
@@ -124,24 +166,27 @@ fn parse_compare(line: &str) -> CommandResult<pb::Compare> {
     })
 }
 
+struct Comparison<'a> {
+    target: &'a str,
+    key: Vec<u8>,
+    op: &'a str,
+    value: Vec<u8>,
+    /// The text after a quoted value.
+    rest: &'a str,
+}
+
 /// Splits a comparison as Go's `Sscanf` does: unlike in a request, any Unicode whitespace separates
-/// the parts, and text after the quoted value is ignored.
-fn split_compare(line: &str) -> Option<(&str, Vec<u8>, &str, Vec<u8>)> {
+/// the parts.
+fn split_compare(line: &str) -> Option<Comparison<'_>> {
     let (target, rest) = line.split_once('(')?;
     let (key, rest) = string_literal(rest.trim_start())?;
     let (op, value) = rest.strip_prefix(')')?.trim_start().split_once(char::is_whitespace)?;
-    let value = match value.trim() {
-        quoted if quoted.starts_with(['"', '`']) => {
-            let (value, rest) = string_literal(quoted)?;
-            if !rest.is_empty() {
-                eprintln!("Warning: ignoring {rest:?}: a line has only one comparison");
-            }
-            value
-        }
+    let (value, rest) = match value.trim() {
+        quoted if quoted.starts_with(['"', '`']) => string_literal(quoted)?,
         // A number needs no quotes.
-        bare => bare.as_bytes().to_vec(),
+        bare => (bare.as_bytes().to_vec(), ""),
     };
-    Some((target.trim(), key, op, value))
+    Some(Comparison { target: target.trim(), key, op, value, rest })
 }
 
 /// Reads a string in double quotes, or a raw one in backquotes. Also returns the rest of the text.
@@ -187,7 +232,11 @@ mod tests {
     use super::*;
 
     fn parse(text: &str) -> CommandResult<pb::TxnRequest> {
-        read_txn(&mut text.as_bytes(), |_| {})
+        parse_bytes(text.as_bytes())
+    }
+
+    fn parse_bytes(mut bytes: &[u8]) -> CommandResult<pb::TxnRequest> {
+        read_txn(&mut *typed_line::decode_to_utf8(&mut bytes).unwrap(), |_| {})
     }
 
     #[test]
@@ -212,10 +261,10 @@ mod tests {
         };
         let marked = format!("\u{feff}{script}").into_bytes();
         for bytes in [marked, utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
-            assert_eq!(read_txn(&mut &bytes[..], |_| {}).unwrap(), plain);
+            assert_eq!(parse_bytes(&bytes).unwrap(), plain);
         }
         let half = &utf16(u16::to_le_bytes)[..5];
-        assert_eq!(read_txn(&mut &*half, |_| {}).unwrap_err().code, exit::INVALID_INPUT);
+        assert_eq!(parse_bytes(half).unwrap_err().code, exit::INVALID_INPUT);
     }
 
     #[test]

@@ -80,12 +80,19 @@ async fn handle_response(
     let reply = match item {
         Some(Ok(reply)) => reply,
         Some(Err(error)) => {
-            if let Error::Compacted { .. } = error {
+            let last = watch.last_message();
+            let is_compacted = matches!(error, Error::Compacted { .. });
+            if is_compacted {
                 // Print the response too: programs that read the output take the first remaining
                 // revision from it.
-                context.printer.print(&Reply::Watch(watch.last_message()))?;
+                context.printer.print(&Reply::Watch(last))?;
             }
-            report_cancellation(error);
+
+            if is_compacted && !last.cancel_reason.is_empty() {
+                eprintln!("watch was canceled ({})", last.cancel_reason);
+            } else {
+                report_cancellation(error);
+            }
             return Ok(ControlFlow::Break(()));
         }
         None => return Ok(ControlFlow::Break(())),
@@ -138,9 +145,12 @@ fn parse_watch_args(line: &CommandLine) -> CommandResult<WatchArgs> {
     let env_key = variable(KEY_VARIABLE);
     let (mut key, mut end) = match tokens {
         [] if !env_key.is_empty() => (env_key, variable("ETCDCTL_WATCH_RANGE_END")),
+        [key] => (go::unescape_bytes(key), Vec::new()),
         [key, end] => (go::unescape_bytes(key), go::unescape_bytes(end)),
-        // etcdctl ignores all arguments after the key if there are too many.
-        [key, ..] => (go::unescape_bytes(key), Vec::new()),
+        [_, _, extra, ..] => {
+            let extra = go::quote(&go::unescape_bytes(extra));
+            return bad_args(format!("unexpected argument {extra}: a command must follow --"));
+        }
         [] => return bad_args(BAD_ARGUMENT_COUNT),
     };
 
@@ -160,7 +170,7 @@ fn parse_watch_args(line: &CommandLine) -> CommandResult<WatchArgs> {
         request: pb::WatchCreateRequest {
             key: Bytes::from(key),
             range_end: Bytes::from(end),
-            start_revision: line.int("rev"),
+            start_revision: line.uint("rev")?.cast_signed(),
             prev_kv: line.bool("prev-kv"),
             progress_notify: line.bool("progress-notify"),
             ..Default::default()
@@ -190,6 +200,16 @@ fn unreadable_line(cause: impl std::fmt::Display) -> CommandError {
 }
 
 async fn interactive(context: &Context) -> CommandResult {
+    let line = &context.line;
+    if let Some(argument) = line.args.first() {
+        let argument = go::quote(&go::unescape_bytes(argument));
+        return bad_args(format!("with -i, {argument} belongs in a line of the input"));
+    }
+    let mut flags = spec("watch").flags.iter().map(|flag| flag.name);
+    if let Some(flag) = flags.find(|flag| *flag != "interactive" && line.is_set(flag)) {
+        return bad_args(format!("with -i, --{flag} belongs in a line of the input"));
+    }
+
     let client = context.client().await?;
     let mut lines = read_lines_in_background();
     let mut watches: Vec<(ResumedWatch, Vec<String>)> = Vec::new();

@@ -25,6 +25,8 @@ pub enum FlagKind {
     Time,
     /// A list in CSV format. Repeating the flag appends to it.
     List,
+    /// A text that may be given several times. [`CommandLine::occurrences`] has all values.
+    Repeated,
 }
 
 #[derive(Debug)]
@@ -133,6 +135,38 @@ impl CommandLine {
         matching.map(|(_, value)| value.as_str()).collect()
     }
 
+    /// Refuses the arguments after the first `count_max`.
+    ///
+    /// # Errors
+    /// There is such an argument. The message names it.
+    pub fn limit_arguments(&self, count_max: usize) -> CommandResult {
+        let Some(extra) = self.args.get(count_max) else { return Ok(()) };
+
+        let extra = go::quote(&go::unescape_bytes(extra));
+        let command = self.path.join(" ");
+        exit::bad_args(match count_max {
+            0 => format!("unexpected argument {extra}: {command} takes none"),
+            _ => format!(
+                "unexpected argument {extra}: {command} takes at most {count_max}. Text with \
+                 spaces needs quotes"
+            ),
+        })
+    }
+
+    /// Refuses a flag of the command that has two values, of which one would be ignored. A global
+    /// flag keeps its last value, because aliases and scripts for etcdctl override them.
+    fn reject_repeated(&self, spec: &CommandSpec) -> CommandResult {
+        let has_one_value =
+            |flag: &&Flag| !matches!(flag.kind, FlagKind::List | FlagKind::Repeated);
+
+        for Flag { name, .. } in spec.flags.iter().filter(has_one_value) {
+            if self.occurrences(name).iter().any(|value| *value != self.text(name)) {
+                return exit::bad_args(format!("--{name} is given with two values: keep one"));
+            }
+        }
+        Ok(())
+    }
+
     /// Unescapes the flag values and checks that they are UTF-8. Does the same for the arguments
     /// unless `takes_bytes` is set.
     ///
@@ -173,7 +207,11 @@ impl CommandLine {
             FlagKind::Time if go::parse_duration_ns(value).is_none() => {
                 go::parse_unsigned_duration(value)?;
             }
-            FlagKind::Int | FlagKind::Time | FlagKind::Text | FlagKind::List => {}
+            FlagKind::Int
+            | FlagKind::Time
+            | FlagKind::Text
+            | FlagKind::List
+            | FlagKind::Repeated => {}
         }
 
         let name = flag.name;
@@ -212,7 +250,9 @@ impl CliSpec {
         spec: &'static CommandSpec,
         words: &[String],
     ) -> CommandResult<CommandLine> {
-        self.parse_flags(spec, vec![spec.name], words)
+        let line = self.parse_flags(spec, vec![spec.name], words)?;
+        line.reject_repeated(spec)?;
+        Ok(line)
     }
 
     pub fn parse(&self, words: &[String], env: &[(String, String)]) -> CommandResult<ParseOutcome> {
@@ -236,6 +276,7 @@ impl CliSpec {
         let Some(spec) = spec else {
             return match self.parse_flags(&ROOT, Vec::new(), words) {
                 Err(error) if error.code != HELP_SENTINEL => Err(error),
+                Ok(line) if !line.args.is_empty() => Err(self.unknown_command(&line.args[0])),
                 _ => Ok(ParseOutcome::Help(self.root_help())),
             };
         };
@@ -254,12 +295,16 @@ impl CliSpec {
         };
 
         if !spec.subs.is_empty() {
-            return Ok(ParseOutcome::Help(self.help(spec, &path, examples)));
+            return match line.args.first() {
+                Some(word) if word != "help" => Err(self.unknown_subcommand(spec, &path, word)),
+                _ => Ok(ParseOutcome::Help(self.help(spec, &path, examples))),
+            };
         }
         if spec.name == "help" {
             return Ok(ParseOutcome::Help(self.help_on(&line.args, examples)));
         }
 
+        line.reject_repeated(spec)?;
         self.apply_env(&mut line, env)?;
         Ok(ParseOutcome::Run(line))
     }
@@ -333,6 +378,13 @@ impl CliSpec {
             after: format!("Run '{} --help' for usage.", self.program),
             ..CommandError::new(exit::ERROR, message)
         }
+    }
+
+    fn unknown_subcommand(&self, group: &CommandSpec, path: &[&str], word: &str) -> CommandError {
+        let word = go::quote(word.as_bytes());
+        let message = format!("unknown command {word} for \"{} {}\"", self.program, path.join(" "));
+
+        CommandError { after: self.usage(group, path), ..CommandError::new(exit::ERROR, message) }
     }
 
     /// The output of the `help` command with these arguments.
@@ -638,7 +690,7 @@ fn flag_table(flags: &[Flag], command: Option<&str>) -> String {
             let kind = match flag.kind {
                 FlagKind::Bool => "",
                 FlagKind::Int => " int",
-                FlagKind::Text => " string",
+                FlagKind::Text | FlagKind::Repeated => " string",
                 FlagKind::Time => " duration",
                 FlagKind::List => " strings",
             };
