@@ -1,6 +1,6 @@
 //! The commands of `nornbackup` and their flags, as data.
 
-use norn_command::flags::FlagKind::{Bool, Int, Text};
+use norn_command::flags::FlagKind::{Bool, Int, Repeated, Text};
 use norn_command::flags::{CliSpec, CommandSpec, Flag, flag, with_short};
 
 const BACKUP: &str = "Commands (TARGET is a directory, or s3://BUCKET/PREFIX)";
@@ -33,10 +33,14 @@ const WRITE_OUT: Flag = with_short('w', flag("write-out", Text, "simple", "simpl
 const POINT: &str = "revision, `latest`, RFC 3339, local `2026-12-25 14:05`, or `10m ago`";
 
 const PREFIX: Flag =
-    flag("prefix", Text, "", "select the keys with this prefix; '' for all. Repeatable");
-const EXACT_KEY: Flag = flag("exact-key", Text, "", "select this key. Repeatable");
-const NAMESPACE: Flag =
-    flag("namespace", Text, "", "select a Kubernetes namespace, with all its objects. Repeatable");
+    flag("prefix", Repeated, "", "select the keys with this prefix; '' for all. Repeatable");
+const EXACT_KEY: Flag = flag("exact-key", Repeated, "", "select this key. Repeatable");
+const NAMESPACE: Flag = flag(
+    "namespace",
+    Repeated,
+    "",
+    "select a Kubernetes namespace, with all its objects. Repeatable",
+);
 
 static COMMANDS: &[CommandSpec] = &[
     command(
@@ -76,6 +80,12 @@ static COMMANDS: &[CommandSpec] = &[
             TIMELINE,
             flag("to", Text, "", POINT),
             with_short('o', flag("output", Text, "", "snapshot file to create")),
+            flag(
+                "old-users",
+                Bool,
+                "false",
+                "go back with users and roles too, undoing revocations",
+            ),
             flag("compact-revision", Int, "0", "compact here, instead of where the cluster did"),
             WRITE_OUT,
         ],

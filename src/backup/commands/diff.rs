@@ -19,7 +19,7 @@ pub(crate) async fn run(args: &Arguments) -> CommandResult {
     let mut sets = Vec::new();
     for (label, selection) in [("From", from), ("To", to)] {
         let flag = format!("point: --{}", label.to_lowercase());
-        let history = History::load(&archive, selection).await;
+        let history = History::load_keys(&archive, selection).await;
         let history =
             history.map_err(|error| failure(error.to_string().replace("point: --to", &flag)))?;
         sets.push(history.keys_in(&filter).map_err(failure)?);

@@ -17,6 +17,10 @@ use crate::arguments::Arguments;
 
 pub(crate) async fn run(spec: &CliSpec, line: &CommandLine) -> CommandResult {
     let args = &Arguments::new(line)?;
+    if matches!(line.path[..], ["options" | "version"]) {
+        line.limit_arguments(0)?;
+    }
+
     match line.path[..] {
         ["follow"] => return follow::run(args).await,
         ["status"] => return status::run(args).await,

@@ -2,6 +2,7 @@
 //! terminal.
 
 use norn_archive::{Catalog, Difference, History, Point, RestorableRange, Target};
+use norn_command::exit::{CommandResult, failed};
 use norn_command::table;
 use norn_go as go;
 
@@ -16,18 +17,8 @@ pub(crate) fn chosen(history: &History, target: Target) -> String {
         _ => format!("revision {revision} of timeline {timeline}, committed by {time}"),
     };
 
-    if let Some(since) = history.uncertain_since() {
-        text += &format!(
-            "\nWarning: the backup was stopped or behind from {since} on. Later revisions are left \
-             out, because their times are unknown; select them by number."
-        );
-    }
-    if history.precedes_clock_jump() || history.follows_clock_jump() {
-        let when = if history.precedes_clock_jump() { "later" } else { "earlier" };
-        text += &format!(
-            "\nWarning: the clock of `follow` jumped {when}, and may have been wrong at this time. \
-             Check the revision with `diff`."
-        );
+    if let Some(doubt) = clock_doubt(history) {
+        text += &format!("\nWarning: {doubt}.");
     }
     if let Some(other) = history.unproven_predecessor() {
         text += &format!(
@@ -36,6 +27,27 @@ pub(crate) fn chosen(history: &History, target: Target) -> String {
         );
     }
     text
+}
+
+fn clock_doubt(history: &History) -> Option<String> {
+    let when = if history.precedes_clock_jump() { "later" } else { "earlier" };
+
+    (history.precedes_clock_jump() || history.follows_clock_jump()).then(|| {
+        format!("the clock of `follow` jumped {when}, and may have been wrong at this time")
+    })
+}
+
+/// Refuses a time by a clock that may have been wrong. Only `diff` uses such a time, because it
+/// changes nothing.
+pub(crate) fn require_right_clock(history: &History) -> CommandResult {
+    let Some(doubt) = clock_doubt(history) else { return Ok(()) };
+    let timeline = history.timeline();
+    let revision = history.point().revision;
+
+    failed(format!(
+        "--to is ambiguous: {doubt}. By that clock, it means revision {revision}. Check that with \
+         `nornbackup diff`, and pass --timeline {timeline} --to {revision}"
+    ))
 }
 
 /// The restorable ranges as a table, with a row for each gap between them.

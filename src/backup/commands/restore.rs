@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use norn_advice::{first_revision, shell_word};
-use norn_archive::{History, RestoreSummary, Target};
+use norn_archive::{History, RestoreSummary, Selection};
 use norn_command::exit::CommandResult;
 use norn_command::temporary::{self, Temporary};
 use norn_files::entries;
@@ -23,7 +23,8 @@ use crate::store::Access;
 const PARTIAL: &str = "nornbackup.part";
 
 pub(crate) async fn run(args: &Arguments) -> CommandResult {
-    let selection = args.selection("to")?;
+    let mut selection = args.selection("to")?;
+    selection.has_old_users = args.line.bool("old-users");
     let is_json = args.is_json()?;
     let compact_revision = args.positive("compact-revision")?;
 
@@ -46,6 +47,7 @@ pub(crate) async fn run(args: &Arguments) -> CommandResult {
     // The output's file system has space for a database, whereas TMPDIR may be in memory.
     let (archive, host) = args.archive_with(Access::Read, dir.to_owned())?;
     let history = History::load(&archive, selection).await.map_err(failure)?;
+    print::require_right_clock(&history)?;
 
     let partial = Temporary::file_beside(&dir.join(PARTIAL)).map_err(invalid)?;
     let file = partial.as_file().try_clone().map_err(invalid)?;
@@ -58,23 +60,23 @@ pub(crate) async fn run(args: &Arguments) -> CommandResult {
     host.end_progress();
 
     if is_json {
-        print_json(&history, selection.target, &summary);
+        print_json(&history, selection, &summary);
     } else {
-        print_text(&history, selection.target, &summary, name);
+        print_text(&history, selection, &summary, name);
     }
     Ok(())
 }
 
-fn print_text(history: &History, target: Target, summary: &RestoreSummary, file: &str) {
+fn print_text(history: &History, selection: Selection, summary: &RestoreSummary, file: &str) {
     let file = shell_word(file);
     let compaction = match summary.compacted {
         0 => "not compacted".to_owned(),
         revision => format!("compacted at revision {revision}"),
     };
 
-    println!("Restored {}", print::chosen(history, target));
+    println!("Restored {}", print::chosen(history, selection.target));
     println!("Wrote {file}: {}, {compaction}", go::format_size(summary.bytes));
-    for note in describe_state(summary) {
+    for note in describe_state(selection, summary) {
         println!("{note}");
     }
 
@@ -91,9 +93,9 @@ fn print_text(history: &History, target: Target, summary: &RestoreSummary, file:
 }
 
 /// Prints what `nornutl recover` needs to know.
-fn print_json(history: &History, target: Target, summary: &RestoreSummary) {
-    let mut notes = vec![format!("The backup has {}", print::chosen(history, target))];
-    notes.extend(describe_state(summary));
+fn print_json(history: &History, selection: Selection, summary: &RestoreSummary) {
+    let mut notes = vec![format!("The backup has {}", print::chosen(history, selection.target))];
+    notes.extend(describe_state(selection, summary));
 
     let output = json!({
         "timeline": history.timeline(),
@@ -107,13 +109,18 @@ fn print_json(history: &History, target: Target, summary: &RestoreSummary) {
 }
 
 /// The parts of a snapshot that are not exactly as they were at its revision.
-fn describe_state(summary: &RestoreSummary) -> Vec<String> {
-    let mut notes = vec![format!(
-        "Warning: some changes may be missing. Users, roles and leases without keys are those of \
-         {}: authentication is {}. Repeat any later change to them.",
-        summary.snapshot,
-        if summary.is_auth_enabled { "on" } else { "off" },
-    )];
+fn describe_state(selection: Selection, summary: &RestoreSummary) -> Vec<String> {
+    let users = if selection.has_old_users {
+        "those of that point, with any access that was revoked later"
+    } else {
+        "the newest that the backup has"
+    };
+    let authentication = if summary.is_auth_enabled { "on" } else { "off" };
+
+    let mut notes = vec![
+        format!("Users and roles are {users}: authentication is {authentication}."),
+        format!("Leases without keys are those of {}.", summary.snapshot),
+    ];
 
     if summary.dropped_alarms > 0 {
         let count = summary.dropped_alarms;

@@ -30,7 +30,8 @@ pub(crate) async fn run(args: &Arguments) -> CommandResult {
 
     let (archive, host) = args.archive(Access::Read)?;
     let cluster = args.cluster().await?;
-    let history = History::load(&archive, selection).await.map_err(failure)?;
+    let history = History::load_keys(&archive, selection).await.map_err(failure)?;
+    print::require_right_clock(&history)?;
     let wanted = history.keys_in(&keys.filter).map_err(failure)?;
     let plan = UndoPlan::for_keys(&cluster, &keys.filter, wanted, resume, expired_leases).await;
     let plan = plan.map_err(failure)?;

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use crate::format::{
 };
 use crate::point::{Point, Timestamp};
 use crate::ports::{Host, Level, ObjectStore};
+use crate::snapshot_file::Spool;
 use crate::sync::Backoff;
 
 /// Concurrent downloads. They hide the latency of small segments, and hold about 150 MiB if all
@@ -324,5 +326,16 @@ impl Archive {
         let reads = stream::iter(snapshot.manifest.chunks())
             .map(|(index, checksum)| self.read_chunk(snapshot, index, checksum));
         reads.buffered(CHUNK_DOWNLOADS_MAX)
+    }
+
+    /// Reads a snapshot into a temporary file.
+    pub(crate) async fn download(&self, snapshot: &Snapshot) -> Result<Spool, Error> {
+        let mut spool = Spool::new(&*self.host)?;
+        let mut chunks = pin!(self.read_chunks(snapshot));
+        while let Some(chunk) = chunks.next().await {
+            spool.append(&chunk?)?;
+            self.host.progress("reading the snapshot", spool.len(), snapshot.manifest.bytes);
+        }
+        Ok(spool)
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::archive::{Archive, Snapshot};
 use crate::error::{Error, ObjectError};
-use crate::format::{Defect, Digest, Header, Name, Predecessor, SnapshotId};
+use crate::format::{AuthVersion, Defect, Digest, Header, Name, Predecessor, SnapshotId};
 use crate::log::{Extent, Log, LogReader};
 use crate::point::{Point, RestorableRange, Timestamp};
 
@@ -35,6 +35,9 @@ pub(crate) struct Timeline {
     /// The header of the newest usable segment that was read. Every segment repeats the timeline's
     /// predecessors, so the loss of the last one does not change them.
     pub newest_header: Option<Header>,
+    /// The newest version of the users and roles that a manifest or that header names, whether or
+    /// not it can be restored.
+    pub auth_version: Option<AuthVersion>,
     /// The highest sequence number, without the stray segments of another backup at the end.
     own_last: u64,
     /// The segments that were read to find the chains.
@@ -190,6 +193,10 @@ impl Catalog {
         self.problems.iter().map(|(name, defect)| ObjectError::new(*name, defect.clone())).collect()
     }
 
+    pub(crate) fn is_unusable(&self, name: Name) -> bool {
+        self.problems.contains_key(&name)
+    }
+
     /// The manifests that chunks lack. Their upload is in progress or was interrupted, or they are
     /// lost.
     pub fn missing_manifests(&self) -> Vec<Name> {
@@ -270,10 +277,15 @@ impl Survey<'_> {
             self.timeline.head = self.own_head(last).await?;
         }
 
+        let mut auth_version = None;
         for snapshot in snapshots {
             if snapshot.manifest.timeline_id != self.timeline.id {
                 self.problems.insert(snapshot.name(), OTHER_BACKUP);
-            } else if self.has_all_chunks(&snapshot).await? {
+                continue;
+            }
+
+            auth_version = auth_version.max(Some(snapshot.manifest.auth_version()));
+            if self.has_all_chunks(&snapshot).await? {
                 let end = self.replay_end(snapshot.id.anchor).await?;
                 self.add_to_chain(snapshot, end);
             }
@@ -285,6 +297,8 @@ impl Survey<'_> {
         let newest = self.timeline.heads.values().rfind(|head| is_own(head)).cloned();
         self.timeline.own_last =
             newest.as_ref().filter(|_| is_stray).map_or(last, |head| head.sequence);
+        self.timeline.auth_version =
+            auth_version.max(newest.as_ref().and_then(|head| head.header.auth_version));
         self.timeline.newest_header = newest.map(|head| head.header);
         Ok(())
     }

@@ -62,6 +62,30 @@ pub enum Error {
     /// The revision on which an undo plan is based is gone.
     #[error("revision {0}, on which the plan is based, is compacted: make a new plan")]
     PlanCompacted(i64),
+    /// The users and roles of this timeline have changed, and no usable object has the change.
+    #[error(
+        "users or roles of timeline {0} have changed, and the backup has no usable copy of the \
+         change. --old-users restores older ones, with any access that was revoked since: keep \
+         clients out until you have repeated the change"
+    )]
+    NewestUsersLost(u32),
+    /// The follower was stopped or behind, so that the time does not identify a revision.
+    #[error(
+        "{time} is ambiguous, because `follow` was stopped or behind then. On timeline {timeline}, \
+         revision {first} is the last that is known to be earlier, and those up to {last} may be \
+         earlier too. Compare them with `nornbackup diff --from {first} --to {last}`, and select a \
+         revision"
+    )]
+    TimeInOutage {
+        /// The request.
+        time: Timestamp,
+        /// The timeline that has the time.
+        timeline: u32,
+        /// The last revision that had reached the follower by then.
+        first: i64,
+        /// The last revision of the backup that may have been committed by then.
+        last: i64,
+    },
     /// The follower's clock jumped, so that the time does not identify a revision.
     #[error(transparent)]
     AmbiguousTime(AmbiguousTime),

@@ -2,17 +2,16 @@
 //! are held in temporary files.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::pin::pin;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
 use norn_mvcc::{KeyIndex, KeyValue, Revision};
 
 use crate::archive::Archive;
+use crate::auth;
 use crate::catalog::Catalog;
 use crate::error::{Error, ObjectError};
-use crate::format::{Changes, Defect, Lease, Segment};
+use crate::format::{AuthState, Changes, Defect, Lease, Segment};
 use crate::log::LogReader;
 use crate::plan::{Cursor, PLANS_MAX, Plan};
 use crate::point::{Point, Selection, Timestamp};
@@ -33,6 +32,8 @@ pub struct History {
     pub(crate) host: Rc<dyn Host>,
     pub(crate) snapshot: Spool,
     pub(crate) snapshot_point: Point,
+    /// The users and roles. `None`: only the keys were loaded.
+    pub(crate) auth: Option<AuthState>,
     changes: Spool,
     /// The first revision and the length of each segment's part of `changes`.
     segments: Vec<(i64, usize)>,
@@ -44,7 +45,6 @@ pub struct History {
     timeline: u32,
     cluster_id: u64,
     point: Point,
-    uncertain_since: Option<Timestamp>,
     precedes_clock_jump: bool,
     follows_clock_jump: bool,
     unproven_predecessor: Option<u32>,
@@ -56,11 +56,38 @@ impl History {
     /// # Errors
     /// The target is ambiguous or cannot be restored, or the store or a temporary file failed.
     pub async fn load(archive: &Archive, selection: Selection) -> Result<History, Error> {
+        History::load_with(archive, selection, true).await
+    }
+
+    /// Like [`History::load`], but without the users and roles, which only a restore needs.
+    ///
+    /// # Errors
+    /// As for [`History::load`].
+    pub async fn load_keys(archive: &Archive, selection: Selection) -> Result<History, Error> {
+        History::load_with(archive, selection, false).await
+    }
+
+    async fn load_with(
+        archive: &Archive,
+        selection: Selection,
+        needs_auth: bool,
+    ) -> Result<History, Error> {
         let mut unusable = Vec::new();
         loop {
             let catalog = Catalog::load_without(archive, &unusable).await?;
             let download = async {
-                History::download(archive, &catalog.plan(archive, selection).await?).await
+                let plan = catalog.plan(archive, selection).await?;
+                let mut history = History::download(archive, &plan).await?;
+
+                if needs_auth {
+                    let of_snapshot = Database::open(&history.snapshot)?.auth_state()?;
+                    history.auth = Some(if selection.has_old_users {
+                        auth::at_target(archive, &plan, selection.target, of_snapshot).await?
+                    } else {
+                        auth::newest(archive, &catalog, &plan, of_snapshot).await?
+                    });
+                }
+                Ok(history)
             };
             match download.await {
                 Ok(mut history) => {
@@ -110,12 +137,6 @@ impl History {
         self.point
     }
 
-    /// If the target is a time at which the follower was stopped or behind: the time since when.
-    /// Later revisions are left out, although some may have been committed before the target.
-    pub fn uncertain_since(&self) -> Option<Timestamp> {
-        self.uncertain_since
-    }
-
     /// Whether the target is a time after which the follower's clock jumped. That clock may have
     /// been wrong at the target.
     pub fn precedes_clock_jump(&self) -> bool {
@@ -137,12 +158,7 @@ impl History {
     pub(crate) async fn download(archive: &Archive, plan: &Plan<'_>) -> Result<History, Error> {
         let host = &*archive.host;
         let manifest = &plan.snapshot.manifest;
-        let mut snapshot = Spool::new(host)?;
-        let mut chunks = pin!(archive.read_chunks(plan.snapshot));
-        while let Some(chunk) = chunks.next().await {
-            snapshot.append(&chunk?)?;
-            host.progress("reading the snapshot", snapshot.len(), manifest.bytes);
-        }
+        let snapshot = archive.download(plan.snapshot).await?;
         if Database::open(&snapshot)?.revision()? != manifest.revision {
             let defect = Defect::Corrupt("its chunks have another revision");
             return Err(ObjectError::new(plan.snapshot.name(), defect).into());
@@ -152,6 +168,7 @@ impl History {
             host: Rc::clone(&archive.host),
             snapshot,
             snapshot_point: plan.snapshot.point(),
+            auth: None,
             changes: Spool::new(host)?,
             segments: Vec::new(),
             leases: BTreeMap::new(),
@@ -160,7 +177,6 @@ impl History {
             timeline: plan.snapshot.timeline,
             cluster_id: manifest.cluster_id,
             point: plan.snapshot.point(),
-            uncertain_since: plan.timing.and_then(|timing| timing.uncertain_since),
             precedes_clock_jump: plan.timing.is_some_and(|timing| timing.precedes_jump),
             follows_clock_jump: plan.timing.is_some_and(|timing| timing.follows_jump),
             unproven_predecessor: None,

@@ -16,6 +16,7 @@
 //!
 //! Invariants
 //! - A segment holds whole revisions, so a restore never has half a transaction.
+//! - A revision is saved only with or after the users and roles under which it was written.
 //! - The next segment has only one possible name. Of two writers, one fails to create it.
 //! - A snapshot's manifest is written last, and deleted first.
 //! - Retention deletes a snapshot only after it has read a newer one of its timeline completely.
@@ -25,6 +26,7 @@
 #![warn(missing_docs)]
 
 mod archive;
+mod auth;
 mod catalog;
 mod diff;
 mod error;

@@ -70,7 +70,7 @@ impl Catalog {
         archive: &Archive,
         selection: Selection,
     ) -> Result<Plan<'_>, Error> {
-        let Selection { target, mut timeline } = selection;
+        let Selection { target, mut timeline, .. } = selection;
         if let Some(unknown) = timeline.filter(|timeline| !self.timelines.contains_key(timeline)) {
             return Err(Error::UnknownTimeline(unknown, self.ranges()));
         }
@@ -121,7 +121,7 @@ impl Catalog {
             _ => chain.range.last.revision,
         };
 
-        // Users and roles change without a revision, so a snapshot of this one may be too late.
+        // Leases and users change without a revision, so a snapshot of this one may be too late.
         let is_late = |snapshot: &Snapshot| match target {
             Target::Time(time) if snapshot.manifest.revision == revision => {
                 snapshot.manifest.time_ms > time.0
@@ -172,6 +172,10 @@ impl Catalog {
         if let Some(clear) = &mut clear {
             clear.precedes_jump |= self.has_jump_after(clear.timeline);
             clear.follows_jump |= self.has_jump_before(clear.timeline);
+        }
+        if let Some(Candidate { timeline, revision, last_possible: Some(last), .. }) = clear {
+            self.require_one(chosen, [timeline].into_iter())?;
+            return Err(Error::TimeInOutage { time, timeline, first: revision, last });
         }
         if clear.is_some() || found.is_empty() {
             return Ok(clear);

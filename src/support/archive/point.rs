@@ -73,12 +73,14 @@ pub struct Selection {
     pub target: Target,
     /// `None`: the only timeline that fits the target.
     pub timeline: Option<u32>,
+    /// Whether users and roles go back to the target too. Otherwise they are the newest ones.
+    pub has_old_users: bool,
 }
 
 impl Selection {
     /// Selects `target` on `timeline`.
     pub fn new(target: Target, timeline: Option<u32>) -> Selection {
-        Selection { target, timeline }
+        Selection { target, timeline, has_old_users: false }
     }
 }
 

@@ -15,7 +15,9 @@ use crate::error::Error;
 use crate::history::{History, decode_record};
 use crate::point::Point;
 use crate::ports::RandomAccessFile;
-use crate::snapshot_file::{CHECKSUM_BYTES, COMPACTION_KEYS, Database, KEY_BUCKET, META_BUCKET};
+use crate::snapshot_file::{
+    AUTH_BUCKETS, CHECKSUM_BYTES, COMPACTION_KEYS, Database, KEY_BUCKET, META_BUCKET,
+};
 
 const LEASE_BUCKET: &[u8] = b"lease";
 const ALARM_BUCKET: &[u8] = b"alarm";
@@ -41,9 +43,9 @@ pub struct RestoreSummary {
     pub unknown_ttls: usize,
     /// The `--bump-revision` that lifts the new cluster above every revision of the old one.
     pub revision_bump: i64,
-    /// The snapshot that the users, the roles and the leases without keys are from.
+    /// The snapshot that the leases without keys are from.
     pub snapshot: Point,
-    /// Whether authentication was enabled in that snapshot.
+    /// Whether authentication is enabled.
     pub is_auth_enabled: bool,
     /// The number of alarms in that snapshot. They are left out.
     pub dropped_alarms: usize,
@@ -55,11 +57,15 @@ impl History {
     ///
     /// # Errors
     /// `compact_revision` is out of range, or a file failed.
+    ///
+    /// # Panics
+    /// The history comes from [`History::load_keys`].
     pub fn write_snapshot(
         &self,
         output: &dyn RandomAccessFile,
         compact_revision: Option<i64>,
     ) -> Result<RestoreSummary, Error> {
+        let auth = self.auth.as_ref().expect("a restore loads the users and roles");
         let database = Database::open(&self.snapshot)?;
         let oldest = database.compacted()?;
         let newest = self.point().revision;
@@ -101,8 +107,16 @@ impl History {
         })?;
         writer.bucket(ALARM_BUCKET)?;
 
+        for bucket in AUTH_BUCKETS {
+            writer.bucket(bucket)?;
+            for row in auth.rows.iter().filter(|row| row.bucket == bucket) {
+                writer.put(&row.key, &row.value)?;
+            }
+        }
+
+        let written = [KEY_BUCKET, LEASE_BUCKET, META_BUCKET, ALARM_BUCKET];
         for (name, _) in database.reader.buckets()? {
-            if ![KEY_BUCKET, LEASE_BUCKET, META_BUCKET, ALARM_BUCKET].contains(&&name[..]) {
+            if !written.iter().chain(&AUTH_BUCKETS).any(|bucket| name == *bucket) {
                 copy_bucket(&database, &mut writer, &name, BTreeMap::new())?;
             }
         }
@@ -118,7 +132,7 @@ impl History {
             unknown_ttls,
             revision_bump,
             snapshot: self.snapshot_point,
-            is_auth_enabled: database.auth_status()?.0,
+            is_auth_enabled: auth.version.is_enabled,
             dropped_alarms,
         })
     }

@@ -9,11 +9,13 @@ use norn_mvcc::Revision;
 use norn_storage::bbolt::{BoltError, BoltReader, PageSource};
 
 use crate::error::Error;
+use crate::format::{AuthRow, AuthState, AuthVersion};
 use crate::ports::{Host, RandomAccessFile};
 
 pub(crate) const CHECKSUM_BYTES: u64 = 32;
 pub(crate) const KEY_BUCKET: &[u8] = b"key";
 pub(crate) const META_BUCKET: &[u8] = b"meta";
+pub(crate) const AUTH_BUCKETS: [&[u8]; 3] = [b"auth", b"authRoles", b"authUsers"];
 /// The keys in the bucket `meta` that hold the last accepted and the last finished compaction.
 pub(crate) const COMPACTION_KEYS: [&[u8]; 2] = [b"scheduledCompactRev", b"finishedCompactRev"];
 
@@ -164,10 +166,23 @@ impl Database<'_> {
         Ok(present.max(self.compacted()?))
     }
 
-    /// Whether authentication is enabled, and the revision of the users and roles.
-    pub(crate) fn auth_status(&self) -> Result<(bool, u64), Error> {
+    pub(crate) fn auth_version(&self) -> Result<AuthVersion, Error> {
         let is_enabled = self.value(b"auth", b"authEnabled")?[..] == [1];
         let revision = <[u8; 8]>::try_from(&self.value(b"auth", b"authRevision")?[..]);
-        Ok((is_enabled, revision.map_or(0, u64::from_be_bytes)))
+
+        Ok(AuthVersion { revision: revision.map_or(0, u64::from_be_bytes), is_enabled })
+    }
+
+    pub(crate) fn auth_state(&self) -> Result<AuthState, Error> {
+        let mut rows = Vec::new();
+        for bucket in AUTH_BUCKETS {
+            self.scan(bucket, &mut |key, value| {
+                let bucket = Bytes::from_static(bucket);
+                rows.push(AuthRow { bucket, key: key.clone(), value: value.clone() });
+                Ok(())
+            })?;
+        }
+
+        Ok(AuthState { version: self.auth_version()?, rows })
     }
 }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
 
+use crate::format::AuthVersion;
 use crate::ports::{Cluster, ClusterError, Host};
 use crate::revisions::{RevisionReader, StallTimeout};
 
@@ -65,6 +66,12 @@ impl Source<'_> {
     pub(crate) async fn revision_offset_max(&self) -> Result<i64, ClusterError> {
         let raft_index = self.cluster.status().await?.raft_index;
         Ok(self.read_at(0).await?.revision.saturating_sub_unsigned(raft_index))
+    }
+
+    /// The version of the users and roles. The request is linearizable: it is a Raft entry.
+    pub(crate) async fn auth_version(&self) -> Result<AuthVersion, ClusterError> {
+        let status = self.cluster.auth_status().await?;
+        Ok(AuthVersion { revision: status.auth_revision, is_enabled: status.enabled })
     }
 
     /// The peer URLs of all members, sorted.

@@ -17,8 +17,8 @@ use crate::point::Timestamp;
 const SETTLED_MS: u64 = 5 * 60_000;
 /// A log that ends this far in the reader's future was written with another clock.
 const FUTURE_MS_MAX: u64 = 60_000;
-/// A follower that keeps up knows each commit time to about a second. More uncertainty than this
-/// is reported.
+/// A follower that keeps up knows each commit time to about a second. A time with more uncertainty
+/// than this is refused.
 const UNCERTAINTY_MAX: Duration = Duration::from_millis(2_500);
 
 /// The credibility of a clock reading.
@@ -36,8 +36,9 @@ enum Trust {
 pub(crate) struct Candidate {
     pub timeline: u32,
     pub revision: i64,
-    /// The time since which the follower was stopped or behind.
-    pub uncertain_since: Option<Timestamp>,
+    /// If the follower was stopped or behind: the last revision of the log that may precede the
+    /// time.
+    pub last_possible: Option<i64>,
     /// Whether the clock jumped later, so that it may have been wrong all along.
     pub precedes_jump: bool,
     /// Whether the clock had jumped, so that it may have been wrong since. A correction need not
@@ -68,7 +69,7 @@ pub(crate) async fn candidates(
     let candidate = |revision: i64, trust| Candidate {
         timeline: chain.range.timeline,
         revision: revision.max(chain.range.first.revision),
-        uncertain_since: None,
+        last_possible: None,
         precedes_jump: false,
         follows_jump: false,
         trust,
@@ -100,19 +101,25 @@ pub(crate) async fn candidates(
 
         if (start_ms..=end_ms).contains(&time.0) {
             let first = period.first_segment.max(oldest.id.anchor + 1);
-            let (logged, uncertain_since) = search(&mut reader, first, &end, time).await?;
+            let (logged, last_possible) = search(&mut reader, first, &end, time).await?;
             // A snapshot may have had a revision before the watch delivered it.
             let earlier = manifests().filter(|manifest| {
                 (manifest.clock_period, manifest.time_ms) <= (period.number, time.0)
             });
             let revision = earlier.map(|manifest| manifest.revision).fold(logged, i64::max);
+            // A later snapshot with the same revision shows that the cluster was idle.
+            let was_idle = manifests().any(|manifest| {
+                (manifest.clock_period, manifest.time_ms) >= (period.number, time.0)
+                    && manifest.revision == revision
+            });
+            let last_possible = last_possible.filter(|_| !was_idle).map(|last| last.max(revision));
 
             let trust = trust(&end.header, end_ms, precedes_jump, time);
             // A clock that has outlasted the retention period is taken for right.
             let follows_jump =
                 period.number > 0 && timeline.log.holder(period.first_segment.max(1)).is_some();
             let plain = candidate(revision, trust);
-            found.push(Candidate { uncertain_since, precedes_jump, follows_jump, ..plain });
+            found.push(Candidate { last_possible, precedes_jump, follows_jump, ..plain });
         } else if next_start.is_some_and(|next| (end_ms..next).contains(&time.0)) {
             found.push(candidate(end.header.last_revision, Trust::Transient));
         }
@@ -166,14 +173,14 @@ fn trust(last: &Header, mut end_ms: u64, precedes_jump: bool, time: Timestamp) -
     }
 }
 
-/// The last revision that had arrived by `time` in the segments from `first` to `end`, and the time
-/// since which that is uncertain.
+/// The last revision that had arrived by `time` in the segments from `first` to `end`. If the
+/// follower was stopped or behind, also the last revision that may have been committed by then.
 async fn search(
     reader: &mut LogReader<'_>,
     mut first: u64,
     end: &Head,
     time: Timestamp,
-) -> Result<(i64, Option<Timestamp>), Error> {
+) -> Result<(i64, Option<i64>), Error> {
     // The next revision was committed after `confirmed_ms`, and received at `arrived`.
     let mut revision = end.header.last_revision;
     let mut confirmed_ms = end.header.confirmed_ms;
@@ -201,16 +208,32 @@ async fn search(
         }
     }
 
-    let period = end.header.clock;
-    let known = Timestamp(confirmed_ms.max(period.start_ms));
-    let was_behind = known < time && arrived.since(known) > UNCERTAINTY_MAX;
-    let was_stopped = (period.paused_ms + 1..period.resumed_ms).contains(&time.0);
-    let uncertain_since = if was_behind {
-        Some(known)
-    } else if was_stopped {
-        Some(Timestamp(period.paused_ms))
-    } else {
-        None
-    };
-    Ok((revision, uncertain_since))
+    let known = Timestamp(confirmed_ms.max(end.header.clock.start_ms));
+    if known >= time || arrived.since(known) <= UNCERTAINTY_MAX {
+        return Ok((revision, None));
+    }
+
+    let confirmed = first_confirmed(reader, later, end, time).await?;
+    let is_certain = confirmed == Some(revision);
+    Ok((revision, (!is_certain).then(|| confirmed.unwrap_or(end.header.last_revision))))
+}
+
+/// The first revision that the cluster is known not to have exceeded by `time`, in the segments
+/// from `first` to `end`. `None`: the log ends before the follower has caught up.
+async fn first_confirmed(
+    reader: &mut LogReader<'_>,
+    first: u64,
+    end: &Head,
+    time: Timestamp,
+) -> Result<Option<i64>, Error> {
+    for sequence in first..=end.sequence {
+        let (segment, _) = read_before(reader, sequence, end).await?;
+        if segment.header.confirmed_ms < time.0 {
+            continue;
+        }
+
+        let possible = segment.marks.iter().take_while(|mark| mark.after_ms < time.0);
+        return Ok(Some(possible.last().map_or(segment.first_revision - 1, |mark| mark.revision)));
+    }
+    Ok(None)
 }

@@ -141,7 +141,8 @@ impl Backup {
     pub(crate) fn follow(&self, flags: &str) -> Follower {
         let port = Port::reserve().unwrap();
         let (file, log) = tempfile::NamedTempFile::new_in(self.dir.path()).unwrap().keep().unwrap();
-        let line = format!("follow --interval=50ms --listen-metrics={} {flags}", port.address());
+        let interval = if flags.contains("--interval") { "" } else { " --interval=50ms" };
+        let line = format!("follow{interval} --listen-metrics={} {flags}", port.address());
         let mut command = self.command(line.trim_end());
         command.stdin(Stdio::null()).stdout(File::try_clone(&file).unwrap()).stderr(file);
         let follower = Follower { child: command.spawn().unwrap(), port, log };

@@ -1,9 +1,14 @@
 //! The changes that are not in the store yet, cut into segments between revisions.
+//!
+//! A segment is *unchecked* until the users and roles have been compared after its last revision.
+//! Only then may it be written.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::clock::{Reading, STEP_MS_MAX};
-use crate::format::{ClockPeriod, Header, Lease, Mark, RecordedHash, Segment};
+use crate::format::{
+    AuthState, AuthVersion, ClockPeriod, Header, Lease, Mark, RecordedHash, Segment,
+};
 use crate::point::Timestamp;
 use crate::revisions::{Attachment, LOOKUPS_MAX, Transaction};
 
@@ -22,7 +27,11 @@ const KNOWN_LEASES_MAX: usize = 200_000;
 pub(super) struct Buffer {
     /// The state of the log after the last buffered revision.
     header: Header,
-    full: VecDeque<Segment>,
+    /// The segments that may be written, and those after them.
+    checked: VecDeque<Segment>,
+    unchecked: VecDeque<Segment>,
+    /// The period of the clock in which the checked segments end.
+    checked_period: u64,
     /// The parts of the open segment.
     first_revision: i64,
     changes: Vec<u8>,
@@ -35,7 +44,7 @@ pub(super) struct Buffer {
     /// Revisions that the cluster had at some time, and that the watch has yet to deliver.
     confirmations: VecDeque<(i64, Timestamp)>,
     segment_bytes: usize,
-    /// The size of the segments that are full or being written.
+    /// The size of the segments that are cut, or being written.
     cut_bytes: usize,
     /// The number of this process's clock jumps that have begun a period.
     jumps: u64,
@@ -58,8 +67,10 @@ impl Buffer {
         Buffer {
             first_revision: header.last_revision + 1,
             cut_confirmed_ms: header.confirmed_ms,
+            checked_period: header.clock.number,
             header,
-            full: VecDeque::new(),
+            checked: VecDeque::new(),
+            unchecked: VecDeque::new(),
             changes: Vec::new(),
             marks: Vec::new(),
             leases: Vec::new(),
@@ -121,11 +132,70 @@ impl Buffer {
     }
 
     pub(crate) fn has_full_segment(&self) -> bool {
-        !self.full.is_empty()
+        let is_full = |next: &Segment| size(&next.changes, &next.marks) >= self.segment_bytes;
+        self.checked.len() > 1 || self.checked.front().is_some_and(is_full)
     }
 
     pub(crate) fn has_segment(&self) -> bool {
-        self.has_full_segment() || self.is_header_new || !self.marks.is_empty()
+        !self.checked.is_empty()
+    }
+
+    /// Whether anything waits for a check of the users and roles.
+    pub(crate) fn needs_check(&self) -> bool {
+        !self.unchecked.is_empty() || self.has_open_segment()
+    }
+
+    fn has_open_segment(&self) -> bool {
+        self.is_header_new || !self.marks.is_empty()
+    }
+
+    /// Returns the number of segments that a check which begins now covers.
+    pub(crate) fn begin_check(&mut self) -> usize {
+        if self.has_open_segment() {
+            self.cut();
+        }
+        self.unchecked.len()
+    }
+
+    /// Lets `count` segments be written. The first one gets the users and roles, if they have
+    /// `changed`.
+    pub(crate) fn finish_check(
+        &mut self,
+        count: usize,
+        version: AuthVersion,
+        mut changed: Option<AuthState>,
+    ) {
+        assert!(count > 0 || changed.is_none(), "a change needs a segment");
+
+        self.header.auth_version = Some(version);
+        for segment in &mut self.unchecked {
+            segment.header.auth_version = Some(version);
+        }
+
+        for _ in 0..count {
+            let segment = self.unchecked.pop_front().expect("the check covers existing segments");
+            self.add_checked(Segment { auth: changed.take(), ..segment });
+        }
+    }
+
+    /// Checks are more frequent than uploads, so their segments are joined.
+    fn add_checked(&mut self, next: Segment) {
+        self.checked_period = next.header.clock.number;
+
+        let can_join = |last: &&mut Segment| {
+            let bytes = size(&last.changes, &last.marks) + size(&next.changes, &next.marks);
+            bytes <= self.segment_bytes
+                && last.header.clock.number == next.header.clock.number
+                && next.auth.is_none()
+        };
+        let Some(last) = self.checked.back_mut().filter(can_join) else {
+            return self.checked.push_back(next);
+        };
+
+        last.header = next.header;
+        last.changes = [&last.changes[..], &next.changes[..]].concat().into();
+        last.marks.extend(next.marks);
+        last.leases.extend(next.leases);
     }
 
     /// Adds the next revision, which arrived at `now`.
@@ -246,18 +316,30 @@ impl Buffer {
         }
     }
 
-    /// Prepares the last segment of a session. Without it, an idle period before a disaster would
-    /// look like an outage of the backup.
+    /// Ends a session. Unchecked changes are dropped, and the next session fetches them again.
     pub(crate) fn close(&mut self) {
+        // Without a last segment, an idle period before a disaster would look like an outage of the
+        // backup.
         self.is_header_new |= self.header.confirmed_ms - self.cut_confirmed_ms > IDLE_MS_MIN;
+        self.begin_check();
+
+        let mut unchecked = std::mem::take(&mut self.unchecked).into_iter().peekable();
+        while let Some(segment) = unchecked.next_if(|segment| segment.marks.is_empty()) {
+            self.add_checked(segment);
+        }
+        for dropped in unchecked {
+            self.release(&dropped);
+        }
+
+        // The next session must record a jump of the clock that only a dropped segment had.
+        if self.checked_period != self.header.clock.number {
+            self.jumps = self.jumps.saturating_sub(1);
+        }
     }
 
-    /// Removes the oldest segment. Its size counts until [`Buffer::release`].
+    /// Removes the oldest checked segment. Its size counts until [`Buffer::release`].
     pub(crate) fn take(&mut self) -> Option<Segment> {
-        if !self.has_full_segment() && self.has_segment() {
-            self.cut();
-        }
-        self.full.pop_front()
+        self.checked.pop_front()
     }
 
     pub(crate) fn release(&mut self, segment: &Segment) {
@@ -269,12 +351,13 @@ impl Buffer {
         self.changes.shrink_to_fit();
         self.header.leases_revision =
             self.lookups.front().map_or(self.header.last_revision, |(revision, _)| revision - 1);
-        self.full.push_back(Segment {
+        self.unchecked.push_back(Segment {
             header: self.header.clone(),
             first_revision: self.first_revision,
             changes: std::mem::take(&mut self.changes).into(),
             marks: std::mem::take(&mut self.marks),
             leases: std::mem::take(&mut self.leases),
+            auth: None,
         });
 
         self.first_revision = self.header.last_revision + 1;

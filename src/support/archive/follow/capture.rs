@@ -80,8 +80,19 @@ pub(super) async fn watch(
 /// buffer's history. The session goes on meanwhile, or a slow link would never complete a snapshot.
 async fn reopen(cx: &Context, session: &Shared<Session>) -> Result<RevisionReader, ClusterError> {
     cx.host().log(Level::Warning, "the buffer is full: the watch is closed until it drains", &[]);
+    session.update(|session| session.is_watch_paused = true);
     session.wait(|session| session.buffer.bytes() <= cx.options.buffer_bytes / 2).await;
 
+    let reader = watch_again(cx, session).await?;
+    session.update(|session| session.is_watch_paused = false);
+    Ok(reader)
+}
+
+/// Opens a watch at the end of the buffer, if the cluster still has the buffer's history.
+pub(super) async fn watch_again(
+    cx: &Context,
+    session: &Shared<Session>,
+) -> Result<RevisionReader, ClusterError> {
     let log = session.read().buffer.header().clone();
     // The buffer has the lookups of its leases. Without a steady time, the header would pass for
     // one of release 0.1.0.

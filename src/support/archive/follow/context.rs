@@ -70,7 +70,7 @@ pub(super) struct Schedule {
     /// The snapshot from which the end of the log can be restored.
     pub snapshot: Option<Snapshot>,
     pub hash_due: Duration,
-    pub auth_due: Duration,
+    pub metadata_due: Duration,
     pub followed: Option<Followed>,
     /// The random ID of the timeline that the cluster was last found to continue. The number of
     /// `followed` may belong to another cluster: after a lost race, or after a deletion.
@@ -88,6 +88,12 @@ pub(super) struct Session {
     pub durable: Option<Head>,
     /// The number of items that the watch has delivered.
     pub deliveries: u64,
+    /// Whether the watch is closed until the buffer has drained.
+    pub is_watch_paused: bool,
+    /// Whether a new run has yet to learn the version of the users and roles.
+    pub needs_first_auth_version: bool,
+    /// Whether the users and roles were saved, or unchanged, at the last check.
+    pub is_auth_current: bool,
     /// Whether the watch has ended, so that the writer only drains the buffer.
     pub is_closed: bool,
 }
@@ -227,7 +233,10 @@ impl Context {
 
         let Some(Head { timeline, header: saved, .. }) = &session.durable else { return };
         let buffered = session.buffer.header();
-        let header = if buffered.last_revision == saved.last_revision { buffered } else { saved };
+        let is_all_saved = session.is_auth_current
+            && buffered.last_revision == saved.last_revision
+            && saved.auth_version.is_none_or(|saved| Some(saved) == buffered.auth_version);
+        let header = if is_all_saved { buffered } else { saved };
         status.timeline = *timeline;
         status.revision = header.last_revision;
         // After a jump of the clock, nothing is confirmed until the next read.

@@ -25,7 +25,8 @@ const SMALL_BACKUP_BYTES: u64 = 8 << 20;
 const SMALL_BACKUP_SEGMENTS: u64 = 1024;
 
 pub(super) async fn load(cx: &Context, timeline: u32, revision: i64) -> Result<History, Error> {
-    History::load(&cx.archive, Selection::new(Target::Revision(revision), Some(timeline))).await
+    History::load_keys(&cx.archive, Selection::new(Target::Revision(revision), Some(timeline)))
+        .await
 }
 
 /// Compares all keys that the cluster has at `revision` with a history. 0: the current one.

@@ -4,8 +4,8 @@
 //! (`resume`), and then runs these concurrently:
 //!
 //! ```text
-//!   capture ──> buffer ──> writer ──> segments
-//!   snapshots ──────────────────────> chunks, then a manifest
+//!   capture ──> buffer ──> auth ──> writer ──> segments
+//!   snapshots ───────────────────────────────> chunks, then a manifest
 //! ```
 //!
 //! When the watch ends, the writer drains the buffer, and the next session begins. When another
@@ -13,6 +13,7 @@
 //! `housekeeping` deletes and merges, `monitor` checks that the store can restore, and `endpoints`
 //! that they all serve one cluster.
 
+mod auth;
 mod buffer;
 mod capture;
 mod clock;
@@ -191,13 +192,22 @@ impl Follower {
         buffer.confirm(position.revision, position.now);
 
         let durable = (!is_new_run).then(|| end.head.clone());
-        let session = &Shared::new(Session { buffer, durable, deliveries: 0, is_closed: false });
+        let session = &Shared::new(Session {
+            buffer,
+            durable,
+            deliveries: 0,
+            is_watch_paused: false,
+            needs_first_auth_version: is_new_run,
+            is_auth_current: true,
+            is_closed: false,
+        });
 
         // Run until a task ends the session, or until the writer is displaced.
         let tasks = select_all([
             self.stopped().map(|()| None).boxed_local(),
             capture::watch(cx, session, reader).map(Some).boxed_local(),
             capture::confirm(cx, session).map(Some).boxed_local(),
+            auth::run(cx, session).map(Some).boxed_local(),
             capture::look_up_leases(cx, session).map(|never| match never {}).boxed_local(),
             snapshots::run(cx, session).map(|never| match never {}).boxed_local(),
         ]);
@@ -215,6 +225,14 @@ impl Follower {
                 cx.host().log(Level::Warning, "a revision cannot be saved", &[("reason", reason)]);
             }
             None => {}
+        }
+
+        // After a failure, another cluster may respond, and could not vouch for the last changes.
+        if !matches!(interruption, Some(Interruption::Failed(_)))
+            && session.read().buffer.needs_check()
+            && let Err(error) = auth::check(cx, session).await
+        {
+            cx.report("cannot check the users and roles for the last changes", &error.into());
         }
 
         // Let the writer drain the buffer.

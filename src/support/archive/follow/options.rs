@@ -16,8 +16,8 @@ pub struct FollowOptions {
     pub snapshot_interval: Duration,
     /// The time between two recorded hashes. Each makes a member read all its data.
     pub hash_interval: Duration,
-    /// The time between two checks for changed users, roles and members. Each writes a Raft entry.
-    pub auth_interval: Duration,
+    /// The time within which a change of members, users or roles causes a snapshot.
+    pub metadata_interval: Duration,
     /// How far back a restore must be possible.
     pub retention: Duration,
     /// The size from which a segment is full. A revision is never split, and may exceed it.
@@ -45,7 +45,7 @@ impl Default for FollowOptions {
             interval: Duration::from_secs(1),
             snapshot_interval: 24 * HOUR,
             hash_interval: HOUR,
-            auth_interval: Duration::from_secs(300),
+            metadata_interval: Duration::from_secs(300),
             retention: 7 * 24 * HOUR,
             segment_bytes: 8 << 20,
             buffer_bytes: 64 << 20,

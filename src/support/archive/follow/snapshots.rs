@@ -101,18 +101,14 @@ async fn reason_for_snapshot(cx: &Context, head: &Head) -> Option<&'static str> 
         return Some("the changes outweigh the last snapshot");
     }
 
-    if host.monotonic() < cx.schedule.borrow().auth_due {
+    if host.monotonic() < cx.schedule.borrow().metadata_due {
         return None;
     }
-    match cx.cluster.auth_status().await {
-        // Only a snapshot has the passwords. The check stays due until one has succeeded.
-        Ok(auth)
-            if (auth.enabled, auth.auth_revision) != (last.auth_enabled, last.auth_revision) =>
-        {
-            return Some("users or roles have changed");
-        }
-        Ok(_) => {}
-        Err(error) => cx.report("cannot check for changed users and roles", &error.into()),
+
+    // With a second copy of the users and roles, earlier points stay restorable if their segment is
+    // lost. The check stays due until a snapshot has succeeded.
+    if head.header.auth_version > Some(last.auth_version()) {
+        return Some("users or roles have changed");
     }
 
     // A recovery takes the place of the old cluster only at a peer URL that its copy knows.
@@ -121,7 +117,8 @@ async fn reason_for_snapshot(cx: &Context, head: &Head) -> Option<&'static str> 
         return Some("the members have changed");
     }
 
-    cx.schedule.borrow_mut().auth_due = host.monotonic().saturating_add(options.auth_interval);
+    cx.schedule.borrow_mut().metadata_due =
+        host.monotonic().saturating_add(options.metadata_interval);
     None
 }
 
@@ -184,8 +181,8 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
     // The stream names no revision, and the member may have been behind or ahead.
     let database = Database::open(&spool)?;
     let revision = database.revision()?;
-    let (auth_enabled, auth_revision) = database.auth_status()?;
-    if revision < anchor.header.last_revision {
+    let auth_version = database.auth_version()?;
+    if revision < anchor.header.last_revision || Some(auth_version) < anchor.header.auth_version {
         cx.cluster.switch_member();
         return Err(Error::Snapshot(format!("its revision {revision} is behind the log")));
     }
@@ -207,8 +204,8 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
         log_bytes: anchor.header.log_bytes,
         bytes: spool.len(),
         chunk_digests: chunk_digests.concat().into(),
-        auth_enabled,
-        auth_revision,
+        auth_enabled: auth_version.is_enabled,
+        auth_revision: auth_version.revision,
         peer_urls,
     };
 
@@ -230,7 +227,8 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
     cx.request_check();
 
     cx.status.borrow_mut().snapshots += 1;
-    cx.schedule.borrow_mut().auth_due = host.monotonic().saturating_add(cx.options.auth_interval);
+    cx.schedule.borrow_mut().metadata_due =
+        host.monotonic().saturating_add(cx.options.metadata_interval);
     let revision_text = revision.to_string();
     let size = norn_go::format_size(spool.len());
     host.log(Level::Info, "saved a snapshot", &[("revision", &revision_text), ("size", &size)]);
@@ -251,14 +249,17 @@ async fn wait_for_log(session: &Shared<Session>, deliveries: u64, revision: i64)
 
 /// An instant at which a snapshot's revision had been committed.
 #[derive(Default)]
-struct Times {
+pub(super) struct Times {
     wall: Timestamp,
     period: u64,
     steady_ms: u64,
 }
 
 /// Downloads to a file, so that a slow store does not keep the member's snapshot open.
-async fn download(cx: &Context, session: &Shared<Session>) -> Result<(Spool, Times), Error> {
+pub(super) async fn download(
+    cx: &Context,
+    session: &Shared<Session>,
+) -> Result<(Spool, Times), Error> {
     let mut spool = Spool::new(cx.host())?;
     let mut checksum = ChecksumVerifier::new();
     let mut stream = cx.cluster.snapshot().await?;

@@ -49,6 +49,11 @@ pub(super) async fn write(
         let is_same_period = header.clock.number == head.header.clock.number;
         header.clock.first_segment =
             if is_same_period { head.header.clock.first_segment } else { sequence };
+        header.auth_segment = match segment.auth {
+            Some(_) => sequence,
+            None if header.auth_version == head.header.auth_version => head.header.auth_segment,
+            None => 0,
+        };
 
         let name = Name::Segment(head.timeline, sequence);
         let object = cx.archive.seal(name, &segment.encode_to_vec());

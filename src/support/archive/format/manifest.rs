@@ -4,6 +4,7 @@ use bytes::Bytes;
 use norn_mvcc::Revision;
 use prost::Message;
 
+use super::auth::AuthVersion;
 use super::defect::Defect;
 use super::envelope::Digest;
 use super::segment::RecordedHash;
@@ -72,6 +73,10 @@ impl Manifest {
     /// The snapshot's time on the steady clock, which begins where the wall clock was.
     pub(crate) fn steady_time(&self) -> u64 {
         if self.steady_ms == 0 { self.time_ms } else { self.steady_ms }
+    }
+
+    pub(crate) fn auth_version(&self) -> AuthVersion {
+        AuthVersion { revision: self.auth_revision, is_enabled: self.auth_enabled }
     }
 
     /// The index and checksum of each chunk.

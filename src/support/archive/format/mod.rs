@@ -1,6 +1,7 @@
 //! Format 1 of an archive: the names of its objects, and their bytes.
 //! `docs/reference/file-formats.md` specifies it. Every parser here accepts arbitrary input.
 
+mod auth;
 mod defect;
 mod envelope;
 mod key;
@@ -9,6 +10,7 @@ mod name;
 mod pack;
 mod segment;
 
+pub(crate) use auth::{AuthRow, AuthState, AuthVersion};
 pub use defect::Defect;
 pub(crate) use envelope::digest_of;
 pub use envelope::{Digest, NONCE_BYTES, OBJECT_BYTES_MAX, open, seal};

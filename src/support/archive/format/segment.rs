@@ -5,6 +5,7 @@ use norn_mvcc::{KeyValue, Revision};
 use prost::Message;
 use prost::encoding::{decode_varint, encode_varint};
 
+use super::auth::{AuthState, AuthVersion};
 use super::defect::Defect;
 use super::name::SEQUENCE_MAX;
 
@@ -30,6 +31,9 @@ pub struct Segment {
     /// Leases that changes in this segment or an earlier one refer to.
     #[prost(message, repeated, tag = "5")]
     pub(crate) leases: Vec<Lease>,
+    /// The users and roles, if they have changed. They were read after all changes in this segment.
+    #[prost(message, optional, tag = "6")]
+    pub(crate) auth: Option<AuthState>,
 }
 
 /// The state of the log after a segment. It is all that a follower needs to resume.
@@ -86,6 +90,13 @@ pub(crate) struct Header {
     /// The timelines that this one has replaced.
     #[prost(message, repeated, tag = "17")]
     pub predecessors: Vec<Predecessor>,
+    /// The version that the users and roles had after `last_revision`. `None`: it was not read yet,
+    /// or the segment was written by release 0.5.0 or earlier.
+    #[prost(message, optional, tag = "18")]
+    pub auth_version: Option<AuthVersion>,
+    /// The segment that has the users and roles of that version. 0: only snapshots have them.
+    #[prost(uint64, tag = "19")]
+    pub auth_segment: u64,
 }
 
 impl Header {

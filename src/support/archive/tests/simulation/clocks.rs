@@ -88,7 +88,7 @@ fn times_schedules_and_metrics_recover_with_the_clock() {
         for time in near.chain((start.0 + 10_000..end).step_by(60_000)).map(Timestamp) {
             let is_far = time.0 + 100_000 < wrong_from.0 || time.0 > right_from.0 + 100_000;
             match world.history(Target::Time(time), None) {
-                Ok(history) if history.uncertain_since().is_some() => assert!(!is_far, "{time}"),
+                Err(Error::TimeInOutage { .. }) => assert!(!is_far, "{time}"),
                 Ok(history) => world.assert_state_at(&history, time),
                 Err(error) => {
                     assert!(!is_far && matches!(error, Error::AmbiguousTime(_)), "{error}");

@@ -214,7 +214,9 @@ impl Cluster for SimCluster {
 
     fn auth_status(&self) -> ClusterFuture<'_, pb::AuthStatusResponse> {
         self.call(|database| {
+            database.raft_index += 1;
             Ok(pb::AuthStatusResponse {
+                enabled: database.is_auth_enabled,
                 auth_revision: database.auth_revision,
                 ..Default::default()
             })

@@ -85,6 +85,9 @@ pub(crate) struct Database {
     /// The TTLs of the live leases.
     pub leases: BTreeMap<i64, i64>,
     pub auth_revision: u64,
+    pub is_auth_enabled: bool,
+    /// The version of the users and roles under which each revision was written.
+    pub auth_versions: BTreeMap<i64, (u64, bool)>,
     pub added_members: u64,
     pub has_alarm: bool,
 }
@@ -142,11 +145,16 @@ impl Database {
 
     fn commit(&mut self, sim: &Sim, changes: impl IntoIterator<Item = norn_mvcc::Change>) {
         for change in changes {
+            self.auth_versions.insert(change.revision.main, self.auth_version());
             self.times.insert(change.revision.main, sim.now());
             self.all.0.insert(change.revision, (change.tombstone, change.record.clone()));
             self.kept.0.insert(change.revision, (change.tombstone, change.record));
         }
         self.raft_index += 1;
+    }
+
+    pub(crate) fn auth_version(&self) -> (u64, bool) {
+        (self.auth_revision, self.is_auth_enabled)
     }
 
     pub(crate) fn compact(&mut self, main: i64) {
@@ -198,7 +206,10 @@ impl Database {
             writer.put(b"scheduledCompactRev", &value[..len]).unwrap();
         }
         writer.bucket(b"auth").unwrap();
+        writer.put(b"authEnabled", &[u8::from(self.is_auth_enabled)]).unwrap();
         writer.put(b"authRevision", &self.auth_revision.to_be_bytes()).unwrap();
+        writer.bucket(b"authUsers").unwrap();
+        writer.put(format!("user-{}", self.auth_revision).as_bytes(), b"hash").unwrap();
         writer.bucket(b"alarm").unwrap();
         if self.has_alarm {
             writer.put(b"\x08\x01\x10\x01", b"").unwrap();

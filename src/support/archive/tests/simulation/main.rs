@@ -1,6 +1,7 @@
 //! The follower, retention and restores against a simulated cluster and object store. Every run is
 //! a function of its seed.
 
+mod auth;
 mod clocks;
 mod cluster;
 mod damage;

@@ -44,7 +44,6 @@ fn idle_cluster_causes_no_writes_and_one_listing_a_minute() {
     assert!(error.contains("the cluster was idle"), "{error}");
     world.cluster.fail(1_000_000);
     world.sim.run(1000);
-    assert_eq!(world.history(minute_ago, None).unwrap().uncertain_since(), None);
     assert_eq!(world.restore(minute_ago, None).unwrap().revision, world.revision());
 }
 
@@ -71,21 +70,38 @@ fn busy_cluster_causes_one_segment_a_second() {
 }
 
 #[test]
-fn restart_needs_no_new_snapshot_and_reports_unknown_times() {
+fn restart_needs_no_new_snapshot_and_refuses_unknown_times() {
     let (world, process) = followed(|_| {});
     world.sim.kill(process.task);
     let revision = world.revision();
     let stopped = world.sim.now();
     world.write_for(20_000);
+    let missed = world.revision();
     let restarted = world.follow();
     world.sim.run(5000);
     world.assert_caught_up(None);
     assert_eq!((restarted.follower.status().snapshots, world.ranges().len()), (0, 1));
     for after_ms in [1000, 15_000] {
-        let history = world.history(Target::Time(Timestamp(stopped.0 + after_ms)), None).unwrap();
-        assert_eq!(history.point().revision, revision);
-        assert!(history.uncertain_since().is_some_and(|since| since <= stopped));
+        let refusal = world.history(Target::Time(Timestamp(stopped.0 + after_ms)), None).err();
+        let Some(Error::TimeInOutage { first, last, .. }) = refusal else { panic!("{refusal:?}") };
+        assert_eq!((first, last), (revision, missed));
     }
+}
+
+#[test]
+fn time_in_an_outage_without_writes_is_restored() {
+    let (world, process) = followed(|_| {});
+    world.sim.kill(process.task);
+    let revision = world.revision();
+    world.sim.run(10_000);
+    let time = Target::Time(world.sim.now());
+    world.sim.run(10_000);
+
+    world.follow();
+    world.sim.run(3000);
+    world.write_for(3000);
+
+    assert_eq!(world.restore(time, None).unwrap().revision, revision);
 }
 
 #[test]
@@ -293,8 +309,9 @@ fn emptied_target_is_filled_again_and_verified() {
 }
 
 #[test]
-fn users_are_not_taken_from_a_snapshot_after_the_time() {
-    let (world, process) = followed(|world| world.options.auth_interval = Duration::from_secs(5));
+fn leases_are_not_taken_from_a_snapshot_after_the_time() {
+    let (world, process) =
+        followed(|world| world.options.metadata_interval = Duration::from_secs(5));
     world.sim.run(2000);
     let time = world.sim.now();
     world.sim.run(2000);
@@ -308,7 +325,8 @@ fn users_are_not_taken_from_a_snapshot_after_the_time() {
 
 #[test]
 fn change_of_the_members_causes_one_snapshot() {
-    let (world, process) = followed(|world| world.options.auth_interval = Duration::from_secs(5));
+    let (world, process) =
+        followed(|world| world.options.metadata_interval = Duration::from_secs(5));
     world.sim.run(2000);
     let snapshots = process.follower.status().snapshots;
 

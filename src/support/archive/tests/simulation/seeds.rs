@@ -51,7 +51,6 @@ fn disaster_loses_at_most_two_seconds_and_no_part_of_a_transaction() {
         assert!(cluster.times.get(&revision).is_none_or(|committed| *committed <= time));
         let next = cluster.times.get(&(revision + 1));
         assert!(next.is_none_or(|next| time.since(*next) < Duration::from_secs(2)));
-        assert_eq!(history.uncertain_since(), None);
     }
     println!("the worst loss was {worst_ms} ms");
 }
@@ -81,6 +80,7 @@ fn inject(world: &mut World, processes: &mut [Process]) {
             world.cluster.stale_snapshot.replace(Some(snapshot));
         }
         20 => world.cluster.database.borrow_mut().auth_revision += 1,
+        29 => world.cluster.database.borrow_mut().is_auth_enabled = true,
         21 => {
             let times = world.cluster.database.borrow().times.clone();
             let revision = times.keys().nth_back(sim.draw(0..40) as usize).copied().unwrap_or(1);
@@ -129,7 +129,7 @@ fn run_with_faults(seed: u64) -> World {
     let seconds = |range| Duration::from_secs(sim.draw(range));
     world.options.snapshot_interval = seconds(5..40);
     world.options.hash_interval = seconds(1..10);
-    world.options.auth_interval = seconds(1..10);
+    world.options.metadata_interval = seconds(1..10);
     world.options.retention = seconds(4..30);
     world.options.replay_bytes_min = sim.draw(5000..100_000);
     world.options.check_interval = seconds(2..6);
@@ -227,6 +227,7 @@ fn followers_survive_faults_and_every_restore_is_a_state_of_the_cluster() {
         "the watch has stalled",
         "is behind the log",
         "users or roles have changed",
+        "saving changed users and roles",
         "the changes outweigh",
         "the clock has jumped",
         "rejects or ignores conditional writes",

@@ -50,6 +50,7 @@ pub(crate) struct Restored {
     pub summary: RestoreSummary,
     pub records: Records,
     pub leases: BTreeMap<i64, i64>,
+    pub auth_version: (u64, bool),
 }
 
 /// Completes a future that never waits.
@@ -251,7 +252,17 @@ impl World {
     }
 
     pub(crate) fn history(&self, target: Target, timeline: Option<u32>) -> Result<History, Error> {
-        instantly(History::load(&self.archive(), Selection::new(target, timeline)))
+        let mut selection = Selection::new(target, timeline);
+        let result = instantly(History::load(&self.archive(), selection));
+
+        // A later timeline may have ended before a snapshot had its users.
+        match (&result, timeline) {
+            (Err(Error::NewestUsersLost(later)), Some(own)) if *later > own => {
+                selection.has_old_users = true;
+                instantly(History::load(&self.archive(), selection))
+            }
+            _ => result,
+        }
     }
 
     pub(crate) fn restore(&self, target: Target, timeline: Option<u32>) -> Result<Restored, Error> {
@@ -293,19 +304,14 @@ impl World {
             Ok(history) if history.precedes_clock_jump() || history.follows_clock_jump() => {
                 assert!(!is_clock_right);
             }
-            Ok(history) if history.uncertain_since().is_none() => {
-                self.assert_state_at(&history, time);
-            }
-            Ok(history) => {
-                let restored = Restored::from(&history);
-                let is_earlier = |cluster: &Database| {
-                    let committed = cluster.times.get(&restored.revision);
-                    restored.matches(cluster) && committed.is_none_or(|at| *at <= time)
+            Ok(history) => self.assert_state_at(&history, time),
+            Err(Error::TimeInOutage { first, last, .. }) => {
+                let is_between = |cluster: &Database| {
+                    let is_earlier = |revision| cluster.times.get(&revision).map(|at| *at < time);
+                    let is_last = last == range.last.revision || is_earlier(last + 1) != Some(true);
+                    is_last && cluster.times.get(&first).is_none_or(|at| *at <= time)
                 };
-                assert!(
-                    !is_clock_right || self.any_cluster(is_earlier),
-                    "{time} has later changes"
-                );
+                assert!(!is_clock_right || self.any_cluster(is_between), "{time}: {first}..{last}");
             }
             Err(error) => assert!(!is_clock_right, "{error}"),
         }
@@ -348,7 +354,13 @@ impl From<&History> for Restored {
         assert_eq!(rows(b"alarm").count(), 0);
         let mut compactions = rows(b"meta").map(|(_, value)| Revision::from_bytes(&value).unwrap());
         assert!(compactions.all(|(revision, _)| revision.main == summary.compacted));
+
+        let auth: Vec<Bytes> = rows(b"auth").map(|(_, value)| value).collect();
+        let auth_revision = u64::from_be_bytes(auth[1][..].try_into().unwrap());
+        assert!(rows(b"authUsers").map(|(name, _)| name).eq([format!("user-{auth_revision}")]));
+
         Restored {
+            auth_version: (auth_revision, auth[0][..] == [1]),
             revision: history.point().revision,
             summary,
             records: Records(records.collect()),
@@ -359,7 +371,8 @@ impl From<&History> for Restored {
 
 impl Restored {
     /// Whether this has exactly the records that `cluster` had at the revision, after the same
-    /// compaction, and the lease of every key. Equal records give an equal HashKV.
+    /// compaction, the lease of every key, and users that are no older than the revision. Equal
+    /// records give an equal HashKV.
     pub(crate) fn matches(&self, cluster: &Database) -> bool {
         if self.revision > cluster.store.current() {
             return false;
@@ -369,6 +382,9 @@ impl Restored {
         expected.store = expected.kept.store(self.revision, -1);
         expected.compact(compacted);
         let has_lease = |id: &i64| [Some(&ttl_of(*id)), Some(&60)].contains(&self.leases.get(id));
-        expected.kept == self.records && expected.leases.keys().all(has_lease)
+        let written_under = cluster.auth_versions.get(&self.revision);
+        written_under.is_none_or(|version| self.auth_version >= *version)
+            && expected.kept == self.records
+            && expected.leases.keys().all(has_lease)
     }
 }
