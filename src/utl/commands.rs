@@ -34,6 +34,10 @@ pub struct Context {
 /// Message and exit code for the user.
 pub fn run(context: &Context) -> CommandResult {
     let format = OutputFormat::parse(context.line.text("write-out"))?;
+    if matches!(context.line.path[..], ["defrag" | "export" | "migrate" | "options" | "version"]) {
+        context.line.limit_arguments(0)?;
+    }
+
     match context.line.path.as_slice() {
         ["snapshot", "status"] => snapshot_status(&context.line, format),
         ["snapshot", "restore"] => snapshot_restore(&context.line),
@@ -184,6 +188,7 @@ fn hashkv(line: &CommandLine, format: OutputFormat) -> CommandResult {
     let [path] = &line.args[..] else {
         return failed(format!("accepts 1 arg(s), received {}", line.args.len()));
     };
+    let revision = line.uint("rev")?.cast_signed();
     let source = open_source(line, Path::new(path))?;
     let database = Database::from_file(&source.path).map_err(command_error)?;
     // Only a warning: `etcdutl hashkv` writes to the file, so comparing the two tools would fail.
@@ -191,7 +196,7 @@ fn hashkv(line: &CommandLine, format: OutputFormat) -> CommandResult {
         log::line("warn", &reason.to_string(), &[]);
     }
 
-    let hash = hash_kv::hash_kv(&database, line.int("rev")).map_err(command_error)?;
+    let hash = hash_kv::hash_kv(&database, revision).map_err(command_error)?;
     print!("{}", output::format_hash_kv(format, &hash));
     Ok(())
 }

@@ -18,9 +18,12 @@ mod input;
 mod location;
 mod next_steps;
 mod plan;
+mod rehearsal;
 mod replacement;
 mod report;
 mod selection;
+mod users;
+mod users_choice;
 
 pub use candidate::{Candidate, DataLoss, choose};
 pub use command::run;

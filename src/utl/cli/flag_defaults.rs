@@ -90,13 +90,19 @@ pub static COMMANDS: &[CommandSpec] = &[
             flag("yes", Bool, "false", "skip the confirmation prompt"),
             flag("use", Text, "", "the copy to recover from (default: the recommended one)"),
             flag("to", Text, "", "go back to this time or revision of the continuous backup"),
+            flag(
+                "old-users",
+                Bool,
+                "false",
+                "go back with users and roles too, undoing revocations",
+            ),
             flag("timeline", Int, "0", "timeline of the continuous backup, if it has several"),
             flag("encryption-key-file", Text, "", "file with the key of the continuous backup"),
             flag(
                 "rehearsal",
                 Bool,
                 "false",
-                "create a separate cluster on other ports, which never stops the real one",
+                "create a separate, private cluster, which never stops the real one",
             ),
             flag(
                 "data-dir",

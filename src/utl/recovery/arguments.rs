@@ -1,5 +1,6 @@
 //! Finds and reads the copies: those that the arguments name, and earlier ones beside them.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 use norn_command::exit::{CommandResult, bad_args};
@@ -33,11 +34,7 @@ pub(super) struct Arguments {
 impl Arguments {
     /// Reads the copies, and reports those that are not usable.
     pub(super) fn open(line: &CommandLine) -> CommandResult<Arguments> {
-        let has_backup = line.args.iter().any(|argument| backup::is_backup(argument));
-        let needs_backup = |flag: &&str| line.is_set(flag) && !has_backup;
-        if let Some(flag) = ["to", "timeline"].into_iter().find(needs_backup) {
-            return bad_args(format!("--{flag} needs a continuous backup among the arguments"));
-        }
+        check_usage(line)?;
 
         let mut arguments = Arguments::default();
         for argument in &line.args {
@@ -139,6 +136,34 @@ impl Arguments {
         }
         Ok(())
     }
+}
+
+/// Refuses the words that would be ignored.
+fn check_usage(line: &CommandLine) -> CommandResult {
+    // Such a word may be the rest of a time, and its first word a valid revision or local time.
+    let names_nothing = |argument: &&String| {
+        let error = Path::new(argument).symlink_metadata().err();
+        !backup::is_backup(argument)
+            && error.is_some_and(|error| error.kind() == ErrorKind::NotFound)
+    };
+    if let Some(argument) = line.args.iter().find(names_nothing) {
+        return bad_args(format!(
+            "{argument:?} does not exist, so nothing was changed. Correct or remove it. A time with \
+             spaces needs quotes, as in --to '10m ago'"
+        ));
+    }
+
+    let has_backup = line.args.iter().any(|argument| backup::is_backup(argument));
+    let needs_backup = |flag: &&str| line.is_set(flag) && !has_backup;
+    if let Some(flag) = ["to", "timeline", backup::KEY_FLAG].into_iter().find(needs_backup) {
+        return bad_args(format!("--{flag} needs a continuous backup among the arguments"));
+    }
+
+    // An unset shell variable must not make the command replace a member.
+    if line.is_set("data-dir") && line.text("data-dir").is_empty() {
+        return bad_args("--data-dir is empty: name a directory, or remove the flag");
+    }
+    Ok(())
 }
 
 /// Reads the member that the new one replaces, and those that were moved aside in its directory or

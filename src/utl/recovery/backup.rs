@@ -14,7 +14,7 @@ use crate::files::FileError;
 
 const PROGRAM: &str = "nornbackup";
 
-const KEY_FLAG: &str = "encryption-key-file";
+pub(super) const KEY_FLAG: &str = "encryption-key-file";
 
 pub(super) const LATEST: &str = "latest";
 
@@ -97,6 +97,7 @@ pub(super) fn restore(
     let mut command = Command::new(program());
     command.args(["restore", &format!("--to={point}"), "--output"]).arg(&snapshot);
     command.args(timeline.map(|number| format!("--timeline={number}")));
+    command.args(line.bool("old-users").then_some("--old-users"));
 
     let restored = run(&mut command, target, line)?;
     Ok((restored, SourceDatabase::temporary(snapshot, scratch)))

@@ -160,14 +160,25 @@ fn confirm_plan(line: &CommandLine, plan: &RecoveryPlan, copies: &Copies) -> Com
     };
 
     let replaced = copies.in_data_dir(&plan.target.data_dir).filter(|_| !plan.is_rehearsal);
-    match copies.named.iter().chain(replaced).find(loses_writes) {
-        Some(other) => failed(format!(
+    if let Some(other) = copies.named.iter().chain(replaced).find(loses_writes) {
+        return failed(format!(
             "{} has writes that {} lacks, so nothing was changed. To give them up, \
              confirm with {}",
             other.label(),
             chosen.label(),
             chosen.selecting_flags()
+        ));
+    }
+
+    let is_given_up = |other: &&RecoveryInput| {
+        plan.users.given_up.iter().any(|given_up| given_up.label == other.label())
+    };
+    match copies.named.iter().chain(replaced).find(is_given_up) {
+        Some(other) if !plan.users.is_old_on_purpose => failed(format!(
+            "{} has other users or roles, so nothing was changed. To give them up, confirm with {}",
+            other.label(),
+            chosen.selecting_flags()
         )),
-        None => Ok(()),
+        _ => Ok(()),
     }
 }

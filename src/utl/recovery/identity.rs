@@ -10,12 +10,12 @@ use norn_node::{Member, is_generated_member_id};
 
 use super::copies::Copies;
 use super::input::RecoveryInput;
+use super::rehearsal::Sockets;
 use crate::cli::arguments::command_error;
 
 /// The defaults of a server.
 const DEFAULT: (&str, &str) = ("default", "http://localhost:2380");
-/// A rehearsal runs beside a member that has the default ports.
-const REHEARSAL: (&str, &str) = ("rehearsal", "http://127.0.0.1:12380");
+const REHEARSAL_NAME: &str = "rehearsal";
 
 pub(super) struct Identity {
     pub(super) name: String,
@@ -29,15 +29,25 @@ pub(super) struct Identity {
 }
 
 impl Identity {
-    /// `local` is the last member that has run in the data directory of the new one.
+    /// `local` is the last member that has run in the data directory of the new one. Only a
+    /// rehearsal has `sockets`.
     pub(super) fn choose(
         line: &CommandLine,
         copies: &Copies,
         local: Option<&RecoveryInput>,
+        sockets: Option<&Sockets>,
     ) -> CommandResult<Identity> {
         let given = |flag: &str| Some(line.text(flag)).filter(|text| !text.is_empty());
-        let is_rehearsal = line.bool("rehearsal");
-        let (default_name, default_url) = if is_rehearsal { REHEARSAL } else { DEFAULT };
+        let is_rehearsal = sockets.is_some();
+        let (default_name, default_url) =
+            sockets.map_or(DEFAULT, |sockets| (REHEARSAL_NAME, sockets.peer_url.as_str()));
+
+        let mut url_flags = ["initial-cluster", "initial-advertise-peer-urls"].into_iter();
+        if let Some(flag) = url_flags.find(|flag| is_rehearsal && given(flag).is_some()) {
+            return bad_args(format!(
+                "a rehearsal listens only on private sockets: remove --{flag}"
+            ));
+        }
 
         let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let chosen = &copies.chosen;
@@ -72,6 +82,10 @@ impl Identity {
         for url in &urls {
             urls::validate(url).map_err(command_error)?;
         }
+        if let Some(advertised) = given("initial-advertise-peer-urls").filter(|_| listed.is_some())
+        {
+            check_same_urls(&name, &urls, advertised)?;
+        }
 
         // Only a member with `auto` or `join` generates an ID.
         let is_automatic = local.and_then(recorded_mode).or_else(|| recorded_mode(chosen));
@@ -92,6 +106,21 @@ impl Identity {
         let has_url = member.peer_urls.iter().any(|url| self.urls.contains(url));
         self.predecessor == Some(member.id) || member.name == self.name || has_url
     }
+}
+
+/// `listed` are the member's URLs in `--initial-cluster`, sorted.
+fn check_same_urls(name: &str, listed: &[String], advertised: &str) -> CommandResult {
+    let mut urls: Vec<String> =
+        advertised.split(',').map(|url| urls::normalize(url.trim())).collect();
+    urls.sort();
+
+    if urls == listed {
+        return Ok(());
+    }
+    bad_args(format!(
+        "--initial-cluster has {name}={} but --initial-advertise-peer-urls is {advertised}",
+        listed.join(",")
+    ))
 }
 
 /// Whether the member of a directory has run with the state `auto` or `join`.

@@ -13,6 +13,7 @@ use super::error::RecoveryError;
 use super::history::History;
 use super::location::{Location, ReadableDir};
 use super::selection::Contents;
+use super::users::Users;
 use crate::bbolt::Database;
 use crate::data_dir::offline_member::{EntryScope, OfflineMember};
 use crate::data_dir::source::{self, SourceDatabase};
@@ -37,6 +38,7 @@ pub(super) struct RecoveryInput {
     /// Its path is the one that the operator knows.
     pub(super) candidate: Candidate,
     pub(super) contents: Contents,
+    pub(super) users: Users,
     /// What a member's directory records about its cluster.
     pub(super) lineage: Lineage,
     /// When it was last written to, as a Unix time.
@@ -75,6 +77,7 @@ impl RecoveryInput {
 
         Ok(RecoveryInput {
             contents,
+            users: read_users(&database)?,
             candidate,
             lineage: Lineage::default(),
             modified: modified.and_then(unix_time),
@@ -97,6 +100,7 @@ impl RecoveryInput {
 
         Ok(RecoveryInput {
             contents,
+            users: read_users(&database)?,
             candidate: Candidate { path: PathBuf::from(target), ..candidate },
             lineage: Lineage::default(),
             modified: norn_go::parse_timestamp(&restored.time),
@@ -134,6 +138,7 @@ impl RecoveryInput {
 
         Ok(RecoveryInput {
             contents,
+            users: read_users(&database)?,
             lineage,
             candidate: Candidate { path: location.path().to_owned(), ..candidate },
             modified: location.modified().and_then(unix_time),
@@ -316,6 +321,13 @@ fn read_history(file: &SourceDatabase, has_gaps: bool) -> Result<History, Recove
     let database = Database::from_file(&file.path)?;
 
     History::read(&database, has_gaps)
+        .map_err(|source| RecoveryError::UnreadableSnapshot { path: file.path.clone(), source })
+}
+
+fn read_users(file: &SourceDatabase) -> Result<Users, RecoveryError> {
+    let database = Database::from_file(&file.path)?;
+
+    Users::read(&database)
         .map_err(|source| RecoveryError::UnreadableSnapshot { path: file.path.clone(), source })
 }
 

@@ -6,6 +6,7 @@ use norn_advice::{AUTOMATIC_REJOIN, Role, shell_word};
 use norn_node::Member;
 
 use super::plan::RecoveryPlan;
+use super::rehearsal::Sockets;
 
 /// `old_members` are those of the cluster that was recovered. `copy` is where the chosen copy is
 /// now.
@@ -18,17 +19,18 @@ pub(super) fn describe(plan: &RecoveryPlan, old_members: &[Member], copy: &Path)
     }
     let start = format!("Start {} with {directories}.\n", identity.name);
 
-    if plan.is_rehearsal {
-        return start_rehearsal(plan);
+    if let Some(sockets) = &plan.sockets {
+        return start_rehearsal(plan, sockets);
     }
     if identity.cluster.len() > 1 {
         return format!(
             "Run this command for each other member, with its own --name and --data-dir, with a \
              copy of {} as the only argument, and with these flags. Then start all of them.\n\n  \
-             --initial-cluster-token {} --bump-revision {}\n",
+             --initial-cluster-token {} --bump-revision {}{}\n",
             copy.display(),
             shell_word(&plan.token),
-            plan.revisions.bump
+            plan.revisions.bump,
+            if plan.users.is_old_on_purpose { " --old-users" } else { "" }
         );
     }
 
@@ -43,7 +45,7 @@ pub(super) fn describe(plan: &RecoveryPlan, old_members: &[Member], copy: &Path)
     }
 }
 
-fn start_rehearsal(plan: &RecoveryPlan) -> String {
+fn start_rehearsal(plan: &RecoveryPlan, sockets: &Sockets) -> String {
     let identity = &plan.identity;
     let list = initial_cluster_entries(&identity.name, &identity.urls).join(",");
 
@@ -53,11 +55,15 @@ fn start_rehearsal(plan: &RecoveryPlan) -> String {
         directories += &format!(" --wal-dir {}", shell_word(&wal_dir.to_string_lossy()));
     }
 
+    let client_url = shell_word(&sockets.client_url);
     format!(
         "Start it with:\n\n  nornd --name {} {directories} --initial-cluster-state join \\\n    \
-         --initial-cluster {} --listen-client-urls http://127.0.0.1:12379\n",
+         --initial-cluster {} \\\n    \
+         --listen-client-urls {client_url} --listen-peer-urls {}\n\n\
+         Connect with ETCDCTL_ENDPOINTS={client_url}\n",
         shell_word(&identity.name),
-        shell_word(&list)
+        shell_word(&list),
+        shell_word(&sockets.peer_url)
     )
 }
 

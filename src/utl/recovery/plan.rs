@@ -7,6 +7,7 @@ use norn_advice::{Lineage, Source, first_revision};
 use norn_command::exit::{CommandResult, bad_args};
 use norn_command::flags::CommandLine;
 use norn_command::temporary::{self, Temporary};
+use norn_files::entries;
 use norn_node::Member;
 
 use super::copies::Copies;
@@ -14,7 +15,9 @@ use super::error::RecoveryError;
 use super::identity::Identity;
 use super::input::RecoveryInput;
 use super::location::Location;
+use super::rehearsal::Sockets;
 use super::replacement::replace_member;
+use super::users_choice::UsersChoice;
 use crate::bbolt::Database;
 use crate::cli::arguments::{command_error, lock_timeout};
 use crate::data_dir::bootstrap::{self, BootstrapError};
@@ -32,6 +35,9 @@ pub(super) struct RecoveryPlan {
     /// Whether the data directory has a `member`, which is moved aside.
     pub(super) replaces_member: bool,
     pub(super) is_rehearsal: bool,
+    /// Where a rehearsal listens.
+    pub(super) sockets: Option<Sockets>,
+    pub(super) users: UsersChoice,
     /// What the new cluster records about the chosen copy.
     pub(super) source: Source,
     pub(super) revisions: Revisions,
@@ -61,6 +67,7 @@ impl RecoveryPlan {
         let wal_dir = Some(line.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from);
         let target = DataDirPaths { data_dir, wal_dir };
         let is_rehearsal = line.bool("rehearsal");
+        let sockets = is_rehearsal.then(|| Sockets::in_dir(&target.data_dir)).transpose()?;
 
         let replaced = copies.in_data_dir(&target.data_dir);
         let lock = match replaced {
@@ -84,7 +91,7 @@ impl RecoveryPlan {
         }
 
         let local = copies.last_in_data_dir(&target.data_dir);
-        let identity = Identity::choose(line, copies, local)?;
+        let identity = Identity::choose(line, copies, local, sockets.as_ref())?;
         let revisions = Revisions::choose(line, copies, database)?;
 
         // The revisions of such a copy are raised already, so its member would differ from the
@@ -94,6 +101,16 @@ impl RecoveryPlan {
             return bad_args(format!(
                 "{} is the result of a recovery. Pass the copy that it was made from, which may now \
                  be its member.before-recovery-N",
+                copies.chosen.label()
+            ));
+        }
+
+        // The other members are made from the chosen copy alone, and must have the same data.
+        let users = UsersChoice::new(copies, line.bool("old-users"));
+        if let Some(newer) = users.taken_from.as_ref().filter(|_| identity.cluster.len() > 1) {
+            return bad_args(format!(
+                "{newer} has newer users and roles than {}. Remove --initial-cluster and let the \
+                 other members join, or give those changes up with --old-users",
                 copies.chosen.label()
             ));
         }
@@ -118,6 +135,8 @@ impl RecoveryPlan {
             target,
             replaces_member,
             is_rehearsal,
+            sockets,
+            users,
             source,
             revisions,
             _lock: lock,
@@ -142,18 +161,22 @@ impl RecoveryPlan {
         // A server of Norn 0.4 knows only this reason not to supersede a cluster.
         lineage.is_contested = self.is_rehearsal;
 
+        let data_dir = &self.target.data_dir;
+        if self.is_rehearsal && data_dir.exists() {
+            entries::make_private(data_dir).map_err(FileError::at(data_dir))?;
+        }
+
         if !self.replaces_member {
-            options.restore_with(&database, lineage, &self.target)?;
+            options.restore_edited(&database, self.users.edits(), lineage, &self.target)?;
             ownership::log_ownership(&self.target);
             return Ok(None);
         }
 
-        let data_dir = &self.target.data_dir;
         let building = Temporary::dir_beside(&data_dir.join("member"));
         let building = building.map_err(FileError::at(data_dir))?;
 
         let paths = DataDirPaths { data_dir: building.path().to_owned(), ..self.target.clone() };
-        options.restore_with(&database, lineage, &paths)?;
+        options.restore_edited(&database, self.users.edits(), lineage, &paths)?;
         if let Some(owner) = Owner::for_files_at(&data_dir.join("member")) {
             owner.chown_recursive(building.path())?;
         }

@@ -13,6 +13,7 @@ use super::copies::Copies;
 use super::input::RecoveryInput;
 use super::plan::{RecoveryPlan, Revisions};
 use super::selection::{Precision, Surplus};
+use super::users_choice::{GivenUp, UsersChoice};
 
 /// Clocks that are synchronized at all differ by less than this.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(60);
@@ -82,10 +83,31 @@ pub(super) fn plan(plan: &RecoveryPlan, copies: &Copies) -> String {
     if let Some(backup) = copies.chosen.backup() {
         backup.notes.iter().for_each(|note| add_line!(text, "{note}"));
     }
+    describe_users(&mut text, &plan.users);
 
     text.push('\n');
     describe_new_cluster(&mut text, plan, copies);
     text
+}
+
+fn describe_users(text: &mut String, users: &UsersChoice) {
+    if let Some(label) = &users.taken_from {
+        add_line!(
+            text,
+            "{label} has newer users and roles, so the new cluster gets those: {}. --old-users gives \
+             these changes up.",
+            users.changes.join(", ")
+        );
+    }
+
+    for GivenUp { label, changes } in &users.given_up {
+        add_line!(
+            text,
+            "GIVEN UP: the users and roles of {label}, where {}. Repeat any revocation before \
+             clients connect.",
+            changes.join(", ")
+        );
+    }
 }
 
 fn has_surplus(other: &RecoveryInput, chosen: &RecoveryInput) -> bool {

@@ -225,9 +225,21 @@ impl Contents {
     pub(super) fn is_unrelated_to(&self, other: &Contents) -> bool {
         let have_writes = !self.history.is_empty() && !other.history.is_empty();
 
-        have_writes
-            && self.source.fork(&other.source).is_none()
-            && self.history.overlap(&other.history).last_shared.is_none()
+        have_writes && !self.is_related_to(other)
+    }
+
+    /// Whether a record or a shared write shows that both belong to one lineage.
+    pub(super) fn is_related_to(&self, other: &Contents) -> bool {
+        self.source.fork(&other.source).is_some()
+            || self.history.overlap(&other.history).last_shared.is_some()
+    }
+
+    /// Whether this copy's cluster is that of the related copy `other`, or has led to it.
+    pub(super) fn is_in_history_of(&self, other: &Contents) -> bool {
+        let overlap = self.history.overlap(&other.history);
+
+        (self.is_same_cluster(other) && !self.conflicts_with(other, overlap))
+            || self.surplus_over(other).is_empty()
     }
 
     fn is_intact_member(&self) -> bool {
@@ -289,8 +301,8 @@ pub(super) fn recommend(copies: &[&Contents]) -> Option<usize> {
         let lost =
             surpluses.map(|surplus| surplus.certain_writes.saturating_add(surplus.in_gaps)).max();
 
-        // Among equal writes, a member has the exact users and leases, and a later one has the
-        // changes to them that need no revision.
+        // Among equal writes, a member has the exact leases, and a later one has the changes to
+        // them that need no revision.
         let epoch = copy.source.earlier.as_ref().and_then(|earlier| earlier.epoch);
         (Reverse(lost), !copy.is_damaged, copy.is_intact_member(), epoch, copy.source.position)
     };

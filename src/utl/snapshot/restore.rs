@@ -106,6 +106,17 @@ impl RestoreOptions<'_> {
     pub fn restore_with(
         &self,
         from: &Database,
+        lineage: Lineage,
+        to: &DataDirPaths,
+    ) -> Result<RestoredMember, RestoreError> {
+        self.restore_edited(from, BTreeMap::new(), lineage, to)
+    }
+
+    /// Like [`RestoreOptions::restore_with`], with `edits` to buckets that a restore leaves alone.
+    pub(crate) fn restore_edited(
+        &self,
+        from: &Database,
+        mut edits: BTreeMap<&'static str, BucketEdit>,
         mut lineage: Lineage,
         to: &DataDirPaths,
     ) -> Result<RestoredMember, RestoreError> {
@@ -122,7 +133,7 @@ impl RestoreOptions<'_> {
             restored_id::choose_cluster_id(from, &members, self.bump_revision)?;
 
         let membership = Members::new(members.clone(), BTreeSet::new());
-        let mut edits = membership_edits(&membership, initial_log.applied);
+        edits.extend(membership_edits(&membership, initial_log.applied));
         let mut meta = edits.remove("meta").unwrap_or_default();
 
         if self.mark_compacted {

@@ -70,6 +70,50 @@ fn repeated_command_gives_up_no_write_by_itself() {
     assert_eq!(site.shell.sh("nornctl get later --print-value-only"), "value\n");
 }
 
+fn can_log_in(site: &Site, user: &str) -> bool {
+    site.revision_at(0);
+    site.run(&format!("ETCDCTL_USER={user} nornctl auth status")).status.success()
+}
+
+#[test]
+fn deleted_user_stays_deleted_unless_old_users_are_requested() {
+    let mut site = single_member();
+    site.shell.sh("nornctl user add leaver:pw && nornctl user grant-role leaver root");
+    site.shell.sh("nornctl snapshot save old.db && nornctl user delete leaver");
+
+    let plan = site.recover(0, "old.db --data-dir /var/lib/norn/data");
+    assert!(plan.contains("user \"leaver\" is deleted"), "{plan}");
+    site.hosts[0].start();
+    assert!(!can_log_in(&site, "leaver:pw"));
+
+    let plan = site.recover(0, "old.db --data-dir /var/lib/norn/data --old-users");
+    assert!(plan.contains("GIVEN UP: the users and roles of"), "{plan}");
+    site.hosts[0].start();
+    assert!(can_log_in(&site, "leaver:pw"));
+}
+
+#[test]
+fn survivor_gets_the_newer_users_of_the_backup() {
+    let mut site = single_member();
+    site.shell.sh("nornctl user add leaver:pw && nornctl user grant-role leaver root");
+    site.hosts[0].stop();
+    site.shell.sh(&format!("cp -a {} survivor", site.hosts[0].data_dir().display()));
+    site.hosts[0].start();
+
+    let backup = site.back_up("backup");
+    site.shell.sh("nornctl user delete leaver && nornctl put k later");
+    site.run_until_accepted(&format!("nornbackup diff backup --from {}", site.revision_at(0)));
+    drop(backup);
+    fs::remove_dir_all(site.hosts[0].unmount("lost")).unwrap();
+
+    let unquoted = site.run("nornutl recover backup --to 3 minutes ago --yes --data-dir new");
+    assert!(unquoted.stderr.contains("\"minutes\" does not exist"), "{unquoted:#?}");
+
+    site.recover(0, "survivor backup --use survivor --data-dir /var/lib/norn/data");
+    site.hosts[0].start();
+    assert!(!can_log_in(&site, "leaver:pw"));
+}
+
 #[test]
 fn backup_that_cannot_be_read_is_not_passed_over() {
     let mut site = single_member();
@@ -84,7 +128,7 @@ fn backup_that_cannot_be_read_is_not_passed_over() {
     assert!(refused.stderr.contains("nothing was changed"), "{refused:#?}");
 
     let mistyped = site.run(&format!("nornutl recover {data_dir} bakcup --yes"));
-    assert!(mistyped.stderr.contains("bakcup is not usable"), "{mistyped:#?}");
+    assert!(mistyped.stderr.contains("\"bakcup\" does not exist"), "{mistyped:#?}");
 
     let without = site.run(&format!("nornutl recover {data_dir}")).stdout;
     assert!(without.contains("No continuous backup was compared"), "{without}");

@@ -133,17 +133,13 @@ fn standby_takes_over_and_gives_back() {
     site.assert_cluster_of(MAIN);
 }
 
-/// Runs a block that makes a rehearsal in `dir`, on free ports, and starts that.
-fn rehearse(site: &mut Site, block: &str, dir: &str) -> Terminal {
-    site.shell.replace_address("127.0.0.1:12380");
-    site.shell.replace_address("127.0.0.1:12379");
+/// Runs a block that makes a rehearsal, and starts that with the command that is printed.
+fn rehearse(site: &mut Site, block: &str) -> Terminal {
+    let steps = block.replace("systemctl", "true");
+    let output = site.shell.sh(&format!("{{ {steps}}} <<< yes"));
 
-    let with_url = "--rehearsal --initial-advertise-peer-urls http://127.0.0.1:12380";
-    let steps = block.replace("--rehearsal", with_url).replace("systemctl", "true");
-    site.shell.sh(&format!("{{ {steps}}} <<< yes"));
-
-    let start = page::block("operating/backup.md", "nornd --name rehearsal");
-    site.shell.spawn(&start.replace("-dir rehearsal", &format!("-dir {dir}"))).ready()
+    let start = output.split("\n\n").find(|part| part.starts_with("  nornd")).expect("a command");
+    site.shell.spawn(start).ready()
 }
 
 /// Turns the first host's old directory into a cluster, and returns the keys and values that were
@@ -151,9 +147,9 @@ fn rehearse(site: &mut Site, block: &str, dir: &str) -> Terminal {
 fn read_old_directory(site: &mut Site, revision: u64) -> String {
     let recover = page::block(PAGE, "nornutl recover /var/lib/norn/data.old");
     let recover = localize(site, 0, &recover).replace("2027-01-01-140500", "*");
-    let _member = rehearse(site, &recover, "rehearsal");
+    let _member = rehearse(site, &recover);
 
-    let get = page::block(PAGE, "ETCDCTL_ENDPOINTS=http://127.0.0.1:12379");
+    let get = page::block(PAGE, "ETCDCTL_ENDPOINTS=unix:");
     site.shell.sh(&get.replace("1235", &(revision + 1).to_string()))
 }
 
@@ -241,8 +237,9 @@ fn drill_disturbs_nothing() {
     let drill =
         localize(&site, STANDBY, &page::block(PAGE, "systemctl stop nornd\nnornutl recover"));
     let dir = site.hosts[STANDBY].server.dir().join("drill");
-    let _drill = rehearse(&mut site, &drill, dir.to_str().unwrap());
-    site.shell.sh("ETCDCTL_CACERT= ETCDCTL_ENDPOINTS=http://127.0.0.1:12379 nornctl put drill 1");
+    let _drill = rehearse(&mut site, &drill);
+    let socket = dir.join("client.sock");
+    site.shell.sh(&format!("ETCDCTL_ENDPOINTS=unix://{} nornctl put drill 1", socket.display()));
 
     site.hosts[STANDBY].start();
     site.hosts[STANDBY].wait_for_metric("etcd_server_is_learner", 1.0);

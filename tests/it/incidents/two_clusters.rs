@@ -202,19 +202,17 @@ fn rehearsal_beside_production_needs_no_override_and_disturbs_nothing() {
     let mut site = Site::start(Mode::Join);
     site.run_at(0, "nornctl snapshot save backup.db").ok();
 
-    site.shell.replace_address("127.0.0.1:12380");
-    let address = site.shell.replace_address("127.0.0.1:12379");
+    site.shell.sh("mkdir -m 755 rehearsal");
     let recover = page::block("operating/backup.md", "nornutl recover backup.db --rehearsal");
-    let url = "--initial-advertise-peer-urls http://127.0.0.1:12380";
-    let output = site.shell.sh(&format!("echo yes | {} {url}", recover.trim()));
+    let output = site.shell.sh(&format!("echo yes | {recover}"));
 
     let start = page::block("operating/backup.md", "nornd --name rehearsal");
-    assert!(output.contains(start.lines().next().unwrap()), "{output}");
+    assert!(start.lines().all(|line| output.contains(line)), "{output}");
     let _rehearsal = site.shell.spawn(&start).ready();
 
-    let put =
-        format!("ETCDCTL_CACERT= ETCDCTL_ENDPOINTS=http://{address} nornctl put load/0 other");
-    site.shell.sh(&put);
+    assert!(site.shell.sh("ls -ld rehearsal").starts_with("drwx------"));
+    site.shell.sh("test -S rehearsal/peer.sock");
+    site.shell.sh("ETCDCTL_ENDPOINTS=unix://./rehearsal/client.sock nornctl put load/0 other");
 
     site.assert_whole();
     for host in &site.hosts {
