@@ -15,6 +15,7 @@ mod member_address;
 mod monitor;
 mod options;
 mod plain_or_tls;
+mod revocation;
 
 pub use acceptor::Acceptor;
 pub(crate) use acceptor::{MisplacedPeer, Rejection};

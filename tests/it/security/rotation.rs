@@ -1,6 +1,7 @@
 //! Rotation of certificates and CAs without a restart, and their expiry.
 
 use std::fs;
+use std::io::{self, Read, Write};
 use std::time::Duration;
 
 use norn_tests::authority::{CertAndKey, TestCa};
@@ -9,7 +10,7 @@ use norn_tests::req::put;
 use norn_tests::{Server, ServerSetup, http, poll};
 
 use crate::security::tls::{
-    can_get, cert_flags, https_get, prepare_tls_peers, prepare_tls_server, start_all,
+    can_get, cert_flags, connect, https_get, prepare_tls_peers, prepare_tls_server, start_all,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -159,6 +160,49 @@ fn idle_listener_does_not_fall_back_to_a_removed_ca() {
     }
     assert!(!can_get(&server, &new.file, Some(&old.issue("retired"))));
     assert!(can_get(&server, &new.file, Some(&new.issue("current"))));
+}
+
+/// Makes one request on an open connection.
+fn ask_version(stream: &mut (impl Read + Write)) -> io::Result<()> {
+    stream.write_all(b"GET /version HTTP/1.1\r\nHost: norn\r\n\r\n")?;
+
+    let mut byte = [0];
+    while byte != *b"}" {
+        stream.read_exact(&mut byte)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn open_connection_ends_when_its_certificate_is_revoked_or_its_ca_is_removed() {
+    let dir = tempfile::tempdir().unwrap();
+    let old = TestCa::new(dir.path(), "old");
+    let new = TestCa::new(dir.path(), "new");
+    let trusted = format!("{}.trusted", old.file);
+    bundle(&trusted, &[&old, &new]);
+
+    let list = new.revoke(&[]);
+    let more = [format!("--trusted-ca-file={trusted}"), format!("--client-crl-file={list}")];
+    let (server, _metrics) = start(cert_flags(&new.issue("server")).into_iter().chain(more));
+
+    let open = |ca: &TestCa, name, serial| {
+        let own = ca.issue_for(name, serial, &[]);
+        let address = server.client_address();
+        let mut stream = connect(&address, &new.file, Some(&own), rustls::ALL_VERSIONS).unwrap();
+        ask_version(&mut stream).unwrap();
+        stream
+    };
+    let mut kept = open(&new, "kept", 5);
+    let mut revoked = open(&new, "revoked", 6);
+    let mut retired = open(&old, "retired", 7);
+
+    new.revoke(&[6]);
+    poll::until("the end of the revoked connection", TIMEOUT, || ask_version(&mut revoked).err());
+    ask_version(&mut retired).unwrap();
+
+    bundle(&trusted, &[&new]);
+    poll::until("the end of the retired connection", TIMEOUT, || ask_version(&mut retired).err());
+    ask_version(&mut kept).unwrap();
 }
 
 #[test]

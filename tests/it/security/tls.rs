@@ -70,7 +70,7 @@ pub(crate) fn can_get(server: &Server, ca: &str, own: Option<&CertAndKey>) -> bo
     run_ctl(nornctl_path(), server, ca, own, &["get", "a"]).status.success()
 }
 
-fn connect(
+pub(crate) fn connect(
     address: &str,
     ca: &str,
     own: Option<&CertAndKey>,

@@ -20,6 +20,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsStream};
 use super::allowed_names::PeerCertPolicy;
 use super::error::SetupError;
 use super::loader::FileLoader;
+use super::revocation::{OpenConnections, Trust};
 use super::{CertNames, MaybeTlsStream, Options, TlsPeerIdentity, cluster_claim, member_address};
 use crate::connections::traffic::ListenerKind;
 use crate::log::throttle::LogThrottle;
@@ -57,6 +58,7 @@ struct HandshakeConfig {
     verification: Verification,
     /// Reads the files if handshakes run on the node thread.
     loader: Option<FileLoader<FileContents>>,
+    open: Arc<OpenConnections>,
 }
 
 /// What one handshake needs from files.
@@ -172,6 +174,7 @@ impl Acceptor {
             client_auth,
             verification,
             loader: None,
+            open: OpenConnections::new(options, Purpose::Client),
         };
 
         if matches!(serves, ListenerKind::Peers) {
@@ -211,7 +214,7 @@ impl Acceptor {
 
         let result = time::timeout(HANDSHAKE_TIMEOUT, async {
             let handshake = Arc::clone(&self.handshakes).handshake(stream);
-            let (stream, server_name) = if self.is_for_members {
+            let (stream, trust, server_name) = if self.is_for_members {
                 handshake.await?
             } else {
                 runtime::run_on_helper(handshake).await?
@@ -225,7 +228,7 @@ impl Acceptor {
                 && let Err(error) = member_address::check(&names, address.ip()).await
             {
                 let failure = HandshakeFailure::new(&server_name, error);
-                let stream = MaybeTlsStream::tls(stream);
+                let stream = MaybeTlsStream::tls(stream, trust);
                 misplaced = Some(MisplacedPeer { stream, error: failure.error.clone() });
 
                 return Err(HandshakeFailure { names: Some(names), ..failure });
@@ -233,7 +236,7 @@ impl Acceptor {
 
             let common_name = names.common_name.filter(|name| !name.is_empty()).map(Arc::from);
             let is_verified = self.handshakes.client_auth.is_some();
-            Ok((MaybeTlsStream::tls(stream), TlsPeerIdentity { common_name, is_verified }))
+            Ok((MaybeTlsStream::tls(stream, trust), TlsPeerIdentity { common_name, is_verified }))
         });
 
         let result = result.await;
@@ -348,7 +351,7 @@ impl HandshakeConfig {
     async fn handshake(
         self: Arc<Self>,
         stream: Stream,
-    ) -> Result<(TlsStream<Stream>, String), HandshakeFailure> {
+    ) -> Result<(TlsStream<Stream>, Trust, String), HandshakeFailure> {
         let hello = LazyConfigAcceptor::new(Hello::default(), stream).await;
         let hello = hello
             .map_err(|error| HandshakeFailure::from_io("", &error, &CertVerifier::default()))?;
@@ -362,6 +365,7 @@ impl HandshakeConfig {
         };
         let files = files.map_err(|error| HandshakeFailure::new(&name, error))?;
 
+        let authorities = files.client_auth.as_ref().map(|(store, _)| Arc::clone(store));
         let verifier = files.client_auth.map(|(trust_store, policy)| {
             let verifier = CertVerifier::new(Some(trust_store), Some(policy));
             Arc::new(verifier.with_verification(self.verification))
@@ -370,7 +374,11 @@ impl HandshakeConfig {
         let config = config.map_err(|error| HandshakeFailure::new(&name, error))?;
 
         match hello.into_stream(config.into()).await {
-            Ok(stream) => Ok((stream.into(), name)),
+            Ok(stream) => {
+                let trust = self.open.add(stream.get_ref().1, authorities);
+                let trust = trust.map_err(|error| HandshakeFailure::new(&name, error))?;
+                Ok((stream.into(), trust, name))
+            }
             Err(error) => {
                 let failure =
                     HandshakeFailure::from_io(&name, &error, &verifier.unwrap_or_default());

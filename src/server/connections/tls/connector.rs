@@ -3,7 +3,9 @@
 use std::io;
 use std::sync::{Arc, OnceLock};
 
-use norn_trust::{CertVerifier, ReloadingKeyPair, ReloadingTrustStore, TrustStore, Verification};
+use norn_trust::{
+    CertVerifier, Purpose, ReloadingKeyPair, ReloadingTrustStore, TrustStore, Verification,
+};
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
@@ -14,6 +16,7 @@ use super::allowed_names::PeerCertPolicy;
 use super::cluster_claim;
 use super::error::SetupError;
 use super::loader::FileLoader;
+use super::revocation::OpenConnections;
 use super::{MaybeTlsStream, Options};
 use crate::platform::runtime::net::Stream;
 
@@ -24,6 +27,7 @@ pub struct PeerTlsConnector {
     verification: Verification,
     /// The cluster that handshakes name, once it is known.
     cluster: Arc<OnceLock<u64>>,
+    open: Arc<OpenConnections>,
 }
 
 /// What one handshake needs from files.
@@ -94,6 +98,7 @@ impl PeerTlsConnector {
             loader: FileLoader::new(initial),
             verification: Verification::Compatible,
             cluster: Arc::default(),
+            open: OpenConnections::new(options, Purpose::Server),
         })
     }
 
@@ -117,14 +122,16 @@ impl PeerTlsConnector {
         let FileContents { certificate, authorities, policy } =
             self.loader.load(move || files.read()).await.map_err(io::Error::other)?;
 
-        let verifier = CertVerifier::new(authorities, Some(policy));
+        let verifier = CertVerifier::new(authorities.clone(), Some(policy));
         let verifier = Arc::new(verifier.with_verification(self.verification));
         let config = self.config(certificate, Arc::clone(&verifier)).map_err(io::Error::other)?;
 
         let connected = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
         let stream = connected
             .map_err(|error| io::Error::new(error.kind(), verifier.describe_error(&error)))?;
-        Ok(MaybeTlsStream::tls(stream))
+
+        let trust = self.open.add(stream.get_ref().1, authorities)?;
+        Ok(MaybeTlsStream::tls(stream, trust))
     }
 
     /// Makes the settings for one handshake.

@@ -11,7 +11,7 @@ use norn_trust::{Certificate, ReloadingKeyPair, ReloadingTrustStore, RevocationL
 use super::Options;
 use crate::platform::runtime;
 
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state of one file at the last poll.
 #[derive(Clone, Debug)]
