@@ -420,7 +420,7 @@ pub const FLAGS: &[Flag] = &[
         "cors",
         FlagKind::Origins,
         "*",
-        "Comma-separated origins allowed for cross-origin requests (CORS).",
+        "Comma-separated origins allowed for cross-origin requests (CORS). Without authentication, no origin is allowed unless this flag is given.",
     ),
     flag("host-whitelist", FlagKind::Text, "*", "Host headers accepted on plain HTTP."),
     flag(

@@ -74,13 +74,13 @@ groups:
           runbook: docs/operating/runbooks.md#a-member-was-replaced
 
       - alert: NornDataDiffers
-        # Only the leader compares, and a new one needs some time to repeat the comparison.
+        # A member that repairs itself reports the mismatch only briefly.
         expr: max by (job) (max_over_time(norn_hash_mismatches[10m])) > 0
         labels:
           severity: critical
         annotations:
           summary: "{{ $labels.job }}: members hold different data at the same revision"
-          description: "Clients get different results from different members. The leader's log names the member. Keep a copy of its directory, and replace it."
+          description: "A member that a majority contradicts stops serving, and repairs itself. Without a majority, clients get different results from different members."
           runbook: docs/operating/runbooks.md#data-inconsistency
 
       - alert: NornMemberCutOff
