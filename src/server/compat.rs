@@ -7,13 +7,11 @@ pub(crate) mod server_config;
 pub use crate::api::auth::{self, passwords};
 pub use crate::api::grpc::{framing as frames, locks_and_elections as recipes, streams};
 pub use crate::api::http::{
-    self, client_api as http_api, debug as debug_http, gateway, paths as go_paths,
-    peer_api as peer_http, profiles, websocket,
+    self, client_api as http_api, debug as debug_http, gateway, paths as go_paths, profiles,
+    websocket,
 };
 pub use crate::config::{default_host, file as config_file, flags};
-pub use crate::connections::{
-    client_runtime, compression, grpc_methods, http2_stream, tls, traffic,
-};
+pub use crate::connections::{client_runtime, compression, http2_stream, tls, traffic};
 pub use crate::formats::json::{
     self, message as json_message, tokens as json_tokens, values as json_values,
 };
@@ -33,9 +31,9 @@ pub mod grpc {
     norn_alias::ty! { Answer = UnaryResponder }
     pub use crate::api::grpc::*;
     pub use crate::connections::compression;
-    pub use crate::connections::grpc_methods::{Labels, route_labels};
     pub use crate::connections::reply::Status;
     pub use crate::members::core::UnaryResponder;
+    pub use crate::routes::{Labels, route_labels};
 }
 
 pub mod http2 {
@@ -255,10 +253,6 @@ pub(crate) mod in_connections_compression {
 
 pub(crate) mod in_connections_dialer {
     norn_alias::reexport! { Failure = crate::connections::dialer::DialError }
-}
-
-pub(crate) mod in_connections_grpc_methods {
-    norn_alias::reexport! { Entry = crate::connections::grpc_methods::RouteEntry }
 }
 
 pub(crate) mod in_connections_grpc_timeout {
@@ -600,7 +594,7 @@ pub mod api {
         }
         pub mod locks_and_elections {
             pub use crate::compat::callers::{observe, run};
-            pub use crate::connections::grpc_methods::Recipe;
+            pub use crate::routes::Recipe;
         }
         pub mod streams {
             pub use crate::client_api::grpc::streams::{
@@ -649,7 +643,6 @@ pub mod api {
             norn_alias::function! { refused = reject_invalid(uri: &http::Uri) -> Option<http::Response<crate::reply::Body>> }
             norn_alias::reexport! { unescaped = crate::api::http::paths::percent_decode }
         }
-        pub mod peer_api {}
         pub mod profiles {
             pub use crate::client_api::http::profiles::*;
             norn_alias::constant! { MOMENTS = INSTANT_PROFILES: &[(&str, &str)] }

@@ -8,7 +8,6 @@ pub(crate) mod grpc_client;
 pub(crate) mod grpc_deadline;
 pub(crate) mod grpc_frames;
 pub(crate) mod grpc_head;
-pub mod grpc_methods;
 pub mod grpc_timeout;
 pub(crate) mod half_close;
 pub mod http2_driver;

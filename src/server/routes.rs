@@ -3,10 +3,16 @@
 //! The listeners find their handlers in one table, so a route without an entry cannot be served. A
 //! test sends a request to every entry, and checks that the entry's credential is demanded.
 
+mod methods;
 pub(crate) mod pages;
+pub(crate) mod paths;
 pub(crate) mod table;
 
 use http::Method;
+
+pub(crate) use self::methods::GrpcMethod;
+pub use self::methods::{Recipe, Route};
+pub(crate) use self::table::METHODS;
 
 /// The credential that a route needs while authentication is on. A port with a trusted CA demands a
 /// certificate first, for all its routes.
@@ -87,6 +93,23 @@ fn entries<P>(port: Port, routes: &[HttpRoute<P>]) -> impl Iterator<Item = Entry
         method: route.method.clone().unwrap_or(Method::GET),
         path: route.path.to_owned(),
         needs: route.needs,
+    })
+}
+
+/// A gRPC method's metric labels.
+#[derive(Clone, Copy, Debug)]
+pub struct Labels {
+    pub service: &'static str,
+    pub method: &'static str,
+    pub kind: &'static str,
+}
+
+/// The labels of all gRPC methods, in the order of the table.
+pub fn route_labels() -> impl ExactSizeIterator<Item = Labels> {
+    METHODS.iter().map(|known| Labels {
+        service: known.service,
+        method: known.name,
+        kind: known.kind,
     })
 }
 

@@ -7,8 +7,8 @@ use std::path::Path;
 use futures_util::future::join_all;
 use norn_proto::authpb::{Permission, UserAddOptions};
 use norn_proto::{v3electionpb as election, v3lockpb as lock};
-use norn_server::connections::grpc_methods::ROUTES;
 use norn_server::embed::Server;
+use norn_server::routes::{Labels, route_labels};
 use norn_tests::Client;
 use norn_tests::pb::watch_request::RequestUnion;
 use norn_tests::pb::*;
@@ -126,18 +126,18 @@ async fn no_rpc_takes_more_than_the_budget() {
     // An unknown field, which every message may have.
     let mut padding = Vec::new();
     prost::encoding::bytes::encode(1_000, &vec![0_u8; 1_400_000], &mut padding);
-    for (service, method, ..) in ROUTES {
+    for Labels { service, method, .. } in route_labels() {
         let path = format!("/{service}/{method}");
         let largest = largest(service, method);
         // With a lease that does not exist, these do not wait for each other.
         let fails = lock::LockRequest { name: bytes("l"), lease: LEASE + 1 }.encode_to_vec();
-        let small = if matches!(*method, "Lock" | "Campaign") { fails } else { Vec::new() };
+        let small = if matches!(method, "Lock" | "Campaign") { fails } else { Vec::new() };
         let request = largest.as_ref().unwrap_or(&small);
         let call = async |n: usize| {
             let mut call = connection.open_call(&path, &[]).await;
             let padding = if n < PADDED_CALLS { &padding[..] } else { &[] };
             call.send_data(frame_message(0, &[request, padding].concat()), true);
-            if *service == "etcdserverpb.Watch" {
+            if service == "etcdserverpb.Watch" {
                 call.next().await.unwrap();
             }
             call.next().await.map_or(0, |response| response.len())

@@ -1,5 +1,6 @@
 //! Damaged and lost data, and the ways back.
 
+pub(crate) mod contradiction;
 pub(crate) mod corruption;
 pub(crate) mod damage;
 pub(crate) mod new_addresses;
@@ -10,4 +11,3 @@ pub(crate) mod remedies;
 pub(crate) mod salvage;
 pub(crate) mod scrub;
 pub(crate) mod wal_safety;
-pub(crate) mod contradiction;

@@ -33,8 +33,7 @@ use self::credential::Signer;
 use self::directory_watch::DirectoryWatch;
 use self::own_urls::OwnUrls;
 use super::protocol::{
-    self, Details, Directory, JOIN_PATH, Join, Origin, PeerError, Query, Refusal, Report,
-    SALT_PATH, Sender,
+    self, Details, Directory, Join, Origin, PeerError, Query, Refusal, Report, Sender,
 };
 use super::survey::{Round, Survey, data_of};
 use super::{report, root_password};
@@ -46,6 +45,7 @@ use crate::log::Log;
 use crate::peers::Encounters;
 use crate::platform::runtime::time::Instant;
 use crate::platform::runtime::{self, time};
+use crate::routes::paths::{JOIN_PATH, SALT_PATH};
 use crate::telemetry::wait_status::WaitStatus;
 
 /// The pause between two rounds doubles while nothing happens. A round costs each listed member a

@@ -19,15 +19,8 @@ use crate::config::MemberConfig;
 use crate::connections::dialer::{self, DialError, Dialer};
 use crate::connections::reply::{Body, JSON, PLAIN, page};
 use crate::peers::transport::error_chain;
+use crate::routes::paths::QUERY_PATH;
 
-/// Takes a [`Query`], and returns a [`Report`].
-pub(crate) const QUERY_PATH: &str = "/norn/member";
-/// Takes a [`Join`].
-pub(crate) const JOIN_PATH: &str = "/norn/join";
-/// Returns the [`Salt`](super::auto::credential::Salt) of root's password.
-pub(crate) const SALT_PATH: &str = "/norn/join/salt";
-/// Takes a number that only the sender knows, and succeeds if the sender has reached itself.
-pub(crate) const SELF_PATH: &str = "/norn/self";
 /// Maximum size of a request's body, which has only a token and a few URLs.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 

@@ -33,7 +33,6 @@ pub use self::request_stream::RequestStream;
 use crate::client_api::auth::{Caller, ExpiringToken, Rpc, credentials, passwords, token};
 use crate::connections::compression::{Compression, FromHeaders as _};
 use crate::connections::grpc_deadline::Deadline;
-use crate::connections::grpc_methods::{GrpcMethod, METHODS, Route};
 use crate::connections::http2_stream::{self, Responder, refuse_stream_after_goaway, send_status};
 use crate::connections::metadata::Metadata;
 use crate::connections::reply::{Body, Status};
@@ -41,6 +40,7 @@ use crate::connections::tls::TlsPeerIdentity;
 use crate::connections::traffic::RemoteAddress;
 use crate::connections::{grpc_head, grpc_timeout};
 use crate::event_loop::{CallContext, Core, UnaryResponder, UnaryResponse};
+use crate::routes::{GrpcMethod, METHODS, Route};
 use crate::telemetry::metrics::{CLIENT_API_VERSION, StartedCall};
 // The alias makes `tokio::select!` work with the simulation's runtime, too.
 use crate::platform::runtime as tokio;

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use crate::client_api::auth::{Caller, passwords};
 use crate::client_api::grpc::{leader_calls, locks_and_elections, streams};
-use crate::connections::grpc_methods::Recipe;
 use crate::connections::reply::{Body, Status};
+use crate::routes::Recipe;
 
 macro_rules! services {
     ($($module:ident::$name:ident -> $response:ty,)*) => {$(

@@ -14,9 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::platform::runtime::{self, sync::watch};
 
 pub(crate) const NONCE_HEADER: &str = "X-Norn-Nonce";
-/// Takes a [`Confirmation`]. The status is 200 if the server has sent that nonce, and [`DENIED`] if
-/// it is that member and has not.
-pub(crate) const CONFIRM_PATH: &str = "/norn/confirm";
+/// The status with which a member says that it has not sent a nonce.
 pub(crate) const DENIED: u16 = 403;
 
 #[derive(Debug, Deserialize, Serialize)]

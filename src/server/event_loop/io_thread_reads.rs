@@ -8,11 +8,11 @@ use bytes::Bytes;
 use norn_node::{Credentials, Method};
 
 use super::Core;
-use crate::connections::grpc_methods::{METHODS, Route};
 use crate::connections::messages::{BarrierResult, ServedRead};
 use crate::connections::threads::ReadService;
 use crate::connections::threads::shared_node::SharedNode;
 use crate::platform::runtime::task;
+use crate::routes::{METHODS, Route};
 use crate::telemetry::audit::Origin;
 use crate::telemetry::metrics::RequestInfo;
 use crate::telemetry::slow_log::ResponseStats;

@@ -13,13 +13,14 @@ use hyper::body::Incoming;
 use norn_knobs::sometimes;
 
 use crate::bootstrap::protocol;
-use crate::connections::nonces::{self, CONFIRM_PATH, Confirmation, NONCE_HEADER, Nonces};
+use crate::connections::nonces::{self, Confirmation, NONCE_HEADER, Nonces};
 use crate::connections::reply::{Body, PLAIN, page};
 use crate::connections::tls::TlsPeerIdentity;
 use crate::event_loop::Core;
 use crate::peers::transport::server_version;
 use crate::platform::runtime::time;
 use crate::routes::Needs;
+use crate::routes::paths::CONFIRM_PATH;
 
 /// Time for a confirmation. The sender waits for five seconds, and must still get the refusal.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(4);

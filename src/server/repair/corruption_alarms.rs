@@ -306,7 +306,7 @@ mod tests {
     use super::*;
 
     fn hash(hash: u32, revision: i64, compacted: i64) -> DataHash {
-        DataHash { hash, revision, compacted, newest: revision, is_ambiguous: false }
+        DataHash { hash, revision, compacted, newest: revision, is_ambiguous: false, summary: None }
     }
 
     #[test]

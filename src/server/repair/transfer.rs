@@ -41,9 +41,9 @@ use crate::platform::runtime::disk::SnapshotReceiver;
 use crate::platform::runtime::sync::{OwnedSemaphorePermit, mpsc};
 use crate::platform::runtime::{self, task, time};
 use crate::routes::Needs;
+use crate::routes::paths::REPAIR_PATH;
 use crate::telemetry::audit::PeerDownload;
 
-pub(crate) const PATH: &str = "/norn/snapshot";
 const FROM: &str = "X-Server-From";
 
 const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -227,7 +227,7 @@ impl SnapshotFetcher<'_> {
     async fn request(&self, url: &str) -> Result<Incoming, FetchError> {
         let cluster = format!("{:x}", self.cluster);
         let nonce = self.dialer.nonces.issue();
-        let request = dialer::request("GET", url, PATH)
+        let request = dialer::request("GET", url, REPAIR_PATH)
             .header(NONCE_HEADER, &nonce.text)
             .header(CLUSTER_ID, &cluster)
             .header(FROM, format!("{:x}", self.member))

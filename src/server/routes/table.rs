@@ -2,15 +2,12 @@
 
 use norn_node::{AuthCall, Method};
 
+use super::methods::{GrpcMethod, Recipe, Route, bidi_stream, server_stream, unary};
 use super::pages::{DebugPage, Extension, PeerPage, ProxyPage, StatusPage};
-use super::{HttpRoute, Needs, any, get, post};
-use crate::bootstrap::protocol::{JOIN_PATH, QUERY_PATH, SALT_PATH, SELF_PATH};
-use crate::connections::grpc_methods::{
-    GrpcMethod, Recipe, Route, bidi_stream, server_stream, unary,
+use super::paths::{
+    ADVICE_PATH, CONFIRM_PATH, INIT_PATH, JOIN_PATH, QUERY_PATH, REPAIR_PATH, SALT_PATH, SELF_PATH,
 };
-use crate::connections::nonces::CONFIRM_PATH;
-use crate::repair::transfer;
-use crate::telemetry::wait_status::{ADVICE_PATH, INIT_PATH};
+use super::{HttpRoute, Needs, any, get, post};
 
 /// etcd's gRPC methods, on the client ports and on the proxy. Calls and metrics identify a method by
 /// its index.
@@ -183,7 +180,7 @@ pub(crate) const PEER: &[HttpRoute<PeerPage>] = &[
     // These two carry the same snapshot as `/raft/snapshot`, in another format.
     get("/norn/segments/*", Needs::PeerPort, PeerPage::SegmentsState),
     post("/norn/segments/*", Needs::PeerPort, PeerPage::Segments),
-    get(transfer::PATH, Needs::Member, PeerPage::Repair),
+    get(REPAIR_PATH, Needs::Member, PeerPage::Repair),
     post(JOIN_PATH, Needs::Admission, PeerPage::Join),
     post(SALT_PATH, Needs::Nothing, PeerPage::Salt),
     post(QUERY_PATH, Needs::Nothing, PeerPage::Query),

@@ -11,11 +11,11 @@ use norn_node::{Credentials, Method};
 use norn_proto::nornpb::TopResponse;
 use norn_proto::nornpb::top_request::Order;
 
-use crate::connections::grpc_methods::{METHODS, Route};
 use crate::connections::reply::{Body, BodyPart, FRAME_HEAD_BYTES, frame_lengths};
 use crate::connections::threads::shared_node::SharedNode;
 use crate::connections::traffic::ListenerKind;
 use crate::platform::runtime::time;
+use crate::routes::{METHODS, Route};
 use crate::telemetry::activity::{Activity, OpenConnection, Usage};
 use crate::telemetry::audit::Origin;
 use crate::telemetry::metrics::RequestInfo;

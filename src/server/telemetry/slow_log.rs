@@ -10,10 +10,10 @@ use norn_node::Method;
 
 use self::request_text::{count_operations, describe_request};
 use crate::config::MemberConfig;
-use crate::connections::grpc_methods::{METHODS, Route};
 use crate::formats::response_count::{deleted_count, has_succeeded, range_count};
 use crate::log::{AdmittedLine, Level, Log};
 use crate::platform::runtime::time;
+use crate::routes::{METHODS, Route};
 use crate::telemetry::metrics::{DiskMetrics, RequestInfo};
 
 /// A WAL sync that takes longer than this indicates disk trouble.

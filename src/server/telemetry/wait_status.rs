@@ -13,11 +13,6 @@ use crate::log::Log;
 use crate::log::throttle::LogThrottle;
 use crate::platform::runtime::time::{self, Instant};
 
-/// The path at which the current [`Advice`] is served as JSON, or `null` if all is well.
-pub(crate) const ADVICE_PATH: &str = "/norn/advice";
-/// The path at which `nornctl init` permits a waiting member to bootstrap a cluster.
-pub(crate) const INIT_PATH: &str = "/norn/init";
-
 /// Every start passes through a few short waits. One is logged when it has lasted longer than an
 /// election, or when they have taken long together.
 const QUIET_TIME: Duration = Duration::from_secs(2);
@@ -114,7 +109,7 @@ impl WaitStatus {
         self.reason.borrow().as_ref().map(|advice| advice.finding.clone()).unwrap_or_default()
     }
 
-    /// The body of [`ADVICE_PATH`].
+    /// The body of `/norn/advice`.
     pub(crate) fn advice_json(&self) -> String {
         let advice = self.reason.borrow().clone().or_else(|| self.finding.borrow().clone());
         serde_json::to_string(&advice).expect("plain data has a JSON form") + "\n"

@@ -110,8 +110,11 @@ async fn run_seed(client: &Client, root: &str, seed: u64) -> Vec<String> {
     // A client may send a hash instead of a password.
     for hashed_password in ["YQ==", "YR==", "Y\r\nQ==", "YQ", "YQ==YQ==", " YQ=="] {
         let hashed_password = hashed_password.to_owned();
-        let request =
-            AuthUserChangePasswordRequest { name: user.clone(), hashed_password, ..Default::default() };
+        let request = AuthUserChangePasswordRequest {
+            name: user.clone(),
+            hashed_password,
+            ..Default::default()
+        };
         let result = auth.user_change_password(with_metadata("token", root, request.clone())).await;
         lines.push(format!("{request:?}: {}", verdict(result)));
     }
@@ -134,7 +137,8 @@ async fn verdicts_are_those_of_etcd() {
     let Some(etcd) = find_tool("NORN_TEST_ETCD", "etcd") else { return };
     let (_etcd, etcd, etcd_root) = start(&etcd).await;
     let (_norn, norn, norn_root) = start(server_path()).await;
-    let seeds = std::env::var("NORN_PERMISSION_SEEDS").map_or(SEEDS, |count| count.parse().unwrap());
+    let seeds =
+        std::env::var("NORN_PERMISSION_SEEDS").map_or(SEEDS, |count| count.parse().unwrap());
 
     let mut denials = 0;
     for seed in 0..seeds {

@@ -43,7 +43,9 @@ fn go_client_resumes_while_it_has_access_and_stops_when_it_has_none() {
         command.args(["--endpoints", &server.client_url(), "--user=root:pw"]);
         run(command.args(words.split(' ')), TIMEOUT).ok();
     };
-    for words in ["user add root:pw", "user grant-role root root", "user add ann:pw", "role add app"] {
+    for words in
+        ["user add root:pw", "user grant-role root root", "user add ann:pw", "role add app"]
+    {
         as_root(words);
     }
     as_root("role grant-permission app read k");
@@ -59,7 +61,9 @@ fn go_client_resumes_while_it_has_access_and_stops_when_it_has_none() {
     });
     let assert_delivered = |value: &str| {
         as_root(&format!("put k {value}"));
-        until(value, TIMEOUT, || watchers.iter().all(|watcher| watcher.has_seen(value)).then_some(()));
+        until(value, TIMEOUT, || {
+            watchers.iter().all(|watcher| watcher.has_seen(value)).then_some(())
+        });
     };
 
     assert_delivered("before-authentication");

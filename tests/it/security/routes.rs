@@ -41,7 +41,7 @@ impl Site {
             .flag("--log-level=debug")
             .flag("--max-keys-per-prefix=/customers/*/=1")
             .flag(format!("--initial-cluster-token={PASSWORD}"));
-        let metrics: Vec<_> = (0..3).map(|_| FreePort::new()).collect();
+        let metrics: Vec<_> = (0..3).map(|_| FreePort::reserve().unwrap()).collect();
         let servers = metrics.iter().enumerate().map(|(index, port)| {
             let setup = setup.clone().flag(format!("--listen-metrics-urls={}", port.url()));
             Server::prepare(ServerSetup { name: format!("n{index}"), ..setup })

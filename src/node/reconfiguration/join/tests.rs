@@ -20,6 +20,15 @@ fn id(name: char) -> u64 {
 /// learner, `-` if disconnected, `<` if it lacks one entry, `!` if removed, `=` if it runs
 /// etcd.
 fn decide(members: &str, request: &str, change: fn(&mut Leader)) -> Result<JoinStep, JoinRefusal> {
+    decide_as(true, members, request, change)
+}
+
+fn decide_as(
+    may_use_new_url: bool,
+    members: &str,
+    request: &str,
+    change: fn(&mut Leader),
+) -> Result<JoinStep, JoinRefusal> {
     let member = |word: &str| Member {
         id: id(word.chars().next().unwrap()),
         peer_urls: vec![format!("http://{}:2380", &word[1..2])],
@@ -48,7 +57,7 @@ fn decide(members: &str, request: &str, change: fn(&mut Leader)) -> Result<JoinS
     change(&mut leader);
 
     let Member { id, peer_urls, .. } = member(request);
-    leader.decide(&JoinRequest::new(id, peer_urls, COMMIT))
+    leader.decide(&JoinRequest { may_use_new_url, ..JoinRequest::new(id, peer_urls, COMMIT) })
 }
 
 #[test]
@@ -95,6 +104,20 @@ fn step_follows_from_the_members() {
             Err(Downgrading)
         );
     }
+}
+
+#[test]
+fn only_a_new_url_needs_a_credential() {
+    let without_credential =
+        |members, request, change: fn(&mut Leader)| decide_as(false, members, request, change);
+    let vacate = |leader: &mut Leader| leader.vacated_urls.push("http://C:2380".to_owned());
+
+    assert_eq!(without_credential("aA bB cC!", "xC", |_| {}), Err(NoCredential));
+    assert_eq!(without_credential("aA bB cC!", "xX", vacate), Err(NoCredential));
+
+    assert_eq!(without_credential("aA bB cC-", "xC", |_| {}), Ok(Remove { id: id('c') }));
+    assert_eq!(without_credential("aA bB cC!", "xC", vacate), Ok(AddLearner));
+    assert_eq!(without_credential("aA bB xCL", "xC", |_| {}), Ok(Promote));
 }
 
 #[test]

@@ -7,9 +7,10 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use crate::bootstrap::protocol::{self, PeerError, Refusal, SELF_PATH};
+use crate::bootstrap::protocol::{self, PeerError, Refusal};
 use crate::connections::dialer::Dialer;
 use crate::platform::runtime;
+use crate::routes::paths::SELF_PATH;
 
 pub(super) struct OwnUrls {
     /// A random number that distinguishes the requests of this process from those of another

@@ -17,9 +17,9 @@ use prost::Message;
 
 use self::internal_watcher::{InternalWatcher, watch_request};
 use crate::client_api::auth::Rpc;
-use crate::connections::grpc_methods::Recipe;
 use crate::connections::reply::Status;
 use crate::platform::runtime::{task, time};
+use crate::routes::Recipe;
 
 /// TTL in seconds of the lease for a client that provides none.
 const LEASE_TTL: i64 = 60;

@@ -13,10 +13,10 @@ use super::Reply;
 use super::framing::{MessageReader, check_len, message_bytes_max};
 use crate::admission::fair_queue::Client;
 use crate::client_api::auth::{Caller, ExpiringToken, Rpc};
-use crate::connections::grpc_methods::METHODS;
 use crate::connections::http2_stream::RequestBody;
 use crate::connections::reply::{Body, Status};
 use crate::platform::runtime::sync::mpsc;
+use crate::routes::METHODS;
 use crate::telemetry::audit::Origin;
 use crate::telemetry::spans::CallSpan;
 

@@ -25,7 +25,6 @@ use crate::connections::compression::{Compression, FromHeaders as _};
 use crate::connections::grpc_client::UpstreamCall;
 use crate::connections::grpc_deadline::Deadline;
 use crate::connections::grpc_frames::MessageReader;
-use crate::connections::grpc_methods::{METHODS, Route};
 use crate::connections::http2_stream::{
     self, RequestBody, Responder, cancelled, send_page, send_status,
 };
@@ -41,6 +40,7 @@ use crate::platform::runtime::sync::watch;
 use crate::platform::runtime::time::HyperTimer;
 use crate::platform::runtime::write_buffer::WriteBuffer;
 use crate::platform::runtime::{select, task, time};
+use crate::routes::{METHODS, Route};
 
 /// Accepts connections until the process ends.
 pub(crate) async fn accept(

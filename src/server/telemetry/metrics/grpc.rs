@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::connections::grpc_methods::{Labels, route_labels};
 use crate::connections::messages::ServedRead;
 use crate::formats::prometheus::{Histogram, MetricsPage};
 use crate::platform::runtime::time::Instant;
+use crate::routes::{Labels, route_labels};
 
 /// Maximum number of distinct client versions. Clients choose the label, so any further ones count
 /// as `unknown`.

@@ -6,7 +6,7 @@ use norn_proto::etcdserverpb as pb;
 use pb::request_op::Request;
 
 use super::export::{SPAN_TARGET, SpanPosition};
-use crate::connections::grpc_methods::{METHODS, Route};
+use crate::routes::{METHODS, Route};
 use crate::telemetry::summary::{command, decode, key_range, txn_operation};
 
 /// Maximum length of a key in an attribute. Keys may be a megabyte, and queued spans are limited

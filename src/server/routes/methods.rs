@@ -2,10 +2,7 @@
 
 use norn_node::Method;
 
-#[doc(hidden)]
-pub use crate::compat::in_connections_grpc_methods::*;
-use crate::routes::Needs;
-pub(crate) use crate::routes::table::METHODS;
+use super::Needs;
 
 /// How a method is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +32,7 @@ pub(crate) struct GrpcMethod {
     pub(crate) service: &'static str,
     pub(crate) name: &'static str,
     /// The value of the metric label `grpc_type`.
-    kind: &'static str,
+    pub(super) kind: &'static str,
     pub(crate) needs: Needs,
     pub(crate) route: Route,
 }
@@ -77,21 +74,6 @@ pub(crate) const fn bidi_stream(
     GrpcMethod { service, name, kind: "bidi_stream", needs, route }
 }
 
-/// Service, method, kind and route.
-pub type RouteEntry = (&'static str, &'static str, &'static str, Route);
-
-/// All methods. Calls and metrics identify a method by its index in this table.
-pub const ROUTES: &[RouteEntry] = &{
-    let mut routes = [("", "", "", Route::Watch); METHODS.len()];
-    let mut at = 0;
-    while at < routes.len() {
-        let GrpcMethod { service, name, kind, route, .. } = METHODS[at];
-        routes[at] = (service, name, kind, route);
-        at += 1;
-    }
-    routes
-};
-
 /// Locks and elections. Each is made of several simpler calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recipe {
@@ -101,20 +83,4 @@ pub enum Recipe {
     Proclaim,
     Leader,
     Resign,
-}
-
-/// A method's metric labels.
-#[derive(Clone, Copy, Debug)]
-pub struct Labels {
-    pub service: &'static str,
-    pub method: &'static str,
-    pub kind: &'static str,
-}
-
-pub fn route_labels() -> impl ExactSizeIterator<Item = Labels> {
-    METHODS.iter().map(|&GrpcMethod { service, name, kind, .. }| Labels {
-        service,
-        method: name,
-        kind,
-    })
 }
