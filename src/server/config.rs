@@ -37,7 +37,7 @@ use self::flags::FlagValues;
 use self::gates::Gates;
 pub(crate) use self::listed_member::AutoMode;
 use self::member_urls::MemberUrls;
-pub use self::protections::DroppedProtection;
+pub use self::error::DroppedProtection;
 use self::tracing_flags::TracingConfig;
 use crate::connections::tls;
 use crate::formats::jwt::{self, JwtProvider};

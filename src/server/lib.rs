@@ -26,6 +26,7 @@ pub mod proxies;
 mod repair;
 #[doc(hidden)]
 pub mod routes;
+mod senders;
 pub mod serve;
 pub mod telemetry;
 

@@ -1,7 +1,6 @@
 //! The peer HTTP API: raft streams and messages, snapshots, members and leases.
 
 pub(crate) mod rejected;
-pub(crate) mod senders;
 mod snapshots;
 pub(crate) mod version_limit;
 
@@ -18,7 +17,7 @@ use norn_proto::{etcdserverpb as pb, leasepb};
 use norn_raft::codec;
 use prost::Message;
 
-use self::senders::Grounds;
+use crate::senders::{self, Grounds, sender_id};
 use crate::bootstrap::auto::responder;
 use crate::bootstrap::initial_state;
 use crate::client_api::auth::credentials;
@@ -112,12 +111,6 @@ async fn serve_route(
 
 fn not_found() -> Response<Body> {
     page(404, PLAIN, "404 page not found\n")
-}
-
-/// The member from which a request claims to come.
-pub(crate) fn sender_id(headers: &HeaderMap) -> Option<u64> {
-    let id = headers.get("X-Server-From")?.to_str().ok()?;
-    u64::from_str_radix(id, 16).ok()
 }
 
 /// Reports whether a downgrade is in progress. A linearizable barrier comes first, so the result

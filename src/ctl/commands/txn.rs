@@ -129,7 +129,8 @@ fn parse_compare(line: &str) -> CommandResult<pb::Compare> {
         )));
     };
 
-    if !rest.is_empty() {
+    let is_comment = rest.trim_start().starts_with('#');
+    if !rest.is_empty() && !is_comment {
         return Err(invalid(format!("unexpected {rest:?}: put each comparison on its own line")));
     }
 

@@ -6,11 +6,12 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use crate::client_api::auth::passwords::PASSWORD_BYTES_MAX;
 use crate::config::MemberConfig;
 use crate::connections::reply::Status;
 
 pub(crate) const FLAG: &str = "initial-root-password-file";
+/// Maximum password length. bcrypt would ignore any further bytes.
+pub(crate) const PASSWORD_BYTES_MAX: usize = 72;
 /// Maximum length of the password file. The limit guards against a path such as `/dev/urandom`.
 const FILE_BYTES_MAX: usize = 4096;
 

@@ -4,7 +4,6 @@ use std::str::ParseBoolError;
 
 use norn_go::urls::ClusterError;
 
-use super::DroppedProtection;
 use crate::connections::tls;
 use crate::formats::jwt::JwtError;
 
@@ -117,4 +116,30 @@ pub enum GateError {
     InvalidValue { name: String, value: String, source: ParseBoolError },
     #[error("enabling feature gate {name} requires enabling feature gate {required}")]
     Requires { name: &'static str, required: &'static str },
+}
+
+/// A protection that was asked for, and that another setting cancels.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum DroppedProtection {
+    #[error(
+        "{setting} would have no effect, because no URL in {urls} is https. Use an https URL, or \
+         remove the setting"
+    )]
+    NoTlsUrl { setting: &'static str, urls: &'static str },
+    #[error(
+        "{setting} would have no effect, because nobody is asked for a certificate. Set {ca_file}, \
+         or remove the setting"
+    )]
+    NoCertificateDemanded { setting: &'static str, ca_file: &'static str },
+    #[error(
+        "{setting} cannot be enforced with --peer-auto-tls, whose certificates no CA has signed. \
+         Set --peer-cert-file and --peer-key-file, or remove {setting}"
+    )]
+    SelfSignedPeers { setting: &'static str },
+    #[error(
+        "{setting} would admit anybody with a certificate from one of the system's public CAs. Set \
+         {ca_file}"
+    )]
+    PublicAuthorities { setting: &'static str, ca_file: &'static str },
 }

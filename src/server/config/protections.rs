@@ -3,33 +3,8 @@
 
 use super::MemberConfig;
 use super::discovery::Discovery;
+use super::error::DroppedProtection;
 use crate::connections::tls::{self, is_tls_url};
-
-/// A protection that was asked for, and that another setting cancels.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum DroppedProtection {
-    #[error(
-        "{setting} would have no effect, because no URL in {urls} is https. Use an https URL, or \
-         remove the setting"
-    )]
-    NoTlsUrl { setting: &'static str, urls: &'static str },
-    #[error(
-        "{setting} would have no effect, because nobody is asked for a certificate. Set {ca_file}, \
-         or remove the setting"
-    )]
-    NoCertificateDemanded { setting: &'static str, ca_file: &'static str },
-    #[error(
-        "{setting} cannot be enforced with --peer-auto-tls, whose certificates no CA has signed. \
-         Set --peer-cert-file and --peer-key-file, or remove {setting}"
-    )]
-    SelfSignedPeers { setting: &'static str },
-    #[error(
-        "{setting} would admit anybody with a certificate from one of the system's public CAs. Set \
-         {ca_file}"
-    )]
-    PublicAuthorities { setting: &'static str, ca_file: &'static str },
-}
 
 /// The names of the settings for clients, or of those for peers.
 struct SettingNames {

@@ -20,6 +20,8 @@ use crate::platform::runtime::time;
 
 /// How often to check whether a comparison is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Time in which the peers apply what this member has applied.
+const SETTLE_PAUSE: Duration = Duration::from_millis(200);
 /// Interval between two comparisons with peers that stay connected.
 const COMPARE_INTERVAL_MS: u64 = 300_000;
 /// Pause after a comparison that has left a question open, as one does during a compaction.
@@ -110,8 +112,6 @@ pub(crate) async fn run(core: Rc<Core>) {
     let mut history = History::default();
 
     loop {
-        // The peers reach this revision during the pause.
-        let revision = core.with_node(|node| node.store().current());
         time::sleep(POLL_INTERVAL).await;
         core.repairs.hash_mismatches.set(history.count_mismatches(&core));
 
@@ -122,6 +122,8 @@ pub(crate) async fn run(core: Rc<Core>) {
         if peers.is_empty() || !has_leader() || !history.is_due(&core, &peers) {
             continue;
         }
+
+        let Some(revision) = caught_up_revision(&core).await else { continue };
 
         let began_at = core.now();
         let comparison = comparison::compare(&core, &peers, revision).await;
@@ -145,6 +147,19 @@ pub(crate) async fn run(core: Rc<Core>) {
             _ => {}
         }
     }
+}
+
+/// The revision to compare. After a start, the store lacks entries until a leader has committed
+/// them again, and a comparison without those would confirm the member too early.
+async fn caught_up_revision(core: &Core) -> Option<i64> {
+    // A member that has stopped refuses the barrier. It keeps applying entries.
+    if !core.with_node(|node| node.is_contradicted()) {
+        core.call(Method::Barrier, Bytes::new()).await.ok()?;
+    }
+
+    let revision = core.with_node(|node| node.store().current());
+    time::sleep(SETTLE_PAUSE).await;
+    Some(revision)
 }
 
 /// Compares a store that was rebuilt from the WAL with the peers' stores, before the member serves

@@ -34,8 +34,7 @@ use crate::connections::nonces::NONCE_HEADER;
 use crate::connections::reply::{Body, BodyPart, PLAIN, page};
 use crate::event_loop::{Core, exports};
 use crate::log::Log;
-use crate::peer_api;
-use crate::peer_api::senders::{self, Refusal};
+use crate::senders::{self, Refusal};
 use crate::peers::export_reader::ExportReader;
 use crate::platform::runtime::disk::SnapshotReceiver;
 use crate::platform::runtime::sync::{OwnedSemaphorePermit, mpsc};
@@ -62,7 +61,7 @@ pub(crate) fn peer_urls(members: &Members, own: u64) -> Vec<String> {
 /// Handles a peer's request. The caller has checked the cluster ID if the request has one.
 pub(crate) async fn serve(core: &Rc<Core>, needs: Needs, request: &Parts) -> Response<Body> {
     let headers = &request.headers;
-    let from = peer_api::sender_id(headers);
+    let from = senders::sender_id(headers);
     let download = PeerDownload::new("PeerSnapshot", &request.extensions, from);
     let refuse = |status, text: &'static str| {
         core.observers.audit.record_download(&download, text.trim_end(), true);

@@ -26,7 +26,7 @@ use crate::connections::traffic::ListenerKind;
 use crate::formats::prometheus::MetricsPage;
 use crate::listener::{ACCEPT_RETRY, ListenerContext};
 use crate::log::Log;
-use crate::peer_api::senders;
+use crate::senders;
 use crate::platform::open_files::FdBudget;
 use crate::platform::runtime::net::Stream;
 use crate::platform::runtime::time;

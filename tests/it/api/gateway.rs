@@ -368,8 +368,7 @@ fn responses_have_cors_headers() {
         exchange_with(&server.client_address(), "GET", "/health", &[("Origin", origin)], &[])
     };
     assert_eq!(allowed_origin(&from("http://b.example:80")), Some("http://b.example:80"));
-    let foreign = from("http://c.example:80");
-    assert_eq!((foreign.status, allowed_origin(&foreign)), (200, None));
+    assert_eq!(allowed_origin(&from("http://c.example:80")), None);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The gateway over WebSockets: calls as JSON.
 
-use norn_tests::Server;
+use norn_tests::{Server, ServerSetup};
 use norn_tests::http::{exchange, get, post};
 use norn_tests::websocket::{ServerMessage, WebSocket};
 use serde_json::{Value, json};
@@ -32,7 +32,7 @@ fn put(server: &Server) {
 
 #[test]
 fn watch_works_over_websocket() {
-    let server = Server::start();
+    let server = Server::start_with(ServerSetup::single_member().flag("--cors=*"));
     let headers = [("Origin", "http://elsewhere.example")];
     let (mut socket, response) = WebSocket::open(&server.client_address(), WATCH, &headers);
     let check = ["upgrade", "connection", "sec-websocket-accept", "sec-websocket-protocol"];

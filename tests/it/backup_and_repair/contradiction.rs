@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use norn_tests::command::{find_tool, server_path};
 use norn_tests::pb::{AuthRoleAddRequest, AuthRoleListRequest, RangeRequest};
-use norn_tests::poll::until_async;
+use norn_tests::poll::{until, until_async};
 use norn_tests::req::{get, put};
 use norn_tests::{Cluster, Server, ServerSetup, http};
 
@@ -40,7 +40,14 @@ async fn diverged_cluster(etcd: &Path, changed: &str) -> Cluster {
 
 fn launch_as_norn(server: &mut Server) {
     server.setup.binary = server_path().to_owned();
+    server.setup.flags.push(format!("--audit-log={}", server.dir().join("audit").display()));
     server.launch();
+}
+
+/// Whether a member has recorded that it has sent a whole snapshot.
+fn has_recorded_download(server: &Server) -> bool {
+    let audit = std::fs::read_to_string(server.dir().join("audit")).unwrap();
+    audit.lines().any(|line| line.contains("PeerSnapshot") && line.contains(r#""result":"ok""#))
 }
 
 async fn local_balance(server: &Server) -> Option<String> {
@@ -70,6 +77,9 @@ async fn wrong_value_or_role_is_replaced_by_the_majoritys() {
         for healthy in &cluster.servers[..2] {
             assert_eq!(healthy.count_lines(CONTRADICTED), 0);
         }
+
+        let is_recorded = || cluster.servers.iter().any(has_recorded_download).then_some(());
+        until("the download in an audit log", TIMEOUT, is_recorded);
     }
 }
 

@@ -10,9 +10,11 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A server's flags as a configuration file. Numbers and booleans are not quoted.
 pub(crate) fn flags_to_yaml(arguments: &[String]) -> String {
+    // Of two flags with one name, the last counts. A file must not repeat a key.
+    let settings = arguments.iter().map(|flag| flag.trim_start_matches('-').split_once('=').unwrap());
+
     let mut yaml = String::new();
-    for argument in arguments {
-        let (key, value) = argument.trim_start_matches('-').split_once('=').unwrap();
+    for (key, value) in settings.collect::<std::collections::BTreeMap<_, _>>() {
         let is_text = value.parse::<i64>().is_err() && value.parse::<bool>().is_err();
         let quote = if is_text { "'" } else { "" };
         yaml.push_str(&format!("{key}: {quote}{value}{quote}\n"));
@@ -54,13 +56,14 @@ fn empty_and_zero_values_in_a_file_mean_the_default() {
     let path = server.dir().join("etcd.yml");
     let log = server.dir().join("member.log");
     let rest = format!(
-        "initial-cluster-state: ''\nauto-compaction-retention: ''\nlog-format: ''\n\
+        "auto-compaction-retention: ''\nlog-format: ''\n\
          self-signed-cert-validity: 0\nclient-transport-security: {{auto-tls: true}}\n\
          listen-metrics-urls: https://127.0.0.1:0\n\
          log-outputs: [stderr, 'file://{}']\n",
         log.display()
     );
-    std::fs::write(&path, flags_to_yaml(&server.arguments()) + &rest).unwrap();
+    let yaml = flags_to_yaml(&server.arguments()).replace("state: 'new'", "state: ''");
+    std::fs::write(&path, yaml + &rest).unwrap();
     server.setup.flags.push(format!("--config-file={}", path.display()));
     server.launch();
     server.wait_ready();

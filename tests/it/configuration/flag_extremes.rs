@@ -35,6 +35,8 @@ const KNOWN_DIFFERENCES: &[(&str, &str)] = &[
     ("restore --bump-revision=9223372036854775807", "etcdutl lets the revision overflow"),
     ("--bcrypt-cost=9223372036854775807", WEAKER_HASH),
     ("--bcrypt-cost=18446744073709551615", WEAKER_HASH),
+    ("-rev=-1", IGNORED),
+    ("lock --ttl=-1", IGNORED),
     ("--max-learners=-1", "Norn reads it as 0, and etcd refuses to start"),
     ("--max-concurrent-streams=9223372036854775807", NO_LIMIT),
     ("--max-concurrent-streams=18446744073709551615", NO_LIMIT),
@@ -46,6 +48,7 @@ const KNOWN_DIFFERENCES: &[(&str, &str)] = &[
     ("nornd --max-request-bytes=0", "Norn rejects all writes, and etcd never becomes ready"),
 ];
 const SIGNED: &str = "the integer flags of Norn's tools are signed";
+const IGNORED: &str = "Norn's tools refuse a value that etcd's ignore";
 const WEAKER_HASH: &str = "Norn refuses to start, and etcd uses a lower cost";
 const NO_LIMIT: &str = "Norn reads it as no limit, and etcd refuses it or stops working";
 

@@ -112,7 +112,7 @@ fn self_signed_peers_cannot_demand_certificates() {
         let words = format!("--listen-peer-urls=https://127.0.0.1:2 --peer-auto-tls {demand}");
         assert_refused(&words, None, "cannot be enforced with --peer-auto-tls");
 
-        configure(&format!("{PEER_TLS} --peer-auto-tls {demand}"), None).unwrap();
+        configure(&format!("{PEER_TLS} --peer-auto-tls --peer-trusted-ca-file=ca {demand}"), None).unwrap();
     }
 }
 
@@ -199,7 +199,7 @@ fn other_unknown_keys_are_accepted() {
         configure("", Some(&format!("{FILE_WITH_TLS}{lines}\n"))).unwrap();
     }
 
-    let merged = "x-tls: &tls {cert-file: a, key-file: k}\nlisten-peer-urls: https://127.0.0.1:2\n\
+    let merged = "x-tls: &tls {cert-file: a, key-file: k, trusted-ca-file: ca}\nlisten-peer-urls: https://127.0.0.1:2\n\
                   peer-transport-security: {<<: *tls, cert-file: c, peer-client-cert-auth: true}\n";
     let peer_tls = configure("", Some(merged)).unwrap().peer_tls;
     assert!(peer_tls.client_cert_auth && peer_tls.own.cert == "c", "{peer_tls:?}");

@@ -194,12 +194,14 @@ async fn downloads_from_the_peer_port_are_recorded() {
     let peer = format!("{:x}", header.member_id);
     audits[0].client_line(json!({ "operation": "PeerStream", "peer": peer }));
     let address = cluster.servers[0].peer_address();
-    for (from, status) in [(&*peer, 200), ("dead", 412)] {
+    for (from, status) in [(&*peer, 401), ("dead", 412)] {
         let headers = [("X-Etcd-Cluster-ID", &*cluster_id), ("X-Server-From", from)];
         let response = http::exchange_with(&address, "GET", "/norn/snapshot", &headers, &[]);
         assert_eq!(response.status, status);
     }
-    for (from, result) in [(&*peer, "started"), (&*peer, "ok"), ("dead", "unknown member")] {
+
+    let forged = "the member that the request names has not sent it";
+    for (from, result) in [(&*peer, forged), ("dead", "unknown member")] {
         audits[0]
             .client_line(json!({ "operation": "PeerSnapshot", "peer": from, "result": result }));
     }

@@ -104,7 +104,7 @@ async fn stalled_reader_of_the_proxy_delays_nobody_and_loses_nothing() {
 
 /// Clients resume their watches after `Unavailable`, but not after a cancellation.
 #[tokio::test]
-async fn stalled_reader_whose_token_has_become_invalid_must_reconnect() {
+async fn readers_of_a_shared_watch_must_reconnect_after_a_change_of_their_password() {
     if server_is_etcd() {
         return; // As above.
     }
@@ -114,23 +114,17 @@ async fn stalled_reader_whose_token_has_become_invalid_must_reconnect() {
     let alice = authenticate(&setup.member, "alice", "wonder").await.unwrap();
     let one = setup.connect().await;
     let other = setup.connect().await;
-    let mut stalled = open_watches(&one, &[("token", &alice)], &["a"]).await;
-    let mut reader = open_watches(&other, &[("token", &alice)], &["a"]).await;
+    let mut first = open_watches(&one, &[("token", &alice)], &["a"]).await;
+    let mut second = open_watches(&other, &[("token", &alice)], &["a"]).await;
     let name = "alice".to_owned();
     let password = "new".to_owned();
     let change = AuthUserChangePasswordRequest { name, password, ..Default::default() };
     let mut member = setup.member.clone();
     member.auth.user_change_password(with_metadata("token", &root, change)).await.unwrap();
-    for _ in 0..OVERFLOW {
-        let large = put("a", &"v".repeat(1 << 20));
-        member.kv.put(with_metadata("token", &root, large)).await.unwrap();
-        reader.next().await.unwrap();
-    }
-    for version in 1.. {
-        match stalled.next().await.map(|response| WatchResponse::decode(response).unwrap()) {
-            Ok(response) => assert_eq!(response.events[0].kv.as_ref().unwrap().version, version),
-            Err(status) => return assert_eq!(status.code, Code::Unavailable as i32, "{status:?}"),
-        }
+    member.kv.put(with_metadata("token", &root, put("a", "secret"))).await.unwrap();
+
+    for stream in [&mut first, &mut second] {
+        assert_eq!(stream.next().await.unwrap_err().code, Code::Unavailable as i32);
     }
 }
 

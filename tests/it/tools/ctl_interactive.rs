@@ -44,7 +44,7 @@ async fn cancelled_watch_does_not_end_an_interactive_watch() {
     }
     server.client().compact(4).await.unwrap();
     // The command of the last watch ends the program.
-    let input = "watch k --rev 2\nwatch b a\nwatch k too many --rev 4 -- false";
+    let input = "watch k --rev 2\nwatch b a\nwatch k --rev 4 -- false";
     let output = watch_interactively(&server, input);
     assert_eq!((output.status.code(), &output.stdout[..]), (Some(1), "PUT\nk\n3\n"), "{output:?}");
     assert!(output.stderr.contains("watch was canceled (mvcc: watcher range is empty)\n"));

@@ -33,7 +33,7 @@ const REFUSED: &[(&str, &str)] = &[
     (r"printf '\nput k two words\n\n\n' | nornctl txn", "\"words\""),
     (r"printf '\nput k v\n\n\nput l v\n' | nornctl txn", "\"put l v\""),
     (r#"printf 'ver("k") = "0" && ver("l") = "1"\n\nput k v\n\n\n' | nornctl txn"#, "&&"),
-    ("nornutl snapshot restor s.db", "\"restor\""),
+    ("nornutl snapshot retsore s.db", "\"retsore\""),
     ("nornutl snapshot restore s.db --data-dir new --data-dir other", "--data-dir is given"),
     ("nornutl defrag --data-dir my dir", "\"dir\""),
     ("nornutl recover s.db UTC --yes --use s.db --data-dir new", "\"UTC\" does not exist"),

@@ -94,7 +94,8 @@ fn compare(seed: u64, count: usize, servers: [&Server; 2]) -> Counts {
 fn start(binary: &Path) -> Server {
     let server = Server::start_with(ServerSetup {
         binary: binary.to_owned(),
-        ..ServerSetup::single_member()
+        // Unlike etcd, Norn serves other sites' pages only with this flag.
+        ..ServerSetup::single_member().flag("--cors=*")
     });
 
     until("the versions", VERSIONS_TIMEOUT, || {

@@ -60,7 +60,7 @@ fn unfinished_files_of_killed_processes_are_removed() {
     let output = backup.run("restore --to=latest --output=x").ok();
     assert!(leftovers.iter().all(|name| !backup.path(name).exists()));
     assert!(
-        output.contains("Warning: some changes may be missing. Users, roles")
+        output.contains("Users and roles are the newest that the backup has")
             && output.contains("authentication is off"),
         "{output}"
     );

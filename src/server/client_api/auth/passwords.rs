@@ -11,13 +11,12 @@ use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
 use super::Rpc;
+use crate::bootstrap::root_password::PASSWORD_BYTES_MAX;
 use crate::connections::reply::Status;
 use crate::event_loop::Core;
 use crate::formats::jwt::Claims;
 use crate::platform::runtime::{self, time};
 
-/// Maximum password length. bcrypt would ignore any further bytes.
-pub(crate) const PASSWORD_BYTES_MAX: usize = 72;
 /// Attempts to read a password. One failover seldom has more than two elections.
 const PASSWORD_READS_MAX: usize = 4;
 const TOKEN_LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";

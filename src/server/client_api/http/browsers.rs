@@ -53,7 +53,7 @@ pub(crate) fn reject_foreign_origin<B>(
 ) -> Option<Response<Body>> {
     let origin = String::from_utf8_lossy(request.headers().get(ORIGIN)?.as_bytes());
     let is_named = config.flags.is_set("cors")
-        && config.cors.iter().any(|allowed| allowed == "*" || *allowed == origin);
+        && config.cors.iter().any(|allowed| allowed == "*" || is_same_origin(allowed, &origin));
 
     // With authentication a page needs a token, which no browser adds by itself.
     if is_auth_enabled || is_named || is_own_origin(config, request, &origin) {
@@ -65,6 +65,15 @@ pub(crate) fn reject_foreign_origin<B>(
          To allow that site, name it in --cors.\n"
     );
     Some(page(403, PLAIN, text))
+}
+
+fn is_same_origin(one: &str, other: &str) -> bool {
+    fn without_default_port(origin: &str) -> &str {
+        let default_port = if origin.starts_with("https:") { ":443" } else { ":80" };
+        origin.strip_suffix(default_port).unwrap_or(origin)
+    }
+
+    without_default_port(one).eq_ignore_ascii_case(without_default_port(other))
 }
 
 /// Whether the origin is the member itself. Libraries for WebSockets name that one.
@@ -87,7 +96,7 @@ fn is_own_origin<B>(config: &MemberConfig, request: &Request<B>, origin: &str) -
 
 /// The value of `Access-Control-Allow-Origin`. `None` if the origin is not allowed.
 pub(super) fn allowed_origin(config: &MemberConfig, headers: &HeaderMap) -> Option<HeaderValue> {
-    let allows = |origin: &str| config.cors.iter().any(|allowed| allowed == origin);
+    let allows = |origin: &str| config.cors.iter().any(|allowed| is_same_origin(allowed, origin));
     if config.cors.is_empty() || allows("*") {
         return Some(HeaderValue::from_static("*"));
     }

@@ -52,8 +52,14 @@ pub(in crate::config) fn check(flag: &Flag, value: &str) -> Result<(), ValueErro
         FlagKind::Origins => split_urls(value)
             .iter()
             .filter(|url| *url != "*")
-            .try_for_each(|url| Ok(url::validate(url)?)),
+            .try_for_each(|origin| check_origin(origin)),
     }
+}
+
+/// Unlike other URLs, an origin may lack its port: browsers leave out the default one.
+fn check_origin(origin: &str) -> Result<(), ValueError> {
+    let with_port = format!("{origin}:80");
+    Ok(url::validate(origin).or_else(|error| url::validate(&with_port).map_err(|_| error))?)
 }
 
 /// Whether two valid values mean the same, as `1GiB` and `1073741824` do.

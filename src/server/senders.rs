@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use http::request::Parts;
-use http::{Request, Response};
+use http::{HeaderMap, Request, Response};
 use hyper::body::Incoming;
 use norn_knobs::sometimes;
 
@@ -62,6 +62,12 @@ impl Refusal {
     }
 }
 
+/// The member from which a request claims to come.
+pub(crate) fn sender_id(headers: &HeaderMap) -> Option<u64> {
+    let id = headers.get("X-Server-From")?.to_str().ok()?;
+    u64::from_str_radix(id, 16).ok()
+}
+
 /// Checks that a request comes from the member `from`, as strictly as its route `needs`.
 pub(crate) async fn check(
     core: &Core,
@@ -93,7 +99,7 @@ pub(crate) async fn check(
 }
 
 /// Like [`check`], for a request that any client could make too, and in which etcd names no sender.
-pub(super) async fn check_if_protected(
+pub(crate) async fn check_if_protected(
     core: &Core,
     needs: Needs,
     request: &Parts,
@@ -102,7 +108,7 @@ pub(super) async fn check_if_protected(
         return Ok(());
     }
 
-    let senders = match super::sender_id(&request.headers) {
+    let senders = match sender_id(&request.headers) {
         Some(from) => vec![from],
         None => core.transport.peer_ids(),
     };
