@@ -222,7 +222,7 @@ pub(crate) mod in_config_flags {
 }
 
 pub(crate) mod in_config_removed_flags {
-    use crate::config::removed_flags::*;
+    use crate::config::flags::removed::*;
     norn_alias::function! { removed = removed_flag_advice(name: &str) -> Option<String> }
 }
 

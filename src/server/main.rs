@@ -5,8 +5,8 @@ mod container;
 
 use norn_go as go;
 use norn_server::config::file::{self as config_file, ConfigFileError};
+use norn_server::config::flags::removed::removed_flag_advice;
 use norn_server::config::flags::{self, FlagValues, FlagsError, ParseArgsError};
-use norn_server::config::removed_flags::removed_flag_advice;
 use norn_server::config::{MemberConfig, default_host};
 use norn_server::log::{Level, Log, LogError, Value};
 use norn_server::panic_hook;

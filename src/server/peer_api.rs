@@ -17,7 +17,6 @@ use norn_proto::{etcdserverpb as pb, leasepb};
 use norn_raft::codec;
 use prost::Message;
 
-use crate::senders::{self, Grounds, sender_id};
 use crate::bootstrap::auto::responder;
 use crate::bootstrap::initial_state;
 use crate::client_api::auth::credentials;
@@ -34,6 +33,7 @@ use crate::repair::data_hash::{self, SUMMARY_FIELD, Summary};
 use crate::repair::transfer;
 use crate::routes::pages::PeerPage;
 use crate::routes::{HttpRoute, Miss, Needs, find, table};
+use crate::senders::{self, Grounds, sender_id};
 use crate::telemetry::audit::PeerDownload;
 
 /// Largest raft message in a POST.

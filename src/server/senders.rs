@@ -1,8 +1,8 @@
 //! Decides whether a request for data comes from a member.
 //!
 //! A request names its sender, but the peer port lists all IDs, so that proves nothing. Without a
-//! verified certificate, this member dials the sender's registered URL, and asks whether the request
-//! is its own. See [`nonces`].
+//! verified certificate, this member dials the sender's registered URL, and asks whether the
+//! request is its own. See [`nonces`].
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! A member reports a hash that differs from its peers', until it has replaced its store. It must do
-//! that without an operator, and the cluster must lose neither a write nor its quorum.
+//! A member reports a hash that differs from its peers', until it has replaced its store. It must
+//! do that without an operator, and the cluster must lose neither a write nor its quorum.
 //!
 //! Only the report is false, so all other checks still apply to that member's responses.
 

@@ -545,7 +545,8 @@ fn has_no_password(user: &User) -> bool {
 /// Decodes a password hash from its form in the log. The member that received the request computed
 /// the hash. The error is etcd's, although its message does not fit.
 fn decode_password_hash(encoded: &str) -> Result<Bytes, Error> {
-    // A client may send a hash of its own. Go ignores line breaks in it, and unused bits at its end.
+    // A client may send a hash of its own. Go ignores line breaks in it, and unused bits at its
+    // end.
     const LIKE_GO: GeneralPurposeConfig =
         GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true);
     const BASE64: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, LIKE_GO);

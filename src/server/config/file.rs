@@ -1,7 +1,7 @@
 //! The configuration file: YAML with the names of the flags as keys, and a few sections. It
 //! replaces etcd's flags and environment variables, but not Norn's own. Unknown keys are skipped,
-//! as in etcd, but with a warning. Whatever could drop a protection unnoticed is refused: a repeated
-//! key, a second document, and an unknown key that looks like a security setting.
+//! as in etcd, but with a warning. Whatever could drop a protection unnoticed is refused: a
+//! repeated key, a second document, and an unknown key that looks like a security setting.
 
 mod ignored_keys;
 mod sections;
@@ -13,10 +13,10 @@ use serde_json::{Map, Value};
 
 use self::ignored_keys::IgnoredKey;
 use self::sections::{find_key, find_section};
+use super::flags::removed::removed_mode_advice;
+use super::flags::security::UnusedSetting;
 use super::flags::value::{self, ValueError};
 use super::flags::{DeprecatedFlag, FLAGS, Flag, FlagKind, FlagValues, KnownFlag};
-use super::removed_flags::removed_mode_advice;
-use super::security_settings::UnusedSetting;
 use super::size;
 
 #[doc(hidden)]

@@ -5,6 +5,8 @@
 
 pub(crate) mod arguments;
 mod deprecated;
+pub mod removed;
+pub(super) mod security;
 pub(super) mod value;
 mod variables;
 
@@ -15,12 +17,12 @@ use norn_go::{parse_boolean, parse_duration_ns, parse_int, parse_uint, quote};
 
 use self::arguments::{Arguments, Syntax, UnexpectedArgument};
 pub(super) use self::deprecated::DeprecatedFlag;
+use self::security::{UnusedSetting, is_security_setting};
 use self::value::{check, split_urls};
 pub use self::variables::environment;
 use super::error::GateError;
 pub(crate) use super::flag_defaults::flag;
 pub use super::flag_defaults::{FLAGS, Flag, FlagKind, GATES};
-use super::security_settings::{UnusedSetting, is_security_setting};
 use crate::log::{Level, Log};
 use norn_go::urls as url;
 

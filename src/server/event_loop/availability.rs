@@ -1,8 +1,8 @@
 //! Sends clients to other members while this one cannot apply entries.
 //!
-//! A stall may end at any moment, so only calls and streams are rejected during one. A full disk and
-//! wrong data are lasting conditions, and a gRPC channel keeps using a connection for as long as it
-//! is open, so the connections are closed too.
+//! A stall may end at any moment, so only calls and streams are rejected during one. A full disk
+//! and wrong data are lasting conditions, and a gRPC channel keeps using a connection for as long
+//! as it is open, so the connections are closed too.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -132,7 +132,8 @@ pub(super) async fn compare(core: &Core, peers: &[Peer], mut revision: i64) -> C
         let Ok(theirs) = fetched else { continue };
         let summary = Summary::of(core);
 
-        // Later peers are asked for the same revision, so that they can be compared with each other.
+        // Later peers are asked for the same revision, so that they can be compared with each
+        // other.
         if own.is_none_or(|own| own.revision != theirs.revision) {
             own = data_hash::local_hash(core, theirs.revision).await.ok();
             revision = own.map_or(revision, |own| own.revision);

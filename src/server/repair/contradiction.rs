@@ -1,8 +1,8 @@
 //! What a member does once a majority has contradicted its data.
 //!
-//! It stops serving at once, because clients have other members. It keeps voting, because its log is
-//! intact and the cluster may need it. It restarts only with a peer's snapshot on its disk, and only
-//! while the others are a quorum without it. That start quarantines the old store.
+//! It stops serving at once, because clients have other members. It keeps voting, because its log
+//! is intact and the cluster may need it. It restarts only with a peer's snapshot on its disk, and
+//! only while the others are a quorum without it. That start quarantines the old store.
 
 use std::time::Duration;
 

@@ -59,7 +59,8 @@ impl History {
         let has_stopped = core.with_node(|node| node.is_contradicted());
         let connected_at = |id| core.with_node(|node| node.active_since(id)).unwrap_or_default();
 
-        // A result holds only while the peer stays connected, because it may return with other data.
+        // A result holds only while the peer stays connected, because it may return with other
+        // data.
         let is_new = |peer: &Peer| connected_at(peer.id) >= self.began_at;
         let is_known = |peer: &Peer| {
             self.peers.get(&peer.id).is_some_and(|result| result.at > connected_at(peer.id))

@@ -4,7 +4,8 @@
 //!   verify -> fails twice -> live revisions readable? -- yes -> the node rewrites the file
 //!                                      | no
 //!                                      v
-//!                        the WAL or a peer has the data? -- yes -> restart; the start replaces the store
+//!                        the WAL or a peer has the data? -- yes -> restart; the start replaces the
+//! store
 //!                                      | no
 //!                                      v
 //!                              keep serving, and report

@@ -34,13 +34,13 @@ use crate::connections::nonces::NONCE_HEADER;
 use crate::connections::reply::{Body, BodyPart, PLAIN, page};
 use crate::event_loop::{Core, exports};
 use crate::log::Log;
-use crate::senders::{self, Refusal};
 use crate::peers::export_reader::ExportReader;
 use crate::platform::runtime::disk::SnapshotReceiver;
 use crate::platform::runtime::sync::{OwnedSemaphorePermit, mpsc};
 use crate::platform::runtime::{self, task, time};
 use crate::routes::Needs;
 use crate::routes::paths::REPAIR_PATH;
+use crate::senders::{self, Refusal};
 use crate::telemetry::audit::PeerDownload;
 
 const FROM: &str = "X-Server-From";

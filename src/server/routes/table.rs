@@ -9,8 +9,8 @@ use super::paths::{
 };
 use super::{HttpRoute, Needs, any, get, post};
 
-/// etcd's gRPC methods, on the client ports and on the proxy. Calls and metrics identify a method by
-/// its index.
+/// etcd's gRPC methods, on the client ports and on the proxy. Calls and metrics identify a method
+/// by its index.
 #[rustfmt::skip]
 pub(crate) const METHODS: &[GrpcMethod] = &[
     unary("etcdserverpb.KV", "Range", Needs::Permission, Route::Unary(Method::Range)),

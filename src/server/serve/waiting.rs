@@ -26,12 +26,12 @@ use crate::connections::traffic::ListenerKind;
 use crate::formats::prometheus::MetricsPage;
 use crate::listener::{ACCEPT_RETRY, ListenerContext};
 use crate::log::Log;
-use crate::senders;
 use crate::platform::open_files::FdBudget;
 use crate::platform::runtime::net::Stream;
 use crate::platform::runtime::time;
 use crate::routes::pages::{PeerPage, StatusPage};
 use crate::routes::{self, table};
+use crate::senders;
 use crate::telemetry::metrics;
 
 /// Time for a handshake, a request and its response.

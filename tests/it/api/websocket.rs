@@ -1,8 +1,8 @@
 //! The gateway over WebSockets: calls as JSON.
 
-use norn_tests::{Server, ServerSetup};
 use norn_tests::http::{exchange, get, post};
 use norn_tests::websocket::{ServerMessage, WebSocket};
+use norn_tests::{Server, ServerSetup};
 use serde_json::{Value, json};
 
 const WATCH: &str = "/v3/watch";

@@ -11,7 +11,8 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// A server's flags as a configuration file. Numbers and booleans are not quoted.
 pub(crate) fn flags_to_yaml(arguments: &[String]) -> String {
     // Of two flags with one name, the last counts. A file must not repeat a key.
-    let settings = arguments.iter().map(|flag| flag.trim_start_matches('-').split_once('=').unwrap());
+    let settings =
+        arguments.iter().map(|flag| flag.trim_start_matches('-').split_once('=').unwrap());
 
     let mut yaml = String::new();
     for (key, value) in settings.collect::<std::collections::BTreeMap<_, _>>() {

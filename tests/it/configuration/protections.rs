@@ -112,7 +112,8 @@ fn self_signed_peers_cannot_demand_certificates() {
         let words = format!("--listen-peer-urls=https://127.0.0.1:2 --peer-auto-tls {demand}");
         assert_refused(&words, None, "cannot be enforced with --peer-auto-tls");
 
-        configure(&format!("{PEER_TLS} --peer-auto-tls --peer-trusted-ca-file=ca {demand}"), None).unwrap();
+        configure(&format!("{PEER_TLS} --peer-auto-tls --peer-trusted-ca-file=ca {demand}"), None)
+            .unwrap();
     }
 }
 

@@ -22,8 +22,6 @@ use crate::assert_refused;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
-/// Number of events of 1 MB that overflow a client's queue in the proxy.
-const OVERFLOW: usize = 12;
 
 /// A member with a client, and a proxy with a client.
 struct Setup {

@@ -1,4 +1,5 @@
-//! What etcd's Go client sees when its access changes during a watch, directly and through the proxy.
+//! What etcd's Go client sees when its access changes during a watch, directly and through the
+//! proxy.
 
 use std::fs::File;
 use std::path::PathBuf;

@@ -125,8 +125,8 @@ fn assert_denied(route: &Entry, response: &[u8]) {
     assert!(is_silent || DENIALS.iter().any(|denial| text.contains(denial)), "{route:?}: {text}");
 }
 
-/// Calls a gRPC method with each request that the authorization matrix has for it. Returns the first
-/// response or the error of each call.
+/// Calls a gRPC method with each request that the authorization matrix has for it. Returns the
+/// first response or the error of each call.
 async fn call(route: &Entry, address: &str, token: Option<&str>, peer_url: &str) -> Vec<Vec<u8>> {
     let connection = Connection::open(address).await.unwrap();
     let headers: Vec<_> = token.map(|token| ("token", token)).into_iter().collect();

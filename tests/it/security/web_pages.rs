@@ -51,7 +51,8 @@ fn cors_admits_the_sites_that_it_names() {
     assert_eq!(read_from(&server, "https://other.example"), 403);
 
     // etcd demands the port, which a browser leaves out.
-    let server = Server::start_with(ServerSetup::single_member().flag(format!("--cors={SITE}:443")));
+    let server =
+        Server::start_with(ServerSetup::single_member().flag(format!("--cors={SITE}:443")));
     assert_eq!(read_from(&server, SITE), 200);
 
     let server = Server::start_with(ServerSetup::single_member().flag("--cors=*"));

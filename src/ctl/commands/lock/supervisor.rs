@@ -1,5 +1,5 @@
-//! The process between `nornctl lock` and its command. It kills the command, with all processes that
-//! the command has started, when the lock is lost or `nornctl` has died.
+//! The process between `nornctl lock` and its command. It kills the command, with all processes
+//! that the command has started, when the lock is lost or `nornctl` has died.
 //!
 //! A process group would not do: the command would lose the terminal, and its children can leave.
 

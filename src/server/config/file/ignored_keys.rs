@@ -5,9 +5,9 @@ use std::fmt;
 use serde_json::Value;
 
 use super::sections::{SECTIONS, is_security_section};
+use crate::config::flags::removed::removed_flag_advice;
+use crate::config::flags::security::{find_misspelt, is_security_setting, typos};
 use crate::config::flags::{find, nearest, nearest_of};
-use crate::config::removed_flags::removed_flag_advice;
-use crate::config::security_settings::{find_misspelt, is_security_setting, typos};
 
 /// A key with one of these words is taken for a security setting, however the rest is spelt.
 #[rustfmt::skip]
@@ -64,7 +64,8 @@ impl fmt::Display for IgnoredKey {
 }
 
 fn is_protection(key: &str, value: &Value, is_in_security_section: bool) -> bool {
-    // By convention, a key with `x-` only holds an anchor. To ignore a key that skips a check is safe.
+    // By convention, a key with `x-` only holds an anchor. To ignore a key that skips a check is
+    // safe.
     if key.starts_with("x-") || key.contains("skip") {
         return false;
     }

@@ -4,8 +4,8 @@
 use norn_go::{NotUtf8Error, quote};
 
 use super::{DeprecatedFlag, Flag, FlagValues, FlagsError, KnownFlag, find, value};
-use crate::config::removed_flags::removed_mode_advice;
-use crate::config::security_settings::{UnusedSetting, find_misspelt};
+use crate::config::flags::removed::removed_mode_advice;
+use crate::config::flags::security::{UnusedSetting, find_misspelt};
 
 const PREFIX: &str = "ETCD_";
 

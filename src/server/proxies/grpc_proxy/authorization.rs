@@ -17,8 +17,8 @@ pub(crate) fn auth_token(headers: &HeaderMap) -> Option<HeaderValue> {
 }
 
 /// The version of a member's store, if that member confirms that the client that sent `headers` may
-/// read the range now. If not, the caller forwards the client's request, so that the client gets the
-/// member's own response.
+/// read the range now. If not, the caller forwards the client's request, so that the client gets
+/// the member's own response.
 pub(crate) async fn readable_version(
     upstream: &GrpcClient,
     headers: &HeaderMap,

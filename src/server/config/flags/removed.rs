@@ -1,6 +1,6 @@
 //! Advice for flags of older etcd versions that are rejected as in etcd 3.7.
 
-use super::flags::DeprecatedFlag;
+use super::DeprecatedFlag;
 
 #[doc(hidden)]
 pub use crate::compat::in_config_removed_flags::*;
@@ -54,7 +54,7 @@ pub fn removed_flag_advice(name: &str) -> Option<String> {
 
 /// Advice for a variable or a key that makes a member of etcd 3.5 a proxy, or has it discover its
 /// cluster. A member that ignored it would start an empty cluster of its own.
-pub(super) fn removed_mode_advice(name: &str, value: &str) -> Option<String> {
+pub(in crate::config) fn removed_mode_advice(name: &str, value: &str) -> Option<String> {
     let is_on = match name {
         "proxy" => matches!(value, "on" | "readonly"),
         "discovery" => value.starts_with("http"),

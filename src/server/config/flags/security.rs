@@ -3,7 +3,7 @@
 
 use norn_go::urls::host;
 
-use super::flags::{Flag, FlagKind, FlagValues, find_setting, value};
+use super::{Flag, FlagKind, FlagValues, find_setting, value};
 use crate::connections::tls::is_tls_url;
 
 const NAMES: &[&str] = &[
@@ -50,12 +50,12 @@ const OLD_NAMES: &[(&str, &str)] =
 /// Longer names are not compared: no setting is nearly as long, and it takes quadratic time.
 const NAME_BYTES_MAX: usize = 100;
 
-pub(super) fn is_security_setting(name: &str) -> bool {
+pub(in crate::config) fn is_security_setting(name: &str) -> bool {
     NAMES.contains(&name)
 }
 
 /// The security setting of which an unknown name is a misspelling, if there is one.
-pub(super) fn find_misspelt(name: &str) -> Option<&'static Flag> {
+pub(in crate::config) fn find_misspelt(name: &str) -> Option<&'static Flag> {
     let spellings = NAMES.iter().map(|name| (*name, *name)).chain(OLD_NAMES.iter().copied());
     let near = spellings.filter_map(|(known, meant)| Some((typos(name, known)?, meant)));
 
@@ -65,7 +65,7 @@ pub(super) fn find_misspelt(name: &str) -> Option<&'static Flag> {
 
 /// The number of typos that turn `known` into `name`, if it is small. Case and punctuation do not
 /// count.
-pub(super) fn typos(name: &str, known: &str) -> Option<usize> {
+pub(in crate::config) fn typos(name: &str, known: &str) -> Option<usize> {
     if name.len() > NAME_BYTES_MAX {
         return None;
     }
@@ -79,16 +79,16 @@ pub(super) fn typos(name: &str, known: &str) -> Option<usize> {
 
 /// A flag or a variable that sets nothing, because it is misspelt or beside a configuration file.
 #[derive(Clone, Debug)]
-pub(super) struct UnusedSetting {
+pub(in crate::config) struct UnusedSetting {
     /// The name as the operator has written it.
-    pub(super) spelling: String,
-    pub(super) flag: &'static Flag,
-    pub(super) value: String,
+    pub(in crate::config) spelling: String,
+    pub(in crate::config) flag: &'static Flag,
+    pub(in crate::config) value: String,
 }
 
 impl UnusedSetting {
     /// Whether it asks for a protection that a member with these values lacks.
-    pub(super) fn is_dropped_by(&self, values: &FlagValues) -> bool {
+    pub(in crate::config) fn is_dropped_by(&self, values: &FlagValues) -> bool {
         let flag = self.flag;
         if self.value.is_empty() {
             return false;
@@ -103,7 +103,8 @@ impl UnusedSetting {
     }
 }
 
-/// Whether the listeners in `used` lack the TLS of those in `asked`, or their limit to this machine.
+/// Whether the listeners in `used` lack the TLS of those in `asked`, or their limit to this
+/// machine.
 fn is_more_exposed(used: &[String], asked: &[String]) -> bool {
     let has_tls = |urls: &[String]| urls.iter().any(|url| is_tls_url(url));
     let is_local = |urls: &[String]| urls.iter().all(|url| is_local_url(url));
