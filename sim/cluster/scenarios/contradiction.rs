@@ -42,11 +42,7 @@ async fn run(Context { member, mut rng, .. }: Context) -> Result<(), Stop> {
         return Ok(());
     }
 
-    let mut members = state.members.borrow_mut();
-    members[member].is_rotten = true;
-    members[member].has_false_hash = true;
-    members[member].had_false_hash = true;
-    drop(members);
+    falsify_hash(member);
     state.log_fault(member, MachineFault::BadDisk, OPEN_ENDED);
 
     // A member compares its data when it starts. A second crash may interrupt the repair.
@@ -67,4 +63,13 @@ async fn run(Context { member, mut rng, .. }: Context) -> Result<(), Stop> {
     // The faults may have left no majority to contradict it. It must then serve again by itself.
     state.members.borrow_mut()[member].has_false_hash = false;
     result.map_err(|_| Stop::Failed("it has kept its store".to_owned()))
+}
+
+fn falsify_hash(member: usize) {
+    let state = state();
+    let member = &mut state.members.borrow_mut()[member];
+
+    member.is_rotten = true;
+    member.has_false_hash = true;
+    member.had_false_hash = true;
 }

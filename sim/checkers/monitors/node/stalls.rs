@@ -49,7 +49,9 @@ impl Monitor {
         let is_full = since(self.had_space) > slack_ms;
         let wait_ms = if is_full { 0 } else { STALL_TIMEOUTS * config.election_ms() };
 
-        let is_correct = if node.serves_clients() {
+        let is_correct = if node.is_contradicted() {
+            !node.serves_clients()
+        } else if node.serves_clients() {
             since(self.progressed) <= wait_ms + slack_ms
         } else {
             since(self.stuck) <= slack_ms
