@@ -76,6 +76,11 @@ impl Session {
         self.0.keep_alive.is_alive()
     }
 
+    /// For how long the session stays alive without another renewal. Zero if it may be lost.
+    pub fn time_left(&self) -> Duration {
+        self.0.keep_alive.time_left()
+    }
+
     /// Waits until the session is lost or may be lost. Returns before another client can acquire
     /// what the session holds.
     pub async fn lost(&self) {

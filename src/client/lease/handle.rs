@@ -100,8 +100,15 @@ impl LeaseKeepAlive {
     /// Whether the lease is certainly alive now. It is not before the first renewal succeeds.
     /// A revocation by another client is noticed at the next renewal.
     pub fn is_alive(&self) -> bool {
+        !self.time_left().is_zero()
+    }
+
+    /// For how long the lease stays alive without another renewal.
+    pub(crate) fn time_left(&self) -> Duration {
         let state = self.state.borrow();
-        state.error.is_none() && state.valid_until.is_some_and(|until| self.runtime.now() < until)
+        let until = state.valid_until.filter(|_| state.error.is_none());
+
+        until.unwrap_or_default().saturating_sub(self.runtime.now())
     }
 
     /// Waits until the lease has expired or may have. Returns before the TTL runs out, after which

@@ -42,7 +42,7 @@ pub async fn lock(context: &Context) -> CommandResult {
 
     let outcome = match command {
         [] => print_lock_and_hold(context, &client, &lock).await,
-        command => run_under_lock(command, &lock).await,
+        command => run_under_lock(command, &session, &lock).await,
     };
 
     clean_up(lock.unlock()).await;
@@ -76,36 +76,36 @@ async fn wait_for_interrupt() {
 }
 
 /// Runs the command that needs the lock, for as long as the lock is certainly held.
-async fn run_under_lock(command: &[String], lock: &Lock) -> CommandResult {
+async fn run_under_lock(command: &[String], session: &Session, lock: &Lock) -> CommandResult {
     if !lock.is_held() {
         return failed("session expired");
     }
 
+    descendants::adopt();
     let started = supervisor::command()
         .args(command.iter().map(|word| OsString::from_vec(go::unescape_bytes(word))))
         .env("ETCD_LOCK_KEY", OsString::from_vec(lock.key().to_vec()))
         .env("ETCD_LOCK_REV", lock.revision().to_string())
         .spawn();
     let mut child = started.or_else(|error| failed(format!("cannot start nornctl: {error}")))?;
+    let _outlived = supervisor::outlive_shared_signals();
 
-    // A command that has ended during a pause of this process may have outlived the lock, so the
-    // loss comes first.
+    // The end of either future closes the pipe, at which the supervisor kills the command.
+    let pipe = child.stdin.take().expect("the supervisor reads from a pipe");
     let status = tokio::select! {
-        biased;
-        () = lock.lost() => {
-            supervisor::stop(&mut child).await.or_else(failed)?;
-            return failed(
-                "the lock may be lost, so the command was killed. A longer --ttl outlasts longer \
-                 outages",
-            );
-        }
-        status = child.wait() => status.or_else(failed)?,
+        () = lock.lost() => child.wait().await,
+        () = supervisor::extend(pipe, session) => child.wait().await,
+        status = child.wait() => status,
     };
 
-    // The supervisor has printed the error.
-    match status.code() {
+    match status.or_else(failed)?.code() {
         Some(0) => Ok(()),
-        code => Err(CommandError::new(code.unwrap_or(exit::ERROR), "")),
+        // The supervisor has printed the error.
+        Some(code) => Err(CommandError::new(code, "")),
+        None => {
+            descendants::kill_all(None);
+            failed("the command was killed, because the process that supervised it has died")
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use norn_tests::Server;
 use norn_tests::command::{finish, nornctl_path, run};
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -72,4 +72,47 @@ fn steps_of_a_killed_command_end_before_the_lock_is_released() {
     let output = finish(start_job(&server, "600", "kill -9 $$"), TIMEOUT, "the job");
 
     assert_eq!((output.status.code(), output.stdout.as_str()), (Some(255), ""));
+}
+
+#[test]
+fn command_is_killed_while_nornctl_is_stopped() {
+    let server = Server::start();
+    let mut job = start_job(&server, "3", "wait");
+
+    kill_process(Pid::from_child(&job), Signal::STOP).unwrap();
+    let mut line = String::new();
+    BufReader::new(job.stderr.as_mut().unwrap()).read_line(&mut line).unwrap();
+    assert!(line.contains("the command was killed"), "{line}");
+
+    kill_process(Pid::from_child(&job), Signal::CONT).unwrap();
+    assert_eq!(finish(job, TIMEOUT, "the job").stdout, "");
+}
+
+#[test]
+fn command_is_killed_with_its_supervisor() {
+    let server = Server::start();
+
+    let output = finish(start_job(&server, "600", "kill -9 $PPID; wait"), TIMEOUT, "the job");
+
+    assert_eq!((output.status.code(), output.stdout.as_str()), (Some(1), ""));
+}
+
+#[test]
+fn step_finishes_after_a_signal_has_ended_its_shell() {
+    let server = Server::start();
+    let job = "(while kill -0 $$ 2>/dev/null; do :; done; echo finished) & kill -TERM $$";
+
+    let output = run(nornctl(&server).args(["lock", "job", "--", "sh", "-c", job]), TIMEOUT);
+
+    assert_eq!((output.status.code(), output.stdout.as_str()), (Some(255), "finished\n"));
+}
+
+#[test]
+fn command_leaves_the_standard_input_alone() {
+    let server = Server::start();
+    let nornctl = nornctl_path().display();
+    let url = server.client_url();
+    let script = format!("echo next | {{ {nornctl} --endpoints={url} lock job wc -- -l; cat; }}");
+
+    assert_eq!(run(Command::new("sh").args(["-c", &script]), TIMEOUT).ok(), "0\nnext\n");
 }

@@ -1,24 +1,13 @@
 //! The processes below this one. Only Linux can find those whose parent has exited.
 
-use std::io;
-
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
 
-/// Makes this process the parent of each descendant that loses its own. It gets `on_parent_death`
-/// when it loses its parent itself.
-#[cfg(target_os = "linux")]
-pub(super) fn adopt(on_parent_death: Signal) -> io::Result<()> {
-    rustix::process::set_parent_process_death_signal(Some(on_parent_death))?;
-
+/// Makes this process the parent of each descendant that loses its own.
+pub(super) fn adopt() {
     // An emulator may lack this call. The command itself can still be killed then.
+    #[cfg(target_os = "linux")]
     let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
-    Ok(())
-}
-
-#[cfg(not(target_os = "linux"))]
-pub(super) fn adopt(_on_parent_death: Signal) -> io::Result<()> {
-    Ok(())
 }
 
 /// Kills all descendants, and waits for their end. `child` must not have been collected yet.
@@ -38,7 +27,7 @@ pub(super) fn kill_all(mut child: Option<Pid>) {
     }
 }
 
-fn children() -> Vec<Pid> {
+pub(super) fn children() -> Vec<Pid> {
     let own = std::process::id().to_string();
     let if_child = |entry: std::fs::DirEntry| {
         let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
