@@ -7,14 +7,37 @@ use crate::error::{Error, ObjectError};
 use crate::format::{AuthState, Name};
 use crate::log::LogReader;
 use crate::plan::{Cursor, Plan};
-use crate::point::Target;
+use crate::point::{Selection, Target};
 use crate::snapshot_file::Database;
+
+/// The users and roles for a restore. `of_snapshot` are those of the plan's snapshot.
+pub(crate) async fn choose(
+    archive: &Archive,
+    catalog: &Catalog,
+    plan: &Plan<'_>,
+    selection: Selection,
+    of_snapshot: AuthState,
+) -> Result<AuthState, Error> {
+    if selection.has_old_users {
+        return at_target(archive, plan, selection.target, of_snapshot).await;
+    }
+
+    let newest = newest(archive, catalog, plan, of_snapshot.clone()).await?;
+    if newest.version.is_enabled || selection.target == Target::Latest {
+        return Ok(newest);
+    }
+
+    // The values of that time were protected, and may have been deleted before the protection
+    // ended.
+    let old = at_target(archive, plan, selection.target, of_snapshot).await?;
+    Ok(if old.version.is_enabled { old } else { newest })
+}
 
 /// The newest users and roles of the plan's cluster. `of_snapshot` are those of its snapshot.
 ///
 /// # Errors
 /// The backup knows of newer ones than it can restore.
-pub(crate) async fn newest(
+async fn newest(
     archive: &Archive,
     catalog: &Catalog,
     plan: &Plan<'_>,
@@ -69,7 +92,7 @@ fn newest_timeline(catalog: &Catalog, number: u32) -> &Timeline {
 
 /// The users and roles that the cluster had at the target. After an outage of the follower, those
 /// are the ones that it found at its return.
-pub(crate) async fn at_target(
+async fn at_target(
     archive: &Archive,
     plan: &Plan<'_>,
     target: Target,

@@ -81,11 +81,8 @@ impl History {
 
                 if needs_auth {
                     let of_snapshot = Database::open(&history.snapshot)?.auth_state()?;
-                    history.auth = Some(if selection.has_old_users {
-                        auth::at_target(archive, &plan, selection.target, of_snapshot).await?
-                    } else {
-                        auth::newest(archive, &catalog, &plan, of_snapshot).await?
-                    });
+                    history.auth =
+                        Some(auth::choose(archive, &catalog, &plan, selection, of_snapshot).await?);
                 }
                 Ok(history)
             };

@@ -36,7 +36,7 @@ impl Users {
         (revision.map_or(0, u64::from_be_bytes), self.is_enabled())
     }
 
-    fn is_enabled(&self) -> bool {
+    pub(super) fn is_enabled(&self) -> bool {
         self.settings.get(&b"authEnabled"[..]).is_some_and(|value| value[..] == [1])
     }
 

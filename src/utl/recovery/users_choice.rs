@@ -31,11 +31,13 @@ impl UsersChoice {
         let relatives = || copies.others().filter(|other| is_relative(other, chosen));
 
         // The versions of two histories say nothing about their order, and damage may have removed
-        // some changes.
+        // some changes. Values that were protected may have been deleted before the protection
+        // ended.
         let is_newer = |other: &&RecoveryInput| {
             other.users.version() > chosen.users.version()
                 && chosen.contents.is_in_history_of(&other.contents)
                 && !other.contents.is_damaged
+                && (other.users.is_enabled() || !chosen.users.is_enabled())
         };
         let newest = relatives().filter(is_newer).max_by_key(|other| other.users.version());
         let differs =

@@ -148,3 +148,19 @@ fn auth_change_in_a_gap_is_restored_from_the_next_snapshot_or_refused() {
     world.sim.run(20_000);
     assert_eq!(world.restore(before_gap, None).unwrap().auth_version, version);
 }
+
+#[test]
+fn going_back_does_not_turn_authentication_off() {
+    let (world, _) = followed(|_| {});
+    world.cluster.database.borrow_mut().is_auth_enabled = true;
+    world.write_for(3000);
+    let protected = Target::Revision(world.revision());
+    world.write_for(3000);
+
+    world.cluster.database.borrow_mut().is_auth_enabled = false;
+    let open = change_users(&world);
+    world.write_for(3000);
+
+    assert_eq!(world.restore(protected, None).unwrap().auth_version, (0, true));
+    assert_eq!(world.restore(Target::Latest, None).unwrap().auth_version, open);
+}
