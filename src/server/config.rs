@@ -203,7 +203,7 @@ impl MemberConfig {
             Discovery::Flags => urls.initial_cluster(values),
             _ => String::new(),
         };
-        let data_dir = data_dir(values);
+        let data_dir = values.data_dir();
         let wal_dir = Some(values.text("wal-dir")).filter(|dir| !dir.is_empty());
         let (keepalive_ms, keepalive_timeout_ms) = keepalive_ms(values);
         let gates = Gates::parse(values.text("feature-gates"))?;
@@ -405,13 +405,6 @@ fn check_client_urls_are_advertised(values: &FlagValues) -> Result<(), ConfigErr
         return Err(ConfigError::NoAdvertiseClientUrls);
     }
     Ok(())
-}
-
-fn data_dir(values: &FlagValues) -> PathBuf {
-    match values.text("data-dir") {
-        "" => PathBuf::from(format!("{}.etcd", values.text("name"))),
-        path => PathBuf::from(path),
-    }
 }
 
 /// The interval and the timeout of pings. If one of the two is 0, the defaults of Go's gRPC count.

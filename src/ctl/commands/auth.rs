@@ -11,6 +11,8 @@ use crate::password_prompt::read_password;
 use crate::print::{Reply, prefix_end};
 use norn_client::{EtcdError, method};
 
+const EMPTY_PASSWORD: &str = "empty password: a user without one needs `user add --no-password`";
+
 #[doc(hidden)]
 pub use crate::compat::in_password_prompt::*;
 
@@ -137,7 +139,7 @@ fn piped_password() -> CommandResult<String> {
     let password = norn_text::single_line(&line).unwrap_or_default();
 
     if password.is_empty() {
-        return bad_args("empty password: a user without one needs `user add --no-password`");
+        return bad_args(EMPTY_PASSWORD);
     }
     // etcdctl drops such spaces, and a login with the same input keeps them.
     if password != password.trim() {
@@ -158,6 +160,8 @@ async fn user_add(context: &Context, arg: &str) -> CommandResult {
     let (name, password) = match arg.split_once(':') {
         _ if no_password => (arg, String::new()),
         _ if !given.is_empty() => (arg, given.to_owned()),
+        // An unset variable in `name:$PASSWORD` would let anybody log in.
+        Some((_, "")) => return bad_args(EMPTY_PASSWORD),
         Some((name, password)) => (name, password.to_owned()),
         None => (arg, new_password(context, arg)?),
     };

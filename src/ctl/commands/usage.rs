@@ -1,6 +1,6 @@
 //! Refuses a command line that its command could not honour, before anything changes.
 
-use norn_command::exit::CommandResult;
+use norn_command::exit::{CommandResult, bad_args};
 
 use crate::context::Context;
 use crate::print::{Printer, Reply};
@@ -10,7 +10,24 @@ pub(super) fn check(context: &Context) -> CommandResult {
     if let Some(count_max) = arguments_max(path) {
         context.line.limit_arguments(count_max)?;
     }
+    if matches!(path, ["endpoint", "hashkv"] | ["ls"]) {
+        context.line.uint("rev")?;
+    }
+
+    check_old_variable(context)?;
     check_format(path, context.printer)
+}
+
+/// Refuses to use the default endpoint while the variable of etcdctl 2 names another one.
+fn check_old_variable(context: &Context) -> CommandResult {
+    let named = std::env::var("ETCDCTL_ENDPOINT").unwrap_or_default();
+    let is_default = ["127.0.0.1:2379", "localhost:2379"].iter().any(|end| named.ends_with(end));
+    let has_endpoints = ["endpoints", "discovery-srv"].iter().any(|flag| context.line.is_set(flag));
+
+    if named.is_empty() || is_default || has_endpoints {
+        return Ok(());
+    }
+    bad_args("ETCDCTL_ENDPOINT is not read, so this machine would be used: set ETCDCTL_ENDPOINTS")
 }
 
 /// `None`: the command counts its arguments itself, with etcdctl's message.

@@ -35,6 +35,11 @@ pub(crate) enum BootstrapError {
          URLs"
     )]
     DuplicateId { id: u64 },
+    #[error(
+        "{data_dir} is a rehearsal, whose data any local user could read at the default address. \
+         Start it with the command that nornutl recover has printed, or set --listen-client-urls"
+    )]
+    OpenRehearsal { data_dir: PathBuf },
     /// The member has lost its data, and must not continue under its old ID.
     #[error(
         "member {id:x} has already been bootstrapped, and its data is not in {data_dir}: it has \

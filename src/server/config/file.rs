@@ -7,6 +7,7 @@ mod ignored_keys;
 mod sections;
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use norn_go::parse_duration_ns;
 use serde_json::{Map, Value};
@@ -79,6 +80,12 @@ pub fn load(path: &str, flags: &FlagValues) -> Result<FlagValues, ConfigFileErro
         ConfigFileError::Verify(format!("error converting YAML to JSON: yaml: {path}: {error}"))
     })?;
 
+    // A failed write or a missing template leaves such a file.
+    if yaml.trim().is_empty() {
+        let text = format!("{path} is empty, so every setting would have its default: restore it");
+        return Err(ConfigFileError::Verify(text));
+    }
+
     let (mut values, ignored) = parse(&yaml)?;
     for key in ignored.iter().take(IGNORED_KEYS_MAX) {
         let text = "ignoring a key of the configuration file";
@@ -110,7 +117,33 @@ pub fn load(path: &str, flags: &FlagValues) -> Result<FlagValues, ConfigFileErro
             flag.name
         )));
     }
+
+    check_ignored_data_dir(path, flags, &values)?;
     Ok(values)
+}
+
+/// Refuses to start an empty member while an ignored flag or variable names one with data.
+fn check_ignored_data_dir(
+    path: &str,
+    flags: &FlagValues,
+    values: &FlagValues,
+) -> Result<(), ConfigFileError> {
+    let has_member = |dir: &Path| dir.join("member").is_dir();
+    let used = values.data_dir();
+
+    match flags.find_unused("data-dir") {
+        Some(UnusedSetting { spelling, value, .. })
+            if has_member(value.as_ref()) && !has_member(&used) =>
+        {
+            Err(ConfigFileError::Verify(format!(
+                "{spelling} names {value}, which has data, but {path} replaces the flags and \
+                 environment variables, so the member would start empty in {}: set data-dir in the \
+                 file, or remove {spelling}",
+                used.display()
+            )))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Formats an I/O error as Go does.

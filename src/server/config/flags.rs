@@ -127,6 +127,18 @@ impl FlagValues {
         self.unused.iter().find(|setting| setting.is_dropped_by(used))
     }
 
+    /// The flag or variable that gives the setting `name` a value without effect.
+    pub(super) fn find_unused(&self, name: &str) -> Option<&UnusedSetting> {
+        self.unused.iter().find(|setting| setting.flag.name == name && !setting.value.is_empty())
+    }
+
+    pub(super) fn data_dir(&self) -> std::path::PathBuf {
+        match self.text("data-dir") {
+            "" => std::path::PathBuf::from(format!("{}.etcd", self.text("name"))),
+            path => std::path::PathBuf::from(path),
+        }
+    }
+
     /// Logs what was noticed about variables and about the keys of a file.
     pub fn log_notes(&self, log: &Log) {
         for (level, text, field, value) in &self.notes {

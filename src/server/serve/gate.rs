@@ -42,6 +42,10 @@ impl Gate<'_> {
     /// Waits until the member may start, which may be never. The outcome is recorded in `lineage`,
     /// which the caller must save.
     pub(super) async fn pass(&self, lineage: &mut Lineage) -> Result<Admission, BootstrapError> {
+        if lineage.is_rehearsal && !self.config.flags.is_set("listen-client-urls") {
+            return Err(BootstrapError::OpenRehearsal { data_dir: self.config.data_dir.clone() });
+        }
+
         if self.is_removed
             && let Some(applicant) = self.applicant
         {

@@ -139,6 +139,20 @@ fn protection_beside_a_file_must_be_in_the_file() {
     let harmless = "--cert-file=c --client-cert-auth=false --name=a ETCD_TRUSTED_CA_FILE= \
                     ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379 ETCD_TLS_MIN_VERSION=TLS1.2";
     configure(harmless, Some(FILE_WITH_TLS)).unwrap();
+    configure("ETCD_LISTEN_CLIENT_URLS=http://localhost:2379", Some(FILE_WITH_TLS)).unwrap();
+}
+
+#[test]
+fn file_does_not_make_a_member_start_empty() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("member")).unwrap();
+    let dir = dir.path().display();
+
+    for word in [format!("--data-dir={dir}"), format!("ETCD_DATA_DIR={dir}")] {
+        assert_refused(&word, Some("name: a"), "would start empty");
+        configure(&word, Some(&format!("data-dir: {dir}"))).unwrap();
+    }
+    assert_refused("", Some(""), "is empty");
 }
 
 #[test]
@@ -178,6 +192,9 @@ fn misspelt_security_key_is_refused() {
         "root-password: a",
         "cros: http://a:1",
         "auditlog: a",
+        "audit-log-path: a",
+        "requireClientCert: true",
+        "enable-grpc-gatway: false",
         "peer-transport-securty: {auto-tls: true}",
         "peer: {client-cert-auth: true}",
         "PeerTLSInfo: {ServerName: a}",
@@ -214,6 +231,9 @@ fn misspelt_security_variable_is_refused() {
         "ETCD_CLIENT_CERT_AUTH_FILE=a",
         "ETCD_TRUSTED_CAFILE=ca",
         "ETCD_PEER_CA_FILE=ca",
+        "ETCD_TRUSTED_CA=ca",
+        "ETCD_CLIENT_AUTH=true",
+        "ETCD_ROOT_PASWORD=a",
     ] {
         assert_refused(word, None, "looks like a security setting");
     }

@@ -128,7 +128,7 @@ fn beside_a_file_norns_settings_apply_and_etcds_are_reported() {
         let is_valid =
             |value: &String| flags::parse(&[format!("--{}={value}", flag.name)], []).is_ok();
         let (valid, invalid): (Vec<_>, Vec<_>) = samples(flag).into_iter().partition(is_valid);
-        std::fs::write(&path, "").unwrap();
+        std::fs::write(&path, "{}").unwrap();
         let loaded = beside_file(&path, flag, &valid[0]);
         if !flag.help.contains("Norn only") {
             // A protection is refused instead, from both sources.

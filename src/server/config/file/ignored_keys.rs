@@ -12,9 +12,11 @@ use crate::config::flags::{find, nearest, nearest_of};
 /// A key with one of these words is taken for a security setting, however the rest is spelt.
 #[rustfmt::skip]
 const SECURITY_WORDS: &[&str] = &[
-    "allowed", "auth", "authentication", "ca", "cacert", "cert", "certificate", "certificates",
-    "certs", "cipher", "ciphers", "crl", "mtls", "password", "security", "ssl", "tls", "whitelist",
+    "allowed", "audit", "auth", "authentication", "ca", "cipher", "ciphers", "crl", "password",
+    "security", "ssl", "whitelist",
 ];
+/// These count within a word too, as in `requireClientCert`.
+const SECURITY_STEMS: &[&str] = &["cert", "tls"];
 
 /// Longer keys get no suggestion: no flag is nearly as long, and the search takes quadratic time.
 const SUGGESTED_BYTES_MAX: usize = 100;
@@ -72,7 +74,9 @@ fn is_protection(key: &str, value: &Value, is_in_security_section: bool) -> bool
 
     let is_security = is_in_security_section || is_security_name(key);
     match value {
-        Value::Null | Value::Bool(false) => false,
+        Value::Null => false,
+        // For a setting that is on by default, `false` is the protection.
+        Value::Bool(false) => find_misspelt(key).is_some_and(|flag| flag.default == "true"),
         Value::String(text) if text.is_empty() => false,
         Value::Array(items) => items.iter().any(|item| is_protection("", item, is_security)),
         Value::Object(fields) => {
@@ -87,6 +91,7 @@ fn is_security_name(key: &str) -> bool {
     let mut sections = SECTIONS.iter().map(|(section, _, _)| *section);
 
     words.any(|word| SECURITY_WORDS.contains(&word))
+        || SECURITY_STEMS.iter().any(|stem| key.contains(stem))
         || find_misspelt(key.trim_start_matches("etcd")).is_some()
         || sections.any(|section| is_security_section(section) && typos(key, section).is_some())
 }

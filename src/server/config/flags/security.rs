@@ -43,9 +43,17 @@ const NAMES: &[&str] = &[
     "trusted-ca-file",
 ];
 
-/// Names that etcd 3.4 has removed, each with its successor.
-const OLD_NAMES: &[(&str, &str)] =
-    &[("ca-file", "trusted-ca-file"), ("peer-ca-file", "peer-trusted-ca-file")];
+/// Names that a setting had before etcd 3.4, or has in other programs, each with that setting.
+const OTHER_NAMES: &[(&str, &str)] = &[
+    ("ca-cert-file", "trusted-ca-file"),
+    ("ca-file", "trusted-ca-file"),
+    ("client-auth", "client-cert-auth"),
+    ("client-cert-authentication", "client-cert-auth"),
+    ("client-trusted-ca-file", "trusted-ca-file"),
+    ("peer-ca-file", "peer-trusted-ca-file"),
+    ("root-password", "initial-root-password-file"),
+    ("trusted-ca", "trusted-ca-file"),
+];
 
 /// Longer names are not compared: no setting is nearly as long, and it takes quadratic time.
 const NAME_BYTES_MAX: usize = 100;
@@ -56,7 +64,7 @@ pub(in crate::config) fn is_security_setting(name: &str) -> bool {
 
 /// The security setting of which an unknown name is a misspelling, if there is one.
 pub(in crate::config) fn find_misspelt(name: &str) -> Option<&'static Flag> {
-    let spellings = NAMES.iter().map(|name| (*name, *name)).chain(OLD_NAMES.iter().copied());
+    let spellings = NAMES.iter().map(|name| (*name, *name)).chain(OTHER_NAMES.iter().copied());
     let near = spellings.filter_map(|(known, meant)| Some((typos(name, known)?, meant)));
 
     let (_, meant) = near.min()?;
@@ -90,16 +98,15 @@ impl UnusedSetting {
     /// Whether it asks for a protection that a member with these values lacks.
     pub(in crate::config) fn is_dropped_by(&self, values: &FlagValues) -> bool {
         let flag = self.flag;
-        if self.value.is_empty() {
+        // Templates often spell out the default, which asks for nothing.
+        if self.value.is_empty() || value::is_same(flag, &self.value, flag.default) {
             return false;
         }
         if flag.kind == FlagKind::Urls && flag.name.starts_with("listen-") {
             return is_more_exposed(&values.urls(flag.name), &value::split_urls(&self.value));
         }
 
-        is_security_setting(flag.name)
-            && !value::is_same(flag, &self.value, flag.default)
-            && !value::is_same(flag, &self.value, values.text(flag.name))
+        is_security_setting(flag.name) && !value::is_same(flag, &self.value, values.text(flag.name))
     }
 }
 
