@@ -52,6 +52,8 @@ struct Connection {
     chain: Vec<Certificate>,
     /// The CAs with which the chain was last verified.
     authorities: Arc<TrustStore>,
+    /// The time of the handshake, in Unix seconds.
+    opened_at: i64,
     is_revoked: Weak<AtomicBool>,
 }
 
@@ -88,7 +90,12 @@ impl OpenConnections {
             self.start_thread()?;
             queue.has_thread = true;
         }
-        queue.new.push(Connection { chain, authorities, is_revoked: Arc::downgrade(&is_revoked) });
+        queue.new.push(Connection {
+            chain,
+            authorities,
+            opened_at: now(),
+            is_revoked: Arc::downgrade(&is_revoked),
+        });
 
         Ok(Trust { is_revoked: Some(is_revoked) })
     }
@@ -143,9 +150,16 @@ impl Connection {
         }
         self.authorities = Arc::clone(authorities);
 
-        let now = time::unix().as_secs().cast_signed();
-        self.chain.split_first().is_some_and(|(leaf, intermediates)| {
-            authorities.verify(leaf, intermediates, purpose, None, now).is_ok()
-        })
+        // An expiry is no revocation, so the time of the handshake counts. A renewed CA may only be
+        // valid now.
+        let Some((leaf, intermediates)) = self.chain.split_first() else { return false };
+        let is_valid_at =
+            |time| authorities.verify(leaf, intermediates, purpose, None, time).is_ok();
+
+        is_valid_at(self.opened_at) || is_valid_at(now())
     }
+}
+
+fn now() -> i64 {
+    time::unix().as_secs().cast_signed()
 }
