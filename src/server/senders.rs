@@ -11,13 +11,13 @@ use http::request::Parts;
 use http::{HeaderMap, Request, Response};
 use hyper::body::Incoming;
 use norn_knobs::sometimes;
+use serde::Deserialize;
 
 use crate::bootstrap::protocol;
 use crate::connections::nonces::{self, Confirmation, NONCE_HEADER, Nonces};
 use crate::connections::reply::{Body, PLAIN, page};
 use crate::connections::tls::TlsPeerIdentity;
 use crate::event_loop::Core;
-use crate::peers::transport::server_version;
 use crate::platform::runtime::time;
 use crate::routes::Needs;
 use crate::routes::paths::CONFIRM_PATH;
@@ -148,13 +148,23 @@ async fn ask(core: &Core, url: &str, confirmation: &Confirmation) -> Answer {
     match transport.post_once(url, CONFIRM_PATH, protocol::to_json(confirmation)).await {
         Ok((200, body)) if body == confirmation.nonce && !body.is_empty() => Answer::Confirmed,
         Ok((nonces::DENIED, body)) if body == DENIAL => Answer::Denied,
-        // Any web server that has taken over the address says 404 too.
-        Ok((404, _)) => match transport.get(url, "/version").await {
-            Ok((200, body)) if server_version(&body).is_some() => Answer::Unsupported,
-            _ => Answer::Silent,
-        },
+        // Any server that has taken over the address says 404 too.
+        Ok((404, _)) if lists_member(core, url, confirmation.member).await => Answer::Unsupported,
         _ => Answer::Silent,
     }
+}
+
+/// Whether the server at `url` belongs to a cluster that has this member.
+async fn lists_member(core: &Core, url: &str, member: u64) -> bool {
+    #[derive(Deserialize)]
+    struct Listed {
+        id: u64,
+    }
+
+    let Ok((200, body)) = core.transport.get(url, "/members").await else { return false };
+    let listed: Vec<Listed> = serde_json::from_slice(&body).unwrap_or_default();
+
+    listed.iter().any(|listed| listed.id == member)
 }
 
 /// The body of a denial, which tells it from the refusal of a proxy.
