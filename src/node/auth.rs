@@ -17,6 +17,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 pub(crate) use apply::log_line;
+#[doc(hidden)]
+pub use permission_order::insert as insert_permission;
 pub use request::{AuthCall, AuthRequest};
 pub(crate) use store::{AuthStore, FIRST_REVISION};
 pub(crate) use tokens::log_index;

@@ -140,6 +140,8 @@ mod turn;
 mod versions;
 mod watch;
 
+#[doc(hidden)]
+pub use auth::insert_permission;
 pub use auth::{AuthCall, AuthRequest, Credentials};
 pub use backend::BackendError;
 pub use boot::{Inspection, RepairSource};

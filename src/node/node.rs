@@ -317,7 +317,8 @@ impl<R: Reader> Node<R> {
         self.reads.expire(turn);
 
         // No lease expires while the disk is blocked, because its renewal may wait for the disk.
-        if self.health.disk.blocked_ticks() <= 1 {
+        // A contradicted member refuses renewals.
+        if self.health.disk.blocked_ticks() <= 1 && !self.health.is_contradicted {
             self.leases.expire(turn, &log.raft, state, liveness, proposals);
         }
         state.auth.tick(turn.now);
@@ -467,7 +468,10 @@ impl<R: Reader> Node<R> {
                 MessageKind::Snap => {
                     let to = message.to;
                     state.log_id.stamp(&log.raft, &mut message);
-                    let is_queued = !self.health.followers.lacks_space(to)
+
+                    // With a copy of a contradicted store, the wrong data would have a majority.
+                    let is_queued = !self.health.is_contradicted
+                        && !self.health.followers.lacks_space(to)
                         && self.snapshots.exports.enqueue_for_member(turn.now, message);
                     if !is_queued {
                         let is_sent = false;

@@ -207,10 +207,9 @@ impl AuthModel {
 fn grant(permissions: &mut Vec<Permission>, new: &Permission) {
     match permissions.iter_mut().find(|old| old.key == new.key) {
         Some(first) if first.range_end == new.range_end => first.perm_type = new.perm_type,
-        _ => {
-            permissions.push(new.clone());
-            permissions.sort_by(|one, other| one.key.cmp(&other.key));
-        }
+        // The order among equal keys is that of Go's unstable sort, and has no simpler description.
+        // The differential tests compare it with etcd's.
+        _ => norn_node::insert_permission(permissions, new.clone()),
     }
 }
 

@@ -15,7 +15,7 @@ const INSERTION_SORT_MAX: usize = 12;
 const SHIFTING_MIN: usize = 50;
 
 /// Adds a permission to a sorted list.
-pub(super) fn insert(permissions: &mut Vec<Permission>, permission: Permission) {
+pub fn insert(permissions: &mut Vec<Permission>, permission: Permission) {
     permissions.push(permission);
 
     let count = permissions.len();

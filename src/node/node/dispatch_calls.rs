@@ -284,7 +284,8 @@ fn is_allowed_if_contradicted(method: Method, credentials: &Credentials) -> bool
     match method {
         Method::Status | Method::Hash | Method::HashKv | Method::MoveLeader => true,
         // The liveness probe reads a key. If it failed, a supervisor would interrupt the repair.
-        Method::Range => *credentials == Credentials::Server,
+        // The member's own comparisons need a barrier.
+        Method::Range | Method::Barrier => *credentials == Credentials::Server,
         _ => false,
     }
 }

@@ -28,10 +28,11 @@ pub(crate) enum Reason {
     DiskSlow,
     AppendsLost,
     DiskFull,
+    Contradicted,
 }
 
 /// The names of the reasons in logs and metrics, in the order of [`Reason`].
-const REASON_NAMES: [&str; 8] = [
+const REASON_NAMES: [&str; 9] = [
     "startup",
     "election-timeout",
     "leader-down",
@@ -40,6 +41,7 @@ const REASON_NAMES: [&str; 8] = [
     "disk-slow",
     "appends-lost",
     "disk-full",
+    "contradicted",
 ];
 
 /// The pre-votes of a member whose leader seems to be down.

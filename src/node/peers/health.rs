@@ -243,6 +243,9 @@ impl Health {
         let text = match fault {
             Reason::DiskFull => "transferring the leadership, because the disk is full",
             Reason::DiskStalled => "transferring the leadership, because the disk is stalled",
+            Reason::Contradicted => {
+                "transferring the leadership, because a majority has other data"
+            }
             Reason::DiskSlow => {
                 "transferring the leadership, because the disk is slower than peers'"
             }
@@ -291,6 +294,8 @@ impl Health {
             Some(Reason::DiskFull)
         } else if self.disk.is_stalled_as_leader(turn) {
             Some(Reason::DiskStalled)
+        } else if self.is_contradicted {
+            Some(Reason::Contradicted)
         } else {
             self.disk.is_slow(turn).then_some(Reason::DiskSlow)
         };

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use norn_node::quorum;
+use bytes::Bytes;
+use norn_node::{Method, quorum};
 
 use super::data_hash::{self, DataHash, HashVerdict, Summary};
 use crate::event_loop::Core;
@@ -49,12 +50,37 @@ enum Difference {
         revision: i64,
         hash: u32,
     },
-    Users {
-        auth_revision: u64,
-        checksum: u32,
+    Users(Users),
+    /// The revision after the same entry.
+    Revision {
+        applied: u64,
+        revision: i64,
     },
-    /// The state after the same entry.
-    Summary(Summary),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Users {
+    revision: u64,
+    is_enabled: bool,
+    checksum: u32,
+}
+
+impl Users {
+    fn of(summary: &Summary) -> Users {
+        Users {
+            revision: summary.auth_revision,
+            is_enabled: summary.is_auth_enabled,
+            checksum: summary.auth_checksum,
+        }
+    }
+}
+
+/// What one part of a comparison has shown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Finding {
+    Same,
+    Differs(Difference),
+    Unknown,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -112,40 +138,45 @@ impl Comparison {
     }
 }
 
-/// Compares the data up to `revision`. A follower stops once it is confirmed. The leader asks all
-/// peers, and so reports those that run etcd, and make no comparison of their own.
-pub(super) async fn compare(core: &Core, peers: &[Peer], mut revision: i64) -> Comparison {
+/// Compares the data up to the revision of `start`. A follower stops once it is confirmed. The
+/// leader asks all peers, and so reports those that run etcd, and make no comparison of their own.
+pub(super) async fn compare(core: &Core, peers: &[Peer], start: &Summary) -> Comparison {
     let (voters, is_voter, bytes) = core
         .with_node(|node| (node.members().voters().count(), !node.is_learner(), node.db_bytes().1));
     let timeout = HASH_TIMEOUT + Duration::from_secs(bytes / HASHED_BYTES_PER_SECOND);
 
     let mut comparison = Comparison { opinions: BTreeMap::new(), voters, is_voter };
     let mut own: Option<DataHash> = None;
+    let mut revision = start.revision;
 
     for peer in peers {
         let fetch = |revision| data_hash::fetch_within(core, &peer.urls, revision, timeout);
-        let fetched = match fetch(revision).await {
+        let fetched = match fetch(uncached(core, revision)).await {
             // A member that has lost writes never reaches this member's revision. 0 is its newest.
             Err(data_hash::FetchHashError::Refused { .. }) => fetch(0).await,
             fetched => fetched,
         };
         let Ok(theirs) = fetched else { continue };
-        let summary = Summary::of(core);
+
+        // This brings the member at least as far as the peer was.
+        let _ = core.call(Method::Barrier, Bytes::new()).await;
+        let now = Summary::of(core);
 
         // Later peers are asked for the same revision, so that they can be compared with each
         // other.
         if own.is_none_or(|own| own.revision != theirs.revision) {
-            own = data_hash::local_hash(core, theirs.revision).await.ok();
+            own = data_hash::local_hash(core, uncached(core, theirs.revision)).await.ok();
             revision = own.map_or(revision, |own| own.revision);
         }
 
-        let of_summary = theirs.summary.and_then(|theirs| compare_summaries(&summary, &theirs));
-        let difference = match own.map(|own| own.compare(&theirs)) {
-            Some(HashVerdict::Different) => {
-                Some(Difference::Keys { revision: theirs.revision, hash: theirs.hash })
+        let of_keys = own.map_or(Finding::Unknown, |own| compare_keys(&own, &theirs));
+        let of_summary =
+            theirs.summary.map_or(Finding::Same, |theirs| compare_summaries(start, &now, &theirs));
+        let difference = match (of_keys, of_summary) {
+            (Finding::Differs(difference), _) | (_, Finding::Differs(difference)) => {
+                Some(difference)
             }
-            Some(HashVerdict::Equal) => of_summary,
-            _ if of_summary.is_some() => of_summary,
+            (Finding::Same, Finding::Same) => None,
             _ => continue,
         };
         if let Some(difference) = difference {
@@ -161,22 +192,55 @@ pub(super) async fn compare(core: &Core, peers: &[Peer], mut revision: i64) -> C
     comparison
 }
 
-fn compare_summaries(own: &Summary, theirs: &Summary) -> Option<Difference> {
-    if own.auth_revision == theirs.auth_revision && own.auth_checksum != theirs.auth_checksum {
-        let Summary { auth_revision, auth_checksum: checksum, .. } = *theirs;
-        return Some(Difference::Users { auth_revision, checksum });
-    }
+/// How to ask for the hash at `revision`. A member that has compacted there since its start would
+/// return that compaction's hash, which a restarted member cannot compute. In an idle cluster that
+/// would last, but there the current revision, 0, is the same one.
+fn uncached(core: &Core, revision: i64) -> i64 {
+    let (compacted, current) =
+        core.with_node(|node| (node.store().compacted(), node.store().current()));
 
-    (own.applied == theirs.applied && own != theirs).then_some(Difference::Summary(*theirs))
+    if revision == compacted && revision == current { 0 } else { revision }
+}
+
+fn compare_keys(own: &DataHash, theirs: &DataHash) -> Finding {
+    match own.compare(theirs) {
+        HashVerdict::Equal => Finding::Same,
+        HashVerdict::Different => {
+            Finding::Differs(Difference::Keys { revision: theirs.revision, hash: theirs.hash })
+        }
+        HashVerdict::CompactedDifferently | HashVerdict::Inconclusive => Finding::Unknown,
+    }
+}
+
+/// Compares a peer's state with the two that this member had before and after its request. Under
+/// load, two members are rarely at the same entry.
+fn compare_summaries(before: &Summary, after: &Summary, theirs: &Summary) -> Finding {
+    let own = Users::of(after);
+    let users = Users::of(theirs);
+
+    let is_between = (before.applied..=after.applied).contains(&theirs.applied);
+    let must_be_equal = is_between && Users::of(before) == own;
+    let has_other_checksum = users.revision == own.revision && users.checksum != own.checksum;
+
+    if users != own && (must_be_equal || has_other_checksum) {
+        Finding::Differs(Difference::Users(users))
+    } else if theirs.applied == after.applied && theirs.revision != after.revision {
+        Finding::Differs(Difference::Revision {
+            applied: theirs.applied,
+            revision: theirs.revision,
+        })
+    } else if users == own {
+        Finding::Same
+    } else {
+        Finding::Unknown
+    }
 }
 
 fn log_difference(core: &Core, peer: u64, difference: &Difference) {
     let (subject, revision) = match *difference {
         Difference::Keys { revision, .. } => ("the keys", revision),
-        Difference::Users { auth_revision, .. } => {
-            ("the users and roles", auth_revision.cast_signed())
-        }
-        Difference::Summary(summary) => ("the revisions after one log entry", summary.revision),
+        Difference::Users(users) => ("the users and roles", users.revision.cast_signed()),
+        Difference::Revision { revision, .. } => ("the revisions after one log entry", revision),
     };
 
     let own = format!("{:x}", core.transport.id());
@@ -216,6 +280,26 @@ mod tests {
         assert_eq!(verdict(3, &[1, 2]), Verdict::Undecided);
         assert_eq!(verdict(4, &[1, 1]), Verdict::Undecided);
         assert_eq!(verdict(5, &[0, 1, 1]), Verdict::Undecided);
+    }
+
+    #[test]
+    fn missed_change_of_users_is_found_at_another_entry() {
+        let at = |applied, auth_revision| Summary {
+            applied,
+            revision: applied.cast_signed(),
+            is_auth_enabled: true,
+            auth_revision,
+            auth_checksum: 0,
+        };
+        let differs = Finding::Differs(Difference::Users(Users::of(&at(15, 4))));
+
+        assert_eq!(compare_summaries(&at(10, 3), &at(20, 3), &at(15, 4)), differs);
+        assert_eq!(compare_summaries(&at(10, 3), &at(20, 3), &at(15, 3)), Finding::Same);
+
+        // The change may lie between the two members' entries.
+        assert_eq!(compare_summaries(&at(10, 3), &at(20, 5), &at(15, 4)), Finding::Unknown);
+        assert_eq!(compare_summaries(&at(10, 3), &at(20, 3), &at(25, 4)), Finding::Unknown);
+        assert_eq!(compare_summaries(&at(10, 3), &at(20, 3), &at(5, 2)), Finding::Unknown);
     }
 
     #[test]

@@ -4,21 +4,14 @@
 //! is intact and the cluster may need it. It restarts only with a peer's snapshot on its disk, and
 //! only while the others are a quorum without it. That start quarantines the old store.
 
-use std::time::Duration;
-
-use norn_node::{Method, NodeInput};
-use norn_proto::etcdserverpb as pb;
-use prost::Message as _;
+use norn_node::NodeInput;
 
 use super::rebuild;
 use crate::event_loop::Core;
-use crate::platform::runtime::time;
 
 /// Maximum number of stores that one process replaces for a contradiction. If its data diverges
 /// again and again, another snapshot does not help, and each old store stays on the disk.
 const REBUILDS_MAX: u64 = 3;
-/// Time for the successor's election.
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
 enum Obstacle {
@@ -49,8 +42,6 @@ pub(super) fn resume_serving(core: &Core) {
 
 /// Restarts the server with a snapshot of the `majority`. Logs why, if that is not possible now.
 pub(super) async fn repair(core: &Core, majority: &[u64]) {
-    hand_over(core, majority[0]).await;
-
     // A scrub may be fetching into the same file.
     let _scrubbing = core.repairs.scrubbing.lock().await;
 
@@ -62,17 +53,6 @@ pub(super) async fn repair(core: &Core, majority: &[u64]) {
             let fields = [("error", (&error).into()), ("remedy", remedy.into())];
             core.log.error("the contradicted store is not replaced", &fields);
         }
-    }
-}
-
-/// Gives up the leadership, because a leader sends its store to the members that lag.
-async fn hand_over(core: &Core, successor: u64) {
-    if core.with_node(|node| node.is_leader()) {
-        let request = pb::MoveLeaderRequest { target_id: successor }.encode_to_vec();
-
-        // If this fails, the next attempt or the restart hands over.
-        let _ =
-            time::timeout(HANDOVER_TIMEOUT, core.call(Method::MoveLeader, request.into())).await;
     }
 }
 

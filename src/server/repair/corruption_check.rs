@@ -14,7 +14,7 @@ use norn_storage::REMEDY;
 
 use super::comparison::{self, Comparison, Peer, Verdict};
 use super::contradiction;
-use super::data_hash::{self, HashVerdict};
+use super::data_hash::{self, HashVerdict, Summary};
 use crate::event_loop::Core;
 use crate::platform::runtime::time;
 
@@ -72,8 +72,8 @@ impl History {
         let pause_ms = match self.verdict {
             // A wrong member serves until the second verdict.
             Some(Verdict::Contradicted(_)) if !has_stopped => 0,
-            Some(Verdict::Confirmed) if !is_leader => routine_ms,
             _ if peers.iter().any(is_new) => urgent_ms,
+            Some(Verdict::Confirmed) if !is_leader => routine_ms,
             _ if is_settled => routine_ms,
             _ => RETRY_PAUSE_MS.max(urgent_ms),
         };
@@ -124,10 +124,10 @@ pub(crate) async fn run(core: Rc<Core>) {
             continue;
         }
 
-        let Some(revision) = caught_up_revision(&core).await else { continue };
+        let Some(start) = catch_up(&core).await else { continue };
 
         let began_at = core.now();
-        let comparison = comparison::compare(&core, &peers, revision).await;
+        let comparison = comparison::compare(&core, &peers, &start).await;
         let previous = history.record(&core, began_at, &comparison);
 
         let was_contradicted = matches!(previous, Some(Verdict::Contradicted(_)));
@@ -150,17 +150,15 @@ pub(crate) async fn run(core: Rc<Core>) {
     }
 }
 
-/// The revision to compare. After a start, the store lacks entries until a leader has committed
-/// them again, and a comparison without those would confirm the member too early.
-async fn caught_up_revision(core: &Core) -> Option<i64> {
-    // A member that has stopped refuses the barrier. It keeps applying entries.
-    if !core.with_node(|node| node.is_contradicted()) {
-        core.call(Method::Barrier, Bytes::new()).await.ok()?;
-    }
+/// Returns the state from which a comparison starts. After a start, the store lacks entries until a
+/// leader has committed them again, and a comparison without those would confirm the member too
+/// early.
+async fn catch_up(core: &Core) -> Option<Summary> {
+    core.call(Method::Barrier, Bytes::new()).await.ok()?;
 
-    let revision = core.with_node(|node| node.store().current());
+    let start = Summary::of(core);
     time::sleep(SETTLE_PAUSE).await;
-    Some(revision)
+    Some(start)
 }
 
 /// Compares a store that was rebuilt from the WAL with the peers' stores, before the member serves

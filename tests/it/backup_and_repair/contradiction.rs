@@ -12,9 +12,12 @@ use norn_tests::{Cluster, Server, ServerSetup, http};
 const TIMEOUT: Duration = Duration::from_secs(60);
 const CONTRADICTED: &str = "a majority contradicts this member's data";
 
+/// Values that make the store larger than one that is hashed in a moment.
+const LARGE_BYTES: usize = 400_000;
+
 /// Three stopped members of etcd. In the last one's database, which has no checksums, `1000` has
-/// become `9000` in the text `changed`. The store is larger than one that is hashed in a moment.
-async fn diverged_cluster(etcd: &Path, changed: &str) -> Cluster {
+/// become `9000` in the text `changed`.
+async fn diverged_cluster(etcd: &Path, changed: &str, value_bytes: usize) -> Cluster {
     let setup = ServerSetup::with_binary(etcd).flag("--snapshot-count=5");
     let mut cluster = Cluster::start_with(3, &setup);
 
@@ -22,7 +25,7 @@ async fn diverged_cluster(etcd: &Path, changed: &str) -> Cluster {
     client.put(put("balance", "amount-1000")).await.unwrap();
     client.auth.clone().role_add(AuthRoleAddRequest { name: "role-1000".into() }).await.unwrap();
     for number in 0..12 {
-        client.put(put(&format!("large-{number}"), &"v".repeat(400_000))).await.unwrap();
+        client.put(put(&format!("large-{number}"), &"v".repeat(value_bytes))).await.unwrap();
     }
     cluster.assert_same_hash().await;
     cluster.servers.iter_mut().for_each(|server| {
@@ -60,7 +63,7 @@ async fn wrong_value_or_role_is_replaced_by_the_majoritys() {
     let Some(etcd) = find_tool("NORN_TEST_ETCD", "etcd") else { return };
 
     for changed in ["amount-1000", "role-1000"] {
-        let mut cluster = diverged_cluster(&etcd, changed).await;
+        let mut cluster = diverged_cluster(&etcd, changed, LARGE_BYTES).await;
         cluster.servers.iter_mut().for_each(launch_as_norn);
 
         let wrong = &mut cluster.servers[2];
@@ -87,7 +90,7 @@ async fn wrong_value_or_role_is_replaced_by_the_majoritys() {
 #[tokio::test]
 async fn member_that_cannot_repair_itself_votes_but_serves_nobody() {
     let Some(etcd) = find_tool("NORN_TEST_ETCD", "etcd") else { return };
-    let mut cluster = diverged_cluster(&etcd, "amount-1000").await;
+    let mut cluster = diverged_cluster(&etcd, "amount-1000", 1).await;
     cluster.servers[..2].iter_mut().for_each(Server::launch);
     launch_as_norn(&mut cluster.servers[2]);
     cluster.servers[2].wait_log("the contradicted store is not replaced");
@@ -106,4 +109,41 @@ async fn member_that_cannot_repair_itself_votes_but_serves_nobody() {
     assert!(http::get(&wrong.client_address(), "/health").text().contains("holds other data"));
     assert_eq!(http::get(&wrong.client_address(), "/readyz").status, 503);
     assert_eq!(http::get(&wrong.client_address(), "/livez").status, 200);
+}
+
+/// With one healthy member down and the other behind, only the contradicted one can be elected.
+#[tokio::test]
+async fn contradicted_leader_spreads_no_data_and_resigns() {
+    let Some(etcd) = find_tool("NORN_TEST_ETCD", "etcd") else { return };
+    let mut cluster = diverged_cluster(&etcd, "amount-1000", 1).await;
+    for server in &mut cluster.servers {
+        server.setup.flags.push("--snapshot-catchup-entries=1".to_owned());
+    }
+    cluster.servers[..2].iter_mut().for_each(Server::launch);
+    launch_as_norn(&mut cluster.servers[2]);
+    cluster.servers[2].wait_log("the contradicted store is not replaced");
+
+    cluster.servers[1].kill();
+    let client = cluster.servers[0].client();
+    // These outweigh the store, so the member that is down will need a snapshot.
+    for _ in 0..100 {
+        until_async("a write", TIMEOUT, async || client.put(put("k", "v")).await.ok()).await;
+    }
+    cluster.servers[0].kill();
+    cluster.servers[1].launch();
+
+    let wrong = cluster.servers[2].client();
+    let is_leader = async || {
+        let status = wrong.status().await.ok()?;
+        Some(status.leader == status.header?.member_id)
+    };
+    until_async("its election", TIMEOUT, async || is_leader().await.filter(|is| *is)).await;
+
+    cluster.servers[0].launch();
+    until_async("its resignation", TIMEOUT, async || is_leader().await.filter(|is| !is)).await;
+
+    let lagging = cluster.servers[1].client();
+    let read = until_async("a read", TIMEOUT, async || lagging.range(get("balance")).await.ok());
+    assert_eq!(read.await.kvs[0].value, "amount-1000");
+    assert_eq!(cluster.servers[2].count_lines("sending database snapshot"), 0);
 }

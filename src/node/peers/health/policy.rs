@@ -16,7 +16,7 @@ const REJECT_AFTER_TIMEOUTS: u32 = 3;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Leader {
     pub(super) id: NodeId,
-    /// What is wrong with its disk now.
+    /// What is wrong with its disk or its data now.
     pub(super) fault: Option<Reason>,
     pub(super) is_out_of_space: bool,
     pub(super) is_low_on_space: bool,
@@ -119,7 +119,7 @@ pub(super) fn resignation(leader: &Leader, voters: &[Voter]) -> Option<(Reason, 
     // This is the worst condition that a successor may be in.
     let worst = match fault {
         Reason::DiskFull => Condition::Slow,
-        Reason::DiskStalled => Condition::Full,
+        Reason::DiskStalled | Reason::Contradicted => Condition::Full,
         _ => Condition::Healthy,
     };
 
