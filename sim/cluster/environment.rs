@@ -229,7 +229,7 @@ impl Environment for SeededEnvironment {
     fn said(&mut self, host: Host, line: &str) {
         // The directory has another name in every run.
         let line = &line.replace(&*self.state.folder().to_string_lossy(), "");
-        if let Err(failure) = recordings::check_line(host, line) {
+        if let Err(failure) = recordings::check_line(&self.state, host, line) {
             self.state.fail(failure);
         }
 

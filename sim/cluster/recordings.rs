@@ -27,9 +27,12 @@ pub(super) fn flags(state: &State) -> [String; 2] {
     ]
 }
 
-/// Checks a member's log line. Nothing in a run may make the recorder give up.
-pub(super) fn check_line(host: usize, line: &str) -> CheckResult {
-    if line.contains("the flight recorder has stopped") {
+/// Checks a member's log line. Only the repair of a damaged file may make the recorder give up.
+pub(super) fn check_line(state: &State, host: usize, line: &str) -> CheckResult {
+    let is_repair =
+        line.contains("a repair cannot be replayed") && state.counts.borrow().flipped_bits > 0;
+
+    if line.contains("the flight recorder has stopped") && !is_repair {
         return Err(Failure::new(INVARIANT, format!("n{}: {line}", host + 1)));
     }
     Ok(())
