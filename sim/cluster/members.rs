@@ -469,6 +469,7 @@ pub(super) fn heal(state: &Rc<State>, rng: &mut Rng) {
     for host in 0..state.options.machines() {
         world::disk_of(host).limit_bytes(None);
         world::disk_of(host).clear_media_faults();
+        world::disk_of(host).cancel_sync_failure();
 
         let mut members = state.members.borrow_mut();
         members[host].crash_in = None;

@@ -221,6 +221,11 @@ impl MemDisk {
         state.fail_sync_at = Some(state.syncs + nth);
     }
 
+    /// Withdraws a failure of [`fail_sync`](Self::fail_sync) that has not happened yet.
+    pub fn cancel_sync_failure(&self) {
+        self.state().fail_sync_at = None;
+    }
+
     /// Fails the n-th operation from now (1 is the next one). The disk latches.
     pub fn fail_op(&self, nth: u64) {
         let mut state = self.state();
