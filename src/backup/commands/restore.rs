@@ -113,7 +113,7 @@ fn describe_state(selection: Selection, summary: &RestoreSummary) -> Vec<String>
     let users = if selection.has_old_users {
         "those of that point, with any access that was revoked later"
     } else {
-        "the newest that the backup has, unless those would turn authentication off"
+        "the newest that the backup has"
     };
     let authentication = if summary.is_auth_enabled { "on" } else { "off" };
 

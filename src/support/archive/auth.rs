@@ -1,6 +1,10 @@
 //! Chooses the users and roles of a restore. They are the newest ones whatever the target, because
 //! going back in time must not bring back access that was revoked.
 
+use bytes::Bytes;
+use norn_proto::authpb::User;
+use prost::Message as _;
+
 use crate::archive::Archive;
 use crate::catalog::{Catalog, OTHER_BACKUP, Timeline};
 use crate::error::{Error, ObjectError};
@@ -9,6 +13,9 @@ use crate::log::LogReader;
 use crate::plan::{Cursor, Plan};
 use crate::point::{Selection, Target};
 use crate::snapshot_file::Database;
+
+/// The name of the user, and of its role.
+const ROOT: &str = "root";
 
 /// The users and roles for a restore. `of_snapshot` are those of the plan's snapshot.
 pub(crate) async fn choose(
@@ -30,7 +37,24 @@ pub(crate) async fn choose(
     // The values of that time were protected, and may have been deleted before the protection
     // ended.
     let old = at_target(archive, plan, selection.target, of_snapshot).await?;
-    Ok(if old.version.is_enabled { old } else { newest })
+    if old.version.is_enabled { enable(newest) } else { Ok(newest) }
+}
+
+/// Turns authentication on, which needs a user who can turn it off again.
+fn enable(mut state: AuthState) -> Result<AuthState, Error> {
+    let root = state.rows.iter().find(|row| row.bucket == "authUsers" && row.key == ROOT);
+    let root = root.and_then(|row| User::decode(row.value.clone()).ok());
+    if !root.is_some_and(|root| root.roles.iter().any(|role| role == ROOT)) {
+        return Err(Error::RootDeleted);
+    }
+
+    // It was on once, so the row exists.
+    for row in state.rows.iter_mut().filter(|row| row.bucket == "auth" && row.key == "authEnabled")
+    {
+        row.value = Bytes::from_static(&[1]);
+    }
+    state.version.is_enabled = true;
+    Ok(state)
 }
 
 /// The newest users and roles of the plan's cluster. `of_snapshot` are those of its snapshot.

@@ -69,6 +69,12 @@ pub enum Error {
          clients out until you have repeated the change"
     )]
     NewestUsersLost(u32),
+    /// Authentication was on at the target, and the newest users cannot turn it on.
+    #[error(
+        "authentication was on at that point, but root has been deleted since. --old-users restores \
+         the users of that point, with any access that was revoked later"
+    )]
+    RootDeleted,
     /// The follower was stopped or behind, so that the time does not identify a revision.
     #[error(
         "{time} is ambiguous, because `follow` was stopped or behind then. On timeline {timeline}, \

@@ -161,6 +161,6 @@ fn going_back_does_not_turn_authentication_off() {
     let open = change_users(&world);
     world.write_for(3000);
 
-    assert_eq!(world.restore(protected, None).unwrap().auth_version, (0, true));
+    assert_eq!(world.restore(protected, None).unwrap().auth_version, (open.0, true));
     assert_eq!(world.restore(Target::Latest, None).unwrap().auth_version, open);
 }

@@ -209,6 +209,9 @@ impl Database {
         writer.put(b"authEnabled", &[u8::from(self.is_auth_enabled)]).unwrap();
         writer.put(b"authRevision", &self.auth_revision.to_be_bytes()).unwrap();
         writer.bucket(b"authUsers").unwrap();
+        let root =
+            norn_proto::authpb::User { roles: vec!["root".to_owned()], ..Default::default() };
+        writer.put(b"root", &prost::Message::encode_to_vec(&root)).unwrap();
         writer.put(format!("user-{}", self.auth_revision).as_bytes(), b"hash").unwrap();
         writer.bucket(b"alarm").unwrap();
         if self.has_alarm {

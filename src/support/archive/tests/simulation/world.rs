@@ -357,7 +357,9 @@ impl From<&History> for Restored {
 
         let auth: Vec<Bytes> = rows(b"auth").map(|(_, value)| value).collect();
         let auth_revision = u64::from_be_bytes(auth[1][..].try_into().unwrap());
-        assert!(rows(b"authUsers").map(|(name, _)| name).eq([format!("user-{auth_revision}")]));
+        assert!(
+            rows(b"authUsers").map(|(name, _)| name).eq(["root", &format!("user-{auth_revision}")])
+        );
 
         Restored {
             auth_version: (auth_revision, auth[0][..] == [1]),
