@@ -81,7 +81,10 @@ async fn run_under_lock(command: &[String], session: &Session, lock: &Lock) -> C
         return failed("session expired");
     }
 
+    // A script may have started other programs before it became nornctl.
+    let inherited = descendants::children();
     descendants::adopt();
+
     let started = supervisor::command()
         .args(command.iter().map(|word| OsString::from_vec(go::unescape_bytes(word))))
         .env("ETCD_LOCK_KEY", OsString::from_vec(lock.key().to_vec()))
@@ -103,7 +106,7 @@ async fn run_under_lock(command: &[String], session: &Session, lock: &Lock) -> C
         // The supervisor has printed the error.
         Some(code) => Err(CommandError::new(code, "")),
         None => {
-            descendants::kill_all(None);
+            descendants::kill_all(None, &inherited);
             failed("the command was killed, because the process that supervised it has died")
         }
     }

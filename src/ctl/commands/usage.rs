@@ -14,14 +14,16 @@ pub(super) fn check(context: &Context) -> CommandResult {
         context.line.uint("rev")?;
     }
 
-    check_old_variable(context)?;
+    if !matches!(path, ["version" | "options" | "completion", ..]) {
+        check_old_variable(context)?;
+    }
     check_format(path, context.printer)
 }
 
 /// Refuses to use the default endpoint while the variable of etcdctl 2 names another one.
 fn check_old_variable(context: &Context) -> CommandResult {
     let named = std::env::var("ETCDCTL_ENDPOINT").unwrap_or_default();
-    let is_default = ["127.0.0.1:2379", "localhost:2379"].iter().any(|end| named.ends_with(end));
+    let is_default = matches!(norn_go::urls::address(&named), "127.0.0.1:2379" | "localhost:2379");
     let has_endpoints = ["endpoints", "discovery-srv"].iter().any(|flag| context.line.is_set(flag));
 
     if named.is_empty() || is_default || has_endpoints {

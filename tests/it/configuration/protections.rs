@@ -211,7 +211,7 @@ fn other_unknown_keys_are_accepted() {
         "  ca-file:\n  client-cert-auht: false",
         "  ca-file: ca\n  trusted-ca-file: ca",
         "proxy: 'off'\nproxy-failure-wait: 5000\ndiscovery-proxy: a\nenable-v2: true\ndebug: true",
-        "log-package-levels: a\nlog-output: default\nexperimental-enable-v2v3: a\ndiscovery: a",
+        "lease-ttls: 5\nlog-package-levels: a\nlog-output: default\nexperimental-enable-v2v3: a\ndiscovery: a",
         "PeerTLSInfo: {CertFile: '', ClientCertAuth: false, InsecureSkipVerify: true}",
     ] {
         configure("", Some(&format!("{FILE_WITH_TLS}{lines}\n"))).unwrap();

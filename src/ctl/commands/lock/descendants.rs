@@ -1,7 +1,6 @@
 //! The processes below this one. Only Linux can find those whose parent has exited.
 
-use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 
 /// Makes this process the parent of each descendant that loses its own.
 pub(super) fn adopt() {
@@ -10,19 +9,25 @@ pub(super) fn adopt() {
     let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
 }
 
-/// Kills all descendants, and waits for their end. `child` must not have been collected yet.
+/// Kills all descendants but those of `spared`, and waits for their end. `child` must not have been
+/// collected yet.
 ///
 /// Only children are killed, because their IDs cannot be reused meanwhile. Their own children then
 /// take their place.
-pub(super) fn kill_all(mut child: Option<Pid>) {
+pub(super) fn kill_all(mut child: Option<Pid>, spared: &[Pid]) {
     loop {
-        for pid in child.take().into_iter().chain(children()) {
-            // A process of another user cannot be killed, and is waited for.
-            let _ = kill_process(pid, Signal::KILL);
+        let mut doomed: Vec<Pid> = child.take().into_iter().chain(children()).collect();
+        doomed.retain(|pid| !spared.contains(pid));
+        if doomed.is_empty() {
+            return;
         }
 
-        if matches!(wait(WaitOptions::empty()), Err(Errno::CHILD)) {
-            return;
+        // A process of another user cannot be killed, and is waited for.
+        for pid in &doomed {
+            let _ = kill_process(*pid, Signal::KILL);
+        }
+        for pid in doomed {
+            let _ = waitpid(Some(pid), WaitOptions::empty());
         }
     }
 }

@@ -104,7 +104,7 @@ async fn run(program: &OsStr, args: &[OsString]) -> CommandResult {
         // A command that has ended during a pause of this process may have outlived the lock.
         biased;
         () = wait_for_loss(&mut pipe, left_ms) => {
-            descendants::kill_all(Some(child).filter(|_| status.is_none()));
+            descendants::kill_all(Some(child).filter(|_| status.is_none()), &[]);
             failed(LOST)
         }
         result = wait_for_command(child, &mut exits, &mut status) => result,
@@ -150,7 +150,7 @@ async fn wait_for_command(
         };
         let _ = timeout(CLEANUP_TIMEOUT, all_ended).await;
     }
-    descendants::kill_all(None);
+    descendants::kill_all(None, &[]);
 
     Err(CommandError::new(SIGNALED, format!("signal: {}", go::signal_name(signal))))
 }

@@ -12,11 +12,11 @@ use crate::config::flags::{find, nearest, nearest_of};
 /// A key with one of these words is taken for a security setting, however the rest is spelt.
 #[rustfmt::skip]
 const SECURITY_WORDS: &[&str] = &[
-    "allowed", "audit", "auth", "authentication", "ca", "cipher", "ciphers", "crl", "password",
-    "security", "ssl", "whitelist",
+    "allowed", "audit", "auth", "authentication", "ca", "cipher", "ciphers", "crl", "mtls", "password",
+    "security", "ssl", "tls", "whitelist",
 ];
-/// These count within a word too, as in `requireClientCert`.
-const SECURITY_STEMS: &[&str] = &["cert", "tls"];
+/// This counts within a word too, as in `requireClientCert`.
+const SECURITY_STEM: &str = "cert";
 
 /// Longer keys get no suggestion: no flag is nearly as long, and the search takes quadratic time.
 const SUGGESTED_BYTES_MAX: usize = 100;
@@ -91,7 +91,7 @@ fn is_security_name(key: &str) -> bool {
     let mut sections = SECTIONS.iter().map(|(section, _, _)| *section);
 
     words.any(|word| SECURITY_WORDS.contains(&word))
-        || SECURITY_STEMS.iter().any(|stem| key.contains(stem))
+        || key.contains(SECURITY_STEM)
         || find_misspelt(key.trim_start_matches("etcd")).is_some()
         || sections.any(|section| is_security_section(section) && typos(key, section).is_some())
 }
