@@ -207,6 +207,13 @@ async fn repair(core: &Core, target: ScrubTarget, error: &ScrubError) -> Damaged
 
     let (outcome, error) = match repaired {
         Ok(outcome) => (outcome, text),
+        // A read has found damage meanwhile. The member is restarting, so it could not confirm its
+        // request for a snapshot, and its start repairs the store.
+        Err(RepairError::NoSnapshot { .. })
+            if core.with_node(|node| node.store_damage().is_some()) =>
+        {
+            (Outcome::Restarting, text)
+        }
         Err(reason) => {
             let error = format!("{text}; {reason}");
             core.log.error(
