@@ -171,7 +171,9 @@ pub(crate) async fn run(etcd: &Path, norn: &Path, list: &[Op], all: bool) -> Vec
         // These operations end watches, which must have received the same events by then.
         let ends_watches = matches!(
             op,
-            Op::Compact { .. } | Op::CancelWatch { .. } | Op::Auth(AuthChange::LogIn { .. })
+            Op::Compact { .. }
+                | Op::CancelWatch { .. }
+                | Op::Auth(AuthChange::LogIn { .. } | AuthChange::SetRole(false))
         );
         if (ends_watches || at % OPS_PER_WATCH_CHECK == 0)
             && let Some(text) = run.watchers_differ().await
@@ -204,6 +206,13 @@ impl Run {
         let Run { etcd, norn, .. } = self;
         [(etcd, &etcd.proxy), (norn, &norn.proxy), (etcd, &etcd.member)]
             .map(|(side, client)| side.open_stream(client, stream))
+    }
+
+    fn reopen_streams(&mut self, stream: usize) {
+        let opened = self.open_streams(stream);
+        for (streams, opened) in self.streams.iter_mut().zip(opened) {
+            streams[stream] = opened;
+        }
     }
 
     /// Returns etcd's result and Norn's.
@@ -277,12 +286,14 @@ impl Run {
                     side.older.push(std::mem::replace(&mut side.alice, token));
                 }
 
-                let opened = self.open_streams(stream);
-                for (streams, opened) in self.streams.iter_mut().zip(opened) {
-                    streams[stream] = opened;
-                }
+                self.reopen_streams(stream);
             }
             AuthChange::SetRole(is_granted) => {
+                // Only Norn would end Alice's watches, so they are closed on all sides.
+                if !is_granted {
+                    (1..STREAMS).for_each(|stream| self.reopen_streams(stream));
+                }
+
                 for (side, result) in [&self.etcd, &self.norn].into_iter().zip(&mut results) {
                     let mut auth = side.proxy.auth.clone();
                     let root = side.token(User::Root);
