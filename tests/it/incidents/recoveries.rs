@@ -398,8 +398,11 @@ fn two_wiped_members_claim_no_quorum() {
     site.hosts[2].wait_for_metric("etcd_server_has_leader", 0.0);
 
     site.hosts[1].launch();
-    let error = site.hosts[0].start_until_refused_with("has already been bootstrapped");
-    assert!(!error.contains("have a quorum") && !error.contains("member replace"), "{error}");
+    let first = site.hosts[0].start_until_refused_with("has already been bootstrapped");
+    let second = site.hosts[1].wait_for_fatal_error();
+    for error in [first, second] {
+        assert!(!error.contains("have a quorum") && !error.contains("member replace"), "{error}");
+    }
 
     for host in &mut site.hosts[..2] {
         host.unmount("bootstrapped");
