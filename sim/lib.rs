@@ -22,7 +22,6 @@ pub mod checkers;
 pub mod cli;
 #[cfg(madsim)]
 pub mod cluster;
-mod compat;
 pub mod core_tier;
 mod driver;
 pub mod event_log;
@@ -36,6 +35,3 @@ mod workload;
 pub use core_tier::run::{Report, run};
 pub use run_plan::options::{BUGS, HarnessMutant, Options};
 pub use run_plan::profile::Profile;
-
-#[doc(hidden)]
-pub use compat::*;

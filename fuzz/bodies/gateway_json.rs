@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
-use norn_server::api::http::{gateway, paths};
+use norn_server::client_api::http::{gateway, paths};
 use norn_server::formats::json::values::{Json, JsonSplitter};
 use norn_server::formats::json::{self, MethodTypes};
 use prost::Message as _;

@@ -6,7 +6,7 @@ use norn_raft::codec::RESPONSES_MAX;
 use norn_raft::{
     ConfState, Entry, EntryKind, Index, Message, MessageKind, NodeId, Snapshot, Term, codec,
 };
-use norn_server::members::peer::codec::{
+use norn_server::peers::codec::{
     ChunkedBuffer, Decoder, Encoder, SnapshotHeaderDecoder, SnapshotHeaderError, StreamDecodeError,
     StreamKind,
 };

@@ -22,9 +22,6 @@ pub use norn_server::platform::runtime::time::{Instant, sleep, timeout};
 pub use self::channel::{Channel, Unreachable};
 pub use self::cluster::Cluster;
 
-#[doc(hidden)]
-pub use crate::compat::in_application::*;
-
 /// Environment variable that selects a single seed to run instead of the whole range.
 pub const SEED: &str = "NORN_SEED";
 

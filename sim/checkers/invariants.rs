@@ -16,6 +16,3 @@ pub mod state;
 pub mod versions;
 pub mod watch;
 pub mod workloads;
-
-#[doc(hidden)]
-pub use crate::compat::history_checks::{permissions, rejections, watch_visibility};

@@ -4,12 +4,9 @@ use std::collections::BTreeSet;
 
 use crate::checkers::invariants::lease::ApplyTimes;
 use crate::checkers::invariants::linearizable::{self, SearchStats};
-use crate::checkers::invariants::permissions::AuthAttempt;
 use crate::checkers::invariants::raft::RaftCheck;
 use crate::checkers::invariants::watch::Expectation;
 use crate::checkers::invariants::{durability, lease, watch, workloads};
-#[doc(hidden)]
-pub use crate::compat::history_checks::check_history;
 use crate::event_log::history::{CheckResult, Op};
 use crate::event_log::watch_history::WatchHistory;
 
@@ -19,7 +16,6 @@ pub struct RunHistory<'a> {
     pub spans: &'a [WatchHistory],
     /// Spans whose watcher still exists, as indexes of `spans`.
     pub open: &'a [usize],
-    pub visits: &'a [AuthAttempt],
     pub raft: &'a RaftCheck,
     pub times: &'a ApplyTimes,
     /// How much faster than real time the members' clocks may run, in ppm. `None`: clocks jump.

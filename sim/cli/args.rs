@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use norn_command::command_line::{CommandLine, UsageError};
 
-use crate::run_plan::case::{Case, Tier};
-use crate::run_plan::experiment::Experiment;
+use crate::run_plan::case::{Case, Tier, parse_seed_file};
 
 pub const USAGE: &str = "\
 usage: norn-sim run --seed N             run one seed, and describe its setup and result
@@ -119,52 +118,35 @@ fn parse_command(subcommand: &str) -> Option<Command> {
     })
 }
 
-/// A command line, with the mutant that `--plant` names.
-pub(crate) struct Invocation {
-    pub(crate) args: Args,
-    pub(crate) mutant: Option<String>,
-}
-
 /// Parses the command line. The error is a message for the user.
-pub(crate) fn parse_invocation(words: impl Iterator<Item = String>) -> Result<Invocation, String> {
+pub fn parse(words: impl Iterator<Item = String>) -> Result<Args, String> {
     read(CommandLine::new(words)).map_err(|error| error.to_string())
 }
 
-/// Parses a command line that names no mutant that is newer than version 0.3.0. The error is a
-/// message for the user.
-pub fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
-    let Invocation { mut args, mutant } = parse_invocation(args)?;
-
-    for case in &mut args.cases {
-        *case = Experiment::new(case, mutant.as_deref()).into_released()?;
-    }
-    Ok(args)
-}
-
 impl Args {
-    /// The mutant of the first case, for callers that have used [`parse`].
-    pub(crate) fn released_mutant(&self) -> Option<String> {
-        Experiment::new(self.cases.first()?, None).mutant
+    /// The mutant that `--plant` names.
+    pub(crate) fn mutant(&self) -> Option<&str> {
+        self.cases.first()?.mutant.as_deref()
     }
 }
 
-/// Consumes the flags that describe a case and its mutant.
-pub(crate) fn read_experiment(line: &mut CommandLine) -> Result<Experiment, UsageError> {
-    let mut experiment = Experiment::default();
+/// Consumes the flags that describe a case.
+pub(crate) fn read_case(line: &mut CommandLine) -> Result<Case, UsageError> {
+    let mut case = Case::default();
 
     for flag in ["--seed", "--tier", "--profile", "--bug", "--plant", "--less"] {
         for value in line.values(flag)? {
-            experiment.apply_flag(flag, || Ok(value)).map_err(UsageError::Rejected)?;
+            case.apply_flag(flag, || Ok(value)).map_err(UsageError::Rejected)?;
         }
     }
-    Ok(experiment)
+    Ok(case)
 }
 
 fn reject<T>(message: impl Into<String>) -> Result<T, UsageError> {
     Err(UsageError::Rejected(message.into()))
 }
 
-fn read(mut line: CommandLine) -> Result<Invocation, UsageError> {
+fn read(mut line: CommandLine) -> Result<Args, UsageError> {
     let subcommand = line.subcommand(parse_command);
     let selection = Selection::read(&mut line)?;
     let implied = match (&selection.seed_file, selection.has_seed) {
@@ -212,8 +194,6 @@ fn read(mut line: CommandLine) -> Result<Invocation, UsageError> {
         (command, [_]) => return reject(format!("{} takes no file", command_name(command))),
     }
 
-    // Regression cases must pass, so they run without a mutant.
-    let mutant = selection.mutant.clone().filter(|_| args.command != Command::Bugs);
     args.cases = selection.into_cases(args.command, args.file.is_some())?;
 
     if args.command == Command::Report && args.out.is_none() {
@@ -222,13 +202,12 @@ fn read(mut line: CommandLine) -> Result<Invocation, UsageError> {
     if args.command == Command::Report && args.out == args.file {
         return reject("--out would overwrite the case; name an HTML file");
     }
-    Ok(Invocation { args, mutant })
+    Ok(args)
 }
 
 /// The flags that select the cases to run.
 struct Selection {
     case: Case,
-    mutant: Option<String>,
     has_seed: bool,
     /// The tier, if one is given.
     tier: Option<Tier>,
@@ -241,7 +220,7 @@ impl Selection {
     fn read(line: &mut CommandLine) -> Result<Selection, UsageError> {
         let has_seed = line.has("--seed");
         let has_tier = line.has("--tier");
-        let Experiment { case, mutant } = read_experiment(line)?;
+        let case = read_case(line)?;
 
         let seeds = line.range::<u64>("--seeds")?;
         if let Some(seeds) = &seeds
@@ -253,11 +232,11 @@ impl Selection {
         let tier = has_tier.then_some(case.tier);
         let seed_file = line.value("--file")?;
         let shard = line.value::<String>("--shard")?.as_deref().map(parse_shard).transpose()?;
-        Ok(Selection { case, mutant, has_seed, tier, seeds, seed_file, shard })
+        Ok(Selection { case, has_seed, tier, seeds, seed_file, shard })
     }
 
     fn into_cases(self, command: Command, has_file: bool) -> Result<Vec<Case>, UsageError> {
-        let Selection { case, has_seed, tier, seeds, seed_file, shard, .. } = self;
+        let Selection { case, has_seed, tier, seeds, seed_file, shard } = self;
 
         let cases = match command {
             Command::Mutants | Command::Flight => vec![case],
@@ -265,8 +244,10 @@ impl Selection {
                 let file = seed_file.unwrap_or_else(|| "sim/seeds.txt".to_owned());
                 let text = norn_text::read_text_file(&file)
                     .or_else(|error| reject(format!("{file}: {error}")))?;
-                let all = Experiment::parse_file(&text).map_err(UsageError::Rejected)?;
-                let cases = all.into_iter().map(|experiment| experiment.case);
+                let all = parse_seed_file(&text).map_err(UsageError::Rejected)?;
+
+                // Regression cases must pass, so they run without their mutants.
+                let cases = all.into_iter().map(|case| Case { mutant: None, ..case });
                 cases.filter(|case| tier.is_none_or(|tier| tier == case.tier)).collect()
             }
             Command::Sweep => {

@@ -20,7 +20,6 @@ use crate::checkers::responses::allowances::Allowance;
 use crate::event_log::api_coverage::{self, Coverage};
 use crate::event_log::report::RunStatus;
 use crate::run_plan::case::{Case, Tier};
-use crate::run_plan::experiment::Experiment;
 use crate::run_plan::overlap::{self, Activity, Interruption};
 
 /// Begins the lines of a run's output that have one fact each.
@@ -159,7 +158,7 @@ pub fn report(args: &Args) -> Result<RunStatus, String> {
     let is_cluster = args.cases.iter().any(|case| case.tier == Tier::Cluster);
     let launcher = is_cluster.then(|| Launcher::build(false)).transpose()?;
     let run = |case: &Case| match &launcher {
-        Some(launcher) => launcher.run_with(&Experiment::new(case, None), &["--coverage".as_ref()]),
+        Some(launcher) => launcher.run_with(case, &["--coverage".as_ref()]),
         None => Ok(with_facts(|| run_core(case, false).0)),
     };
 

@@ -11,7 +11,6 @@ use bincode::{Decode, Encode};
 
 use crate::cli::runner::CaseResult;
 use crate::run_plan::case::Case;
-use crate::run_plan::experiment::Experiment;
 
 const MAGIC: &[u8; 9] = b"norn case";
 const VERSION: u32 = 1;
@@ -35,12 +34,8 @@ fn bincode_config() -> impl bincode::config::Config {
 
 impl SavedFailure {
     pub fn new(case: &Case, ran: &CaseResult, commit: &str) -> SavedFailure {
-        SavedFailure::of(&Experiment::new(case, None), ran, commit)
-    }
-
-    pub(crate) fn of(experiment: &Experiment, ran: &CaseResult, commit: &str) -> SavedFailure {
         SavedFailure {
-            flags: experiment.flags(),
+            flags: case.flags(),
             commit: commit.to_owned(),
             hash: ran.stats.hash,
             promise: ran.promise.clone(),
@@ -48,22 +43,18 @@ impl SavedFailure {
     }
 
     /// # Errors
-    /// This version does not understand the case's flags, or a [`Case`] cannot name its mutant.
+    /// This version does not understand the case's flags.
     pub fn case(&self) -> Result<Case, String> {
-        self.experiment()?.into_released()
-    }
-
-    pub(crate) fn experiment(&self) -> Result<Experiment, String> {
-        let mut experiment = Experiment::default();
+        let mut case = Case::default();
         let mut flags = self.flags.iter();
 
         while let Some(flag) = flags.next() {
             let value = || flags.next().cloned().ok_or(format!("{flag} without a value"));
-            if !experiment.apply_flag(flag, value)? {
+            if !case.apply_flag(flag, value)? {
                 return Err(format!("unknown flag {flag}"));
             }
         }
-        Ok(experiment)
+        Ok(case)
     }
 
     pub fn encode(&self) -> Vec<u8> {

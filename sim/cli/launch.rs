@@ -14,7 +14,6 @@ use crate::event_log::history::Failure;
 use crate::event_log::report::{RunStatus, Stats, describe_failure, parse_invariant};
 use crate::event_log::tally::EventCounts;
 use crate::run_plan::case::Case;
-use crate::run_plan::experiment::Experiment;
 
 const CLUSTER: &str = "norn-sim-cluster";
 const CORE: &str = "norn-sim";
@@ -104,28 +103,15 @@ impl Launcher {
     /// # Errors
     /// The program cannot be started, or exited without a result.
     pub fn run(&self, case: &Case, recording: Option<&Path>) -> Result<CaseResult, String> {
-        self.run_experiment(&Experiment::new(case, None), recording)
-    }
-
-    pub(super) fn run_experiment(
-        &self,
-        experiment: &Experiment,
-        recording: Option<&Path>,
-    ) -> Result<CaseResult, String> {
         match recording {
-            Some(file) => self.run_with(experiment, &["--recording".as_ref(), file.as_ref()]),
-            None => self.run_with(experiment, &[]),
+            Some(file) => self.run_with(case, &["--recording".as_ref(), file.as_ref()]),
+            None => self.run_with(case, &[]),
         }
     }
 
-    pub(super) fn run_with(
-        &self,
-        experiment: &Experiment,
-        flags: &[&OsStr],
-    ) -> Result<CaseResult, String> {
-        let case = &experiment.case;
+    pub(super) fn run_with(&self, case: &Case, flags: &[&OsStr]) -> Result<CaseResult, String> {
         let mut command = Command::new(&self.program);
-        command.args(self.subcommand).args(experiment.flags()).args(flags);
+        command.args(self.subcommand).args(case.flags()).args(flags);
 
         let name = self.program.display();
         let output = command.output().map_err(|error| format!("{name}: {error}"))?;

@@ -26,7 +26,8 @@ impl Mutant {
     /// The kind of case that must find it.
     pub(crate) fn case(&self, seed: u64) -> Result<Case, String> {
         let tier = if self.is_detected_by(Detector::Cluster) { Tier::Cluster } else { Tier::Core };
-        let mut case = Case { tier, seed, profile: Profile::Storm, ..Case::default() };
+        let mutant = Some(self.name.clone());
+        let mut case = Case { tier, seed, profile: Profile::Storm, mutant, ..Case::default() };
 
         for (flag, value) in [("--profile", &self.patch.profile), ("--less", &self.patch.less)] {
             let Some(value) = value else { continue };
@@ -87,7 +88,7 @@ fn method_names() -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run_plan::experiment::Experiment;
+    use crate::run_plan::case::parse_seed_file;
 
     #[test]
     fn every_patch_names_a_valid_case() {
@@ -106,8 +107,8 @@ mod tests {
 
     #[test]
     fn every_regression_case_has_a_mutant() {
-        for experiment in Experiment::parse_file(include_str!("../seeds.txt")).unwrap() {
-            let name = experiment.mutant.as_deref().expect("a case without a mutant cannot fail");
+        for case in parse_seed_file(include_str!("../seeds.txt")).unwrap() {
+            let name = case.mutant.as_deref().expect("a case without a mutant cannot fail");
             find(name).unwrap();
         }
     }

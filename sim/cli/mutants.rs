@@ -19,8 +19,7 @@ use crate::cli::parallel;
 use crate::core_tier::restored::restore;
 use crate::core_tier::run::run;
 use crate::event_log::report::{self, RunStatus};
-use crate::run_plan::case::Case;
-use crate::run_plan::experiment::Experiment;
+use crate::run_plan::case::{Case, parse_seed_file};
 
 /// Distance between the first seeds of two trials. No trial runs that many seeds.
 const STRIDE: u64 = 1_000_000;
@@ -51,13 +50,8 @@ struct TrialRunner {
 ///
 /// # Errors
 /// A program cannot be built or run.
-pub fn exam(args: &Args) -> Result<RunStatus, String> {
-    search(args, args.released_mutant().as_deref())
-}
-
-/// Searches for all mutants, or for those with one name.
-pub(super) fn search(args: &Args, only: Option<&str>) -> Result<RunStatus, String> {
-    let mutants = select(only)?;
+pub(super) fn search(args: &Args) -> Result<RunStatus, String> {
+    let mutants = select(args.mutant())?;
 
     let in_cluster = |mutant: &Mutant| mutant.is_detected_by(Detector::Cluster);
     let needs_core = !mutants.iter().all(in_cluster);
@@ -89,7 +83,7 @@ fn select(only: Option<&str>) -> Result<Vec<Mutant>, String> {
         println!("not searched for, because no known seed finds them: [{}]", names.join(", "));
 
         // Some of these are too rare for a search. `mutants FILE` checks their regression cases.
-        let regressions = Experiment::parse_file(include_str!("../seeds.txt"))?;
+        let regressions = parse_seed_file(include_str!("../seeds.txt"))?;
         let has_case = |name| regressions.iter().any(|case| case.mutant.as_ref() == Some(&name));
         mutants.retain(|mutant| !has_case(mutant.name.clone()));
     }
@@ -147,12 +141,8 @@ fn run_trials(
 ///
 /// # Errors
 /// No mutant was named, or this build has no mutants.
-pub fn hunt(args: &Args) -> Result<RunStatus, String> {
-    run_core_trial(args, args.released_mutant().as_deref())
-}
-
-pub(super) fn run_core_trial(args: &Args, name: Option<&str>) -> Result<RunStatus, String> {
-    let (case, name) = args.cases.first().zip(name).ok_or("hunt requires --plant NAME")?;
+pub(super) fn run_core_trial(args: &Args) -> Result<RunStatus, String> {
+    let (case, name) = args.cases.first().zip(args.mutant()).ok_or("hunt requires --plant NAME")?;
     let is_restored = mutant_list::find(name)?.is_detected_by(Detector::Restored);
     mutant_list::enable(Some(name))?;
 
@@ -183,7 +173,7 @@ pub(super) fn run_core_trial(args: &Args, name: Option<&str>) -> Result<RunStatu
 
 impl TrialRunner {
     fn run_trial(&self, mutant: &Mutant, first_seed: u64) -> Result<Trial, String> {
-        let first = Experiment::new(&mutant.case(first_seed)?, Some(&mutant.name));
+        let first = mutant.case(first_seed)?;
 
         if mutant.is_detected_by(Detector::Cluster) {
             self.run_in_cluster_tier(first)
@@ -192,7 +182,7 @@ impl TrialRunner {
         }
     }
 
-    fn run_in_core_tier(&self, first: &Experiment) -> Result<Trial, String> {
+    fn run_in_core_tier(&self, first: &Case) -> Result<Trial, String> {
         let program = self.core.as_ref().expect("the tier was built").program();
         let budget_s = self.budget_us / 1_000_000;
         let output = Command::new(program)
@@ -216,13 +206,13 @@ impl TrialRunner {
         Ok(Trial { invariant, seeds, cpu_us })
     }
 
-    fn run_in_cluster_tier(&self, mut next: Experiment) -> Result<Trial, String> {
+    fn run_in_cluster_tier(&self, mut next: Case) -> Result<Trial, String> {
         let launcher = self.cluster.as_ref().expect("the tier was built");
         let mut trial = Trial::default();
 
         while trial.invariant.is_none() && trial.cpu_us < self.budget_us {
-            let ran = launcher.run_experiment(&next, None)?;
-            next.case.seed += 1;
+            let ran = launcher.run(&next, None)?;
+            next.seed += 1;
 
             trial.seeds += 1;
             trial.cpu_us += ran.stats.cpu_us;

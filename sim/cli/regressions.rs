@@ -9,24 +9,23 @@ use crate::cli::mutant_list;
 use crate::cli::runner::Runner;
 use crate::cli::shrink::{Budget, Shrinker};
 use crate::event_log::report::RunStatus;
-use crate::run_plan::case::Case;
-use crate::run_plan::experiment::Experiment;
+use crate::run_plan::case::{Case, parse_seed_line};
 use crate::run_plan::reductions::Reductions;
 
 /// Checks the cases of `file`, or only those of one mutant, and replaces the stale ones.
-pub(crate) fn refresh(args: &Args, only: Option<&str>, file: &str) -> Result<RunStatus, String> {
+pub(crate) fn refresh(args: &Args, file: &str) -> Result<RunStatus, String> {
     let with_path = |error: std::io::Error| format!("{file}: {error}");
     let text = norn_text::read_text_file(file).map_err(with_path)?;
     let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
 
-    // Each is the index of a line, and its experiment.
+    // Each is the index of a line, and its case.
     let mut wanted = Vec::new();
     for (at, line) in lines.iter().enumerate() {
-        if let Some(experiment) = Experiment::parse_line(line)?
-            && let Some(mutant) = &experiment.mutant
-            && only.is_none_or(|only| only == mutant)
+        if let Some(case) = parse_seed_line(line)?
+            && let Some(mutant) = &case.mutant
+            && args.mutant().is_none_or(|only| only == mutant)
         {
-            wanted.push((at, experiment));
+            wanted.push((at, case));
         }
     }
     if wanted.is_empty() {
@@ -34,19 +33,19 @@ pub(crate) fn refresh(args: &Args, only: Option<&str>, file: &str) -> Result<Run
     }
 
     let mut caught = 0;
-    for (at, experiment) in &wanted {
-        let runner = Runner::for_experiment(experiment)?;
-        let Some(found) = find(&runner, experiment, args)? else {
-            let command = experiment.command_line();
+    for (at, case) in &wanted {
+        let runner = Runner::new([case])?;
+        let Some(found) = find(&runner, case, args)? else {
+            let command = case.command_line();
             println!("NOT FOUND within {} CPU seconds: {command}", args.budget_s);
             continue;
         };
 
         caught += 1;
-        if found == experiment.case {
-            println!("still fails: {}", experiment.name());
+        if found == *case {
+            println!("still fails: {}", case.name());
         } else {
-            println!("replaced: {}", runner.experiment(&found).name());
+            println!("replaced: {}", found.name());
             lines[*at] = with_case(&lines[*at], &found);
             std::fs::write(file, lines.join("\n") + "\n").map_err(with_path)?;
         }
@@ -56,10 +55,9 @@ pub(crate) fn refresh(args: &Args, only: Option<&str>, file: &str) -> Result<Run
     Ok(if caught == wanted.len() { RunStatus::Pass } else { RunStatus::Harness })
 }
 
-/// Returns a shrunk case that fails with the experiment's mutant: its own case, if possible.
-fn find(runner: &Runner, experiment: &Experiment, args: &Args) -> Result<Option<Case>, String> {
-    let case = &experiment.case;
-    let mutant = mutant_list::find(experiment.mutant.as_deref().ok_or("no mutant")?)?;
+/// Returns a shrunk case that fails with the mutant of `case`: that case itself, if possible.
+fn find(runner: &Runner, case: &Case, args: &Args) -> Result<Option<Case>, String> {
+    let mutant = mutant_list::find(case.mutant.as_deref().ok_or("no mutant")?)?;
     let less = mutant.case(0)?.less;
     let unshrunk = (0..).map(|seed| Case { seed, less: less.clone(), ..case.clone() });
 
@@ -104,11 +102,11 @@ mod tests {
     fn replaced_line_keeps_its_tags_and_description() {
         let old = "7 @less=ops=1 @storm @plant=VoteTwice two votes @once";
         let less = Reductions::parse("nodes=3:faults=1,2").unwrap();
-        let parse = |line: &str| Experiment::parse_line(line).unwrap().unwrap();
-        let case = Case { seed: 9, less, ..parse(old).case };
+        let parse = |line: &str| parse_seed_line(line).unwrap().unwrap();
+        let case = Case { seed: 9, less, ..parse(old) };
 
         let new = with_case(old, &case);
         assert_eq!(new, "9 @storm @plant=VoteTwice @less=nodes=3:faults=1,2 two votes @once");
-        assert_eq!(parse(&new), Experiment::new(&case, Some("VoteTwice")));
+        assert_eq!(parse(&new), case);
     }
 }

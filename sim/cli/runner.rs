@@ -12,7 +12,6 @@ use crate::core_tier::run::{Report, run};
 use crate::event_log::recording::Recording;
 use crate::event_log::report::{RunStatus, Stats, describe_failure};
 use crate::run_plan::case::{Case, Tier};
-use crate::run_plan::experiment::Experiment;
 
 /// The programs that run cases.
 #[derive(Default)]
@@ -20,8 +19,6 @@ pub struct Runner {
     /// Program of the core tier with mutants.
     mutated_core: Option<Launcher>,
     cluster: Option<Launcher>,
-    /// The mutant under which all cases run.
-    mutant: Option<String>,
 }
 
 impl Runner {
@@ -30,25 +27,19 @@ impl Runner {
     /// # Errors
     /// A program cannot be built, or a case is impossible.
     pub fn new<'a>(cases: impl IntoIterator<Item = &'a Case>) -> Result<Runner, String> {
-        Runner::with_mutant(cases, None)
-    }
-
-    /// Like [`Runner::new`], but all cases run under this mutant.
-    pub(crate) fn with_mutant<'a>(
-        cases: impl IntoIterator<Item = &'a Case>,
-        mutant: Option<&str>,
-    ) -> Result<Runner, String> {
-        // A typo should not cost a build.
-        if let Some(name) = mutant {
-            mutant_list::find(name)?;
-        }
-
         let mut needs_cluster = false;
         let mut cluster_has_mutant = false;
         let mut core_has_mutant = false;
         for case in cases {
+            // A typo should not cost a build. All cases of a sweep have the same mutant.
+            let has_mutant = case.mutant.is_some();
+            if let Some(name) =
+                case.mutant.as_ref().filter(|_| !cluster_has_mutant && !core_has_mutant)
+            {
+                mutant_list::find(name)?;
+            }
+
             let is_cluster = case.tier == Tier::Cluster;
-            let has_mutant = Experiment::new(case, mutant).mutant.is_some();
             if is_cluster && case.bug.is_some() {
                 return Err("--bug is for the core tier, --plant for both".into());
             }
@@ -60,16 +51,7 @@ impl Runner {
 
         let cluster = needs_cluster.then(|| Launcher::build(cluster_has_mutant)).transpose()?;
         let mutated_core = core_has_mutant.then(Launcher::build_planted_core).transpose()?;
-        Ok(Runner { mutated_core, cluster, mutant: mutant.map(str::to_owned) })
-    }
-
-    pub(crate) fn for_experiment(experiment: &Experiment) -> Result<Runner, String> {
-        Runner::with_mutant([&experiment.case], experiment.mutant.as_deref())
-    }
-
-    /// The case as this runner runs it.
-    pub(crate) fn experiment(&self, case: &Case) -> Experiment {
-        Experiment::new(case, self.mutant.as_deref())
+        Ok(Runner { mutated_core, cluster })
     }
 
     pub fn run(&self, case: &Case) -> Result<CaseResult, String> {
@@ -98,20 +80,19 @@ impl Runner {
     }
 
     fn runs_in_process(&self, case: &Case) -> bool {
-        case.tier == Tier::Core && self.experiment(case).mutant.is_none()
+        case.tier == Tier::Core && case.mutant.is_none()
     }
 
     fn launch(&self, case: &Case, recording: Option<&Path>) -> Result<CaseResult, String> {
-        let experiment = self.experiment(case);
         let launcher = match case.tier {
             Tier::Cluster => self.cluster.as_ref().ok_or("the cluster tier was not built")?,
-            Tier::Core if experiment.mutant.is_some() => {
+            Tier::Core if case.mutant.is_some() => {
                 self.mutated_core.as_ref().ok_or("the core tier was not built with mutants")?
             }
             Tier::Core => &Launcher::own()?,
         };
 
-        launcher.run_experiment(&experiment, recording)
+        launcher.run(case, recording)
     }
 }
 

@@ -5,11 +5,11 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use norn_files::DataDirPaths;
 use norn_server::platform::runtime::simulated as world;
 use norn_server::platform::runtime::time::timeout;
 use norn_storage::{Disk, DiskOp, FileName};
 use norn_utl::bbolt::Database;
-use norn_utl::layered_disk::DataDirPaths;
 use norn_utl::snapshot::hash_kv::hash_kv;
 use norn_utl::snapshot::restore::RestoreOptions;
 

@@ -6,14 +6,14 @@ use std::process::ExitCode;
 use norn_command::command_line::{CommandLine, UsageError};
 
 use super::run::{Report, run};
-use crate::cli::args::read_experiment;
+use crate::cli::args::read_case;
 use crate::cli::command::print_result;
 use crate::cli::coverage::with_facts;
 use crate::cli::runner::CaseResult;
 use crate::event_log::history::Outcome;
 use crate::event_log::recording::Recording;
 use crate::event_log::report::{RunStatus, Stats, describe_failure};
-use crate::run_plan::experiment::Experiment;
+use crate::run_plan::case::Case;
 
 pub fn main() -> ExitCode {
     match run_case() {
@@ -26,25 +26,25 @@ pub fn main() -> ExitCode {
 }
 
 struct Flags {
-    experiment: Experiment,
+    case: Case,
     /// The file to write the run's recording to.
     recording: Option<String>,
     prints_coverage: bool,
 }
 
 fn read_flags(mut line: CommandLine) -> Result<Flags, UsageError> {
-    let experiment = read_experiment(&mut line)?;
+    let case = read_case(&mut line)?;
     let recording = line.value("--recording")?;
     let prints_coverage = line.flag("--coverage");
     line.check_empty()?;
-    Ok(Flags { experiment, recording, prints_coverage })
+    Ok(Flags { case, recording, prints_coverage })
 }
 
 fn read_flags_and_enable_mutant() -> Result<Flags, String> {
     let flags = read_flags(CommandLine::from_env())
         .map_err(|error| format!("{error}; this program is run by `cargo sim --tier cluster`"))?;
 
-    crate::cli::mutant_list::enable(flags.experiment.mutant.as_deref())?;
+    crate::cli::mutant_list::enable(flags.case.mutant.as_deref())?;
     Ok(flags)
 }
 
@@ -52,9 +52,8 @@ fn run_case() -> Result<RunStatus, String> {
     // The seed determines this thread's hash maps only if none exists before the run. Looking up a
     // mutant creates some.
     let flags = std::thread::spawn(read_flags_and_enable_mutant).join();
-    let Flags { experiment, recording, prints_coverage } =
+    let Flags { case, recording, prints_coverage } =
         flags.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-    let case = experiment.case;
     crate::cli::launch::limit_cpu_time()?;
 
     // Members send the absolute paths of their directories, so the working directory is an input.

@@ -110,7 +110,6 @@ fn check_history(state: &State, effort: &mut SearchStats) -> CheckResult {
     let history = RunHistory {
         ops: &state.ops.borrow(),
         spans: &state.spans.borrow(),
-        visits: &[],
         open: &open,
         raft: &state.raft.borrow(),
         times: &state.times.borrow(),

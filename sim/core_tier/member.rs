@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use norn_node::{
     CallId, Config, Error, ExportPart, Host, HostEvent, LargeRange, NodeEvent, NodeInput, Ports,
-    StreamId, Time,
+    StreamId, Time, WatchOutput,
 };
 use norn_raft::Message;
 use norn_storage::FileName;
@@ -39,8 +39,7 @@ pub struct Member {
     /// Per disk queue: whether the event that completes its next batch is scheduled.
     pub disk_armed: [bool; 2],
     /// Inputs that wait while the process is paused.
-    #[allow(deprecated)]
-    pub inbox: Vec<norn_node::Input>,
+    pub inbox: Vec<NodeInput>,
     pub paused_until: u64,
     /// Whether calls come before all other inputs after the pause.
     pub calls_first: bool,
@@ -60,20 +59,17 @@ pub struct Member {
     pub may_fail: bool,
 }
 
-#[allow(deprecated)]
 impl Member {
     pub(crate) fn hold_inputs(&mut self, inputs: Vec<NodeInput>) {
-        let convert = |input| norn_node::Input::from_node_input(input).expect("a simulated input");
-
         // A paused process does not poll its disk, and learns about its peers when it resumes.
         let is_held = |input: &NodeInput| {
             !matches!(input, NodeInput::FreeSpace { .. } | NodeInput::PeerAcceptsSegments { .. })
         };
-        self.inbox.extend(inputs.into_iter().filter(is_held).map(convert));
+        self.inbox.extend(inputs.into_iter().filter(is_held));
     }
 
     pub(crate) fn take_held_inputs(&mut self) -> Vec<NodeInput> {
-        self.inbox.drain(..).map(NodeInput::from).collect()
+        std::mem::take(&mut self.inbox)
     }
 }
 
@@ -111,7 +107,8 @@ pub struct TurnOutputs {
     pub sent: Vec<Message>,
     pub replies: Vec<(CallId, Result<Bytes, Error>)>,
     pub ranges: Vec<(CallId, LargeRange)>,
-    pub watch: Vec<(StreamId, Bytes)>,
+    pub watch: Vec<(StreamId, WatchOutput)>,
+    pub export_parts: Vec<(FileName, ExportPart)>,
     pub events: Vec<NodeEvent>,
 }
 
@@ -147,13 +144,15 @@ impl Ports for TurnOutputs {
     }
 
     fn watch(&mut self, stream: StreamId, response: Bytes) {
-        self.watch.push((stream, response));
+        self.watch.push((stream, WatchOutput::Response(response)));
     }
 
-    // The released `TurnOutputs::watch` holds bytes.
-    #[allow(deprecated)]
     fn watch_part(&mut self, stream: StreamId, part: norn_node::WatchPart) {
-        self.watch.push((stream, part.encode()));
+        self.watch.push((stream, WatchOutput::Part(part)));
+    }
+
+    fn export_part(&mut self, file: FileName, part: ExportPart) {
+        self.export_parts.push((file, part));
     }
 
     fn event(&mut self, event: NodeEvent) {
@@ -164,8 +163,6 @@ impl Ports for TurnOutputs {
 /// Collects the outputs of a turn, and shows them to the member's monitors.
 pub(crate) struct MonitoredOutputs<'a> {
     pub outputs: &'a mut TurnOutputs,
-    /// The released `TurnOutputs` has no field for these.
-    pub export_parts: &'a mut Vec<(FileName, ExportPart)>,
     pub monitors: &'a mut MemberMonitors,
 }
 
@@ -191,7 +188,7 @@ impl Ports for MonitoredOutputs<'_> {
     }
 
     fn export_part(&mut self, file: FileName, part: ExportPart) {
-        self.export_parts.push((file, part));
+        self.outputs.export_part(file, part);
     }
 
     fn event(&mut self, event: NodeEvent) {

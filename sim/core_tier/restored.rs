@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
+use norn_files::{DataDirPaths, LayeredDisk, LayeredReader};
 use norn_node::{
     CallId, Config, Credentials, Error, Host, Method, Node, NodeEvent, NodeInput, Start, Time,
 };
@@ -16,7 +17,6 @@ use norn_raft::Message;
 use norn_utl::bbolt::Database;
 use norn_utl::data_dir::offline_member::EntryScope;
 use norn_utl::data_dir::source::SourceDatabase;
-use norn_utl::layered_disk::{DataDirPaths, LayeredDisk, LayeredReader};
 use norn_utl::snapshot::restore::RestoreOptions;
 
 use crate::checkers::invariants::hash::HashCheck;

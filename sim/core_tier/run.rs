@@ -111,7 +111,6 @@ fn check_history(world: &World, has_recovered: bool, effort: &mut SearchStats) -
     let history = RunHistory {
         ops: &world.ops,
         spans: &world.spans,
-        visits: &[],
         open: &open,
         raft: &world.raft,
         times: &world.times,

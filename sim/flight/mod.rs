@@ -15,6 +15,3 @@ pub(crate) mod member;
 mod replay;
 
 pub use replay::{Replay, Summary, TimeWindow, replay};
-
-#[doc(hidden)]
-pub use crate::compat::in_flight::*;

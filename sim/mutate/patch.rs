@@ -212,17 +212,6 @@ mod tests {
     }
 
     #[test]
-    #[allow(deprecated)]
-    fn every_released_mutant_still_has_its_patch() {
-        let patches = load().unwrap();
-
-        for mutant in norn_planted::Mutant::ALL {
-            let has_patch = |patch: &Patch| patch.mutant.as_deref() == Some(mutant.name());
-            assert!(patches.iter().any(has_patch), "{mutant:?}");
-        }
-    }
-
-    #[test]
     fn production_crates_have_no_mutant_switches() {
         let sources = files(workspace(), "src").unwrap().into_iter();
         for file in

@@ -7,14 +7,9 @@
 //!
 //! This crate has no list of the mutants, so a new one rebuilds only the crate that it changes.
 
-mod compat;
-
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-
-#[allow(deprecated)]
-pub use compat::*;
 
 /// Whether a mutant is enabled. Always false outside the mutated copy.
 ///
@@ -33,7 +28,7 @@ macro_rules! mutant {
 static ENABLED: LazyLock<AtomicU64> = LazyLock::new(|| {
     let name = mutant_in_env("NORN_PLANT").filter(|_| is_switchable());
 
-    AtomicU64::new(name.as_deref().map(current_name).map_or(NO_SWITCH, switch_of))
+    AtomicU64::new(name.as_deref().map_or(NO_SWITCH, switch_of))
 });
 const NO_SWITCH: u64 = 0;
 
@@ -53,7 +48,7 @@ pub fn enable(name: Option<&str>) {
 }
 
 fn set_switch(name: Option<&str>) {
-    let switch = name.map(current_name).map_or(NO_SWITCH, switch_of);
+    let switch = name.map_or(NO_SWITCH, switch_of);
     ENABLED.store(switch, Ordering::SeqCst);
 }
 
@@ -70,7 +65,7 @@ pub fn enable_from_env(variable: &str) {
 fn mutant_in_env(variable: &str) -> Option<String> {
     let name = std::env::var(variable).ok()?;
 
-    assert!(has_patch(current_name(&name)), "{variable}={name}: no such mutant in sim/mutants");
+    assert!(has_patch(&name), "{variable}={name}: no such mutant in sim/mutants");
     Some(name)
 }
 

@@ -1,9 +1,5 @@
 //! A case: a run identified by its tier, profile and seed, with an optional mutant and reductions.
 
-#![allow(deprecated, reason = "a case has a field of the released enum of mutants")]
-
-use norn_planted::Mutant;
-
 use crate::run_plan::options::{BUGS, HarnessMutant, Options};
 use crate::run_plan::profile::Profile;
 use crate::run_plan::reductions::Reductions;
@@ -34,8 +30,8 @@ pub struct Case {
     pub seed: u64,
     /// A mutant in the core tier's harness.
     pub bug: Option<HarnessMutant>,
-    /// A mutant in the server, if it is one of version 0.3.0. `--plant` takes any.
-    pub plant: Option<Mutant>,
+    /// The name of a mutant in the server.
+    pub mutant: Option<String>,
     pub less: Reductions,
 }
 
@@ -106,11 +102,7 @@ impl Case {
                 };
                 self.bug = Some(*bug);
             }
-            "--plant" => {
-                let name = value()?;
-                let mutant = Mutant::from_name(&name).ok_or(format!("no planted bug {name}"))?;
-                self.plant = Some(mutant);
-            }
+            "--plant" => self.mutant = Some(value()?),
             "--less" => self.less = Reductions::parse(&value()?)?,
             _ => return Ok(false),
         }
@@ -131,8 +123,8 @@ impl Case {
         if let Some(name) = self.bug_name() {
             flag("--bug", name);
         }
-        if let Some(plant) = self.plant {
-            flag("--plant", plant.name());
+        if let Some(mutant) = &self.mutant {
+            flag("--plant", mutant);
         }
         if self.less != Reductions::default() {
             flag("--less", &self.less.to_string());
@@ -155,42 +147,33 @@ impl Case {
         let tier = self.tier.name();
         let profile = profile_name(self.profile);
 
-        let injected = self.bug_name().or(self.plant.map(Mutant::name));
+        let injected = self.bug_name().or(self.mutant.as_deref());
         let suffix = injected.map_or(String::new(), |name| format!("-{name}"));
 
         format!("{tier}-{profile}-{}{suffix}", self.seed)
     }
 }
 
-/// Parses a file of regression cases. A case whose mutant is newer than version 0.3.0 is returned
-/// without it.
+/// Parses a file of regression cases.
 ///
 /// # Errors
 /// A line is invalid. The error quotes it.
 pub fn parse_seed_file(text: &str) -> Result<Vec<Case>, String> {
-    let lines = text.lines().filter_map(|line| parse_seed_line(line).transpose());
-    let with_mutant = |(case, mutant): (Case, Option<&str>)| Case {
-        plant: mutant.and_then(Mutant::from_name),
-        ..case
-    };
-
-    lines.map(|line| line.map(with_mutant)).collect()
+    text.lines().filter_map(|line| parse_seed_line(line).transpose()).collect()
 }
 
 /// Parses a line of a file of regression cases: a seed, `@` tags for its tier, profile, mutant and
-/// reductions, and a description. Returns the case and the name of its mutant, or `None` for a
-/// comment or an empty line.
-pub(super) fn parse_seed_line(line: &str) -> Result<Option<(Case, Option<&str>)>, String> {
+/// reductions, and a description. `None` for a comment or an empty line.
+pub(crate) fn parse_seed_line(line: &str) -> Result<Option<Case>, String> {
     let mut words = line.split_whitespace();
     let Some(seed) = words.next().filter(|_| !line.starts_with('#')) else { return Ok(None) };
 
     let seed = seed.parse().map_err(|error| format!("{line}: {error}"))?;
     let mut case = Case { seed, ..Case::default() };
-    let mut mutant = None;
 
     for tag in words.map_while(|word| word.strip_prefix('@')) {
         if let Some(name) = tag.strip_prefix("plant=") {
-            mutant = Some(norn_planted::current_name(name));
+            case.mutant = Some(name.to_owned());
         } else if let Some(less) = tag.strip_prefix("less=") {
             case.less = Reductions::parse(less).map_err(|error| format!("{line}: {error}"))?;
         } else if tag == "cluster" {
@@ -199,7 +182,7 @@ pub(super) fn parse_seed_line(line: &str) -> Result<Option<(Case, Option<&str>)>
             case.profile = parse_profile(tag).ok_or(format!("{line}: no tier or profile {tag}"))?;
         }
     }
-    Ok(Some((case, mutant)))
+    Ok(Some(case))
 }
 
 #[cfg(test)]
@@ -213,7 +196,7 @@ mod tests {
             profile: Profile::Storm,
             seed: 8,
             bug: None,
-            plant: Some(Mutant::WatchSkips),
+            mutant: Some("WatchSkips".to_owned()),
             less: Reductions { ops: Some(3), ..Reductions::default() },
         };
         let line = "--seed 8 --profile storm --tier cluster --plant WatchSkips --less ops=3";
@@ -224,5 +207,21 @@ mod tests {
             assert_eq!(read.apply_flag(&pair[0], || Ok(pair[1].clone())), Ok(true));
         }
         assert_eq!(read, case);
+    }
+
+    #[test]
+    fn seed_file_tags_select_tier_profile_and_mutant() {
+        let text = "# seeds\n7 once failed\n\n8 @cluster @storm @plant=BrandNew also @home\n";
+        let seven = Case { seed: 7, ..Case::default() };
+        let eight = Case {
+            tier: Tier::Cluster,
+            profile: Profile::Storm,
+            seed: 8,
+            mutant: Some("BrandNew".to_owned()),
+            ..Case::default()
+        };
+
+        assert_eq!(parse_seed_file(text).unwrap(), [seven, eight]);
+        assert!(parse_seed_file("9 @nowhere").is_err());
     }
 }

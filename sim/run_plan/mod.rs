@@ -5,8 +5,6 @@ pub mod action;
 pub mod case;
 pub mod description;
 pub(crate) mod disruption;
-#[cfg(not(target_family = "wasm"))]
-pub(crate) mod experiment;
 pub mod fault;
 pub mod fault_rates;
 pub(crate) mod focus;

@@ -26,7 +26,6 @@ mod address;
 mod call;
 mod client;
 mod cluster;
-mod compat;
 mod connection;
 mod election;
 mod endpoint_filter;
@@ -81,6 +80,3 @@ pub use self::tls::{ClientTlsConnector, Tls};
 pub use self::txn::{Compare, CompareBuilder, OpResponse, Operation, Txn, TxnResponse};
 pub use self::users::{Access, Permission};
 pub use self::watch::{Changes, Event, EventKind, ResumedWatch, Watch, WatchRequest};
-
-#[doc(hidden)]
-pub use compat::*;

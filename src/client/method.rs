@@ -4,9 +4,6 @@ use std::marker::PhantomData;
 
 use norn_proto::{etcdserverpb as pb, nornpb};
 
-#[doc(hidden)]
-pub use crate::compat::in_method::*;
-
 /// Whether a call is retried after an attempt that may have taken effect. An attempt that certainly
 /// had no effect is always retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

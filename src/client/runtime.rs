@@ -13,9 +13,6 @@ use tokio::time::Instant;
 
 use crate::address::DialTarget;
 
-#[doc(hidden)]
-pub use crate::compat::in_runtime::*;
-
 /// A boxed, `Send` future.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 

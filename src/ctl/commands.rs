@@ -35,10 +35,6 @@ pub use norn_command::{API_VERSION, VERSION};
 pub use crate::context::Context;
 pub use crate::flag_defaults::{COMMANDS, GLOBALS, grammar, spec};
 
-#[allow(deprecated)]
-#[doc(hidden)]
-pub use crate::compat::session;
-
 pub async fn run(context: Context) -> CommandResult {
     let context = &context;
     usage::check(context)?;

@@ -18,13 +18,6 @@ use crate::tls::TlsFiles;
 pub use norn_command::log::json_string as log_string;
 pub use norn_command::log::line as log;
 
-#[allow(deprecated)]
-#[doc(hidden)]
-pub use crate::compat::old_client::{Repeat, Streaming, rpc_error};
-
-#[doc(hidden)]
-pub use crate::compat::in_connect::*;
-
 /// The shortest timeout for connecting, which is grpc-go's. In etcdctl, `--dial-timeout` never ends
 /// a connection attempt, so a short one must not make connecting impossible.
 const DIAL_TIMEOUT_MIN: Duration = Duration::from_secs(20);

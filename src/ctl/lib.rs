@@ -5,7 +5,6 @@
 //! text.
 
 pub mod commands;
-mod compat;
 pub mod connect;
 pub mod context;
 pub mod flag_defaults;
@@ -14,13 +13,3 @@ pub mod print;
 pub mod progress;
 pub mod tls;
 pub mod typed_line;
-
-// Old names of moved items, for programs that were written for earlier versions.
-#[doc(hidden)]
-pub use commands::{
-    alarm, auth, endpoint, kv, lease, lock, maintenance, member, session, snapshot, txn, watch,
-};
-#[doc(hidden)]
-pub use norn_command::{completion, exit, flags, log, program};
-#[doc(hidden)]
-pub use norn_go as go;

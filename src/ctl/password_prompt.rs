@@ -4,9 +4,6 @@ use std::io::Write as _;
 
 use rustix::termios;
 
-#[doc(hidden)]
-pub use crate::compat::in_password_prompt::*;
-
 /// Prints the prompt on stdout, and reads a line without echo. A byte order mark is kept, because
 /// an existing password may begin with one. The client also tries the password without it.
 pub fn read_password(prompt: &str) -> std::io::Result<String> {

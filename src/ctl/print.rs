@@ -16,13 +16,6 @@ use norn_command::exit::{self, CommandError, CommandResult};
 use norn_go as go;
 use norn_proto::{etcdserverpb as pb, mvccpb};
 
-// The old name, for programs that were written for earlier versions.
-#[doc(hidden)]
-pub use norn_command::table::render;
-
-#[doc(hidden)]
-pub use crate::compat::in_print::*;
-
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Format {
     Fields,

@@ -5,13 +5,6 @@ use std::io;
 pub use norn_client::ClientTlsConnector as Tls;
 pub use norn_client::runtime::AsyncStream as Socket;
 
-#[allow(deprecated)]
-#[doc(hidden)]
-pub use crate::compat::old_client::over;
-
-#[doc(hidden)]
-pub use crate::compat::in_tls::*;
-
 #[derive(Debug, Clone, Default)]
 pub struct TlsFiles {
     pub cert: String,

@@ -4,9 +4,6 @@ use std::io::{self, BufRead};
 
 use norn_go as go;
 
-#[doc(hidden)]
-pub use crate::compat::in_typed_line::*;
-
 /// Returns the input as UTF-8. A file that was saved on Windows may begin with a byte order mark,
 /// and may be UTF-16.
 pub fn decode_to_utf8(input: &mut dyn BufRead) -> io::Result<Box<dyn BufRead + '_>> {

@@ -56,7 +56,6 @@
 mod block;
 mod branch;
 mod compaction;
-mod compat;
 mod count_deltas;
 mod digest;
 mod digest_cache;
@@ -96,6 +95,3 @@ pub use txn::{
 };
 pub use values::{MemoryValues, Values};
 pub use watch::{Event, events_between};
-
-#[doc(hidden)]
-pub use compat::*;

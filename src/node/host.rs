@@ -36,16 +36,7 @@ pub trait Ports {
     /// that submitted it.
     fn disk_done(&mut self) {}
     /// Called with the events of a turn that are needed to replay or compare it.
-    #[allow(deprecated)]
-    fn observe(&mut self, event: HostEvent<'_>) {
-        if let Some(event) = crate::TurnEvent::of_disk(event) {
-            self.witness(event);
-        }
-    }
-    #[doc(hidden)]
-    #[deprecated(note = "use `observe`")]
-    #[allow(deprecated)]
-    fn witness(&mut self, _event: crate::TurnEvent<'_>) {}
+    fn observe(&mut self, _event: HostEvent<'_>) {}
 }
 
 /// An event within a turn. Together with the time and the inputs, these determine the turn and its
@@ -62,9 +53,9 @@ pub enum HostEvent<'a> {
 
 /// Owns a node and its disk, and runs the node's turns.
 pub struct Host<D, R> {
-    pub(crate) node: Node<R>,
-    pub(crate) disk: D,
-    pub(crate) install: fn(&mut Node<R>, &mut D),
+    node: Node<R>,
+    disk: D,
+    install: fn(&mut Node<R>, &mut D),
 }
 
 impl<D: Disk, R: Reader> Host<D, R> {
@@ -136,22 +127,6 @@ pub fn run_turn<D: Disk, R: Reader>(
     inputs: impl IntoIterator<Item = NodeInput>,
     ports: &mut impl Ports,
 ) -> Time {
-    drive(node, disk, install, now, inputs, ports, |ports, output| {
-        ports.observe(HostEvent::Output(&output));
-        output
-    })
-}
-
-/// The loop of a turn. `observe` shows each output to the ports before it is processed.
-pub(crate) fn drive<D: Disk, R: Reader, P: Ports>(
-    node: &mut Node<R>,
-    disk: &mut D,
-    install: fn(&mut Node<R>, &mut D),
-    now: Time,
-    inputs: impl IntoIterator<Item = NodeInput>,
-    ports: &mut P,
-    observe: impl Fn(&mut P, NodeOutput) -> NodeOutput,
-) -> Time {
     node.step_input(now, NodeInput::Wake);
     for input in inputs {
         node.step_input(now, input);
@@ -166,7 +141,8 @@ pub(crate) fn drive<D: Disk, R: Reader, P: Ports>(
         ports.observe(HostEvent::DiskPolled);
 
         if let Some((ready, ticket)) = node.poll_ready() {
-            let ready = observe(ports, ready);
+            ports.observe(HostEvent::Output(&ready));
+
             // Submit to the disk first: the sooner a sync starts, the sooner it ends.
             for batch in ready.disk {
                 disk.submit(batch);

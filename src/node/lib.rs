@@ -116,7 +116,6 @@ mod background;
 mod boot;
 mod calls;
 mod command;
-mod compat;
 mod config;
 mod encoding;
 mod error;
@@ -178,9 +177,6 @@ pub use versions::{
 pub use watch::limits::{RESPONSES_IN_FLIGHT_MAX, WatchLimits};
 pub use watch::part::{WatchAssembler, WatchOutput, WatchPart};
 pub use watch::watchers::Watchers;
-
-#[doc(hidden)]
-pub use compat::*;
 
 /// A read handle of the disk that can be cloned.
 pub trait Reader: norn_storage::DiskRead + Clone {}

@@ -460,16 +460,6 @@ impl Raft {
         }
     }
 
-    /// Former leader of this term: tells `successor` to campaign, unless the term has a leader.
-    pub(crate) fn nominate(&mut self, successor: NodeId) {
-        let has_no_leader = self.role == Role::Follower && self.leader.is_none();
-        let is_other_voter = successor != self.id && self.is_known_voter(successor);
-        // The former leader of this term has voted for itself in it.
-        if has_no_leader && self.vote == self.id && is_other_voter {
-            self.send(Message::new(MessageKind::TimeoutNow, successor));
-        }
-    }
-
     pub(crate) fn on_timeout_now(&mut self, message: &Message) {
         note!(
             self.sink,

@@ -3,5 +3,5 @@
 pub(crate) mod auth;
 mod eager_client;
 pub(crate) mod grpc;
-pub(crate) mod http;
+pub mod http;
 pub(crate) mod http2;

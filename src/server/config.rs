@@ -41,10 +41,6 @@ use crate::connections::tls;
 use crate::formats::jwt::{self, JwtProvider};
 use crate::log::Level;
 
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use crate::compat::server_config::ServerConfig;
-
 /// The settings of one member.
 #[derive(Clone, Debug)]
 #[non_exhaustive]

@@ -22,6 +22,3 @@ pub mod reply;
 pub mod threads;
 pub mod tls;
 pub mod traffic;
-
-#[doc(hidden)]
-pub use crate::compat::in_connections::*;

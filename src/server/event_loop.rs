@@ -69,13 +69,13 @@ use crate::telemetry::wait_status::WaitStatus;
 pub(crate) use self::call_context::CallContext;
 pub(crate) use self::large_reads::streamed_calls::UnaryResponse;
 pub(crate) use self::repairs::Repairs;
-pub use self::responder::UnaryResponder;
+pub(crate) use self::responder::UnaryResponder;
 pub(crate) use self::watch_sender::PREVIEW_FLAG;
 pub(crate) use self::watches::{WatchRequests, WatchResponses};
 
 /// The server's lifecycle phase. Tasks can wait for it to change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Phase {
+pub(crate) enum Phase {
     Starting,
     Serving,
     /// This member was removed from the cluster.
@@ -97,7 +97,7 @@ pub(crate) struct OpenedNode {
 ///
 /// Each part owns its state, and is passed what it needs. `Core` only connects them, in the order
 /// of a turn and of a call. New state and its methods belong in a part.
-pub struct Core {
+pub(crate) struct Core {
     pub(crate) event_loop: Rc<EventLoop>,
     pub wake: Arc<Notify>,
     phase: watch::Sender<Phase>,
@@ -138,23 +138,8 @@ pub struct Core {
 }
 
 impl Core {
-    pub fn with_config(
-        host: Host<Disk, Reader>,
-        wake: Arc<Notify>,
-        started: Instant,
-        log: Rc<Log>,
-        disk_metrics: Arc<DiskMetrics>,
-        transport: Rc<Transport>,
-        config: &MemberConfig,
-    ) -> Rc<Core> {
-        let status = Rc::new(WaitStatus::new(Rc::clone(&log), &config.name));
-        let opened = OpenedNode { host, wake, started, disk_metrics };
-        Core::with_status(opened, log, transport, config, status)
-    }
-
-    /// Like [`Core::with_config`], but keeps the status that the member has reported while it
-    /// waited to start.
-    pub(crate) fn with_status(
+    /// `status` is what the member has reported while it waited to start.
+    pub(crate) fn new(
         opened: OpenedNode,
         log: Rc<Log>,
         transport: Rc<Transport>,
@@ -200,16 +185,16 @@ impl Core {
         })
     }
 
-    pub fn now(&self) -> Time {
+    pub(crate) fn now(&self) -> Time {
         self.event_loop.now()
     }
 
     /// Queues an input for the next turn.
-    pub fn enqueue(&self, input: NodeInput) {
+    pub(crate) fn enqueue(&self, input: NodeInput) {
         self.event_loop.enqueue(input);
     }
 
-    pub fn with_node<T>(&self, f: impl FnOnce(&Node<Reader>) -> T) -> T {
+    pub(crate) fn with_node<T>(&self, f: impl FnOnce(&Node<Reader>) -> T) -> T {
         self.event_loop.node().read(f)
     }
 
@@ -223,12 +208,12 @@ impl Core {
         Arc::clone(self.event_loop.node())
     }
 
-    pub fn phase(&self) -> watch::Receiver<Phase> {
+    pub(crate) fn phase(&self) -> watch::Receiver<Phase> {
         self.phase.subscribe()
     }
 
     /// Runs turns for the life of the server.
-    pub async fn run(self: Rc<Core>) {
+    pub(crate) async fn run(self: Rc<Core>) {
         let mut sleep = pin!(time::sleep(Duration::ZERO));
         loop {
             let deadline = self.turn();
@@ -240,69 +225,38 @@ impl Core {
         }
     }
 
-    pub fn data_dir(&self) -> &std::path::Path {
+    pub(crate) fn data_dir(&self) -> &std::path::Path {
         &self.data_dir
     }
 
     /// Records that a peer reported this member as removed from the cluster.
-    pub fn mark_removed(&self) {
+    pub(crate) fn mark_removed(&self) {
         self.phase.send_replace(Phase::Removed);
         self.wake.notify_one();
     }
 
-    pub fn is_removed(&self) -> bool {
+    pub(crate) fn is_removed(&self) -> bool {
         *self.phase.borrow() == Phase::Removed
     }
 
     /// Returns another handle for reading the disk.
-    pub fn reader(&self) -> Reader {
+    pub(crate) fn reader(&self) -> Reader {
         self.event_loop.reader()
     }
 
     /// Stops the flight recorder and waits for the disk to finish its work.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.event_loop.stop_recording();
         self.event_loop.with_disk(Disk::close);
     }
 
-    /// Opens a watch stream that delivers one response per body part.
-    pub fn open_watch(&self, by: Credentials) -> (StreamId, mpsc::UnboundedReceiver<BodyPart>) {
-        let accepts_batches = false;
-        self.event_loop.open_watch(&self.clients.server(), by, accepts_batches)
-    }
-
-    pub fn close_watch(&self, stream: StreamId) {
-        self.event_loop.close_watch(stream);
-    }
-
-    /// Ends a watch stream with a status.
-    pub fn end_watch(&self, stream: StreamId, status: Status) {
-        self.event_loop.end_watch(stream, status);
-    }
-
-    /// Records that the connection consumed one body part of a watch stream.
-    pub fn watch_response_consumed(&self, stream: StreamId) {
-        self.event_loop.mark_watch_part_consumed(stream);
-    }
-
-    /// Waits until the node has processed the queued inputs of the stream's connection, and the
-    /// stream has capacity for more responses or is closed.
-    pub async fn wait_for_watch_capacity(&self, stream: StreamId) {
-        self.event_loop.wait_for_watch_capacity(stream).await;
-    }
-
     /// Number of watch responses that their connections have not consumed yet.
-    pub fn watch_responses_queued(&self) -> usize {
+    pub(crate) fn watch_responses_queued(&self) -> usize {
         self.event_loop.watch_responses_queued()
     }
 }
 
 impl LocalMember for Core {
-    #[allow(deprecated)]
-    fn input(&self, input: norn_node::Input) {
-        Core::enqueue(self, input.into());
-    }
-
     fn enqueue(&self, input: NodeInput) {
         Core::enqueue(self, input);
     }

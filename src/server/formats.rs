@@ -4,7 +4,5 @@ pub mod json;
 pub mod jwt;
 pub mod prometheus;
 
-#[doc(hidden)]
-pub use crate::compat::in_formats::*;
 pub(crate) mod protobuf;
 pub(crate) mod response_count;

@@ -9,8 +9,7 @@
 
 mod admission;
 mod bootstrap;
-mod client_api;
-mod compat;
+pub mod client_api;
 pub mod config;
 pub mod connections;
 pub mod embed;
@@ -20,7 +19,7 @@ mod listener;
 pub mod log;
 pub mod panic_hook;
 mod peer_api;
-mod peers;
+pub mod peers;
 pub mod platform;
 pub mod proxies;
 mod repair;
@@ -29,9 +28,6 @@ pub mod routes;
 mod senders;
 pub mod serve;
 pub mod telemetry;
-
-#[doc(hidden)]
-pub use compat::*;
 
 /// The architecture of this machine as Go names it. Scripts compare the name.
 pub fn go_arch() -> &'static str {

@@ -54,7 +54,7 @@ const LINGER: Duration = Duration::from_secs(60);
 
 /// A listener and what its connections need.
 #[derive(Debug)]
-pub struct ListenerContext {
+pub(crate) struct ListenerContext {
     pub listener: Listener,
     pub serves: ListenerKind,
     /// `None`: connections have no TLS.
@@ -157,7 +157,7 @@ async fn bind(url: &str, reuse_port: bool) -> Result<Listener, ListenError> {
 }
 
 /// Accepts connections until `stop` is true.
-pub async fn accept_connections(
+pub(crate) async fn accept_connections(
     core: Rc<Core>,
     context: ListenerContext,
     config: Rc<MemberConfig>,

@@ -1,7 +1,7 @@
 //! Connections to other members, in the format of etcd's package rafthttp.
 
 mod clock_drift;
-pub(crate) mod codec;
+pub mod codec;
 pub(crate) mod database_claims;
 mod encounters;
 pub(crate) mod export_reader;
@@ -13,4 +13,4 @@ pub(crate) mod segment_directories;
 pub(crate) mod transport;
 
 pub(crate) use encounters::Encounters;
-pub use transport::{LocalMember, Transport};
+pub(crate) use transport::{LocalMember, Transport};

@@ -35,9 +35,6 @@ use crate::platform::runtime::sync::watch;
 use crate::platform::runtime::time::Instant;
 use crate::repair::corruption_alarms;
 
-#[doc(hidden)]
-pub use crate::compat::in_serve::*;
-
 /// Maximum number of repair restarts without a clean scrub in between. A disk that immediately
 /// damages the store again needs an operator, and each attempt costs a peer a snapshot.
 const REPAIR_RESTARTS_MAX: u64 = 3;

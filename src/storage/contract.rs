@@ -7,9 +7,6 @@ use bytes::Bytes;
 
 use crate::{BatchId, Completion, Disk, DiskBatch, DiskError, DiskOp, DiskQueue, FileName};
 
-#[doc(hidden)]
-pub use crate::compat::in_contract::*;
-
 fn name(text: &str) -> FileName {
     FileName::new(text)
 }

@@ -53,7 +53,6 @@
 #![warn(missing_docs)]
 
 pub mod bbolt;
-mod compat;
 #[cfg(any(test, feature = "contract"))]
 pub mod contract;
 pub mod disk;
@@ -74,9 +73,6 @@ pub use disk::{
     BatchId, Completion, Disk, DiskBatch, DiskError, DiskOp, DiskQueue, DiskRead, FileName,
 };
 pub use mem_disk::{MemDisk, MisdirectedWrite};
-
-#[doc(hidden)]
-pub use compat::*;
 
 /// Advice for the operator when a member cannot access its files.
 pub const ACCESS_REMEDY: &str = "Check that the disk is mounted and works, and that the user of this process owns the whole data \

@@ -8,9 +8,6 @@ use bytes::Bytes;
 
 use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
 
-#[doc(hidden)]
-pub use crate::compat::in_placeholder::*;
-
 /// Content of the file.
 pub const TEXT: &str = "This is not a database. Norn keeps its data in member/rev.
 

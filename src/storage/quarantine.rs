@@ -8,9 +8,6 @@ use norn_knobs::Knob;
 
 use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
 
-#[doc(hidden)]
-pub use crate::compat::in_quarantine::*;
-
 /// Maximum size of the earlier entries kept when a new one is added: half the default quota. The
 /// newest entry is kept whatever its size.
 pub const BYTES_MAX: u64 = 1 << 30;

@@ -17,7 +17,6 @@
 
 #![warn(missing_docs)]
 
-mod compat;
 mod example;
 #[allow(unreachable_pub, reason = "norn-faults includes this file and exports it")]
 mod port;

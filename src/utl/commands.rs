@@ -18,12 +18,12 @@ use crate::data_dir::offline_member::{ETCD_DATABASE, EntryScope};
 use crate::data_dir::source::SourceDatabase;
 use crate::data_dir::{export, placeholder};
 use crate::files::{FileError, ownership};
-use crate::layered_disk::DataDirPaths;
-use crate::layered_disk::lock::DirectoryLock;
 use crate::log;
 use crate::salvage::{AuthLossPolicy, SalvageError, SalvagedData};
 use crate::snapshot::restore::{self, RestoreOptions};
 use crate::snapshot::{hash_kv, restored_id, status};
+use norn_files::DataDirPaths;
+use norn_files::lock::DirectoryLock;
 
 pub struct Context {
     pub grammar: CliSpec,

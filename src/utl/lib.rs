@@ -6,15 +6,9 @@
 pub mod bbolt;
 pub mod cli;
 pub mod commands;
-mod compat;
 pub mod data_dir;
 pub mod files;
 pub mod log;
 pub mod recovery;
 mod salvage;
 pub mod snapshot;
-
-pub use norn_files as layered_disk;
-
-#[doc(hidden)]
-pub use compat::*;

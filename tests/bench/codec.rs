@@ -9,7 +9,7 @@ use norn_mvcc::KeyValue;
 use norn_node::{Command, CommandHeader, Header, Writer};
 use norn_proto::etcdserverpb as pb;
 use norn_raft::{Entry, Index, Message, MessageKind, NodeId, Term, codec};
-use norn_server::members::peer::codec::{ChunkedBuffer, Decoder, Encoder, StreamKind};
+use norn_server::peers::codec::{ChunkedBuffer, Decoder, Encoder, StreamKind};
 use norn_storage::revlog::{Batch, RevLogOptions, RevisionLog, RevisionRecord};
 use norn_storage::{FileName, MemDisk};
 use prost::Message as _;

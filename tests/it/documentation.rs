@@ -1,6 +1,5 @@
 //! The commands and programs of the manual.
 
-pub(crate) mod deprecated_api;
 pub(crate) mod expected_output;
 pub(crate) mod first_steps;
 pub(crate) mod guarantees;

@@ -169,9 +169,8 @@ impl Modules {
             for entry in std::fs::read_dir(&directory).expect("a directory") {
                 let path = entry.expect("an entry").path();
                 let within = path.strip_prefix(&root).expect("within");
-                // Deprecated aliases refer to every layer, and the build script is not a module.
-                let is_exempt = within == Path::new("build.rs")
-                    || path.file_stem().is_some_and(|stem| stem == "compat");
+                // The build script is not a module.
+                let is_exempt = within == Path::new("build.rs");
                 if is_exempt || source.excluded.iter().any(|excluded| within == Path::new(excluded))
                 {
                     continue;

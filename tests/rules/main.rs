@@ -1,7 +1,6 @@
 //! Rules for the source of the whole workspace. They are here because this crate builds in seconds.
 
 mod architecture;
-mod compat;
 mod file_operations;
 mod string_errors;
 mod style;

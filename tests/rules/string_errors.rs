@@ -1,4 +1,4 @@
-//! Errors are typed. Only the wrappers of released functions return them as strings.
+//! Errors are typed.
 
 use crate::{is_within, sources};
 
@@ -10,7 +10,7 @@ fn string_errors_do_not_increase() {
     let mut files = Vec::new();
     for (path, text) in sources("src") {
         let count = count_string_errors(&text);
-        if count > 0 && !is_within(&path, &["alias", "compat", "examples", "tests"]) {
+        if count > 0 && !is_within(&path, &["examples", "tests"]) {
             files.push((path, count));
         }
     }

@@ -11,11 +11,11 @@ use crate::event_log::page;
 use crate::event_log::report::{RunStatus, collapse_padding, exit_status_for};
 use crate::flight::{Summary, TimeWindow, replay};
 
-pub(super) fn flight(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
-    if mutant.is_some() && !norn_planted::is_switchable() {
+pub(super) fn flight(args: &Args) -> Result<RunStatus, String> {
+    if args.mutant().is_some() && !norn_planted::is_switchable() {
         return rerun_with_mutants();
     }
-    mutant_list::enable(mutant)?;
+    mutant_list::enable(args.mutant())?;
 
     let members = args.dirs.iter().map(|dir| norn_flight::find_members(Path::new(dir)));
     let members = members.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;

@@ -9,14 +9,13 @@ mod shrink;
 mod sweep;
 mod tla;
 
-use crate::cli::args::{Args, Command, Invocation, parse_invocation};
+use crate::cli::args::{Args, Command, parse};
 use crate::cli::failure_file::SavedFailure;
 use crate::cli::runner::{CaseResult, Runner};
 use crate::cli::{coverage, mutants, regressions};
 use crate::event_log::record::{EventKind, TraceRecord};
 use crate::event_log::report::RunStatus;
 use crate::run_plan::case::Case;
-use crate::run_plan::experiment::Experiment;
 use crate::run_plan::fault::FaultKind;
 
 pub use one::print_result;
@@ -32,17 +31,11 @@ pub fn execute_line(mut words: Vec<String>) -> Result<RunStatus, String> {
         "sweep".clone_into(&mut words[0]);
     }
 
-    let Invocation { args, mutant } =
-        parse_invocation(words.into_iter()).map_err(|error| format!("{error}\nsee --help"))?;
-    if is_coverage { coverage::report(&args) } else { execute_with(&args, mutant.as_deref()) }
+    let args = parse(words.into_iter()).map_err(|error| format!("{error}\nsee --help"))?;
+    if is_coverage { coverage::report(&args) } else { execute(&args) }
 }
 
-/// Runs a command. An error means that the simulator itself could not run it.
-pub fn execute(args: &Args) -> Result<RunStatus, String> {
-    execute_with(args, args.released_mutant().as_deref())
-}
-
-fn execute_with(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
+fn execute(args: &Args) -> Result<RunStatus, String> {
     if let Some(dir) = &args.tla {
         return tla::write(args, dir);
     }
@@ -55,26 +48,26 @@ fn execute_with(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> 
     }
 
     match args.command {
-        Command::Run => run::run(args, mutant),
-        Command::Sweep | Command::Bugs => sweep::sweep(args, mutant),
-        Command::Shrink => shrink::shrink(args, mutant),
+        Command::Run => run::run(args),
+        Command::Sweep | Command::Bugs => sweep::sweep(args),
+        Command::Shrink => shrink::shrink(args),
         Command::Replay => replay::replay(args),
-        Command::Report => page::write_report(args, mutant),
+        Command::Report => page::write_report(args),
         Command::Mutants => match &args.file {
-            Some(file) => regressions::refresh(args, mutant, file),
-            None => mutants::search(args, mutant),
+            Some(file) => regressions::refresh(args, file),
+            None => mutants::search(args),
         },
-        Command::Hunt => mutants::run_core_trial(args, mutant),
-        Command::Flight => flight::flight(args, mutant),
-        Command::One => one::run_one(args, mutant),
+        Command::Hunt => mutants::run_core_trial(args),
+        Command::Flight => flight::flight(args),
+        Command::One => one::run_one(args),
     }
 }
 
-/// The experiment in the file that the command line names, or else the one that its flags describe.
-fn selected_experiment(args: &Args, mutant: Option<&str>) -> Result<Experiment, String> {
+/// The case in the file that the command line names, or else the one that its flags describe.
+fn selected_case(args: &Args) -> Result<Case, String> {
     match &args.file {
-        Some(file) => SavedFailure::read(file.as_ref())?.experiment(),
-        None => Ok(Experiment::new(args.cases.first().ok_or("no case")?, mutant)),
+        Some(file) => SavedFailure::read(file.as_ref())?.case(),
+        None => Ok(args.cases.first().ok_or("no case")?.clone()),
     }
 }
 
@@ -116,10 +109,10 @@ fn print_injected(records: &[TraceRecord]) {
 }
 
 /// The output of a run. If it failed, the command that reproduces it is added.
-fn format_result(experiment: &Experiment, ran: &CaseResult) -> String {
+fn format_result(case: &Case, ran: &CaseResult) -> String {
     let mut text = ran.text.clone();
     if ran.exit != RunStatus::Pass {
-        text += &format!("commit {}\nreplay: {}\n", git_commit(), experiment.command_line());
+        text += &format!("commit {}\nreplay: {}\n", git_commit(), case.command_line());
     }
     text
 }

@@ -6,9 +6,9 @@ use crate::cli::mutant_list;
 use crate::cli::runner::{self, CaseResult};
 use crate::event_log::report::RunStatus;
 
-pub(super) fn run_one(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
+pub(super) fn run_one(args: &Args) -> Result<RunStatus, String> {
     let case = args.cases.first().ok_or("no case")?;
-    mutant_list::enable(mutant)?;
+    mutant_list::enable(args.mutant())?;
     crate::cli::launch::limit_cpu_time()?;
     let (ran, recording) = runner::run_core(case, args.recording.is_some());
     if let (Some(file), Some(recording)) = (&args.recording, recording) {

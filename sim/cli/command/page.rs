@@ -1,21 +1,20 @@
 //! `norn-sim report`: a run as an HTML page.
 
-use super::{format_result, git_commit, selected_experiment};
+use super::{format_result, git_commit, selected_case};
 use crate::cli::args::Args;
 use crate::cli::runner::Runner;
 use crate::event_log::page;
 use crate::event_log::report::RunStatus;
 
-pub(super) fn write_report(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
-    let experiment = selected_experiment(args, mutant)?;
-    let case = &experiment.case;
+pub(super) fn write_report(args: &Args) -> Result<RunStatus, String> {
+    let case = selected_case(args)?;
     let replay = match &args.file {
         Some(file) => format!("cargo sim replay {file}"),
-        None => experiment.command_line(),
+        None => case.command_line(),
     };
 
-    let (ran, recording) = Runner::for_experiment(&experiment)?.record(case)?;
-    print!("{}", format_result(&experiment, &ran));
+    let (ran, recording) = Runner::new([&case])?.record(&case)?;
+    print!("{}", format_result(&case, &ran));
 
     let head = page::PageHeader {
         title: format!("{}, seed {}", case.tier.name(), case.seed),

@@ -12,18 +12,18 @@ use crate::event_log::report::RunStatus;
 pub(super) fn replay(args: &Args) -> Result<RunStatus, String> {
     let file = args.file.as_ref().ok_or("no file")?;
     let saved = SavedFailure::read(Path::new(file))?;
-    let experiment = saved.experiment().map_err(|error| format!("{file}: {error}"))?;
-    let runner = Runner::for_experiment(&experiment)?;
+    let case = saved.case().map_err(|error| format!("{file}: {error}"))?;
+    let runner = Runner::new([&case])?;
 
     println!(
         "{file}: {}\nsaved at commit {}, this is {}",
-        experiment.command_line(),
+        case.command_line(),
         saved.commit,
         git_commit()
     );
 
-    let ran = run_verbosely(args, &runner, &experiment.case)?;
-    print!("{}", format_result(&experiment, &ran));
+    let ran = run_verbosely(args, &runner, &case)?;
+    print!("{}", format_result(&case, &ran));
     if ran.stats.hash == saved.hash && ran.promise == saved.promise {
         println!("the same run as the saved one: trace {:016x}", ran.stats.hash);
         return Ok(ran.exit);

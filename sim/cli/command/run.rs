@@ -6,9 +6,9 @@ use crate::cli::runner::Runner;
 use crate::event_log::report::RunStatus;
 use crate::run_plan::description::CaseDescription;
 
-pub(super) fn run(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
+pub(super) fn run(args: &Args) -> Result<RunStatus, String> {
     let case = args.cases.first().ok_or("no case")?;
-    let runner = Runner::with_mutant([case], mutant)?;
+    let runner = Runner::new([case])?;
     println!("commit {}, profile {:?}, seed {}", git_commit(), case.profile, case.seed);
     match (args.is_quiet, args.has_details) {
         (true, _) => {}
@@ -16,6 +16,6 @@ pub(super) fn run(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String
         (false, true) => println!("{:#?}", case.options()),
     }
     let ran = run_verbosely(args, &runner, case)?;
-    print!("{}", format_result(&runner.experiment(case), &ran));
+    print!("{}", format_result(case, &ran));
     Ok(ran.exit)
 }

@@ -3,20 +3,20 @@
 
 use std::path::PathBuf;
 
-use super::{format_result, git_commit, print_injected, selected_experiment};
+use super::{format_result, git_commit, print_injected, selected_case};
 use crate::cli::args::Args;
 use crate::cli::failure_file::SavedFailure;
 use crate::cli::runner::Runner;
 use crate::cli::shrink::{Budget, Shrinker};
 use crate::event_log::report::RunStatus;
 
-pub(super) fn shrink(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
-    let experiment = selected_experiment(args, mutant)?;
-    let runner = Runner::for_experiment(&experiment)?;
-    println!("commit {}, {}", git_commit(), experiment.command_line());
+pub(super) fn shrink(args: &Args) -> Result<RunStatus, String> {
+    let case = selected_case(args)?;
+    let runner = Runner::new([&case])?;
+    println!("commit {}, {}", git_commit(), case.command_line());
 
     let budget = Budget::new(args.runs, args.time);
-    let mut shrinker = Shrinker::new(&experiment.case, budget, |case| runner.run(case))?;
+    let mut shrinker = Shrinker::new(&case, budget, |case| runner.run(case))?;
     shrinker.tells = !args.is_quiet;
     let original_size = shrinker.size();
     let shrunk = shrinker.shrink()?;
@@ -29,15 +29,14 @@ pub(super) fn shrink(args: &Args, mutant: Option<&str>) -> Result<RunStatus, Str
         return Ok(RunStatus::Difference);
     }
 
-    let shrunk = runner.experiment(&shrunk);
     print!("{}", format_result(&shrunk, &ran));
     println!("injected faults:");
     print_injected(&recording.records);
     println!("from {original_size}\n  to {} in {} runs", shrinker.size(), shrinker.runs());
 
-    let name = args.out.clone().unwrap_or_else(|| format!("{}.case", experiment.name()));
+    let name = args.out.clone().unwrap_or_else(|| format!("{}.case", case.name()));
     let file = PathBuf::from(name);
-    SavedFailure::of(&shrunk, &ran, &git_commit()).write(&file)?;
+    SavedFailure::new(&shrunk, &ran, &git_commit()).write(&file)?;
     println!("replay: cargo sim replay {}", file.display());
     Ok(RunStatus::Pass)
 }

@@ -15,7 +15,6 @@ use crate::core_tier::raft_runs::RUNS_PER_SEED;
 use crate::event_log::report::{RunStatus, Stats};
 use crate::event_log::tally::EventCounts;
 use crate::run_plan::case::{Case, Tier};
-use crate::run_plan::experiment::Experiment;
 
 /// One seed in this many is rerun in another process, to check determinism.
 const RERUN_ONE_IN: usize = 10;
@@ -35,8 +34,8 @@ struct SweepTotals {
     exit: Option<RunStatus>,
 }
 
-pub(super) fn sweep(args: &Args, mutant: Option<&str>) -> Result<RunStatus, String> {
-    let runner = Runner::with_mutant(&args.cases, mutant)?;
+pub(super) fn sweep(args: &Args) -> Result<RunStatus, String> {
+    let runner = Runner::new(&args.cases)?;
 
     let first = args.cases.first();
     let last = args.cases.last();
@@ -68,7 +67,7 @@ pub(super) fn sweep(args: &Args, mutant: Option<&str>) -> Result<RunStatus, Stri
         totals.add(&ran);
 
         progress.clear();
-        report_case(args, &runner.experiment(case), &ran)?;
+        report_case(args, case, &ran)?;
         progress.report(totals.ran, totals.ran - totals.passed);
 
         Ok(ran.exit == RunStatus::Pass || args.keeps_going)
@@ -109,20 +108,19 @@ fn run_case(runner: &Runner, case: &Case, position: usize) -> Result<(CaseResult
     Ok((ran, is_rerun))
 }
 
-fn report_case(args: &Args, experiment: &Experiment, ran: &CaseResult) -> Result<(), String> {
-    let case = &experiment.case;
+fn report_case(args: &Args, case: &Case, ran: &CaseResult) -> Result<(), String> {
     let has_failed = ran.exit != RunStatus::Pass;
 
     if !args.is_quiet || has_failed {
-        print!("{}", format_result(experiment, ran));
+        print!("{}", format_result(case, ran));
     }
     if args.command == Command::Bugs && has_failed {
         println!("(seed {} of the {} tier had failed before)", case.seed, case.tier.name());
     }
 
     if has_failed && let Some(dir) = &args.keep {
-        let file = Path::new(dir).join(format!("{}.case", experiment.name()));
-        SavedFailure::of(experiment, ran, &git_commit()).write(&file)?;
+        let file = Path::new(dir).join(format!("{}.case", case.name()));
+        SavedFailure::new(case, ran, &git_commit()).write(&file)?;
         println!("kept: {}", file.display());
     }
     Ok(())

@@ -12,7 +12,6 @@ use prost::Message as _;
 
 use super::exports::{Export, Recipient};
 use super::{PendingCall, ScheduledEvent, World};
-use crate::checkers::invariants::permissions::AuthAttempt;
 use crate::checkers::model::users::ROOT;
 use crate::checkers::responses::{CallFailure, Circumstances, Exchange, Path};
 use crate::driver::Cluster as _;
@@ -76,11 +75,6 @@ impl World {
             0 => Credentials::None,
             _ => Credentials::Name(ROOT.into()),
         }
-    }
-
-    /// Always empty: permissions are checked when a response arrives.
-    pub fn auth_attempts(&self) -> &[AuthAttempt] {
-        &[]
     }
 
     pub(super) fn begin_exchange(

@@ -295,13 +295,11 @@ impl World {
 
         let now = member.clock.time_at(self.now);
         let mut outputs = TurnOutputs::default();
-        let mut export_parts = Vec::new();
 
         let monitors = self.monitors.of(node);
         monitors.on_inputs(&inputs);
 
-        let mut ports =
-            MonitoredOutputs { outputs: &mut outputs, export_parts: &mut export_parts, monitors };
+        let mut ports = MonitoredOutputs { outputs: &mut outputs, monitors };
         let deadline = match panics::catch(|| host.run_turn(now, inputs, &mut ports)) {
             Ok(deadline) => deadline,
             Err(message) => return self.on_panic(node, "in a turn", &message),
@@ -312,7 +310,7 @@ impl World {
             && could_read
             && !has_failed
         {
-            let failed_export = export_error(&outputs, &export_parts).filter(|_| had_exports);
+            let failed_export = export_error(&outputs).filter(|_| had_exports);
             return self.on_survived_read_error(node, &file.to_string(), &outputs, failed_export);
         }
         if let Err(failure) = self.check_node(node) {
@@ -349,7 +347,7 @@ impl World {
             return self.fail(failure);
         }
 
-        for (file, part) in export_parts {
+        for (file, part) in std::mem::take(&mut outputs.export_parts) {
             self.on_export_part(node, file, part);
         }
         self.finish_turn(node, incarnation, outputs, submitted);
@@ -515,8 +513,8 @@ impl World {
         for (call_id, chunks) in outputs.ranges {
             self.schedule_range_chunk(node, LargeRead { call_id, chunks, read: Vec::new() });
         }
-        for (stream, response) in outputs.watch {
-            self.on_watch_output(node, stream, response);
+        for (stream, output) in outputs.watch {
+            self.on_watch_output(node, stream, output);
         }
         for event in outputs.events {
             self.on_node_event(node, event);
@@ -620,9 +618,9 @@ fn queued_batches(disk: &SimDisk) -> usize {
 }
 
 /// The storage error with which a turn has ended an export, before or after its announcement.
-fn export_error(outputs: &TurnOutputs, parts: &[(FileName, ExportPart)]) -> Option<String> {
+fn export_error(outputs: &TurnOutputs) -> Option<String> {
     let of_replies = outputs.replies.iter().filter_map(|(_, result)| result.as_ref().err());
-    let of_parts = parts.iter().filter_map(|(_, part)| match part {
+    let of_parts = outputs.export_parts.iter().filter_map(|(_, part)| match part {
         ExportPart::Failed(error) => Some(error),
         _ => None,
     });

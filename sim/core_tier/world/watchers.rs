@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use norn_node::{NodeInput, StreamId, WatchPart};
+use norn_node::{NodeInput, StreamId, WatchOutput, WatchPart};
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
@@ -112,19 +112,21 @@ impl World {
     }
 
     /// Handles a response or a part of one.
-    pub(super) fn on_watch_output(&mut self, node: usize, stream: StreamId, output: Bytes) {
-        self.trace.fold_bytes(&output);
-        #[allow(deprecated)]
-        let part = match WatchPart::decode(output) {
-            Ok(part) => part,
-            Err(response) if self.watch_parts.contains_key(&stream) => {
+    pub(super) fn on_watch_output(&mut self, node: usize, stream: StreamId, output: WatchOutput) {
+        self.trace.fold_bytes(output.bytes());
+
+        let part = match output {
+            WatchOutput::Part(part) => part,
+            WatchOutput::Response(response) if self.watch_parts.contains_key(&stream) => {
                 let invariant = "No response comes between the parts of another.";
                 return self.fail(Failure::new(invariant, format!("n{}: {response:?}", node + 1)));
             }
-            Err(response) => return self.on_watch_response(node, stream, response),
+            WatchOutput::Response(response) => {
+                return self.on_watch_response(node, stream, response);
+            }
         };
 
-        if part == WatchPart::Abort {
+        if matches!(part, WatchPart::Abort | WatchPart::LoginRevoked) {
             self.watch_parts.remove(&stream);
             self.generated_watches.remove(&stream);
             for watcher in 0..self.watchers.len() {

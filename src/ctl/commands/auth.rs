@@ -13,9 +13,6 @@ use norn_client::{EtcdError, method};
 
 const EMPTY_PASSWORD: &str = "empty password: a user without one needs `user add --no-password`";
 
-#[doc(hidden)]
-pub use crate::compat::in_password_prompt::*;
-
 pub async fn auth(context: &Context, action: &str) -> CommandResult {
     if !context.line.args.is_empty() {
         return bad_args(format!("auth {action} command does not accept any arguments"));

@@ -15,9 +15,6 @@ use crate::context::Context;
 use crate::print::{Format, Reply, prefix_end};
 use norn_client::method;
 
-#[doc(hidden)]
-pub use crate::compat::in_commands_kv::*;
-
 pub async fn get(context: &Context) -> CommandResult {
     let request = range_request(&context.line)?;
     if context.line.bool("count-only") && context.printer.format != Format::Fields {

@@ -9,10 +9,6 @@ use crate::connect::CallFailure;
 use crate::context::Context;
 use crate::print::Reply;
 
-#[allow(deprecated)]
-#[doc(hidden)]
-pub use crate::compat::old_client::renew;
-
 fn parse_lease_id(text: &str) -> CommandResult<i64> {
     go::parse_int_radix(text, 16).map_err(|error| {
         CommandError::new(

@@ -4,7 +4,6 @@ use bytes::Bytes;
 
 /// What a node sends on a watch stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum WatchOutput {
     /// An encoded `WatchResponse`.
     Response(Bytes),
@@ -31,7 +30,6 @@ impl WatchOutput {
 /// A part of one encoded `WatchResponse`. No other response of its stream comes between its parts.
 /// Each part counts as a response in [`NodeInput::WatchDrained`](crate::NodeInput).
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum WatchPart {
     /// The first bytes of a response of `length` bytes.
     First {

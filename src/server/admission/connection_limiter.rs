@@ -10,7 +10,7 @@ use crate::platform::runtime::{task, time};
 
 /// Number of connections that may open or close before other tasks get to run, which takes 0.2 ms.
 /// Otherwise thousands of clients reconnecting at once would delay heartbeats.
-pub const ACCEPT_BATCH_MAX: usize = 4;
+pub(crate) const ACCEPT_BATCH_MAX: usize = 4;
 
 /// Number of TLS connections that may open per [`RATE_INTERVAL`], and number that may close.
 /// Thousands of clients may reconnect at once, which at full speed keeps this thread busy for a
@@ -21,7 +21,7 @@ const TLS_CONNECTIONS_PER_INTERVAL: usize = 4;
 const RATE_INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(Debug)]
-pub struct ConnectionLimiter {
+pub(crate) struct ConnectionLimiter {
     capacity: usize,
     free: Cell<usize>,
     freed: Notify,
@@ -33,7 +33,7 @@ pub struct ConnectionLimiter {
 
 /// Limits how many connections pass per `RATE_INTERVAL`.
 #[derive(Debug)]
-pub struct RateLimiter {
+pub(crate) struct RateLimiter {
     began: Cell<Instant>,
     passed: Cell<usize>,
 }
@@ -46,7 +46,7 @@ impl Default for RateLimiter {
 
 impl RateLimiter {
     /// Waits for the next interval if the limit of the current interval is reached.
-    pub async fn throttle(&self) {
+    pub(crate) async fn throttle(&self) {
         let now = Instant::now();
         if now - self.began.get() >= RATE_INTERVAL {
             self.began.set(now);
@@ -62,7 +62,7 @@ impl RateLimiter {
 }
 
 impl ConnectionLimiter {
-    pub fn new(count: usize) -> Rc<ConnectionLimiter> {
+    pub(crate) fn new(count: usize) -> Rc<ConnectionLimiter> {
         Rc::new(ConnectionLimiter {
             capacity: count,
             free: Cell::new(count),
@@ -74,7 +74,7 @@ impl ConnectionLimiter {
     }
 
     /// Waits for a connection permit.
-    pub async fn acquire(self: &Rc<ConnectionLimiter>) -> Permit {
+    pub(crate) async fn acquire(self: &Rc<ConnectionLimiter>) -> Permit {
         while self.free.get() == 0 {
             self.freed.notified().await;
         }
@@ -85,7 +85,7 @@ impl ConnectionLimiter {
 
 /// The right to hold one connection. Dropping it releases the permit.
 #[derive(Debug)]
-pub struct Permit(Rc<ConnectionLimiter>);
+pub(crate) struct Permit(Rc<ConnectionLimiter>);
 
 impl Permit {
     /// Whether more than half of the limiter's permits are in use.
@@ -94,14 +94,14 @@ impl Permit {
     }
 
     /// Waits until this connection may open or close.
-    pub async fn wait_for_batch_slot(&self) {
+    pub(crate) async fn wait_for_batch_slot(&self) {
         // `acquire` fails only when the semaphore is closed, and this one never is.
         let _turn = self.0.batch.acquire().await;
         task::yield_now().await;
     }
 
     /// Waits until a TLS connection may close. Opening connections do not wait for closing ones.
-    pub async fn throttle_tls_close(&self) {
+    pub(crate) async fn throttle_tls_close(&self) {
         let _turn = self.0.closing.acquire().await;
         self.0.close_rate.throttle().await;
     }

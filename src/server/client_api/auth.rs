@@ -5,8 +5,7 @@ pub(crate) mod passwords;
 mod rpc;
 mod user_from_certificate;
 
-pub use caller::credentials as stream_credentials;
 pub(crate) use caller::token;
-pub use caller::{Caller, ExpiringToken, credentials};
+pub(crate) use caller::{Caller, ExpiringToken, credentials};
 pub(crate) use rpc::Rpc;
-pub use user_from_certificate::user_from_certificate;
+pub(crate) use user_from_certificate::user_from_certificate;

@@ -29,7 +29,7 @@ use norn_node::{Code, Error, Method};
 use self::counted::{CancelOnDrop, MeteredStream};
 use self::framing::MessageReader;
 use self::request_stream::MessageSource;
-pub use self::request_stream::RequestStream;
+pub(crate) use self::request_stream::RequestStream;
 use crate::client_api::auth::{Caller, ExpiringToken, Rpc, credentials, passwords, token};
 use crate::connections::compression::{Compression, FromHeaders as _};
 use crate::connections::grpc_deadline::Deadline;
@@ -48,14 +48,14 @@ use crate::platform::runtime::sync::mpsc;
 use crate::platform::runtime::time::Instant;
 use crate::telemetry::spans::{self, CallSpan};
 
-pub const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
+pub(crate) const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 
-pub fn is_grpc<B>(request: &Request<B>) -> bool {
+pub(crate) fn is_grpc<B>(request: &Request<B>) -> bool {
     has_grpc_content_type(request.headers())
 }
 
 /// Whether the metadata has a gRPC content type, in any letter case.
-pub fn has_grpc_content_type(metadata: &impl Metadata) -> bool {
+pub(crate) fn has_grpc_content_type(metadata: &impl Metadata) -> bool {
     const GRPC: &[u8] = b"application/grpc";
     let start = metadata.value("content-type").and_then(|value| value.get(..GRPC.len()));
     start.is_some_and(|start| start.eq_ignore_ascii_case(GRPC))
@@ -63,7 +63,7 @@ pub fn has_grpc_content_type(metadata: &impl Metadata) -> bool {
 
 /// Serves one gRPC request. The common unary case needs no task: [`UnaryResponder`] sends its
 /// response.
-pub fn accept(
+pub(crate) fn accept(
     core: &Rc<Core>,
     request: http2_stream::Request,
     extensions: &Extensions,
@@ -237,7 +237,7 @@ fn is_allowed_on_learner(route_index: usize) -> bool {
 }
 
 /// The index in `METHODS` of the method that a path names.
-pub fn route(path: &str) -> Result<usize, Status> {
+pub(crate) fn route(path: &str) -> Result<usize, Status> {
     let path = path.strip_prefix('/').unwrap_or_default();
     let (service, method) = path.split_once('/').unwrap_or((path, ""));
 
@@ -264,7 +264,7 @@ fn serve_unary(
     let submit = move |rpc: Rpc, message, timeout: Option<Duration>, response| {
         let deadline = timeout.map(|timeout| rpc.core.event_loop.client_deadline(timeout));
         let context = CallContext { deadline, span: span.map(Box::new), ..rpc.context };
-        rpc.core.submit_in(context, method, message, response);
+        rpc.core.submit(context, method, message, response);
     };
 
     // The message usually arrives together with the headers.
@@ -324,7 +324,7 @@ async fn serve_in_task(
 }
 
 /// The response to a call: one message or a stream.
-pub enum Reply {
+pub(crate) enum Reply {
     Message(Bytes),
     Stream(Body),
 }
@@ -426,28 +426,6 @@ async fn serve_message(
         Route::ChangePassword => Reply::Message(passwords::change_password(rpc, message).await?),
         Route::Watch | Route::KeepAlive => unreachable!("these have a stream of requests"),
     })
-}
-
-/// Runs a call that did not arrive over gRPC, for example as JSON or over a WebSocket. `messages`
-/// yields its requests.
-///
-/// # Errors
-/// The status that a gRPC client would get.
-pub async fn call(
-    core: &Rc<Core>,
-    at: usize,
-    messages: mpsc::Receiver<Bytes>,
-    headers: &HeaderMap,
-    deadline: Option<Duration>,
-    needs_leader: bool,
-) -> Result<Reply, Status> {
-    let caller = InProcessCaller {
-        remote: None,
-        certificate: None,
-        accepts_parts: false,
-        needs_previews: false,
-    };
-    call_from(core, at, caller, messages, headers, deadline, needs_leader).await
 }
 
 /// The client of a call that did not arrive over gRPC.

@@ -3,12 +3,12 @@
 mod abortable_body;
 pub(crate) mod browsers;
 pub(crate) mod debug;
-pub(crate) mod gateway;
+pub mod gateway;
 mod json_converter;
 mod json_requests;
 mod json_responses;
 pub(crate) mod own_chunks;
-pub(crate) mod paths;
+pub mod paths;
 pub(crate) mod profiles;
-pub mod routes;
+pub(crate) mod routes;
 pub(crate) mod websocket;

@@ -42,7 +42,7 @@ const HEADERS_BYTES_MAX: u32 = 16 << 20;
 
 /// Per-connection HTTP/2 limits and keepalive settings.
 #[derive(Clone, Copy, Debug)]
-pub struct Http2Limits {
+pub(crate) struct Http2Limits {
     pub streams_max: u32,
     /// Minimum interval between client pings. Zero disables enforcement.
     pub keepalive_min: Duration,
@@ -83,7 +83,7 @@ impl Http2Limits {
 ///
 /// With TLS on a port for both gRPC and HTTP, any number of pings is allowed. In etcd, Go's HTTP
 /// server has such a connection, and it does not limit pings.
-pub async fn serve_connection(
+pub(crate) async fn serve_connection(
     core: Rc<Core>,
     (mut wire, mut read): (MaybeTlsStream, Vec<u8>),
     tls_peer: Option<TlsPeerIdentity>,
@@ -161,7 +161,7 @@ impl ConnectionOwner for LocalConnection<'_> {
 }
 
 /// Passes each request of a connection to `accept` until either side closes it.
-pub async fn serve_requests(
+pub(crate) async fn serve_requests(
     stream: (MaybeTlsStream, Vec<u8>),
     limits: Http2Limits,
     mut stop: watch::Receiver<bool>,

@@ -20,9 +20,6 @@ use super::flags::value::{self, ValueError};
 use super::flags::{DeprecatedFlag, FLAGS, Flag, FlagKind, FlagValues, KnownFlag};
 use super::size;
 
-#[doc(hidden)]
-pub use crate::compat::in_config_file::*;
-
 /// Largest file in bytes. A file with all settings has about 5,000.
 pub const FILE_BYTES_MAX: u64 = 256 << 10;
 

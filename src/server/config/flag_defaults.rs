@@ -1,9 +1,6 @@
 //! All flags of the server with their names, defaults and help texts. [`flags`](super::flags)
 //! parses the command line by this table.
 
-#[doc(hidden)]
-pub use crate::compat::in_config_flag_defaults::*;
-
 /// The form of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FlagKind {

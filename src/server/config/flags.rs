@@ -26,9 +26,6 @@ pub use super::flag_defaults::{FLAGS, Flag, FlagKind, GATES};
 use crate::log::{Level, Log};
 use norn_go::urls as url;
 
-#[doc(hidden)]
-pub use crate::compat::in_config_flags::*;
-
 /// Parsed flag values, and log lines about environment variables.
 #[derive(Clone, Debug, Default)]
 pub struct FlagValues {

@@ -6,9 +6,6 @@ use norn_go::format_duration;
 use super::MemberConfig;
 use super::flags::{FLAGS, FlagValues};
 
-#[doc(hidden)]
-pub use crate::compat::in_config_start_line::*;
-
 /// The format of a value.
 #[derive(Clone, Copy)]
 enum FieldFormat {

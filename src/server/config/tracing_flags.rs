@@ -4,9 +4,6 @@ use super::error::ConfigError;
 use super::exporter_variables::ExporterVariables;
 use super::flags::FlagValues;
 
-#[doc(hidden)]
-pub use crate::compat::in_config_tracing_flags::*;
-
 /// The span collector's address and the sampling rate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TracingConfig {

@@ -12,9 +12,6 @@ use crate::platform::runtime::net::Stream;
 use crate::platform::runtime::task::spawn_local;
 use crate::platform::runtime::time::{Instant, sleep};
 
-#[doc(hidden)]
-pub use crate::compat::in_connections_client_runtime::*;
-
 /// The runtime of a client whose tasks run on the thread that makes its calls.
 #[derive(Debug)]
 pub struct LocalClientRuntime {

@@ -5,9 +5,6 @@ pub use norn_grpc::call::Compression;
 use crate::connections::metadata::Metadata;
 use crate::connections::reply::Status;
 
-#[doc(hidden)]
-pub use crate::compat::in_connections_compression::*;
-
 /// Determines a call's compression from its headers.
 pub trait FromHeaders: Sized {
     /// # Errors

@@ -19,9 +19,6 @@ use crate::platform::runtime::net::Stream;
 use crate::platform::runtime::{self, task, time};
 use norn_go::urls::{address, host, socket_address, socket_path, without_zone};
 
-#[doc(hidden)]
-pub use crate::compat::in_connections_dialer::*;
-
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum response size. No response that we need is that large.

@@ -5,7 +5,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use norn_grpc::call::MessageDecoder;
 use norn_grpc::call::message::PREFIX_BYTES;
-pub use norn_grpc::call::message::check_len;
+pub(crate) use norn_grpc::call::message::check_len;
 use norn_knobs::Knob;
 use norn_node::Code;
 
@@ -23,15 +23,15 @@ const UNRESERVED_GZIP_BYTES: usize = 48;
 const GZIP_RATIO_MAX: usize = 1_032;
 
 /// Splits a request body into messages.
-pub struct MessageReader(pub(crate) MessageDecoder);
+pub(crate) struct MessageReader(pub(crate) MessageDecoder);
 
 impl MessageReader {
-    pub fn with_limit(bytes_max: usize, compression: Compression) -> MessageReader {
+    pub(crate) fn with_limit(bytes_max: usize, compression: Compression) -> MessageReader {
         MessageReader(MessageDecoder::new(bytes_max, compression))
     }
 
     /// The next message of a body; `None` when it has ended.
-    pub fn poll_message(
+    pub(crate) fn poll_message(
         &mut self,
         body: &mut RequestBody,
         cx: &mut Context<'_>,

@@ -7,9 +7,6 @@ use norn_grpc::call::timeout;
 use super::metadata::Metadata;
 use super::reply::Status;
 
-#[doc(hidden)]
-pub use crate::compat::in_connections_grpc_timeout::*;
-
 /// How long a call is kept after its deadline.
 ///
 /// A client that gets "deadline exceeded" while its own clock still has time left treats that as

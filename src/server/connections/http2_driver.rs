@@ -18,9 +18,6 @@ use crate::connections::tls::MaybeTlsStream;
 use crate::platform::runtime::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::platform::runtime::time::{Instant, sleep};
 
-#[doc(hidden)]
-pub use crate::compat::in_connections_http2_driver::*;
-
 /// Bytes that are read at a time.
 const READ_BYTES: Knob<usize> = Knob::new(16 << 10, 16..=500);
 /// Reads are this many times larger while a large request arrives, because a frame that a read

@@ -19,9 +19,6 @@ use crate::admission::account::Account;
 use crate::admission::budget::Use;
 use crate::admission::fair_queue::Client;
 
-#[doc(hidden)]
-pub use crate::compat::in_connections_http2_link::*;
-
 /// Header fields of every gRPC response.
 const GRPC: Field<'static> = (b"content-type", b"application/grpc");
 const STATUS_OK: Field<'static> = (b"grpc-status", b"0");

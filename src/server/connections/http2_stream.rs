@@ -24,9 +24,6 @@ use crate::admission::upload::Upload;
 use crate::connections::reply::{Body, JSON, Status};
 use crate::platform::runtime::{task, time};
 
-#[doc(hidden)]
-pub use crate::compat::in_connections_http2_stream::*;
-
 /// Ready messages of a stream are coalesced into frames of up to the default maximum frame size. A
 /// message larger than a quarter of that is not worth copying.
 const FRAME_BYTES: usize = 16 << 10;

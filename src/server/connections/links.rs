@@ -7,9 +7,6 @@ use norn_go::urls::address;
 
 use crate::platform::runtime::sync::Notify;
 
-#[doc(hidden)]
-pub use crate::compat::in_connections_links::*;
-
 #[derive(Debug, Default)]
 pub struct LinkFaults {
     /// Addresses that cannot be reached.

@@ -8,9 +8,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crate::platform::runtime::sync::Notify;
 use crate::platform::runtime::time;
 
-#[doc(hidden)]
-pub use crate::compat::in_connections_mailbox::*;
-
 /// Messages that the receiving thread has not taken yet.
 #[derive(Debug)]
 pub struct Mailbox<T> {

@@ -11,9 +11,6 @@ use norn_node::Error;
 use crate::connections::tls::MaybeTlsStream;
 use crate::platform::runtime::time::Instant;
 
-#[doc(hidden)]
-pub use crate::compat::in_connections_messages::*;
-
 /// Identifies a connection among all that a thread has owned.
 pub type ConnectionId = u64;
 

@@ -13,6 +13,3 @@ pub use norn_grpc::call::message::{
 pub use page::{JSON, PLAIN, page};
 pub use response::grpc_response;
 pub use status::Status;
-
-#[doc(hidden)]
-pub use crate::compat::in_connections_reply::*;

@@ -36,9 +36,6 @@ use crate::platform::runtime::sync::oneshot;
 use crate::platform::runtime::task;
 use crate::platform::runtime::time::Instant;
 
-#[doc(hidden)]
-pub use crate::compat::in_connections_threads::*;
-
 /// Interval between load checks. A shorter one would react to single large requests.
 const REBALANCE_INTERVAL: Duration = Duration::from_millis(50);
 /// Number of connection polls between two reads of the clock, each of which costs a hundredth of a

@@ -27,9 +27,6 @@ pub use options::Options;
 pub(crate) use options::TlsVersions;
 pub use plain_or_tls::MaybeTlsStream;
 
-#[doc(hidden)]
-pub use crate::compat::in_connections_tls::*;
-
 /// The identity of a peer that connected with TLS. Each request on such a connection has it in its
 /// extensions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -32,11 +32,11 @@ impl Drop for CancelOnDrop<'_> {
 impl Core {
     /// Submits a request on behalf of the server itself. Request and response are encoded protobuf
     /// messages.
-    pub async fn call(&self, method: Method, body: Bytes) -> Result<Bytes, Error> {
+    pub(crate) async fn call(&self, method: Method, body: Bytes) -> Result<Bytes, Error> {
         self.call_as(Credentials::Server, method, body).await
     }
 
-    pub async fn call_as(
+    pub(crate) async fn call_as(
         &self,
         by: Credentials,
         method: Method,
@@ -90,22 +90,8 @@ impl Core {
     }
 
     /// Submits a client request to the node. The turn that produces the result sends it through the
-    /// responder. The client gets an error after `timeout`.
-    pub fn submit(
-        &self,
-        by: Credentials,
-        method: Method,
-        body: Bytes,
-        timeout: Option<Duration>,
-        response: UnaryResponder,
-    ) {
-        let deadline = timeout.map(|timeout| self.event_loop.client_deadline(timeout));
-        let context = CallContext { deadline, ..by.into() };
-        self.submit_in(context, method, body, response);
-    }
-
-    /// Like [`submit`](Self::submit), for a call with a known origin or a span.
-    pub(crate) fn submit_in(
+    /// responder.
+    pub(crate) fn submit(
         &self,
         context: CallContext,
         method: Method,
@@ -131,14 +117,14 @@ impl Core {
     }
 
     /// Whether any call or snapshot export is in progress.
-    pub fn has_calls_in_flight(&self) -> bool {
+    pub(crate) fn has_calls_in_flight(&self) -> bool {
         self.event_loop.has_calls()
             || self.large_reads.are_running()
             || self.with_node(|node| node.export_count()) > 0
     }
 
     /// Fails all pending client calls with `Error::Stopped`.
-    pub fn fail_pending_calls(&self) {
+    pub(crate) fn fail_pending_calls(&self) {
         for waiter in self.event_loop.take_all_calls().into_waiters() {
             if let Waiter::Client(response) = waiter {
                 response.finish(&self.grpc_metrics, Err(Error::Stopped.into()));

@@ -8,7 +8,7 @@ use norn_node::{CallId, Error, Method, Time};
 
 use super::responder::UnaryResponder;
 use crate::admission::fair_queue::ClientCall;
-pub use crate::connections::grpc_timeout::DEADLINE_GRACE;
+pub(crate) use crate::connections::grpc_timeout::DEADLINE_GRACE;
 use crate::connections::http2_stream;
 use crate::platform::runtime::sync::oneshot;
 use crate::telemetry::metrics::RequestInfo;
@@ -23,7 +23,7 @@ const ABANDONED_CHECK_MS: u64 = 5_000;
 
 /// The time, measured from server start, by which a client with this timeout has certainly given
 /// up. Rounded up because it is compared with the node's clock, which is rounded down.
-pub fn client_deadline(now: Duration, timeout: Duration) -> Time {
+pub(crate) fn client_deadline(now: Duration, timeout: Duration) -> Time {
     let at = now.saturating_add(timeout).saturating_add(DEADLINE_GRACE);
     Time::from_ms(millis(at).saturating_add(1))
 }
@@ -33,7 +33,7 @@ fn millis(duration: Duration) -> u64 {
 }
 
 /// The recipient of a call's result.
-pub enum Waiter {
+pub(crate) enum Waiter {
     Task(oneshot::Sender<Result<Bytes, Error>>),
     Client(UnaryResponder),
 }
@@ -64,7 +64,7 @@ const _: () = assert!(CALLS_MAX <= 1 << SLOT_BITS);
 
 /// Pending calls, indexed by call ID.
 #[derive(Default)]
-pub struct PendingCalls {
+pub(crate) struct PendingCalls {
     slots: Vec<Option<PendingCall>>,
     free: Vec<u32>,
     deadlines: BTreeSet<(Time, CallId)>,
@@ -76,18 +76,9 @@ pub struct PendingCalls {
 }
 
 impl PendingCalls {
-    /// Adds a call. At the limit of `CALLS_MAX` it returns the waiter instead.
-    pub fn add(
-        &mut self,
-        waiter: Waiter,
-        info: RequestInfo,
-        deadline: Option<Time>,
-    ) -> Result<CallId, Waiter> {
-        self.add_for(None, waiter, info, deadline)
-    }
-
-    /// Like [`add`](Self::add). The call counts for its client until it is taken.
-    pub(super) fn add_for(
+    /// Adds a call, which counts for its client until it is taken. At the limit of `CALLS_MAX` it
+    /// returns the waiter instead.
+    pub(super) fn add(
         &mut self,
         client: Option<ClientCall>,
         waiter: Waiter,
@@ -113,7 +104,7 @@ impl PendingCalls {
         Ok(call_id)
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.free.len() == self.slots.len()
     }
 
@@ -126,7 +117,7 @@ impl PendingCalls {
     }
 
     /// Whether the call is still pending and its deadline has not passed.
-    pub fn is_live(&self, call_id: CallId) -> bool {
+    pub(crate) fn is_live(&self, call_id: CallId) -> bool {
         let call = self.slots.get(PendingCalls::slot_index(call_id)).and_then(Option::as_ref);
         call.is_some_and(|call| call.call_id == call_id && !call.is_overdue)
     }
@@ -136,7 +127,7 @@ impl PendingCalls {
         (call.call_id == call_id).then_some(&call.info)
     }
 
-    pub fn take(&mut self, call_id: CallId) -> Option<(Waiter, RequestInfo)> {
+    pub(crate) fn take(&mut self, call_id: CallId) -> Option<(Waiter, RequestInfo)> {
         self.take_with_client(call_id).map(|(waiter, info, _)| (waiter, info))
     }
 
@@ -176,7 +167,7 @@ impl PendingCalls {
 
     /// Marks the next call whose deadline has passed as overdue, and returns it, once. The call
     /// stays in the table until the node completes it.
-    pub fn pop_overdue(&mut self, now: Time) -> Option<CallId> {
+    pub(crate) fn pop_overdue(&mut self, now: Time) -> Option<CallId> {
         let (deadline, call_id) = *self.deadlines.first()?;
         if deadline > now {
             return None;
@@ -190,17 +181,17 @@ impl PendingCalls {
     }
 
     /// The earliest deadline of all calls.
-    pub fn deadline(&self) -> Option<Time> {
+    pub(crate) fn deadline(&self) -> Option<Time> {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
     /// Removes all calls. The sequence counter is kept so that no call ID is reused.
-    pub fn take_all(&mut self) -> PendingCalls {
+    pub(crate) fn take_all(&mut self) -> PendingCalls {
         let last_sequence = self.last_sequence;
         std::mem::replace(self, PendingCalls { last_sequence, ..PendingCalls::default() })
     }
 
-    pub fn into_waiters(self) -> impl Iterator<Item = Waiter> {
+    pub(crate) fn into_waiters(self) -> impl Iterator<Item = Waiter> {
         self.slots.into_iter().flatten().map(|call| call.waiter)
     }
 }
@@ -220,11 +211,11 @@ mod tests {
     #[test]
     fn call_id_completes_once_and_is_not_reused() {
         let mut calls = PendingCalls::default();
-        let first = calls.add(waiter(), request_info(), None).ok().unwrap();
+        let first = calls.add(None, waiter(), request_info(), None).ok().unwrap();
         assert!(calls.take(first).is_some());
         assert!(calls.take(first).is_none());
 
-        let second = calls.add(waiter(), request_info(), None).ok().unwrap();
+        let second = calls.add(None, waiter(), request_info(), None).ok().unwrap();
         assert_ne!(first, second);
         assert!(calls.take(first).is_none(), "the slot holds another call now");
         assert!(calls.take(second).is_some());
@@ -234,10 +225,10 @@ mod tests {
     fn calls_expire_in_deadline_order() {
         let mut calls = PendingCalls::default();
         let at = |ms| Some(Time::from_ms(ms));
-        let late = calls.add(waiter(), request_info(), at(30)).ok().unwrap();
-        let early = calls.add(waiter(), request_info(), at(10)).ok().unwrap();
-        let completed = calls.add(waiter(), request_info(), at(5)).ok().unwrap();
-        calls.add(waiter(), request_info(), None).ok().unwrap();
+        let late = calls.add(None, waiter(), request_info(), at(30)).ok().unwrap();
+        let early = calls.add(None, waiter(), request_info(), at(10)).ok().unwrap();
+        let completed = calls.add(None, waiter(), request_info(), at(5)).ok().unwrap();
+        calls.add(None, waiter(), request_info(), None).ok().unwrap();
 
         assert!(calls.take(completed).is_some());
         assert_eq!(calls.deadline(), at(10));

@@ -10,7 +10,7 @@ use crate::connections::reply::Status;
 use crate::telemetry::metrics::{GrpcMetrics, StartedCall};
 
 /// The sending half of one unary call. Responding consumes it.
-pub struct UnaryResponder {
+pub(crate) struct UnaryResponder {
     pub respond: Responder,
     pub call: StartedCall,
 }
@@ -18,7 +18,7 @@ pub struct UnaryResponder {
 impl UnaryResponder {
     /// Sends the response and records the call's metrics. Send errors are ignored: they only mean
     /// that the client is gone.
-    pub fn finish(self, metrics: &RefCell<GrpcMetrics>, result: Result<Bytes, Status>) {
+    pub(crate) fn finish(self, metrics: &RefCell<GrpcMetrics>, result: Result<Bytes, Status>) {
         let code = match &result {
             // 0 is gRPC's code for OK.
             Ok(_) => 0,
@@ -39,7 +39,7 @@ impl UnaryResponder {
 
     /// Refuses the call so that the client retries on another member. See
     /// [`refuse_stream_after_goaway`].
-    pub fn redirect_to_other_member(self, metrics: &RefCell<GrpcMetrics>) {
+    pub(crate) fn redirect_to_other_member(self, metrics: &RefCell<GrpcMetrics>) {
         metrics.borrow_mut().record_handled(self.call, Code::Unavailable as u8);
         refuse_stream_after_goaway(self.respond);
     }

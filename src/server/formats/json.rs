@@ -16,9 +16,6 @@ use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, Serialize
 pub use self::error::{DecodeError, EncodeError, Position, SyntaxError};
 use self::values::Json;
 
-#[doc(hidden)]
-pub use crate::compat::in_formats_json::*;
-
 static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
     // Our own build writes the descriptors, and a test reads them.
     DescriptorPool::decode(norn_proto::DESCRIPTORS).expect("the embedded descriptors are valid")

@@ -15,9 +15,6 @@ use norn_trust::{RsaPssKey, SmallRsa, SmallRsaPublic};
 use rustls::SignatureScheme;
 use serde_json::Value;
 
-#[doc(hidden)]
-pub use crate::compat::in_formats_jwt::*;
-
 const DEFAULT_TTL: Duration = Duration::from_secs(5 * 60);
 
 /// The encoding of a token's parts. As in Go, the unused bits of the last digit are ignored.

@@ -5,6 +5,3 @@ mod page;
 
 pub use histogram::Histogram;
 pub use page::MetricsPage;
-
-#[doc(hidden)]
-pub use crate::compat::in_formats_prometheus::*;

@@ -209,10 +209,6 @@ impl ChunkedBuffer {
         self.finished.push(chunk);
     }
 
-    pub fn into_chunks(mut self) -> Vec<Bytes> {
-        self.drain().collect()
-    }
-
     /// The number of buffered bytes.
     pub(crate) fn len(&self) -> usize {
         self.finished.iter().map(Bytes::len).sum::<usize>() + self.current.len()

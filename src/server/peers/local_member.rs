@@ -7,16 +7,9 @@ use crate::log::Log;
 use crate::platform::runtime::disk::Reader;
 
 /// The member that a transport belongs to.
-pub trait LocalMember {
+pub(crate) trait LocalMember {
     /// Queues an input for the node.
-    #[allow(deprecated)]
-    fn enqueue(&self, input: NodeInput) {
-        norn_node::Input::from_node_input(input).into_iter().for_each(|input| self.input(input));
-    }
-    #[doc(hidden)]
-    #[deprecated(note = "use `enqueue`")]
-    #[allow(deprecated)]
-    fn input(&self, input: norn_node::Input);
+    fn enqueue(&self, input: NodeInput);
     fn log(&self) -> &Log;
     /// Returns another handle for reading the disk.
     fn reader(&self) -> Reader;

@@ -16,7 +16,7 @@ use crate::connections::nonces::{NONCE_HEADER, Nonce};
 use crate::platform::runtime::time;
 
 impl Transport {
-    pub async fn get(&self, url: &str, path: &str) -> Result<(u16, Bytes), DialError> {
+    pub(crate) async fn get(&self, url: &str, path: &str) -> Result<(u16, Bytes), DialError> {
         self.send_request(url, dialer::request("GET", url, path), Bytes::new()).await
     }
 
@@ -50,7 +50,7 @@ impl Transport {
     }
 
     /// Sends a POST that the caller retries on failure. The connection is pooled.
-    pub async fn post_pooled(
+    pub(crate) async fn post_pooled(
         &self,
         url: &str,
         path: &str,
@@ -76,7 +76,7 @@ impl Transport {
     }
 
     /// Sends a POST on behalf of the client with this auth token.
-    pub async fn post_with_token(
+    pub(crate) async fn post_with_token(
         &self,
         url: &str,
         path: &str,

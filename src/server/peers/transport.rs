@@ -23,7 +23,7 @@ use super::codec::{ChunkedBuffer, Encoder, StreamKind};
 use super::database_claims::DatabaseClaims;
 use super::encounters::Encounters;
 use super::export_reader::ExportParts;
-pub use super::local_member::LocalMember;
+pub(crate) use super::local_member::LocalMember;
 use super::pool::ConnectionPool;
 use super::resumable::ACCEPTS_SEGMENTS;
 use crate::connections::dialer::{self, Dialer};
@@ -38,7 +38,7 @@ use crate::telemetry::metrics::NetworkMetrics;
 
 /// Maximum number of chunks queued per stream. Each turn adds one, or more if there are many
 /// entries. When the queue is full, messages are dropped and raft resends them.
-pub const QUEUE_MAX: usize = 4096;
+pub(crate) const QUEUE_MAX: usize = 4096;
 /// Maximum number of POSTs in flight to one member, as in etcd. Each uses its own connection, and
 /// an unresponsive member blocks them for seconds. Raft resends messages that are dropped
 /// meanwhile.
@@ -128,8 +128,6 @@ struct Peer {
     writers: BTreeMap<StreamKind, StreamWriter>,
     /// Tasks that read the member's streams, and the task that probes it.
     readers: Vec<JoinHandle<()>>,
-    /// Number of the member's streams that are currently being read.
-    live_streams: Rc<Cell<usize>>,
     pipeline: Rc<Pipeline>,
     /// Number of snapshots that were started. Each snapshot begins with another URL, because a
     /// failed transfer cannot read its database again to try the next URL.
@@ -144,7 +142,7 @@ impl Drop for Peer {
     }
 }
 
-pub struct Transport {
+pub(crate) struct Transport {
     pub metrics: NetworkMetrics,
     pub dialer: Dialer,
     pub(super) pool: ConnectionPool,
@@ -179,7 +177,7 @@ struct UnknownPeer {
 }
 
 impl Transport {
-    pub fn new(urls: Vec<String>, dialer: Dialer) -> Rc<Transport> {
+    pub(crate) fn new(urls: Vec<String>, dialer: Dialer) -> Rc<Transport> {
         Rc::new(Transport {
             metrics: NetworkMetrics::default(),
             dialer,
@@ -201,7 +199,7 @@ impl Transport {
         })
     }
 
-    pub fn set_identity(&self, id: u64, cluster_id: u64, remotes: &[Member]) {
+    pub(crate) fn set_identity(&self, id: u64, cluster_id: u64, remotes: &[Member]) {
         self.id.set(id);
         self.cluster_id.set(cluster_id);
         self.dialer.announce_cluster(cluster_id);
@@ -212,19 +210,19 @@ impl Transport {
             .extend(others.map(|member| (member.id, member.peer_urls.clone())));
     }
 
-    pub fn id(&self) -> u64 {
+    pub(crate) fn id(&self) -> u64 {
         self.id.get()
     }
 
-    pub fn cluster_id(&self) -> u64 {
+    pub(crate) fn cluster_id(&self) -> u64 {
         self.cluster_id.get()
     }
 
-    pub fn is_removed(&self, id: u64) -> bool {
+    pub(crate) fn is_removed(&self, id: u64) -> bool {
         self.removed.borrow().contains(&id)
     }
 
-    pub fn has_peer(&self, id: u64) -> bool {
+    pub(crate) fn has_peer(&self, id: u64) -> bool {
         self.peers.borrow().contains_key(&id)
     }
 
@@ -237,7 +235,7 @@ impl Transport {
         self.peers.borrow().get(&id).map(|peer| peer.urls.clone()).unwrap_or_default()
     }
 
-    pub fn set_members(
+    pub(crate) fn set_members(
         self: &Rc<Self>,
         local: &Rc<impl LocalMember + 'static>,
         members: Vec<Member>,
@@ -290,14 +288,13 @@ impl Transport {
             announced_urls: Vec::new(),
             writers: BTreeMap::new(),
             readers,
-            live_streams,
             pipeline: Rc::default(),
             snapshots: 0,
         }
     }
 
     /// Remembers the ID and URLs of a request's sender.
-    pub fn add_unknown_peer(&self, from: u64, urls: &str) {
+    pub(crate) fn add_unknown_peer(&self, from: u64, urls: &str) {
         let urls = urls.split(',').map(str::to_owned).collect();
         if let Some(peer) = self.peers.borrow_mut().get_mut(&from) {
             peer.announced_urls = urls;
@@ -414,7 +411,11 @@ impl Transport {
     }
 
     /// Sends the messages of one turn.
-    pub fn send(self: &Rc<Self>, local: &Rc<impl LocalMember + 'static>, messages: Vec<Message>) {
+    pub(crate) fn send(
+        self: &Rc<Self>,
+        local: &Rc<impl LocalMember + 'static>,
+        messages: Vec<Message>,
+    ) {
         let mut peers = self.peers.borrow_mut();
 
         // Encode the messages by stream. Those without a stream are posted.
@@ -578,7 +579,7 @@ impl Transport {
     }
 
     /// Sends keep-alives, so that idle streams stay open.
-    pub async fn keep_alive(self: Rc<Self>) {
+    pub(crate) async fn keep_alive(self: Rc<Self>) {
         loop {
             time::sleep(KEEP_ALIVE_INTERVAL).await;
             self.pool.close_idle();
@@ -607,7 +608,7 @@ impl Transport {
 
     /// Polls the other members for their versions. The leader derives the cluster version from
     /// them.
-    pub async fn poll_versions(self: Rc<Self>, local: Rc<impl LocalMember>) {
+    pub(crate) async fn poll_versions(self: Rc<Self>, local: Rc<impl LocalMember>) {
         loop {
             let peers: Vec<(u64, Vec<String>)> =
                 self.peers.borrow().iter().map(|(id, peer)| (*id, peer.urls.clone())).collect();
@@ -627,10 +628,6 @@ impl Transport {
             time::sleep(pause).await;
         }
     }
-
-    pub fn active_peers(&self) -> usize {
-        self.peers.borrow().values().filter(|peer| peer.live_streams.get() > 0).count()
-    }
 }
 
 /// Reads the reason from the body of an error response.
@@ -641,11 +638,11 @@ async fn error_text(body: Incoming) -> String {
     String::from_utf8_lossy(&body).trim_end().to_owned()
 }
 
-pub fn snapshot_index(message: &Message) -> u64 {
+pub(crate) fn snapshot_index(message: &Message) -> u64 {
     message.snapshot.as_ref().map_or(0, |snapshot| snapshot.index.0)
 }
 
-pub fn server_version(body: &[u8]) -> Option<(u64, u64)> {
+pub(crate) fn server_version(body: &[u8]) -> Option<(u64, u64)> {
     let json: serde_json::Value = serde_json::from_slice(body).ok()?;
     parse_version(json.get("etcdserver")?.as_str()?)
 }
@@ -659,6 +656,6 @@ pub(crate) fn error_chain(error: &dyn std::error::Error) -> String {
     texts.join(": ")
 }
 
-pub fn hex_header(id: u64) -> HeaderValue {
+pub(crate) fn hex_header(id: u64) -> HeaderValue {
     HeaderValue::from_str(&format!("{id:x}")).expect("hex digits are a header value")
 }

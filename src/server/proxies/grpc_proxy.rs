@@ -45,9 +45,6 @@ use crate::platform::runtime::{self, task, time};
 use crate::proxies::error::{ErrorKind, ProxyError};
 use crate::proxies::{command_flags, discovered_endpoints};
 
-#[doc(hidden)]
-pub use crate::compat::in_proxies_grpc_proxy::*;
-
 /// A running proxy.
 struct Proxy {
     calls: UnaryProxy,

@@ -19,9 +19,6 @@ use crate::proxies::command_flags::{self, CommandFlags};
 use crate::proxies::discovered_endpoints::{self, SrvDiscovery};
 use crate::proxies::error::{ErrorKind, FlagError, ProxyError};
 
-#[doc(hidden)]
-pub use crate::compat::in_proxies_tcp_gateway::*;
-
 /// Timeout for connecting to an endpoint.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a failed accept, for example with too many open files.

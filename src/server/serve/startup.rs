@@ -323,7 +323,7 @@ impl Opening<'_> {
             started: *started,
             disk_metrics: Arc::clone(disk_metrics),
         };
-        let core = Core::with_status(opened, Rc::clone(log), transport, &config, status);
+        let core = Core::new(opened, Rc::clone(log), transport, &config, status);
 
         core.membership.lineage.replace(lineage);
         core.membership.initial_state.set(initial_state);

@@ -29,9 +29,6 @@ use crate::formats::prometheus::{Histogram, MetricsPage};
 pub use crate::platform::disk::DiskMetrics;
 use crate::platform::runtime::disk::Reader;
 
-#[doc(hidden)]
-pub use crate::compat::in_telemetry_metrics::*;
-
 /// Everything that the metrics are collected from.
 pub struct MetricSources<'a> {
     pub node: &'a Node<Reader>,

@@ -40,9 +40,6 @@ use page_cache::PageCache;
 use rng::Rng;
 use tree::{FileTree, Keep, KeepNames};
 
-#[doc(hidden)]
-pub use crate::compat::in_mem_disk::*;
-
 /// A handle to an in-memory disk with fault injection. See the module documentation.
 #[derive(Clone)]
 pub struct MemDisk {

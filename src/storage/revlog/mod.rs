@@ -140,9 +140,6 @@ pub use transfer::{
 };
 pub(crate) use verify::FileCheck;
 
-#[doc(hidden)]
-pub use crate::compat::in_revlog::*;
-
 /// What a read does if its bytes are not in the page cache.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OnMiss {

@@ -72,9 +72,6 @@ pub use scan::Record;
 pub(crate) use scan::{SegmentEnd, verify_segment};
 pub use synced::SyncedWal;
 
-#[doc(hidden)]
-pub use crate::compat::in_wal::*;
-
 /// Segment size and preallocation of a WAL.
 #[derive(Clone, Copy, Debug, norn_words::Codec)]
 pub struct WalOptions {

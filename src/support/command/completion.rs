@@ -4,9 +4,6 @@
 use crate::exit::CommandResult;
 use crate::flags::{CliSpec, CommandLine, CommandSpec};
 
-#[doc(hidden)]
-pub use crate::compat::in_completion::*;
-
 /// The hidden command that the scripts call, followed by the words up to the cursor. The last word
 /// may be empty.
 pub const COMPLETE_COMMAND: &str = "__complete";

@@ -2,9 +2,6 @@
 
 use std::fmt;
 
-#[doc(hidden)]
-pub use crate::compat::in_exit::*;
-
 pub const ERROR: i32 = 1;
 pub const BAD_CONNECTION: i32 = 2;
 pub const INVALID_INPUT: i32 = 3;

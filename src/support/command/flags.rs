@@ -14,9 +14,6 @@ use norn_go as go;
 use crate::exit::{self, CommandError, CommandResult};
 use crate::{examples, log};
 
-#[doc(hidden)]
-pub use crate::compat::in_flags::*;
-
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FlagKind {
     Bool,

@@ -2,7 +2,6 @@
 //! tables and temporary files. It has no network code.
 
 pub mod command_line;
-mod compat;
 pub mod completion;
 mod examples;
 pub mod exit;

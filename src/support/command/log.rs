@@ -4,9 +4,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use norn_go as go;
 
-#[doc(hidden)]
-pub use crate::compat::in_log::*;
-
 /// Writes a line of JSON to stderr, as etcd's logger does. An empty `logger` is left out.
 pub fn line(level: &str, logger: &str, message: &str, fields: &[(&str, &str)]) {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

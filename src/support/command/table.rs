@@ -1,8 +1,5 @@
 //! Human-readable tables.
 
-#[doc(hidden)]
-pub use crate::compat::in_table::*;
-
 /// Renders a table with box-drawing borders, like etcd's tools.
 pub fn render(head: &[&str], rows: &[Vec<String>]) -> String {
     let count = |text: &str| text.chars().count();

@@ -8,9 +8,6 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use crate::compat::in_happy_eyeballs::*;
-
 /// Delay before the next address is tried in parallel. The same as in Go's standard library.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(300);
 

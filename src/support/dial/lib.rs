@@ -1,7 +1,6 @@
 //! Dials and listens as Go's `net` package does: its address forms, Happy Eyeballs, dual-stack
 //! wildcards and TCP keepalive.
 
-mod compat;
 pub mod happy_eyeballs;
 pub mod keep_alive;
 mod listen;
@@ -18,9 +17,6 @@ use self::keep_alive::KeepAlive;
 pub use self::listen::listen;
 pub use self::resolve::canonical;
 use self::resolve::resolve_destination;
-
-#[doc(hidden)]
-pub use compat::*;
 
 /// Connects to `host:port`, using the first of the host's addresses that accepts. The name is
 /// resolved by the system resolver. An empty host or a wildcard stands for this machine.

@@ -3,14 +3,10 @@
 //! The C library only resolves addresses, so this crate queries DNS servers itself. It blocks,
 //! because it is only used at startup.
 
-mod compat;
 mod query;
 mod resolv_conf;
 
 pub use query::{LookupError, Target, lookup_srv};
-
-#[doc(hidden)]
-pub use compat::*;
 
 /// Neither the TLS nor the plain service was found.
 #[derive(Debug, thiserror::Error)]

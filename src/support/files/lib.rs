@@ -14,13 +14,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use norn_storage::{Completion, Disk, DiskBatch, DiskError, DiskOp, DiskRead, FileName};
 
-mod compat;
 pub mod entries;
 pub mod lock;
 mod os;
-
-#[doc(hidden)]
-pub use compat::*;
 
 /// Maximum number of cached file handles, so that reading a long log opens each file once. Far
 /// below the process's limit.

@@ -20,9 +20,6 @@ use norn_storage::{FileName, placeholder};
 
 use crate::{DataDirPaths, entries, os};
 
-#[doc(hidden)]
-pub use crate::compat::in_lock::*;
-
 /// Delay between attempts to take a lock, as in etcd. A successor process loses at most this much
 /// time.
 pub const RETRY_INTERVAL: Duration = Duration::from_millis(50);

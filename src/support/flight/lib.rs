@@ -17,7 +17,6 @@
 //! member's outputs for display.
 
 mod capture;
-mod compat;
 mod digests;
 mod files;
 mod frames;
@@ -37,9 +36,6 @@ pub use reader::{
 pub use recorder::{MirrorFn, RecordError, Recorder};
 pub use startup_disk::StartupDisk;
 pub use turn::{NodeStatus, RecordedTurn, TurnObserver, TurnOutcome};
-
-#[doc(hidden)]
-pub use compat::*;
 
 /// The format version. A recording with another version needs the build that made it.
 pub const VERSION: u32 = 2;

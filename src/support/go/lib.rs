@@ -3,7 +3,6 @@
 
 mod args;
 mod broken_pipe;
-mod compat;
 mod durations;
 mod lists;
 mod numbers;
@@ -27,6 +26,3 @@ pub use quoting::{json_string, quote, quote_byte, unquote};
 pub use signals::{Handled, exit_on_signals_as_init, ignore_unused_signals, signal_name};
 pub use sizes::format_size;
 pub use timestamps::{parse_timestamp, timestamp};
-
-#[doc(hidden)]
-pub use compat::*;

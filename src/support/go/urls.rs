@@ -7,9 +7,6 @@ use std::collections::BTreeMap;
 
 pub use self::error::{ClusterError, SyntaxError, UrlError};
 
-#[doc(hidden)]
-pub use crate::compat::in_urls::*;
-
 /// Validates a URL by both sets of rules.
 pub fn validate(url: &str) -> Result<(), UrlError> {
     let parsed = parse(url).map_err(|source| UrlError::Syntax { url: url.to_owned(), source })?;

@@ -8,6 +8,3 @@ pub mod timeout;
 pub use compression::Compression;
 pub use message::MessageDecoder;
 pub use status::ErrorStatus;
-
-#[doc(hidden)]
-pub use crate::compat::in_call::*;

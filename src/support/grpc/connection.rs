@@ -23,9 +23,6 @@ pub use self::backpressure::{Backpressure, MemoryUsage};
 pub use self::requests::Inbound;
 pub use self::responses::Field;
 
-#[doc(hidden)]
-pub use crate::compat::in_connection::*;
-
 /// DATA frames are only produced while the send buffer is below this size, so that a small response
 /// does not queue after much of a large one.
 const OUTPUT_BYTES_MAX: Knob<usize> = Knob::new(64 << 10, 16..=512);

@@ -2,9 +2,6 @@
 
 use crate::reason::{Http2Error, Reason};
 
-#[doc(hidden)]
-pub use crate::compat::in_frame::*;
-
 /// Frame type DATA (RFC, section 6.1).
 pub const DATA: u8 = 0;
 /// Frame type HEADERS (RFC, section 6.2).

@@ -3,9 +3,6 @@
 use crate::hpack::Field;
 use crate::hpack::field::Kind;
 
-#[doc(hidden)]
-pub use crate::compat::in_head::*;
-
 /// What a field counts for in the size of a header list, besides its name and value.
 const FIELD_BYTES: usize = 32;
 

@@ -8,9 +8,6 @@ use std::time::Duration;
 
 use crate::Time;
 
-#[doc(hidden)]
-pub use crate::compat::in_keepalive::*;
-
 /// Number of strikes that are tolerated.
 const STRIKES_MAX: u32 = 2;
 /// Minimum interval between client pings while no stream is open.

@@ -13,7 +13,6 @@
 #![warn(missing_docs)]
 
 pub mod call;
-mod compat;
 pub mod connection;
 pub mod frame;
 pub mod head;
@@ -28,9 +27,6 @@ pub mod window;
 pub use connection::{Backpressure, Connection, Inbound, Limits, MemoryUsage, StreamEvent};
 pub use head::RequestHead;
 pub use reason::Reason;
-
-#[doc(hidden)]
-pub use compat::*;
 
 /// Time since an epoch that the caller chooses.
 pub type Time = std::time::Duration;

@@ -1,8 +1,5 @@
 //! HTTP/2 error codes (RFC, section 7).
 
-#[doc(hidden)]
-pub use crate::compat::in_reason::*;
-
 /// The error code of a RST_STREAM or GOAWAY frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]

@@ -11,9 +11,6 @@ use crate::head::RequestHead;
 use crate::reason::Reason;
 use crate::window::{RecvWindow, SendWindow};
 
-#[doc(hidden)]
-pub use crate::compat::in_stream::*;
-
 /// State of a stream. The server never initiates streams, so half of the RFC's states do not occur.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {

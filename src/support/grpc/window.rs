@@ -2,9 +2,6 @@
 
 use crate::reason::Reason;
 
-#[doc(hidden)]
-pub use crate::compat::in_window::*;
-
 /// Size of each window at the start of a connection (RFC, section 6.9.2).
 pub const INITIAL_BYTES: u32 = 65_535;
 /// Maximum size of a window (RFC, section 6.9.1).

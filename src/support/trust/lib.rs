@@ -8,7 +8,6 @@
 
 mod certificate;
 mod certificate_and_key;
-mod compat;
 mod constraints;
 mod der;
 mod error;
@@ -43,9 +42,6 @@ pub use small_rsa::{SmallRsa, SmallRsaPublic};
 pub use trust_store::{Purpose, TrustStore, VerifyError};
 pub use verifier::{CertPolicy, CertVerifier, Verification};
 pub use webpki::StrictError;
-
-#[doc(hidden)]
-pub use compat::*;
 
 /// The crypto provider for `rustls`. Unlike `ring`, it supports P-521.
 pub fn provider() -> rustls::crypto::CryptoProvider {

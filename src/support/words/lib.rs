@@ -4,7 +4,6 @@
 //! This encoding is for recordings, not for stored data: see `norn_flight::VERSION`. Adding,
 //! removing or reordering a field or a variant changes it.
 
-mod compat;
 mod image;
 mod numbers;
 mod primitives;
@@ -39,9 +38,6 @@ pub use image::Image;
 pub use primitives::{
     VARINT_BYTES_MAX, VarintError, mix64, put_varint, read_varint, splitmix64, varint_len,
 };
-
-#[doc(hidden)]
-pub use compat::*;
 
 /// The bytes are not a valid encoding. A string or list may not be longer than the remaining input,
 /// so a corrupt length allocates no memory.

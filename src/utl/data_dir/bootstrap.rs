@@ -25,7 +25,7 @@ use crate::bbolt::{self, BucketEdit, Database, DatabaseError};
 use crate::files::FileError;
 use crate::files::ownership::Owner;
 use crate::files::replace::{rename_no_replace, sync_dir};
-use crate::layered_disk::{DataDirPaths, LayeredDisk};
+use norn_files::{DataDirPaths, LayeredDisk};
 
 /// Why the data directory of a new member cannot be created.
 #[derive(Debug, thiserror::Error)]

@@ -12,9 +12,9 @@ use crate::data_dir::offline_member::{self, OfflineMember};
 use crate::files::FileError;
 use crate::files::ownership::Owner;
 use crate::files::replace;
-use crate::layered_disk::DataDirPaths;
-use crate::layered_disk::lock::{DirectoryLock, LockError};
 use crate::log;
+use norn_files::DataDirPaths;
+use norn_files::lock::{DirectoryLock, LockError};
 
 /// Why a data directory cannot be defragmented.
 #[derive(Debug, thiserror::Error)]

@@ -16,9 +16,9 @@ use crate::data_dir::bootstrap::{self, InitialLog, LogPosition};
 use crate::data_dir::migrate::Version;
 use crate::data_dir::offline_member::{EntryScope, OfflineMember};
 use crate::data_dir::source;
-use crate::layered_disk::DataDirPaths;
-use crate::layered_disk::lock::DirectoryLock;
 use crate::log;
+use norn_files::DataDirPaths;
+use norn_files::lock::DirectoryLock;
 
 pub use self::error::ExportError;
 

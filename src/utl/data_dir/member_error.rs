@@ -7,8 +7,8 @@ use norn_storage::wal::WalError;
 use norn_storage::{DiskError, FileName};
 
 use crate::files::FileError;
-use crate::layered_disk::DataDirPaths;
-use crate::layered_disk::lock::LockError;
+use norn_files::DataDirPaths;
+use norn_files::lock::LockError;
 
 /// Why a member's data cannot be opened or read.
 #[derive(Debug, thiserror::Error)]

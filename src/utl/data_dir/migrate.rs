@@ -19,9 +19,9 @@ use prost::Message as _;
 use crate::bbolt::{self, BucketEdit, Database, DatabaseError};
 use crate::data_dir::offline_member::{self, ETCD_DATABASE};
 use crate::files::replace;
-use crate::layered_disk::lock::{DirectoryLock, LockError};
-use crate::layered_disk::{DataDirPaths, LayeredDisk};
 use crate::log;
+use norn_files::lock::{DirectoryLock, LockError};
+use norn_files::{DataDirPaths, LayeredDisk};
 
 /// Major and minor version.
 pub type Version = (u64, u64);

@@ -11,8 +11,8 @@ use super::MemberError;
 use crate::data_dir::offline_member::{EntryScope, OfflineMember};
 use crate::data_dir::placeholder;
 use crate::files::FileError;
-use crate::layered_disk::DataDirPaths;
-use crate::layered_disk::lock::{DirectoryLock, lock_for_reading};
+use norn_files::DataDirPaths;
+use norn_files::lock::{DirectoryLock, lock_for_reading};
 
 /// A database file. If it was exported from a data directory, it is in a temporary directory.
 pub struct SourceDatabase {

@@ -7,8 +7,8 @@ use std::path::Path;
 use norn_files::entries;
 
 use super::FileError;
-use crate::layered_disk::DataDirPaths;
 use crate::log;
+use norn_files::DataDirPaths;
 
 const ROOT: u32 = 0;
 

@@ -10,9 +10,9 @@ use super::error::RecoveryError;
 use crate::bbolt::Database;
 use crate::data_dir::offline_member::{EntryScope, MemberIdentity, OfflineMember};
 use crate::data_dir::{placeholder, source};
-use crate::layered_disk::DataDirPaths;
-use crate::layered_disk::lock::DirectoryLock;
 use crate::snapshot::restore;
+use norn_files::DataDirPaths;
+use norn_files::lock::DirectoryLock;
 
 /// A surviving data directory or snapshot of the old cluster.
 #[derive(Clone, Debug)]

@@ -8,8 +8,8 @@ use norn_storage::bbolt::BoltError;
 use crate::bbolt::DatabaseError;
 use crate::data_dir::MemberError;
 use crate::files::FileError;
-use crate::layered_disk::lock::LockError;
 use crate::snapshot::restore::RestoreError;
+use norn_files::lock::LockError;
 
 /// Why a copy cannot be read or chosen, or the new member cannot be put in place.
 #[derive(Debug, thiserror::Error)]

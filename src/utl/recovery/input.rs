@@ -17,9 +17,9 @@ use super::users::Users;
 use crate::bbolt::Database;
 use crate::data_dir::offline_member::{EntryScope, OfflineMember};
 use crate::data_dir::source::{self, SourceDatabase};
-use crate::layered_disk::DataDirPaths;
-use crate::layered_disk::lock::DirectoryLock;
 use crate::salvage::{AuthLossPolicy, SalvageError, SalvagedData};
+use norn_files::DataDirPaths;
+use norn_files::lock::DirectoryLock;
 
 /// The term of the entries that a restore writes. Every leader has a higher one.
 const INITIAL_TERM: u64 = 1;

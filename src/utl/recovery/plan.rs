@@ -23,9 +23,9 @@ use crate::cli::arguments::{command_error, lock_timeout};
 use crate::data_dir::bootstrap::{self, BootstrapError};
 use crate::files::ownership::{self, Owner};
 use crate::files::{FileError, replace};
-use crate::layered_disk::DataDirPaths;
-use crate::layered_disk::lock::DirectoryLock;
 use crate::snapshot::restore::{RestoreOptions, last_revision};
+use norn_files::DataDirPaths;
+use norn_files::lock::DirectoryLock;
 
 /// The recovery that the user has to confirm.
 pub(super) struct RecoveryPlan {

@@ -14,8 +14,8 @@ use crate::bbolt;
 use crate::cli::arguments::{command_error, lock_timeout, one_argument, required};
 use crate::data_dir::placeholder;
 use crate::files::replace;
-use crate::layered_disk::DataDirPaths;
-use crate::layered_disk::lock::DirectoryLock;
+use norn_files::DataDirPaths;
+use norn_files::lock::DirectoryLock;
 
 pub(crate) fn run(line: &CommandLine) -> CommandResult {
     let data_dir = placeholder::resolve(one_argument(line, "salvage")?).map_err(command_error)?;

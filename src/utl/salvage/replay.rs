@@ -17,8 +17,8 @@ use crate::bbolt::{Database, DatabaseError};
 use crate::data_dir::bootstrap::{self, InitialLog};
 use crate::data_dir::offline_member::OfflineMember;
 use crate::data_dir::source;
-use crate::layered_disk::DataDirPaths;
 use crate::snapshot::restore;
+use norn_files::DataDirPaths;
 
 /// The state after a raft entry. These fields take precedence over the values in the database.
 pub(super) struct AppliedState {

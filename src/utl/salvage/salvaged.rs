@@ -24,8 +24,8 @@ use crate::data_dir::bootstrap::LogPosition;
 use crate::data_dir::offline_member::{self, MemberIdentity};
 use crate::data_dir::placeholder;
 use crate::data_dir::source::{self, SourceDatabase};
-use crate::layered_disk::{DataDirPaths, LayeredDisk};
 use crate::snapshot::restore;
+use norn_files::{DataDirPaths, LayeredDisk};
 
 const WAL_DIR: &str = "member/wal";
 const REV_DIR: &str = "member/rev";

@@ -15,7 +15,7 @@ use super::error::SalvageError;
 use super::replay::AppliedState;
 use crate::bbolt;
 use crate::data_dir::source;
-use crate::layered_disk::LayeredDisk;
+use norn_files::LayeredDisk;
 
 /// Records from outside the revision log, by revision: the tombstone flag and the value.
 pub(super) type Records = BTreeMap<Revision, (bool, Bytes)>;

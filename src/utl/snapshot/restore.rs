@@ -13,9 +13,9 @@ use norn_storage::bbolt::BoltError;
 
 use crate::bbolt::{BucketEdit, Database, DatabaseError};
 use crate::data_dir::bootstrap::{self, BootstrapError, InitialLog, LogPosition};
-use crate::layered_disk::DataDirPaths;
 use crate::log;
 use crate::snapshot::restored_id;
+use norn_files::DataDirPaths;
 
 /// A revision bump that exceeds what a cluster writes before a loss is noticed. It is safe for one
 /// restore only. [`first_revision`] is safe for any sequence of them.

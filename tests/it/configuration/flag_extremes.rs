@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use norn_ctl::flags::{CliSpec, CommandSpec, FlagKind};
+use norn_command::flags::{CliSpec, CommandSpec, FlagKind};
 use norn_server::config::flags as server_flags;
 use norn_tests::command::{
     etcdctl, etcdutl, find_tool, nornctl_path, nornutl_path, run, server_path,

@@ -18,8 +18,7 @@ fn captures(pattern: &str, text: &str) -> Vec<String> {
 
 fn rust_sources(dir: &Path) -> String {
     let read = |path: &Path| match path.extension() {
-        // The checkers in `compat` never run, so they enforce nothing.
-        _ if path.ends_with("compat") || path.ends_with("target") => String::new(),
+        _ if path.ends_with("target") => String::new(),
         _ if path.is_dir() => rust_sources(path),
         Some(extension) if extension == "rs" => fs::read_to_string(path).expect("a source file"),
         _ => String::new(),

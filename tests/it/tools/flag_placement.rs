@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use norn_ctl::flags::{CliSpec, ParseOutcome};
+use norn_command::flags::{CliSpec, ParseOutcome};
 use norn_tests::command::{etcdctl, etcdutl};
 
 /// Commands with which the global flags are tried: one of each depth.

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use madsim::time::timeout;
 use norn_advice::{Advice, Lineage, Source, first_revision};
+use norn_files::DataDirPaths;
 use norn_server::platform::runtime::net::{Stream, address};
 use norn_server::platform::runtime::simulated::Host;
 use norn_storage::MemDisk;
 use norn_utl::bbolt::Database;
 use norn_utl::data_dir::offline_member::EntryScope;
 use norn_utl::data_dir::source::SourceDatabase;
-use norn_utl::layered_disk::DataDirPaths;
 use norn_utl::recovery::Candidate;
 use norn_utl::snapshot::restore::RestoreOptions;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

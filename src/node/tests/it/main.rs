@@ -14,7 +14,6 @@ mod large_responses;
 mod large_store;
 mod limits;
 mod log_id;
-mod old_contract;
 mod repair;
 mod replacement;
 mod replay;

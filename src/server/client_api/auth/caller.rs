@@ -19,7 +19,7 @@ use crate::platform::runtime::time;
 
 /// The core, bound to one client's credentials. The server's own calls go to the core directly.
 #[derive(Clone)]
-pub struct Caller {
+pub(crate) struct Caller {
     pub core: Rc<Core>,
     #[doc(alias = "credentials")]
     pub by: Credentials,
@@ -35,19 +35,14 @@ impl Deref for Caller {
 
 impl Caller {
     /// Like [`Core::call`], on behalf of the client.
-    pub async fn call(&self, method: Method, body: Bytes) -> Result<Bytes, Error> {
+    pub(crate) async fn call(&self, method: Method, body: Bytes) -> Result<Bytes, Error> {
         self.core.call_as(self.by.clone(), method, body).await
-    }
-
-    /// Like [`Core::open_watch`], on behalf of the client.
-    pub fn open_watch(&self) -> (StreamId, mpsc::UnboundedReceiver<BodyPart>) {
-        self.core.open_watch(self.by.clone())
     }
 }
 
 /// A JWT and its expiry time. The stream that uses it may outlive it.
 #[derive(Clone, Debug)]
-pub struct ExpiringToken {
+pub(crate) struct ExpiringToken {
     token: Arc<str>,
     /// Unix time.
     expires_at: Duration,
@@ -55,7 +50,7 @@ pub struct ExpiringToken {
 
 impl ExpiringToken {
     /// The token of a streaming call. `None` if the call has no valid JWT.
-    pub fn from_metadata(core: &Core, headers: &impl Metadata) -> Option<ExpiringToken> {
+    pub(crate) fn from_metadata(core: &Core, headers: &impl Metadata) -> Option<ExpiringToken> {
         let tokens = core.signed_tokens.as_ref()?;
         let token = token(headers)?;
         let (_, end) = tokens.claims_and_expiry(token, time::unix())?;
@@ -64,7 +59,7 @@ impl ExpiringToken {
 
     /// Once the token has expired, returns credentials that the node rejects, because it does not
     /// know the token.
-    pub fn expired_credentials(&self) -> Option<Credentials> {
+    pub(crate) fn expired_credentials(&self) -> Option<Credentials> {
         (self.expires_at <= time::unix()).then(|| Credentials::Token(Arc::clone(&self.token)))
     }
 }
@@ -80,7 +75,11 @@ pub(crate) fn token(headers: &impl Metadata) -> Option<&str> {
 /// Credentials of a call: the first token in its metadata, or else the certificate of its
 /// connection. They are read even while authentication is off, because it may be turned on before
 /// the node checks them.
-pub fn credentials(core: &Core, headers: &impl Metadata, extensions: &Extensions) -> Credentials {
+pub(crate) fn credentials(
+    core: &Core,
+    headers: &impl Metadata,
+    extensions: &Extensions,
+) -> Credentials {
     let Some(token) = token(headers) else {
         return user_from_certificate(core, extensions)
             .filter(|_| headers.value(FORWARDED_MARKER).is_none())

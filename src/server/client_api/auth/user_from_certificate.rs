@@ -9,7 +9,7 @@ use crate::event_loop::Core;
 
 /// The user's name from a client's certificate. `None`: `--client-cert-auth` is off, or there is no
 /// name.
-pub fn user_from_certificate(core: &Core, extensions: &Extensions) -> Option<Arc<str>> {
+pub(crate) fn user_from_certificate(core: &Core, extensions: &Extensions) -> Option<Arc<str>> {
     if !core.certificates_name_users {
         return None;
     }

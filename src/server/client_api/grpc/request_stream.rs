@@ -21,7 +21,7 @@ use crate::telemetry::audit::Origin;
 use crate::telemetry::spans::CallSpan;
 
 /// A client's call, whose messages are read one by one.
-pub struct RequestStream {
+pub(crate) struct RequestStream {
     pub caller: Caller,
     pub(super) route: usize,
     pub(super) source: MessageSource,
@@ -125,13 +125,13 @@ impl RequestStream {
     }
 
     /// Whether the caller's token has expired since the call began.
-    pub fn has_expired(&self) -> bool {
+    pub(crate) fn has_expired(&self) -> bool {
         self.expiring.as_ref().is_some_and(|token| token.expired_credentials().is_some())
     }
 
     /// Like [`RequestStream::next`], without waiting. The outer `None` means that nothing has
     /// arrived.
-    pub fn try_next(&mut self) -> Option<Option<Result<Bytes, Status>>> {
+    pub(crate) fn try_next(&mut self) -> Option<Option<Result<Bytes, Status>>> {
         match self.poll_next(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(next) => Some(next),
             Poll::Pending => None,
@@ -139,7 +139,7 @@ impl RequestStream {
     }
 
     /// Waits for the next message. `None`: the client sends no more.
-    pub async fn next(&mut self) -> Option<Result<Bytes, Status>> {
+    pub(crate) async fn next(&mut self) -> Option<Result<Bytes, Status>> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 }

@@ -7,8 +7,8 @@ mod range;
 mod snapshot;
 mod watch;
 
-pub use self::keep_alive::keep_alive;
-pub use self::message::{decode, validate_message};
+pub(crate) use self::keep_alive::keep_alive;
+pub(crate) use self::message::decode;
 pub(crate) use self::range::range;
 pub(crate) use self::snapshot::snapshot;
-pub use self::watch::watch;
+pub(crate) use self::watch::watch;

@@ -34,7 +34,11 @@ const PPROF_PAGES: &[(&str, &str)] = &[
 ];
 
 /// Serves a debug page. `None` if there is no such page.
-pub async fn serve_page(core: &Core, config: &MemberConfig, uri: &Uri) -> Option<Response<Body>> {
+pub(crate) async fn serve_page(
+    core: &Core,
+    config: &MemberConfig,
+    uri: &Uri,
+) -> Option<Response<Body>> {
     let path = uri.path();
     let query = uri.query().unwrap_or_default();
     let (route, _) = routes::find(table::DEBUG, &Method::GET, path).ok()?;
@@ -74,7 +78,7 @@ pub async fn serve_page(core: &Core, config: &MemberConfig, uri: &Uri) -> Option
 }
 
 /// Measures where CPU time goes, for `seconds` of the query.
-pub async fn profile(query: &str) -> Response<Body> {
+pub(crate) async fn profile(query: &str) -> Response<Body> {
     // As in Go, a value that is not a number counts as missing.
     let seconds = query_number(query, "seconds").filter(|seconds| *seconds > 0);
     let seconds = seconds.map_or(PROFILE_SECONDS, i64::unsigned_abs);

@@ -64,7 +64,7 @@ pub fn method_for_path(path: &str) -> Option<(&'static str, &'static str)> {
     Some((service, method))
 }
 
-pub async fn serve<B>(core: &Rc<Core>, request: Request<B>) -> Response<Body>
+pub(crate) async fn serve<B>(core: &Rc<Core>, request: Request<B>) -> Response<Body>
 where
     B: http_body::Body<Data = Bytes> + 'static,
 {

@@ -7,7 +7,7 @@ use crate::event_loop::Core;
 use crate::platform::runtime::profile_file::{Frame, ProfileFile, SampleType};
 
 /// The names of Go's profiles, and what each contains in a process without Go's runtime.
-pub const INSTANT_PROFILES: &[(&str, &str)] = &[
+pub(crate) const INSTANT_PROFILES: &[(&str, &str)] = &[
     ("allocs", "Same as heap: freed memory is not counted"),
     ("block", "Blocking on synchronization: not measured, the profile is empty"),
     ("goroutine", "Current threads, by name"),
@@ -17,7 +17,7 @@ pub const INSTANT_PROFILES: &[(&str, &str)] = &[
 ];
 
 /// An instantaneous profile: named rows with values of one kind.
-pub struct InstantProfile {
+pub(crate) struct InstantProfile {
     name: &'static str,
     kinds: &'static [SampleType],
     rows: Vec<(String, i64)>,
@@ -25,7 +25,7 @@ pub struct InstantProfile {
 
 impl InstantProfile {
     /// Takes a profile. `None`: there is none with this name.
-    pub fn take(name: &str, core: &Core) -> Option<InstantProfile> {
+    pub(crate) fn take(name: &str, core: &Core) -> Option<InstantProfile> {
         let name = INSTANT_PROFILES.iter().map(|(known, _)| *known).find(|known| *known == name)?;
         let (kinds, rows): (&[SampleType], _) = match name {
             "heap" | "allocs" => (&[("inuse_space", "bytes")], memory_rows(core)),
@@ -37,7 +37,7 @@ impl InstantProfile {
     }
 
     /// The profile as a file for `go tool pprof`.
-    pub fn to_pprof(&self) -> Vec<u8> {
+    pub(crate) fn to_pprof(&self) -> Vec<u8> {
         let mut file = ProfileFile::new(self.kinds);
         for (row, value) in &self.rows {
             file.sample(&[vec![Frame::named(row)]], vec![*value], None);
@@ -46,7 +46,7 @@ impl InstantProfile {
     }
 
     /// The profile as text, for requests with `?debug=1`.
-    pub fn to_text(&self) -> String {
+    pub(crate) fn to_text(&self) -> String {
         let total: i64 = self.rows.iter().map(|(_, value)| value).sum();
         let mut text = format!("{} profile: total {total}\n", self.name);
         for (row, value) in &self.rows {
@@ -84,7 +84,7 @@ fn thread_rows() -> Vec<(String, i64)> {
 }
 
 /// A value from `/proc/self/status` in bytes, or 0 if there is no such line.
-pub fn proc_status_bytes(key: &str) -> u64 {
+pub(crate) fn proc_status_bytes(key: &str) -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix(key));
     let kb = line.and_then(|line| line.trim().trim_end_matches("kB").trim().parse::<u64>().ok());

@@ -21,7 +21,7 @@ use crate::routes::pages::StatusPage;
 use crate::routes::{self, Miss, table};
 
 /// Serves a client's HTTP request: a gateway call, a debug page, or health, version and metrics.
-pub async fn serve_request<B>(
+pub(crate) async fn serve_request<B>(
     core: Rc<Core>,
     config: &MemberConfig,
     request: Request<B>,
@@ -81,7 +81,10 @@ where
 const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
 
 /// Serves the health, version and metrics endpoints.
-pub async fn serve_status_endpoints<B>(core: &Rc<Core>, request: &Request<B>) -> Response<Body> {
+pub(crate) async fn serve_status_endpoints<B>(
+    core: &Rc<Core>,
+    request: &Request<B>,
+) -> Response<Body> {
     let path = paths::percent_decode(request.uri().path()).unwrap_or_default();
     let query = request.uri().query().unwrap_or_default();
     let route = match routes::find(table::STATUS, request.method(), &path) {
@@ -132,7 +135,7 @@ fn method_not_allowed() -> Response<Body> {
     response
 }
 
-pub fn version(core: &Core) -> String {
+pub(crate) fn version(core: &Core) -> String {
     version_of(core, norn_node::SERVER_VERSION)
 }
 

@@ -53,14 +53,14 @@ const ACCEPT_SALT: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 /// An accepted upgrade request. The call then runs on the connection itself.
 #[derive(Clone, Debug)]
-pub struct UpgradedCall {
+pub(crate) struct UpgradedCall {
     uri: Uri,
     headers: HeaderMap,
     remote: Option<RemoteAddress>,
     tls_peer: Option<TlsPeerIdentity>,
 }
 
-pub fn is_upgrade_request(headers: &HeaderMap) -> bool {
+pub(crate) fn is_upgrade_request(headers: &HeaderMap) -> bool {
     header_contains(headers, CONNECTION, "upgrade")
         && header_contains(headers, UPGRADE, "websocket")
 }
@@ -72,7 +72,7 @@ fn header_contains(headers: &HeaderMap, name: HeaderName, wanted: &str) -> bool 
 
 /// Responds to an upgrade request. With status 101, the response has an [`UpgradedCall`] in its
 /// extensions, which takes over the connection.
-pub fn handshake<B>(request: &Request<B>) -> Response<Body> {
+pub(crate) fn handshake<B>(request: &Request<B>) -> Response<Body> {
     let headers = request.headers();
     if request.method() != Method::GET {
         return error_response(StatusCode::METHOD_NOT_ALLOWED);
@@ -151,7 +151,7 @@ fn forwarded_headers(headers: &HeaderMap) -> HeaderMap {
 }
 
 /// Runs a call on its connection. `buffered` holds bytes that were already read.
-pub async fn serve<S>(
+pub(crate) async fn serve<S>(
     core: Rc<Core>,
     stream: S,
     buffered: Bytes,

@@ -2,9 +2,6 @@
 
 use super::DeprecatedFlag;
 
-#[doc(hidden)]
-pub use crate::compat::in_config_removed_flags::*;
-
 struct RemovedFlag {
     names: &'static [&'static str],
     version: &'static str,

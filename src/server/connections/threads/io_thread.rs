@@ -27,9 +27,6 @@ use crate::connections::tls::MaybeTlsStream;
 use crate::platform::runtime::task;
 use crate::platform::runtime::time::Instant;
 
-#[doc(hidden)]
-pub use crate::compat::in_connections_threads_io_thread::*;
-
 /// Response bytes after which the node thread is notified of free capacity. That thread may always
 /// send this much without a notification.
 const NOTIFY_AFTER_BYTES: Knob<usize> = Knob::new(http2_link::IN_FLIGHT_BYTES_MIN, 16..=500);

@@ -37,7 +37,7 @@ impl EventLoop {
         deadline: Option<Time>,
     ) -> Result<CallId, Waiter> {
         let call = client.begin_call();
-        self.outputs.borrow_mut().calls.add_for(Some(call), waiter, info, deadline)
+        self.outputs.borrow_mut().calls.add(Some(call), waiter, info, deadline)
     }
 
     /// Forgets a call whose caller is gone. Its result is then discarded.

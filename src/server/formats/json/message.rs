@@ -15,9 +15,6 @@ use super::error::DecodeError;
 use super::tokens::{Kind, Token, Tokenizer, is_literal_byte};
 use super::values::Json;
 
-#[doc(hidden)]
-pub use crate::compat::in_formats_json_message::*;
-
 /// Maximum nesting depth of messages, as in prost. etcd allows 10,000, which only a hostile client
 /// would need.
 const DEPTH_MAX: usize = 100;

@@ -6,9 +6,6 @@ use std::borrow::Cow;
 use super::error::{DecodeError, Position};
 use super::values::Json;
 
-#[doc(hidden)]
-pub use crate::compat::in_formats_json_tokens::*;
-
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind<'a> {
     Null,

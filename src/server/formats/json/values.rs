@@ -5,9 +5,6 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use super::error::SyntaxError;
 
-#[doc(hidden)]
-pub use crate::compat::in_formats_json_values::*;
-
 /// Depth of nested arrays and objects. The limit is Go's. Each level takes one byte of memory.
 const DEPTH_MAX: usize = 10_000;
 

@@ -44,7 +44,7 @@ const INITIAL_ACKNOWLEDGEMENT_BACKOFF: Duration = Duration::from_millis(2);
 const ACKNOWLEDGEMENT_BACKOFF_MAX: Duration = Duration::from_millis(250);
 
 impl Transport {
-    pub fn send_snapshot(
+    pub(crate) fn send_snapshot(
         self: &Rc<Self>,
         local: &Rc<impl LocalMember + 'static>,
         message: Message,

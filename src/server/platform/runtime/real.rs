@@ -10,14 +10,11 @@ use norn_raft::Message;
 use tokio::runtime::{Builder, Runtime};
 pub use tokio::select;
 
-#[doc(hidden)]
-pub use compat::in_machine_runtime::*;
 use tokio::task::JoinSet;
 
 use crate::platform::disk::cpu_yield;
 use crate::platform::supervisor::Supervisor;
 
-mod compat;
 pub mod load;
 pub mod net;
 #[cfg(feature = "pprof")]
@@ -58,8 +55,6 @@ pub mod task {
 pub(crate) use crate::platform::os::{HAS_PROCFS, memory_limit};
 
 pub mod disk {
-    #[deprecated(note = "renamed to `SnapshotReceiver`")]
-    pub type Received = crate::platform::runtime::disk::SnapshotReceiver;
     pub(crate) use crate::platform::disk::disable_prefetch;
     pub use crate::platform::disk::received_snapshot::SnapshotReceiver;
     pub(crate) use crate::platform::disk::received_snapshot::{
@@ -76,8 +71,6 @@ pub mod disk {
 }
 
 pub mod signal {
-    #[deprecated(note = "renamed to `ShutdownSignals`")]
-    pub type Ends = crate::platform::runtime::signal::ShutdownSignals;
     use tokio::signal::unix::{Signal, SignalKind, signal};
 
     /// The two signals that ask the process to shut down.

@@ -14,7 +14,6 @@
 
 mod address;
 mod clock;
-pub(crate) mod compat;
 mod connection;
 mod corruption;
 pub mod disk;
@@ -34,9 +33,6 @@ use madsim::task::NodeId;
 use norn_node::{Config, HostEvent, Node, NodeInput, NodeOutput};
 use norn_raft::Message;
 use norn_storage::{Completion, MemDisk};
-
-#[doc(hidden)]
-pub use crate::platform::runtime::simulated::compat::in_machine_runtime_simulated::*;
 
 pub mod task {
     use std::future::Future;
@@ -111,15 +107,7 @@ pub trait Environment {
     #[doc(alias = "on_corruption_accepted")]
     fn swallowed(&mut self, from: Host, to: Host);
     /// Observes the inputs that a node is about to handle.
-    #[allow(deprecated)]
-    fn on_inputs(&mut self, host: Host, inputs: &[NodeInput]) {
-        let inputs = inputs.iter().cloned().filter_map(norn_node::Input::from_node_input);
-        self.takes(host, &inputs.into_iter().collect::<Vec<_>>());
-    }
-    #[doc(hidden)]
-    #[deprecated(note = "use `on_inputs`")]
-    #[allow(deprecated)]
-    fn takes(&mut self, _host: Host, _inputs: &[norn_node::Input]) {}
+    fn on_inputs(&mut self, _host: Host, _inputs: &[NodeInput]) {}
     /// Observes an output of a node, during its turn.
     fn on_output(&mut self, _host: Host, _output: &NodeOutput) {}
     /// Observes a completion that a node gets from its disk, during its turn.

@@ -19,9 +19,6 @@ use super::record::{self, Slot};
 use super::segment::{LIVE_MAGIC, NO_VERSION, Segment, SegmentName};
 use super::{RevLogError, Table, TableRecord, sealed};
 
-#[doc(hidden)]
-pub use crate::compat::in_revlog_salvage::*;
-
 /// Main and sub revision.
 type Revision = (i64, i64);
 

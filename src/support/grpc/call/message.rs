@@ -5,9 +5,6 @@ use bytes::{Buf, Bytes, BytesMut};
 use super::status::RESOURCE_EXHAUSTED;
 use super::{Compression, ErrorStatus};
 
-#[doc(hidden)]
-pub use crate::compat::in_call_message::*;
-
 /// Length of the message prefix.
 pub const PREFIX_BYTES: usize = 5;
 

@@ -1,8 +1,5 @@
 //! The gRPC status codes and messages that this crate produces.
 
-#[doc(hidden)]
-pub use crate::compat::in_call_status::*;
-
 /// gRPC status code: a limit was exceeded.
 pub const RESOURCE_EXHAUSTED: u8 = 8;
 /// gRPC status code: the operation or encoding is not supported.

@@ -4,9 +4,6 @@ use std::time::Duration;
 
 use super::ErrorStatus;
 
-#[doc(hidden)]
-pub use crate::compat::in_call_timeout::*;
-
 /// Parses the value of `grpc-timeout`.
 ///
 /// # Errors

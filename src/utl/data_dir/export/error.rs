@@ -6,7 +6,7 @@ use crate::bbolt::DatabaseError;
 use crate::data_dir::MemberError;
 use crate::data_dir::bootstrap::BootstrapError;
 use crate::files::FileError;
-use crate::layered_disk::lock::LockError;
+use norn_files::lock::LockError;
 
 /// Why a member cannot be exported for etcd.
 #[derive(Debug, thiserror::Error)]

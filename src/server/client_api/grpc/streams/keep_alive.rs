@@ -31,7 +31,7 @@ const EXTRA_WINDOW_STEP: usize = 1 << 10;
 
 /// Serves a LeaseKeepAlive stream. Responses are produced when the connection polls for them, so a
 /// renewal needs no task or queue.
-pub fn keep_alive(requests: RequestStream, needs_leader: bool) -> Body {
+pub(crate) fn keep_alive(requests: RequestStream, needs_leader: bool) -> Body {
     let core = Rc::clone(&requests.caller.core);
     let leaderless = needs_leader.then(|| Box::pin(wait_until_leaderless(Rc::clone(&core))));
     let window = ExtraWindow::default();

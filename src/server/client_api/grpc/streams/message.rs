@@ -11,7 +11,7 @@ use crate::connections::reply::Status;
 ///
 /// # Errors
 /// The bytes are not a valid message.
-pub fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
+pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
     M::decode(message).map_err(|error| {
         let text = format!("grpc: failed to unmarshal the received message: {error}");
         Status::new(Code::Internal, text)
@@ -23,6 +23,6 @@ pub fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
 ///
 /// # Errors
 /// The bytes are not a valid message.
-pub fn validate_message<M: Message + Default>(message: Bytes) -> Result<Bytes, Status> {
+pub(crate) fn validate_message<M: Message + Default>(message: Bytes) -> Result<Bytes, Status> {
     decode::<M>(message.clone()).map(|_| message)
 }

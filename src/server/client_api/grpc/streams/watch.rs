@@ -24,7 +24,7 @@ const SLICE_BYTES: Knob<usize> = Knob::new(16 << 10, 30..=1_000);
 
 /// Serves a Watch stream. A task passes the client's requests to the node, and the returned body
 /// yields the node's responses.
-pub fn watch(mut requests_in: RequestStream, needs_leader: bool) -> Body {
+pub(crate) fn watch(mut requests_in: RequestStream, needs_leader: bool) -> Body {
     let Caller { core, by } = requests_in.caller.clone();
     let (mut requests, responses) =
         core.event_loop.watch(&requests_in.client(), by, requests_in.accepts_parts);

@@ -10,9 +10,6 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::platform::supervisor::supervise_thread;
 
-#[doc(hidden)]
-pub use super::compat::in_machine_runtime_real_load::*;
-
 thread_local! {
     static HERE: Arc<ThreadLoad> = ThreadLoad::new();
 }

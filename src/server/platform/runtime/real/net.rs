@@ -9,9 +9,6 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
 use crate::platform::runtime::either::Either;
 
-#[doc(hidden)]
-pub use super::compat::in_machine_runtime_real_net::*;
-
 /// A socket that accepts connections.
 #[derive(Debug)]
 pub enum Listener {

@@ -19,9 +19,6 @@ use super::{Host, current_host, with_world};
 use crate::platform::disk::DiskMetrics;
 use crate::platform::received_file::{ReceivedFile, TEMPORARY_PREFIX, TemporaryFile};
 
-#[doc(hidden)]
-pub use crate::platform::runtime::simulated::compat::in_machine_runtime_simulated_disk::*;
-
 pub type Reader = MemDisk;
 
 /// Makes all reads find their bytes in the page cache.

@@ -7,9 +7,6 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use super::{seed, task};
 
-#[doc(hidden)]
-pub use crate::platform::runtime::simulated::compat::in_machine_runtime_simulated_load::*;
-
 /// Least utilization of a saturated thread, in percent.
 const SATURATED_PERCENT: u64 = 90;
 

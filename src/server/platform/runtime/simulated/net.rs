@@ -30,9 +30,6 @@ use super::corruption::Corruption;
 use super::time::WakeTimer;
 use super::{Environment, Host, current_host, now, with_world, with_world_if_any};
 
-#[doc(hidden)]
-pub use crate::platform::runtime::simulated::compat::in_machine_runtime_simulated_net::*;
-
 /// Bytes per direction that were written and not read.
 const WINDOW_BYTES: usize = 256 << 10;
 /// Number of segments read after corrupt data from which the reader must have accepted it. Fewer

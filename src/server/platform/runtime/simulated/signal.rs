@@ -5,9 +5,6 @@ use std::rc::Rc;
 
 use tokio::sync::Notify;
 
-#[doc(hidden)]
-pub use crate::platform::runtime::simulated::compat::in_machine_runtime_simulated_signal::*;
-
 /// One process's signal. It stays pending until the process catches it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PendingSignal(Rc<(Cell<bool>, Notify)>);
