@@ -162,7 +162,7 @@ impl Survivor {
         let now = norn_node::Time::from_ms(now_ms);
         let node = catch_panic(machine, || Node::open(&mut disk, reader, config, now))?;
         let node = node.map_err(|error| violation(machine, &error.to_string()))?;
-        let host = Host::for_large_reads(node, disk.clone());
+        let host = Host::new(node, disk.clone());
         Ok(Survivor { host, disk, index: machine, now_ms, call_ids: 0 })
     }
 

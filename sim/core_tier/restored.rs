@@ -97,7 +97,7 @@ impl RestoredCluster {
             let node = node.map_err(|error| violation(format!("{name}: {error}")))?;
 
             state::check_data(hosts.len(), &node, model, index)?;
-            hosts.insert(node.id(), Host::for_large_reads(node, disk));
+            hosts.insert(node.id(), Host::new(node, disk));
         }
 
         Ok(RestoredCluster {

@@ -384,7 +384,7 @@ impl RecordedMember {
 
         self.running = Some(RunningNode {
             reader,
-            host: Host::for_large_reads(node, disk),
+            host: Host::new(node, disk),
             received: 0,
             part: life.part.clone(),
             has_diverged: false,

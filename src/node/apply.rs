@@ -178,7 +178,7 @@ pub(crate) fn record_changes<R: Reader>(
     }
 
     if watchers.stream_count() > 0 && !changes.is_empty() {
-        watchers.notify_changes(changes, &state.header(), (&state.store, &state.backend))?;
+        watchers.notify(changes, &state.header(), (&state.store, &state.backend))?;
     }
     Ok(())
 }

@@ -475,7 +475,6 @@ impl<R: Reader> Node<R> {
             leases: Leases::new(now),
             reads: ReadQueue::default(),
             large_reads: LargeReads::default(),
-            host_reads_ranges: false,
             watchers: config.watchers(),
             membership: Membership::new(&config, now, evidence),
             outbox: Outbox::default(),

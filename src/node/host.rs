@@ -15,22 +15,15 @@ pub trait Ports {
     /// lost.
     fn send(&mut self, messages: Vec<Message>);
     fn reply(&mut self, call_id: CallId, result: Result<Bytes, Error>);
-    /// Delivers a response whose key-value pairs must be read between turns. Only called after
-    /// [`Host::with_large_ranges`].
-    fn range(&mut self, id: CallId, _chunks: LargeRange) {
-        panic!("the host has asked for {id:?} in chunks, and does not implement `range`");
-    }
+    /// Delivers a response whose key-value pairs must be read between turns, because it is large
+    /// or misses the page cache.
+    fn range(&mut self, call_id: CallId, chunks: LargeRange);
     /// The next response of a watch stream.
     fn watch(&mut self, stream: StreamId, response: Bytes);
-    /// The next part of a large response of a watch stream. Only called after
-    /// [`Host::with_watch_parts`].
-    fn watch_part(&mut self, stream: StreamId, _part: WatchPart) {
-        panic!("the host has asked for {stream:?} in parts, and does not implement `watch_part`");
-    }
-    /// The next part of an exported database. A host that asks for parts must implement it.
-    fn export_part(&mut self, file: FileName, _part: ExportPart) {
-        panic!("the host has asked for {file} in parts, and does not implement `export_part`");
-    }
+    /// The next part of a large response of a watch stream, at the pace of its client.
+    fn watch_part(&mut self, stream: StreamId, part: WatchPart);
+    /// The next part of a database that was exported with [`EXPORT_IN_PARTS`](crate::EXPORT_IN_PARTS).
+    fn export_part(&mut self, file: FileName, part: ExportPart);
     fn event(&mut self, event: NodeEvent);
     /// Called when the disk has completed a batch, for metrics. A fast disk does so in the turn
     /// that submitted it.
@@ -59,35 +52,14 @@ pub struct Host<D, R> {
 }
 
 impl<D: Disk, R: Reader> Host<D, R> {
-    /// A host that gets every response in one piece, however large it is.
     pub fn new(node: Node<R>, disk: D) -> Host<D, R> {
         Host { node, disk, install: Node::install }
-    }
-
-    /// A host as the server runs it. Large responses come in pieces, so its ports must implement
-    /// [`Ports::range`] and [`Ports::watch_part`].
-    pub fn for_large_reads(node: Node<R>, disk: D) -> Host<D, R> {
-        Host::new(node, disk).with_large_ranges().with_watch_parts()
     }
 
     /// Sets the function that calls [`Node::install`]. It may do so on another thread.
     #[must_use]
     pub fn with_installer(mut self, install: fn(&mut Node<R>, &mut D)) -> Host<D, R> {
         self.install = install;
-        self
-    }
-
-    /// Passes large responses, and those that miss the page cache, to [`Ports::range`].
-    #[must_use]
-    pub fn with_large_ranges(mut self) -> Host<D, R> {
-        self.node.enable_large_ranges();
-        self
-    }
-
-    /// Passes large watch responses to [`Ports::watch_part`], at the pace of their clients.
-    #[must_use]
-    pub fn with_watch_parts(mut self) -> Host<D, R> {
-        self.node.watchers.enable_parts();
         self
     }
 

@@ -189,8 +189,7 @@ pub struct NodeOutput {
     pub disk: Vec<DiskBatch>,
     pub messages: Vec<Message>,
     pub replies: Vec<(CallId, Result<Bytes, Error>)>,
-    /// Responses that are read between turns. Empty unless [`crate::Node::enable_large_ranges`]
-    /// was called.
+    /// Responses that are read between turns.
     pub ranges: Vec<(CallId, LargeRange)>,
     /// Watch responses, in order per stream.
     pub watch: Vec<(StreamId, WatchOutput)>,

@@ -10,7 +10,7 @@
 //!   prefetch   requests that need values for their outcome wait until the disk has read them
 //! ```
 //!
-//! A turn never reads a large response. For a host that cannot, `Node::poll_ready` does it.
+//! A turn never reads a large response.
 //!
 //! Large watch responses depend on the state of their stream, and are part of `watch`.
 

@@ -10,9 +10,9 @@
 //!                             └──── advance(ticket)
 //! ```
 //!
-//! A member of its own, on a simulated disk and clock, serves a put and a get. It runs as in the
-//! server, with [`Host::for_large_reads`]: a turn reads only small responses, and the host reads
-//! the large ones between turns, so that they delay no other request.
+//! A member of its own, on a simulated disk and clock, serves a put and a get. A turn reads only
+//! small responses. The host reads the large ones between turns, so that they delay no other
+//! request.
 //!
 //! ```
 //! use std::collections::BTreeMap;
@@ -42,6 +42,7 @@
 //!     fn send(&mut self, _: Vec<norn_raft::Message>) {}
 //!     fn watch(&mut self, _: StreamId, _: Bytes) {}
 //!     fn watch_part(&mut self, _: StreamId, _: WatchPart) {}
+//!     fn export_part(&mut self, _: norn_storage::FileName, _: norn_node::ExportPart) {}
 //!     fn event(&mut self, _: NodeEvent) {}
 //! }
 //!
@@ -57,7 +58,7 @@
 //! let node = Node::open(&mut disk, reader, config, now)?;
 //!
 //! // Each turn returns the time of the next.
-//! let mut host = Host::for_large_reads(node, disk);
+//! let mut host = Host::new(node, disk);
 //! let mut responses = Responses::default();
 //! while !host.node().is_leader() {
 //!     now = host.run_turn(now, [], &mut responses);

@@ -67,8 +67,6 @@ pub struct Node<R> {
     pub(crate) catch_up: WalCatchUp,
     pub(crate) snapshots: Snapshots<R>,
     pub(crate) tasks: BackgroundTasks,
-    /// Whether the host reads large responses in steps. If not, `poll_ready` reads them for it.
-    pub(crate) host_reads_ranges: bool,
     /// Whether the host holds an output that it has not finished processing.
     pub(crate) has_pending_ready: bool,
     /// Whether there has been an input or a new state since the background tasks last ran.
@@ -205,9 +203,6 @@ impl<R: Reader> Node<R> {
 
         if !self.turn.is_failed {
             self.take_turn();
-        }
-        if !self.host_reads_ranges {
-            self.read_ranges_for_host();
         }
 
         self.turn.out.watch.extend(self.watchers.take_outputs());

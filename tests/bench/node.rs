@@ -47,6 +47,10 @@ impl Ports for Sink {
 
     fn watch(&mut self, _: StreamId, _: Bytes) {}
 
+    fn watch_part(&mut self, _: StreamId, _: norn_node::WatchPart) {}
+
+    fn export_part(&mut self, _: norn_storage::FileName, _: norn_node::ExportPart) {}
+
     fn event(&mut self, event: NodeEvent) {
         assert!(!matches!(event, NodeEvent::Failed { .. }), "{event:?}");
     }
@@ -73,12 +77,8 @@ impl SingleNode {
         let now = Time::from_ms(1);
         let node = Node::open(&mut disk, reader, config, now).expect("an empty disk");
 
-        let mut single = SingleNode {
-            host: Host::for_large_reads(node, disk),
-            sink: Sink::default(),
-            now,
-            call_id: 0,
-        };
+        let mut single =
+            SingleNode { host: Host::new(node, disk), sink: Sink::default(), now, call_id: 0 };
 
         while !single.host.node().lessor().is_primary() {
             single.now = single.now + 10;

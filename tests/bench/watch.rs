@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use norn_mvcc::{Event, KeyValue, Revision, Store};
+use norn_mvcc::{Change, KeyValue, Revision, Store};
 use norn_node::{Credentials, Header, StreamId, Time, WatchLimits, Watchers};
 use norn_proto::etcdserverpb as pb;
 
@@ -43,9 +43,9 @@ fn watch_key(key: Bytes) -> pb::WatchCreateRequest {
     pb::WatchCreateRequest { key, ..Default::default() }
 }
 
-/// The events of one transaction that puts all of `keys`.
-fn events(keys: &[Bytes], main: i64) -> Vec<Event> {
-    let event = |(sub, key): (usize, &Bytes)| {
+/// The changes of one transaction that puts all of `keys`.
+fn changes(keys: &[Bytes], main: i64) -> Vec<Change> {
+    let change = |(sub, key): (usize, &Bytes)| {
         let stored = KeyValue {
             key: key.clone(),
             create_revision: 2,
@@ -54,15 +54,16 @@ fn events(keys: &[Bytes], main: i64) -> Vec<Event> {
             value: value(),
             lease: 0,
         };
-        Event {
+        Change {
             revision: Revision::new(main, sub as i64),
             tombstone: false,
             is_create: false,
             key: key.clone(),
-            kv: stored.encode(),
+            record: stored.encode(),
+            lease: 0,
         }
     };
-    keys.iter().enumerate().map(event).collect()
+    keys.iter().enumerate().map(change).collect()
 }
 
 fn bench_fan_out(criterion: &mut Criterion) {
@@ -97,10 +98,10 @@ fn bench_fan_out(criterion: &mut Criterion) {
             bencher.iter_batched(
                 || {
                     main += 1;
-                    (events(changed, main), header(main))
+                    (changes(changed, main), header(main))
                 },
-                |(events, header)| {
-                    let notified = watchers.notify(events, &header, &store, &records);
+                |(changes, header)| {
+                    let notified = watchers.notify(&changes, &header, (&store, &records));
                     notified.expect("values that are there");
 
                     let outputs = watchers.take_outputs();

@@ -268,7 +268,7 @@ impl Start<'_> {
         };
         assert_eq!(promises(&node), promises(self.running), "ID, term, vote, and last entry");
 
-        let mut host = Host::for_large_reads(node, self.disk.clone());
+        let mut host = Host::new(node, self.disk.clone());
         let mut outputs = NodeOutputs::default();
         outputs.may_fail = true;
         for tick in 0..self.rng.below(3) {

@@ -34,7 +34,7 @@ impl World {
             // Clients that are reading a large range response would have to switch to the copy.
             Ok((_, readers)) if !readers.is_empty() => return,
             Ok((resumed, _)) if serialize_image(&resumed) == image => {
-                member.host = Some(Host::for_large_reads(resumed, member.disk.clone()));
+                member.host = Some(Host::new(resumed, member.disk.clone()));
                 self.counts.images += 1;
                 return;
             }

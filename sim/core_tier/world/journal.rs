@@ -26,7 +26,7 @@ impl World {
         let (mut running, disk) = host.into_parts();
         let events = running.take_journal();
         let has_failed = running.has_failed();
-        member.host = Some(Host::for_large_reads(running, disk));
+        member.host = Some(Host::new(running, disk));
 
         // A member that has failed may have left its last entry incomplete.
         if has_failed || self.raft.lost_at.is_some() {

@@ -87,7 +87,7 @@ impl World {
                     opened.enable_journal();
                 }
                 begin_incarnation(member, node, &self.options);
-                member.host = Some(Host::for_large_reads(opened, disk));
+                member.host = Some(Host::new(opened, disk));
             }
         }
 

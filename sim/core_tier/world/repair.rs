@@ -124,7 +124,7 @@ impl World {
             rewriting.rewrite(target);
         }
         let member = &mut self.members[node];
-        member.host = Some(Host::for_large_reads(rewriting, disk));
+        member.host = Some(Host::new(rewriting, disk));
 
         if has_faults && rng.chance_permille(CRASH_PERMILLE) {
             let batches = rng.between(1, 8);

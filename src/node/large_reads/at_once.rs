@@ -115,21 +115,6 @@ impl Layout {
         Ok(Ok(self.encode_with(finished)))
     }
 
-    /// Reads and encodes the whole response without limits, and waits for the disk.
-    pub(super) fn read_blocking<R: Reader>(&self, view: &ReadView<'_, R>) -> Result<Bytes, Error> {
-        let mut finished = Vec::new();
-        for pairs in self.pairs() {
-            let mut scan = pairs.scan.clone();
-            let mut kvs = Vec::new();
-
-            let is_complete = scan.read(view.store, view.values, usize::MAX, &mut kvs)?;
-            assert!(is_complete, "a scan without a limit has stopped");
-            finished.push(FinishedScan { scan, kvs });
-        }
-
-        Ok(self.encode_with(finished))
-    }
-
     /// Encodes the response. `finished` has the result of each of its scans, in their order.
     fn encode_with(&self, finished: Vec<FinishedScan>) -> Bytes {
         let all_kvs = finished.iter().flat_map(|finished| &finished.kvs);

@@ -125,11 +125,6 @@ impl LargeRange {
         Ok(read.ok())
     }
 
-    /// Reads the whole response instead of its steps, however long that takes.
-    pub(crate) fn read_blocking<R: Reader>(&self, view: &ReadView<'_, R>) -> Result<Bytes, Error> {
-        self.layout.read_blocking(view).map_err(|error| self.client_error(error))
-    }
-
     /// An estimate of the memory that sorting will take until the response is complete.
     pub(crate) fn estimate_sort_bytes<R: Reader>(&self, view: &ReadView<'_, R>) -> usize {
         let sorted = self.layout.pairs().filter(|pairs| pairs.scan.needs_sorting());

@@ -58,7 +58,6 @@ impl<R: Reader> Node<R> {
             leases,
             reads,
             large_reads,
-            host_reads_ranges: _,
             watchers,
             membership,
             outbox,
@@ -255,7 +254,6 @@ impl<R: Reader> Node<R> {
             reads,
             large_reads,
             // Only such a host takes images.
-            host_reads_ranges: true,
             watchers,
             membership: Membership {
                 changes,

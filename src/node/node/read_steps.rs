@@ -46,22 +46,6 @@ impl RangeStream {
 }
 
 impl<R: Reader> Node<R> {
-    /// Makes the node return large responses in [`NodeOutput::ranges`](crate::NodeOutput), to be
-    /// read in chunks. Otherwise it reads them itself at the end of a turn, however large they are.
-    pub fn enable_large_ranges(&mut self) {
-        self.host_reads_ranges = true;
-    }
-
-    /// Reads the responses that the turn has left unread, for a host that takes only whole ones.
-    pub(super) fn read_ranges_for_host(&mut self) {
-        for (call_id, range) in std::mem::take(&mut self.turn.out.ranges) {
-            match range.read_blocking(&self.state.view()) {
-                Ok(response) => self.turn.reply(call_id, Ok(response)),
-                Err(error) => self.turn.fail_call(call_id, error),
-            }
-        }
-    }
-
     /// An estimate of the part of a call's response that grows with the state, and that a turn
     /// builds as a whole. Key-value pairs do not count, because they are read in chunks.
     pub fn whole_response_bytes(&self, method: Method, request: &[u8]) -> usize {

@@ -7,8 +7,7 @@ use bytes::Bytes;
 pub enum WatchOutput {
     /// An encoded `WatchResponse`.
     Response(Bytes),
-    /// A part of a large response. Sent only after
-    /// [`Host::with_watch_parts`](crate::Host::with_watch_parts).
+    /// A part of a large response.
     Part(WatchPart),
 }
 

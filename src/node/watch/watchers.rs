@@ -15,7 +15,6 @@
 
 mod feed;
 mod revocation;
-mod whole_responses;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,8 +75,6 @@ pub struct Watchers {
     outbox: Outbox,
     split: SplitEvents,
     large_revision: Option<LargeRevision>,
-    /// Whether the host accepts responses in parts. If not, `whole_responses` assembles them.
-    host_accepts_parts: bool,
     /// Whether this turn has fed lagging watchers. A turn may produce several outputs.
     pub(crate) has_stepped: bool,
     /// When the last catch-up step ran.
@@ -102,18 +99,12 @@ impl Watchers {
             outbox: Outbox::new(limits),
             split: SplitEvents::default(),
             large_revision: None,
-            host_accepts_parts: false,
             has_stepped: false,
             caught_up_at: Time::default(),
             fragment_bytes,
             progress_interval_ms,
             event_count: 0,
         }
-    }
-
-    /// Sends large responses in parts, at the pace of their clients.
-    pub(crate) fn enable_parts(&mut self) {
-        self.host_accepts_parts = true;
     }
 
     /// When lagging watchers are to be fed next. `None` if none can be.

@@ -318,7 +318,7 @@ impl Opening<'_> {
             None => Rc::new(WaitStatus::new(Rc::clone(log), &config.name)),
         };
         let opened = OpenedNode {
-            host: Host::for_large_reads(node, disk),
+            host: Host::new(node, disk),
             wake,
             started: *started,
             disk_metrics: Arc::clone(disk_metrics),

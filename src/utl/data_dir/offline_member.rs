@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use norn_advice::Position;
 use norn_node::{
-    CallId, Config, Credentials, Error, Host, Method, Node, NodeEvent, NodeInput, Ports, StreamId,
-    Time,
+    CallId, Config, Credentials, Error, ExportPart, Host, LargeRange, Method, Node, NodeEvent,
+    NodeInput, Ports, StreamId, Time, WatchPart,
 };
 use norn_raft::Message;
 use norn_storage::wal::{Save, Wal, WalHardState, WalOptions, WalPosition};
@@ -57,7 +57,17 @@ impl Ports for CollectedOutputs {
         self.replies.insert(call_id.0, result);
     }
 
+    fn range(&mut self, _: CallId, _: LargeRange) {
+        unreachable!("an offline member is only exported and defragmented");
+    }
+
     fn watch(&mut self, _: StreamId, _: Bytes) {}
+
+    fn watch_part(&mut self, _: StreamId, _: WatchPart) {}
+
+    fn export_part(&mut self, _: FileName, _: ExportPart) {
+        unreachable!("an offline member is exported to a file");
+    }
 
     fn event(&mut self, event: NodeEvent) {
         if let NodeEvent::Failed { reason } = event {
@@ -114,7 +124,6 @@ impl OfflineMember {
 
         let mut member = OfflineMember {
             last_stored: Position::new(term, index.0),
-            // `request` returns a whole response, so it has no use for chunks.
             host: Host::new(node, disk),
             outputs: CollectedOutputs::default(),
             now: Time::default(),
@@ -150,7 +159,7 @@ impl OfflineMember {
 
     /// # Errors
     /// The member refuses the call, or has stopped.
-    pub fn request(&mut self, method: Method, body: Bytes) -> Result<Bytes, MemberError> {
+    pub(crate) fn request(&mut self, method: Method, body: Bytes) -> Result<Bytes, MemberError> {
         let call_id = CallId(1);
         let call = NodeInput::Call { id: call_id, method, body, credentials: Credentials::Server };
         self.host.run_turn(self.now, [call], &mut self.outputs);

@@ -68,7 +68,7 @@ impl FaultyCluster<'_> {
         let node = opened.expect("a member starts after a power loss");
 
         // The first turn replays the committed entries.
-        let mut host = Host::for_large_reads(node, disk);
+        let mut host = Host::new(node, disk);
         host.run_turn(self.cluster.now, [NodeInput::Wake], &mut NodeOutputs::default());
 
         let raft = host.node().raft();

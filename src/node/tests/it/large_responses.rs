@@ -96,32 +96,6 @@ fn deferred_txn_response_equals_the_one_read_in_its_turn() {
 }
 
 #[test]
-fn only_a_host_that_asks_for_large_ranges_gets_them() {
-    for (asks_host, asks_node) in [(false, false), (true, false), (false, true)] {
-        let (mut world, id) = filled(3, 60_000, |_| {});
-        world.nodes.remove(&id);
-
-        let mut disk = world.disks[&id].clone();
-        let mut config = world.configs[&id].clone();
-        config.seed += 1;
-        let mut node = Node::open(&mut disk, world.disks[&id].clone(), config, world.now).unwrap();
-        if asks_node {
-            node.enable_large_ranges();
-        }
-        let mut host = Host::new(node, disk);
-        if asks_host {
-            host = host.with_large_ranges();
-        }
-        world.nodes.insert(id, RunningNode { host, outputs: Default::default() });
-        world.run_until_serving();
-
-        let call_id = world.start_call(id, Method::Range, &all());
-        world.run_until("the response", |world| world.has_response(id, call_id));
-        assert_eq!(world.is_large(id, call_id), asks_host || asks_node);
-    }
-}
-
-#[test]
 fn turn_reads_a_bounded_amount_however_many_reads_it_serves() {
     let (mut world, id) = filled(1, 60_000, |_| {});
     let body: bytes::Bytes =
@@ -204,43 +178,6 @@ fn read_events(
         world.input(id, NodeInput::WatchDrained { stream: StreamId(stream), count: usize::MAX });
     }
     panic!("stream {stream} never gets {count} events");
-}
-
-#[test]
-fn host_without_parts_gets_the_same_responses_in_one_piece() {
-    const KEYS: usize = 200;
-
-    let run = |accepts_parts: bool| {
-        let (mut world, id) =
-            filled(KEYS, 10_000, |config| config.watch_limits.bytes_in_flight = 20_000);
-        let RunningNode { host, outputs } = world.nodes.remove(&id).unwrap();
-        drop(host);
-
-        let mut disk = world.disks[&id].clone();
-        let mut config = world.configs[&id].clone();
-        config.seed += 1;
-        let node = Node::open(&mut disk, world.disks[&id].clone(), config, world.now).unwrap();
-        let host =
-            if accepts_parts { Host::for_large_reads(node, disk) } else { Host::new(node, disk) };
-        world.nodes.insert(id, RunningNode { host, outputs });
-        world.run(5_000);
-
-        open_watch(&mut world, id, 1, 0);
-        world.disks[&id].miss_page_cache(3);
-        let deleted: pb::DeleteRangeResponse =
-            world.call(id, Method::DeleteRange, &delete("k", "l", true)).unwrap();
-        world.put(id, "k", "later");
-
-        let responses = read_events(&mut world, id, 1, KEYS + 1);
-        assert_eq!(world.nodes[&id].outputs.watch_parts.is_empty(), !accepts_parts);
-
-        let events: Vec<_> = responses.into_iter().map(|response| response.events).collect();
-        (deleted.prev_kvs, events)
-    };
-
-    let (previous, events) = run(false);
-    assert_eq!(previous.len(), KEYS);
-    assert!((previous, events) == run(true));
 }
 
 #[test]

@@ -165,10 +165,7 @@ impl TestCluster {
 
         let node = Node::open(&mut disk, self.disks[&id].clone(), config, self.now).unwrap();
         assert_eq!(node.id(), id);
-        let running = RunningNode {
-            host: Host::for_large_reads(node, disk),
-            outputs: NodeOutputs::default(),
-        };
+        let running = RunningNode { host: Host::new(node, disk), outputs: NodeOutputs::default() };
         self.nodes.insert(id, running);
     }
 

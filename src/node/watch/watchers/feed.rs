@@ -37,25 +37,9 @@ fn next_stream(streams: &BTreeSet<StreamId>, last: StreamId) -> Option<StreamId>
 }
 
 impl Watchers {
-    /// Sends the events of one transaction to the synced watchers.
-    pub fn notify<V: Values>(
-        &mut self,
-        events: Vec<Event>,
-        header: &Header,
-        store: &Store,
-        values: &V,
-    ) -> Result<(), Error>
-    where
-        V::Error: std::fmt::Display,
-    {
-        let is_selection = false;
-        self.send_events(events.clone(), is_selection, header, (store, values))?;
-
-        self.assemble_backlogs(header, store, values, &events)
-    }
-
-    /// Like [`notify`](Self::notify). Of a large revision, it builds only the needed events.
-    pub(crate) fn notify_changes<V: Values<Error: std::fmt::Display>>(
+    /// Sends the changes of one transaction to the synced watchers. Of a large revision, it builds
+    /// only the needed events.
+    pub fn notify<V: Values<Error: std::fmt::Display>>(
         &mut self,
         changes: &[Change],
         header: &Header,
@@ -195,7 +179,6 @@ impl Watchers {
         V::Error: std::fmt::Display,
     {
         self.feed_from_history(header, store, values)?;
-        self.assemble_backlogs(header, store, values, &[])?;
 
         Ok(!self.can_catch_up.is_empty())
     }
@@ -248,8 +231,7 @@ impl Watchers {
             let newest = (stream, i64::MAX, i64::MAX);
             let (in_flight, _) = state.responses.in_flight();
             let sent_before = delivery.sent_bytes;
-            // A host without parts may consume nothing until the stream is full.
-            let is_paced = self.host_accepts_parts && (is_replay || state.synced_count > 0);
+            let is_paced = is_replay || state.synced_count > 0;
             visits += 1;
 
             while visits <= CATCH_UP_WATCHERS.get()
@@ -321,10 +303,9 @@ impl Watchers {
         Ok(())
     }
 
-    /// Pauses a stream after a round. A stream under a grace must not wait, and a host without
-    /// parts may not keep time.
+    /// Pauses a stream after a round. A stream under a grace must not wait.
     fn end_round_if_complete(&mut self, stream: StreamId) {
-        if !self.host_accepts_parts || self.graces.contains_key(&stream) {
+        if self.graces.contains_key(&stream) {
             return;
         }
 
@@ -495,8 +476,6 @@ impl Watchers {
         store: &Store,
         values: &V,
     ) -> Result<(), Error> {
-        self.assemble_backlogs(header, store, values, &[])?;
-
         let mut steps = 0;
         while steps < STREAMED_STEPS.get()
             && let Some(stream) = next_stream(&self.outbox.runnable, self.last_streamed)
@@ -590,7 +569,6 @@ mod tests {
 
         let stream = StreamId(1);
         let mut watchers = Watchers::new(1 << 20, 60_000, WatchLimits::default());
-        watchers.enable_parts();
         watchers.open(stream, Credentials::None, Time::default(), 0);
         for i in 0..KEYS {
             let request =

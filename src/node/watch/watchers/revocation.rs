@@ -40,12 +40,10 @@ impl Watchers {
             match caller {
                 Some(caller) if auth.is_root(&caller) => {}
                 Some(caller) => self.cancel_denied(stream, &caller, auth, &header),
-                None if self.host_accepts_parts => {
+                None => {
                     self.outbox.out.push((stream, WatchOutput::Part(WatchPart::LoginRevoked)));
                     self.close(stream);
                 }
-                // This host cannot be told to end a stream.
-                None => self.cancel_denied(stream, &Caller::default(), auth, &header),
             }
         }
     }
