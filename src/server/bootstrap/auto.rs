@@ -35,7 +35,7 @@ use self::own_urls::OwnUrls;
 use super::protocol::{
     self, Details, Directory, Join, Origin, PeerError, Query, Refusal, Report, Sender,
 };
-use super::survey::{Round, Survey, data_of};
+use super::survey::{Round, Survey, cluster_data};
 use super::{report, root_password};
 use crate::config::{AutoMode, MemberConfig};
 use crate::connections::dialer::Dialer;
@@ -206,7 +206,7 @@ impl Applicant {
         let is_init_requested = self.is_init_requested();
         let details =
             Details { is_init_requested, callers: self.callers(), ..report::details(&self.config) };
-        Ok(Report { id, directory, details: Some(details) })
+        Ok(Report { id, directory, details })
     }
 
     fn callers(&self) -> Vec<String> {
@@ -288,7 +288,7 @@ impl Applicant {
     async fn explain_block(&self, dialer: &Dialer, id: u64, listed: &Round) {
         let mut survey = self.survey(dialer);
         survey.skip_listed();
-        for data in listed.values().flatten().filter_map(data_of) {
+        for data in listed.values().flatten().filter_map(cluster_data) {
             survey.add_members(&data.members, data.member);
         }
         for url in self.callers() {
@@ -400,8 +400,7 @@ impl Applicant {
 
         let cluster = report::own_cluster(core, id);
         let has_leader = cluster.leader != 0;
-        let own = Report { id, directory: Directory::Initialized(cluster), details: None };
-        let Some(own) = data_of(&own) else { return };
+        let own = cluster_data(id, &cluster);
 
         let mut situation = survey.situation(norn_advice::Directory::Data(own), &round);
         situation.awaits_first_leader = true;

@@ -52,7 +52,7 @@ pub(crate) fn is_relevant<R: Reader>(node: &Node<R>) -> bool {
     has_beginning && raft.last_index() > Index::ZERO
 }
 
-/// The initial state that a peer has sent. etcd and Norn 0.3.0 send none.
+/// The initial state that a peer has sent. etcd sends none.
 pub(crate) fn from_headers(headers: &HeaderMap) -> Option<u64> {
     u64::from_str_radix(headers.get(HEADER)?.to_str().ok()?, 16).ok()
 }

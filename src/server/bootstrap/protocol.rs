@@ -65,9 +65,7 @@ pub(crate) struct Sender {
 pub(crate) struct Report {
     pub(crate) id: u64,
     pub(crate) directory: Directory,
-    /// `None` from Norn 0.3.0.
-    #[serde(default)]
-    pub(crate) details: Option<Details>,
+    pub(crate) details: Details,
 }
 
 /// The part of a report from which advice follows.
@@ -124,16 +122,16 @@ impl Report {
 
     /// The cluster from which the server's own was restored or recovered.
     pub(crate) fn source(&self) -> Option<&Source> {
-        self.details.as_ref()?.source.as_ref()
+        self.details.source.as_ref()
     }
 
     /// Whether the server takes part in its cluster.
     pub(crate) fn is_running(&self) -> bool {
-        self.details.as_ref().is_none_or(|details| details.activity == Activity::Running)
+        self.details.activity == Activity::Running
     }
 
     pub(crate) fn is_init_requested(&self) -> bool {
-        self.details.as_ref().is_some_and(|details| details.is_init_requested)
+        self.details.is_init_requested
     }
 }
 

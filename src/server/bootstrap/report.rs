@@ -50,7 +50,7 @@ pub(crate) fn of_running(core: &Core, config: &MemberConfig, sender: u64) -> Rep
     });
 
     let directory = Directory::Initialized(own_cluster(core, sender));
-    Report { id: core.transport.id(), directory, details: Some(details) }
+    Report { id: core.transport.id(), directory, details }
 }
 
 /// Counts the stored entries that are not applied, and may change keys. Under a leader they do not
@@ -111,5 +111,5 @@ pub(crate) fn of_inspected<R: Reader>(
         ..details(config)
     };
 
-    Some(Report { id, directory: Directory::Initialized(cluster), details: Some(details) })
+    Some(Report { id, directory: Directory::Initialized(cluster), details })
 }

@@ -103,7 +103,7 @@ impl<'a> Survey<'a> {
 
     /// Adds the servers that have called the peers of a round.
     pub(crate) fn add_callers(&mut self, round: &Round) {
-        let details = round.values().flatten().filter_map(|report| report.details.as_ref());
+        let details = round.values().flatten().map(|report| &report.details);
 
         for url in details.flat_map(|details| details.callers.iter().take(CALLERS_MAX)) {
             self.add("", std::slice::from_ref(url));
@@ -215,7 +215,7 @@ impl<'a> Survey<'a> {
             Err(Failure::Tls) => QueryFailure::Tls,
             _ => QueryFailure::Unreachable,
         };
-        if let Ok(Report { details: Some(details), .. }) = response {
+        if let Ok(Report { details, .. }) = response {
             peer.data_dir = Some(details.data_dir.clone());
             peer.wal_dir.clone_from(&details.wal_dir);
         }
@@ -321,11 +321,25 @@ pub(crate) fn absolute(path: &Path) -> String {
 
 /// What a report says about the server's data, or `None` if the server is empty.
 pub(crate) fn data_of(report: &Report) -> Option<Data> {
-    let cluster = report.cluster()?;
+    let details = &report.details;
 
+    Some(Data {
+        activity: details.activity,
+        position: Some(details.position),
+        revision: details.revision,
+        unapplied_writes: details.unapplied_writes,
+        has_removed_members: details.has_removed_members,
+        initial_state: details.initial_state,
+        source: details.source.clone(),
+        ..cluster_data(report.id, report.cluster()?)
+    })
+}
+
+/// What the cluster of a member says about its data.
+pub(crate) fn cluster_data(member: u64, cluster: &protocol::Cluster) -> Data {
     let mut data = Data::default();
     data.cluster = cluster.id;
-    data.member = report.id;
+    data.member = member;
     data.has_leader = cluster.leader != 0;
     data.leader = cluster.leader;
     data.is_used = cluster.is_used;
@@ -340,15 +354,5 @@ pub(crate) fn data_of(report: &Report) -> Option<Data> {
     let is_awaited = |member: &&Member| !member.is_started() && !is_generated_member_id(member.id);
     data.awaited = cluster.members.iter().filter(is_awaited).map(|member| member.id).collect();
 
-    if let Some(details) = &report.details {
-        data.activity = details.activity;
-        data.position = Some(details.position);
-        data.revision = details.revision;
-        data.unapplied_writes = details.unapplied_writes;
-        data.has_removed_members = details.has_removed_members;
-        data.initial_state = details.initial_state;
-        data.source.clone_from(&details.source);
-    }
-
-    Some(data)
+    data
 }

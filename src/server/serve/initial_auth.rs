@@ -122,7 +122,7 @@ async fn do_peers_agree(core: &Core, config: &MemberConfig, unknown: Unknown) ->
         let response =
             protocol::query(dialer, config, &member.peer_urls, sender, Some(&origin)).await;
         let has_flag = match response {
-            Ok(Report { details: Some(details), .. }) => details.enables_auth,
+            Ok(Report { details, .. }) => details.enables_auth,
             Err(error) if error.failure == Failure::Etcd => false,
             _ => unknown == Unknown::Agrees,
         };

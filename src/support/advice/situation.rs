@@ -288,7 +288,7 @@ pub struct Data {
     pub leader: u64,
     /// Whether the log is a leader's or a restored one, and so may hold keys.
     pub is_used: bool,
-    /// `None` from etcd and from Norn 0.3.0, which do not report it.
+    /// `None` from etcd, which does not report it.
     pub position: Option<Position>,
     /// The revision of the store, if the position is known.
     pub revision: i64,

@@ -158,8 +158,6 @@ impl RecoveryPlan {
         lineage.source = Some(self.source.clone());
         lineage.is_automatic = Some(self.identity.is_automatic);
         lineage.is_rehearsal = self.is_rehearsal;
-        // A server of Norn 0.4 knows only this reason not to supersede a cluster.
-        lineage.is_contested = self.is_rehearsal;
 
         let data_dir = &self.target.data_dir;
         if self.is_rehearsal && data_dir.exists() {

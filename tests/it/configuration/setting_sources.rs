@@ -169,9 +169,9 @@ fn another_spelling_of_a_value_is_no_conflict() {
 }
 
 #[test]
-fn a_variable_that_only_norn_reads_applies_with_a_warning() {
-    let values = flags::parse(&[], [("ETCD_data-dir".to_owned(), "d".to_owned())]).unwrap();
-    assert_eq!((values.text("data-dir"), values.notes[0].0), ("d", "warn"));
+fn a_variable_in_lower_case_is_refused_with_its_proper_name() {
+    let error = flags::parse(&[], [("ETCD_data-dir".to_owned(), "d".to_owned())]).unwrap_err();
+    assert_eq!(error.to_string(), "rename the environment variable ETCD_data-dir to ETCD_DATA_DIR");
 }
 
 /// Moves the flags of a server into a file, and returns the flag that names it.

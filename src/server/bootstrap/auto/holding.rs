@@ -164,9 +164,7 @@ impl Applicant {
     /// Responds to queries with this report from now on.
     fn hold(&self, report: &Report, activity: Activity) {
         let mut report = report.clone();
-        if let Some(details) = &mut report.details {
-            details.activity = activity;
-        }
+        report.details.activity = activity;
 
         self.held.replace(Some(report));
     }

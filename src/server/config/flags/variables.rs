@@ -70,8 +70,8 @@ pub(super) fn read(
     Ok(())
 }
 
-/// The flag of a variable. Norn 0.2 accepted any case and `-`, which etcd does not. Ignoring them
-/// now could start a member on another data directory.
+/// The flag of a variable. It is found in any case and with `-`, so that such a spelling can be
+/// refused: to ignore it could start a member on another data directory.
 fn flag_of(variable: &str) -> Option<KnownFlag> {
     let name = variable.strip_prefix(PREFIX)?.to_ascii_lowercase().replace('_', "-");
     KnownFlag::find(&name, DeprecatedFlag::find_with_successor).filter(|_| name != "version")
@@ -113,10 +113,11 @@ fn read_one(
         return Err(FlagsError::Verify(format!("invalid value {quoted} for {name}: {reason}")));
     }
 
-    if name.contains(|c: char| c == '-' || c.is_ascii_lowercase()) {
-        let text = "etcd would ignore this environment variable: write it in upper case, with _";
-        values.notes.push(("warn", text, FIELD, name.clone()));
+    let proper = name.to_ascii_uppercase().replace('-', "_");
+    if name != proper {
+        return Err(FlagsError::Verify(format!("rename the environment variable {name} to {proper}")));
     }
+
     values.notes.push(("info", "recognized and used environment variable", "variable-name", name));
     known.set(values, value);
     Ok(())
