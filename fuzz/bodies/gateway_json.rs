@@ -48,7 +48,7 @@ pub fn body(bytes: &[u8]) {
 fn pick_descriptor(choices: &mut FuzzInput<'_>) -> MessageDescriptor {
     let path = PATHS[choices.below(PATHS.len())];
     let (service, method) = gateway::method_for_path(path).expect("a path that is bound");
-    MethodTypes::lookup(service, method).expect("what is bound has a shape").question
+    MethodTypes::lookup(service, method).expect("what is bound has a shape").request
 }
 
 /// Generates text that resembles a request, which random bytes rarely do: field names and values of

@@ -86,7 +86,7 @@ fn check_open(disk: &MemDisk, len: usize, seen: RevisionVisitor<'_>) {
     let reader = first.clone();
     let (_, again) =
         RevisionLog::open(&mut first, reader, dir(), OPTS).expect("what was opened once");
-    assert_eq!(again.cut, None, "cut twice");
+    assert_eq!(again.truncation, None, "cut twice");
     assert_eq!(
         (again.applied_index, again.last_main),
         (recovered.applied_index, recovered.last_main)

@@ -10,7 +10,7 @@ pub struct CaseResult {
     pub stats: Stats,
     pub tally: EventCounts,
     /// The invariant that was violated. `None`: the run passed.
-    pub promise: Option<String>,
+    pub invariant: Option<String>,
     /// Output of the run.
     pub text: String,
 }

@@ -25,7 +25,7 @@ pub struct SavedFailure {
     /// Hash of the run's trace.
     pub hash: u64,
     /// The invariant that was violated. `None`: the run passed.
-    pub promise: Option<String>,
+    pub invariant: Option<String>,
 }
 
 fn bincode_config() -> impl bincode::config::Config {
@@ -38,7 +38,7 @@ impl SavedFailure {
             flags: case.flags(),
             commit: commit.to_owned(),
             hash: ran.stats.hash,
-            promise: ran.promise.clone(),
+            invariant: ran.invariant.clone(),
         }
     }
 
@@ -105,8 +105,8 @@ mod tests {
     fn sample() -> SavedFailure {
         let case = Case { seed: 7, ..Case::default() };
         let commit = "abc".to_owned();
-        let promise = Some("Water flows down.".to_owned());
-        SavedFailure { flags: case.flags(), commit, hash: 0x1234_5678_9abc_def0, promise }
+        let invariant = Some("Water flows down.".to_owned());
+        SavedFailure { flags: case.flags(), commit, hash: 0x1234_5678_9abc_def0, invariant }
     }
 
     #[test]

@@ -144,7 +144,7 @@ impl Launcher {
         };
 
         let exit = output.status.code().map_or(RunStatus::Harness, RunStatus::from_code);
-        Ok(CaseResult { exit, stats, tally, promise: invariant, text })
+        Ok(CaseResult { exit, stats, tally, invariant, text })
     }
 }
 
@@ -160,7 +160,7 @@ fn hung_result(seed: u64, mut text: String) -> CaseResult {
         exit,
         stats: Stats::default(),
         tally: EventCounts::default(),
-        promise: Some(failure.promise.to_owned()),
+        invariant: Some(failure.invariant.to_owned()),
         text,
     }
 }

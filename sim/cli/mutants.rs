@@ -162,7 +162,7 @@ pub(super) fn run_core_trial(args: &Args) -> Result<RunStatus, String> {
                 println!("{}", report::collapse_padding(&failure.detail));
             }
             println!("seed {seed}");
-            trial.invariant = Some(failure.promise.to_owned());
+            trial.invariant = Some(failure.invariant.to_owned());
         }
     }
 
@@ -217,7 +217,7 @@ impl TrialRunner {
             trial.seeds += 1;
             trial.cpu_us += ran.stats.cpu_us;
             if ran.exit != RunStatus::Pass {
-                trial.invariant = Some(ran.promise.unwrap_or_default());
+                trial.invariant = Some(ran.invariant.unwrap_or_default());
             }
         }
         Ok(trial)

@@ -64,7 +64,7 @@ fn find(runner: &Runner, case: &Case, args: &Args) -> Result<Option<Case>, Strin
     let mut cpu_us = 0;
     for candidate in std::iter::once(case.clone()).chain(unshrunk) {
         let ran = runner.run(&candidate)?;
-        if ran.promise.is_some() {
+        if ran.invariant.is_some() {
             if candidate.less != less {
                 return Ok(Some(candidate));
             }

@@ -118,7 +118,7 @@ fn panic_result(seed: u64, message: &str) -> CaseResult {
         exit: RunStatus::Harness,
         stats: Stats::default(),
         tally: Default::default(),
-        promise: None,
+        invariant: None,
         text: format!("FAILED seed {seed}: the simulator panicked\n{message}\n"),
     }
 }
@@ -163,8 +163,8 @@ fn summarize(report: &Report) -> CaseResult {
         cpu_us: 0,
     };
 
-    let invariant = report.failure.as_ref().map(|failure| failure.promise.to_owned());
-    CaseResult { exit, stats, tally: report.tally.clone(), promise: invariant, text }
+    let invariant = report.failure.as_ref().map(|failure| failure.invariant.to_owned());
+    CaseResult { exit, stats, tally: report.tally.clone(), invariant, text }
 }
 
 #[cfg(test)]

@@ -85,7 +85,7 @@ impl<R: Fn(&Case) -> Result<CaseResult, String>> Shrinker<R> {
     /// The case violates no invariant, or cannot be run.
     pub fn new(case: &Case, budget: Budget, run: R) -> Result<Shrinker<R>, String> {
         let ran = run(case)?;
-        let Some(invariant) = ran.promise else {
+        let Some(invariant) = ran.invariant else {
             return Err(format!(
                 "nothing to shrink: {} violated no invariant",
                 case.command_line()
@@ -288,7 +288,7 @@ impl<R: Fn(&Case) -> Result<CaseResult, String>> Shrinker<R> {
         self.runs += 1;
         let ran = (self.run)(&case)?;
 
-        let is_same = ran.promise.as_ref() == Some(&self.invariant);
+        let is_same = ran.invariant.as_ref() == Some(&self.invariant);
         if is_same {
             self.ops = ran.stats.ops;
             self.drawn = ran.stats.drawn;
@@ -321,7 +321,7 @@ mod tests {
             exit: if breaks { RunStatus::Safety } else { RunStatus::Pass },
             stats: Stats { ops: ops as u64, drawn: ops as u64, faults: 40, ..Stats::default() },
             tally: EventCounts::default(),
-            promise: breaks.then(|| "Water flows down.".to_owned()),
+            invariant: breaks.then(|| "Water flows down.".to_owned()),
             text: String::new(),
         })
     }
@@ -346,7 +346,7 @@ mod tests {
         let mut shrinker = Shrinker::new(&case(), Budget::new(7, None), run).unwrap();
         let small = shrinker.shrink().unwrap();
         assert_eq!(shrinker.runs(), 8);
-        assert!(run(&small).unwrap().promise.is_some());
+        assert!(run(&small).unwrap().invariant.is_some());
         let whole = Case { less: Reductions { ops: Some(1), ..Reductions::default() }, ..case() };
         assert!(Shrinker::new(&whole, Budget::new(7, None), run).is_err());
     }

@@ -75,9 +75,9 @@ fn check_world(options: &Options, trace: &mut Trace, kind: World, rng: Rng) -> C
         trace.fold_bytes(step.as_bytes());
     }
 
-    let Some(Failure { promise, detail, .. }) = failure else { return Ok(()) };
+    let Some(Failure { invariant, detail, .. }) = failure else { return Ok(()) };
     let last = steps[steps.len().saturating_sub(REPORTED_STEPS)..].join("\n");
-    Err(Failure::new(promise, format!("{detail}\nafter:\n{last}")))
+    Err(Failure::new(invariant, format!("{detail}\nafter:\n{last}")))
 }
 
 async fn simulate(kind: World, mut rng: Rng) -> (Vec<String>, Option<Failure>) {
@@ -93,8 +93,9 @@ async fn simulate(kind: World, mut rng: Rng) -> (Vec<String>, Option<Failure>) {
 
         // DNS and the disks work, so that each accident has one right outcome.
         deployment.is_healed.set(true);
-        if let Err(Failure { promise, detail, .. }) = accidents::run(&deployment, &mut rng).await {
-            deployment.fail(promise, detail);
+        if let Err(Failure { invariant, detail, .. }) = accidents::run(&deployment, &mut rng).await
+        {
+            deployment.fail(invariant, detail);
         }
     };
     tokio::select! {
@@ -109,23 +110,23 @@ async fn simulate(kind: World, mut rng: Rng) -> (Vec<String>, Option<Failure>) {
 async fn run_controller(deployment: &Rc<Deployment>, rng: &mut Rng) {
     controller::install(deployment, rng).await;
 
-    let tenants = deployment.tenants.borrow().len();
-    for tenant in 0..tenants {
-        spawn_local(write_keys(tenant, rng.fork(2)));
+    let installations = deployment.installations.borrow().len();
+    for installation in 0..installations {
+        spawn_local(write_keys(installation, rng.fork(2)));
     }
     controller::run(deployment, rng).await;
 
-    for tenant in 0..tenants {
-        operator::converge(deployment, tenant).await;
+    for installation in 0..installations {
+        operator::converge(deployment, installation).await;
     }
 }
 
-/// Writes new keys to any pod of a tenant, and records which cluster has acknowledged each.
-async fn write_keys(tenant: usize, mut rng: Rng) {
+/// Writes new keys to any pod of an installation, and records which cluster has acknowledged each.
+async fn write_keys(installation: usize, mut rng: Rng) {
     let deployment = deployment();
     for number in 0_u64.. {
         sleep(Duration::from_micros(rng.heavy_tailed(WRITE_PAUSE_US))).await;
-        let pods = deployment.hosts(|pod| pod.tenant == tenant && pod.status.is_some());
+        let pods = deployment.hosts(|pod| pod.installation == installation && pod.status.is_some());
         if pods.is_empty() {
             continue;
         }

@@ -166,7 +166,7 @@ impl Environment for SeededEnvironment {
         Duration::from_micros(delay)
     }
 
-    fn disk_stopped(&mut self, host: Host) {
+    fn on_disk_failure(&mut self, host: Host) {
         // After a power loss it restarts with what is on disk, not in the page cache.
         let point = CrashPoint { batches: 0, power: true, sends: false, down_us: STOPPED_DOWN_US };
         self.state.push_event(Event::CrashPoint { host, point });
@@ -176,7 +176,7 @@ impl Environment for SeededEnvironment {
         self.seeds.next()
     }
 
-    fn shape(&mut self, config: Config) -> Config {
+    fn adjust_config(&mut self, config: Config) -> Config {
         let options = &self.state.options;
         let mut compact_records = options.compact_records;
         if options.setting.has_recorder {
@@ -202,7 +202,7 @@ impl Environment for SeededEnvironment {
         }
     }
 
-    fn turned(&mut self, host: Host, node: &Node<Reader>) {
+    fn on_turn(&mut self, host: Host, node: &Node<Reader>) {
         let state = &self.state;
         check_restored_data(state, host, node);
         if state.is_over.get() {
@@ -226,7 +226,7 @@ impl Environment for SeededEnvironment {
         }
     }
 
-    fn said(&mut self, host: Host, line: &str) {
+    fn on_log_line(&mut self, host: Host, line: &str) {
         // The directory has another name in every run.
         let line = &line.replace(&*self.state.folder().to_string_lossy(), "");
         if let Err(failure) = recordings::check_line(&self.state, host, line) {
@@ -264,7 +264,7 @@ impl Environment for SeededEnvironment {
         self.state.push_log_line(host, line);
     }
 
-    fn carried(&mut self, from: Host, to: Host, data: &[u8]) {
+    fn on_data_sent(&mut self, from: Host, to: Host, data: &[u8]) {
         let bytes = data.len() as u64;
         let mut counts = self.state.counts.borrow_mut();
         counts.pieces += 1;
@@ -277,13 +277,13 @@ impl Environment for SeededEnvironment {
         self.state.record(EventKind::Data { from, to, bytes, sum });
     }
 
-    fn spoilt(&mut self, from: Host, to: Host) {
+    fn on_data_corrupted(&mut self, from: Host, to: Host) {
         self.state.counts.borrow_mut().spoilt += 1;
         let text = || format!("corrupted its stream to n{}", to + 1);
         self.state.record_with_detail(EventKind::Log { node: from }, text);
     }
 
-    fn swallowed(&mut self, from: Host, to: Host) {
+    fn on_corruption_accepted(&mut self, from: Host, to: Host) {
         let invariant = "A member closes a peer connection that carries invalid data.";
         let detail = format!("n{} keeps reading from n{}", to + 1, from + 1);
         self.state.fail(Failure::new(invariant, detail));
@@ -294,7 +294,7 @@ impl Environment for SeededEnvironment {
         if members.get(host).is_some_and(|member| member.has_false_hash) { !hash } else { hash }
     }
 
-    fn sends(&mut self, host: Host, messages: &[Message]) {
+    fn on_messages(&mut self, host: Host, messages: &[Message]) {
         for message in messages {
             let Some(to) = self.state.raft.borrow().host_of(message.to.0) else { continue };
             if message.kind == MessageKind::Snap {

@@ -120,6 +120,6 @@ fn summarize(report: &Report) -> CaseResult {
         drawn: counts.drawn as u64,
         cpu_us,
     };
-    let invariant = failure.as_ref().map(|failure| failure.promise.to_owned());
-    CaseResult { exit, stats, tally: trace.tally.clone(), promise: invariant, text }
+    let invariant = failure.as_ref().map(|failure| failure.invariant.to_owned());
+    CaseResult { exit, stats, tally: trace.tally.clone(), invariant, text }
 }

@@ -139,11 +139,11 @@ impl Environment for SeededEnvironment {
         self.rng.next()
     }
 
-    fn shape(&mut self, config: Config) -> Config {
+    fn adjust_config(&mut self, config: Config) -> Config {
         config
     }
 
-    fn turned(&mut self, host: Host, node: &Node<Reader>) {
+    fn on_turn(&mut self, host: Host, node: &Node<Reader>) {
         let id = node.id();
         let raft = node.raft();
         let standing = MemberStatus { id, term: raft.term().0, leader: raft.leader().0 };
@@ -154,7 +154,7 @@ impl Environment for SeededEnvironment {
         }
     }
 
-    fn said(&mut self, host: Host, line: &str) {
+    fn on_log_line(&mut self, host: Host, line: &str) {
         let mut seen = self.observations.borrow_mut();
         let log = seen.logs.entry(host).or_default();
         if log.len() < LINES_MAX {
@@ -163,10 +163,10 @@ impl Environment for SeededEnvironment {
     }
 
     // In this simulation, connections are not corrupted and disks do not fail.
-    fn disk_stopped(&mut self, _: Host) {}
-    fn carried(&mut self, _: Host, _: Host, _: &[u8]) {}
-    fn spoilt(&mut self, _: Host, _: Host) {}
-    fn swallowed(&mut self, _: Host, _: Host) {}
+    fn on_disk_failure(&mut self, _: Host) {}
+    fn on_data_sent(&mut self, _: Host, _: Host, _: &[u8]) {}
+    fn on_data_corrupted(&mut self, _: Host, _: Host) {}
+    fn on_corruption_accepted(&mut self, _: Host, _: Host) {}
     fn on_inputs(&mut self, _: Host, _: &[NodeInput]) {}
-    fn sends(&mut self, _: Host, _: &[Message]) {}
+    fn on_messages(&mut self, _: Host, _: &[Message]) {}
 }

@@ -329,7 +329,11 @@ impl State {
     /// What the deployment lets generated calls do.
     fn abilities(options: &Options) -> Abilities {
         Abilities {
-            guests: if options.setting.has_users { options.guests.max(1) } else { 0 },
+            non_root_users: if options.setting.has_users {
+                options.non_root_users.max(1)
+            } else {
+                0
+            },
             has_guest_certificates: false,
             allows_anonymous: !options.setting.has_tls,
             has_fixed_members: !options.setting.moves_members

@@ -113,7 +113,7 @@ fn check_request(rng: &mut Rng, steps: &mut Vec<String>, splitter: &mut JsonSpli
     require_eq!((value.as_bytes(), splitter.buffered_len()), (text.as_bytes(), 0));
 
     let types = MethodTypes::lookup(service, method).ok_or("an unknown method")?;
-    require_eq!(json::to_protobuf(&types.question, &value).ok().map(Vec::from), protobuf);
+    require_eq!(json::to_protobuf(&types.request, &value).ok().map(Vec::from), protobuf);
     Ok(())
 }
 

@@ -120,7 +120,7 @@ impl TurnOutputs {
             let result = loop {
                 match range.next(node) {
                     Ok(norn_node::RangeStep::Bytes(bytes)) => response.extend_from_slice(&bytes),
-                    Ok(norn_node::RangeStep::Over) => break Ok(response.into()),
+                    Ok(norn_node::RangeStep::Done) => break Ok(response.into()),
                     Ok(_) => {}
                     Err(error) => break Err(error),
                 }

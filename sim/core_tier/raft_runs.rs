@@ -304,7 +304,7 @@ impl Group {
         let mut result = Ok(());
         self.turn(at, |replica| result = replica.raft.step(message))?;
         match result {
-            Err(error @ norn_raft::StepError::Broken(_)) => {
+            Err(error @ norn_raft::StepError::SafetyViolation(_)) => {
                 Err(Failure::new("A member never loses a committed entry.", error.to_string()))
             }
             _ => Ok(()),

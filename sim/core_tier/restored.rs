@@ -250,7 +250,7 @@ fn range_all() -> pb::RangeRequest {
 pub fn restore(seed: u64) -> Result<usize, Failure> {
     let options = Options::draw(seed, Profile::Storm, None);
     // Damaged disks and permissions are tested elsewhere.
-    let options = Options { rot_every_us: 0, stray_every_us: 0, guests: 0, ..options };
+    let options = Options { rot_every_us: 0, stray_every_us: 0, non_root_users: 0, ..options };
     let mut world = World::new(options, false);
     world.run_until(world.options.safety_us);
     if let Some(failure) = world.failure.take() {

@@ -41,8 +41,8 @@ const TOKENS_MAX: usize = 3;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Abilities {
     /// Number of users besides root. 0: authentication stays off.
-    pub guests: usize,
-    /// Whether a guest can present a certificate.
+    pub non_root_users: usize,
+    /// Whether a non-root user can present a certificate.
     pub has_guest_certificates: bool,
     /// Whether a caller can present no credentials.
     pub allows_anonymous: bool,
@@ -104,7 +104,7 @@ impl CallGenerator {
 
     /// Whether the run's other clients can work while authentication is enabled.
     pub(crate) fn may_enable_authentication(&self) -> bool {
-        self.abilities.guests > 0
+        self.abilities.non_root_users > 0
     }
 
     /// Makes a call whose result [`CallGenerator::awaited_result`] will return.
@@ -126,7 +126,7 @@ impl CallGenerator {
 
     /// Whether this run has such calls in its fault phase.
     pub(crate) fn is_active(&self, options: &Options) -> bool {
-        options.has_inspector || self.abilities.guests > 0
+        options.has_inspector || self.abilities.non_root_users > 0
     }
 
     /// Time until the next call is drawn.

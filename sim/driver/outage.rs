@@ -7,7 +7,7 @@
 //! - it raises no alarm;
 //! - leases that are renewed through it stay alive.
 
-mod handicap;
+mod degradation;
 
 use bytes::Bytes;
 use norn_node::{Error, Limits};
@@ -257,8 +257,8 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
         let Some((_, first_term)) = self.healthy_leader() else { return Err(Abort::Disturbed) };
         self.check_stable(first_term, election_us).await?;
 
-        if let Some(handicap) = self.handicap() {
-            return self.check_handicap(handicap).await;
+        if let Some(degradation) = self.degradation() {
+            return self.check_degradation(degradation).await;
         }
 
         let had_lease = self.has_lease();
@@ -359,7 +359,7 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
         let options = self.cluster.options();
         // Without pre-votes, a victim's higher term deposes the first leader that reaches it.
         let has_pre_votes =
-            options.pre_vote && !options.is_mixed && !options.hardships.has_mixed_flags;
+            options.pre_vote && !options.is_heterogeneous && !options.hardships.has_mixed_flags;
         let is_safe = has_pre_votes || self.victims.is_empty();
         let within_us = fast_failover_us(options).filter(|_| is_safe && !has_small_limits(options));
 

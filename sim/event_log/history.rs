@@ -195,8 +195,7 @@ impl Op {
 #[derive(Clone, Debug)]
 pub struct Failure {
     /// The invariant, as one sentence.
-    #[doc(alias = "invariant")]
-    pub promise: &'static str,
+    pub invariant: &'static str,
     /// The smallest part of the history that shows it.
     pub detail: String,
     /// The calls that show it, as (client, call time), for highlighting on the HTML page.
@@ -207,7 +206,7 @@ pub struct Failure {
 
 impl Failure {
     pub fn new(invariant: &'static str, detail: impl Into<String>) -> Failure {
-        Failure { promise: invariant, detail: detail.into(), calls: Vec::new(), watch: None }
+        Failure { invariant, detail: detail.into(), calls: Vec::new(), watch: None }
     }
 
     pub fn with_ops(mut self, ops: &[&Op]) -> Failure {

@@ -31,7 +31,7 @@ pub struct Recording {
 /// An invariant violation, as in [`Failure`].
 #[derive(Clone, Debug, Encode, Decode)]
 pub struct RecordedFailure {
-    pub promise: String,
+    pub invariant: String,
     pub detail: String,
     pub calls: Vec<(usize, u64)>,
     pub watch: Option<(usize, i64, i64)>,
@@ -56,7 +56,7 @@ impl Recording {
             options: format!("{options:#?}"),
             hash,
             failure: failure.map(|failure| RecordedFailure {
-                promise: failure.promise.to_owned(),
+                invariant: failure.invariant.to_owned(),
                 detail: crate::event_log::report::collapse_padding(&failure.detail),
                 calls: failure.calls.clone(),
                 watch: failure.watch,

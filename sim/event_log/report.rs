@@ -40,7 +40,7 @@ impl RunStatus {
 
 /// Exit status for an invariant violation.
 pub fn exit_status_for(failure: &Failure) -> RunStatus {
-    match failure.promise {
+    match failure.invariant {
         "A healed cluster serves through every member and converges."
         | "A lease that is not renewed expires."
         | "A healthy majority elects a leader and accepts writes."
@@ -60,7 +60,7 @@ pub fn exit_status_for(failure: &Failure) -> RunStatus {
 /// Adds a description of the failure to `text`, and returns the exit status.
 pub fn describe_failure(seed: u64, failure: Option<&Failure>, text: &mut String) -> RunStatus {
     let Some(failure) = failure else { return RunStatus::Pass };
-    text.push_str(&format!("{FAILURE_PREFIX} {seed}: {}\n", failure.promise));
+    text.push_str(&format!("{FAILURE_PREFIX} {seed}: {}\n", failure.invariant));
     for line in with_hexadecimal_ids(&collapse_padding(&failure.detail)).lines() {
         let shown = line.char_indices().nth(LINE_CHARS_MAX).map_or(line.len(), |(at, _)| at);
         text.extend([&line[..shown], if shown < line.len() { " ...\n" } else { "\n" }]);

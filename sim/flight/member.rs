@@ -277,7 +277,6 @@ impl RecordedMember {
                 let agrees = self.running.as_mut().map(|running| running.enter_part(part));
                 return Ok(ReplayStep::Part { agrees: agrees.transpose()?.flatten() });
             }
-            other => return Err(format!("{other:?} cannot be replayed")),
         };
 
         self.turns += 1;

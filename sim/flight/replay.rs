@@ -566,7 +566,7 @@ impl Replay {
         records.sort_by_key(|record| record.at);
 
         let failure = self.failure.as_ref().map(|failure| RecordedFailure {
-            promise: failure.promise.to_owned(),
+            invariant: failure.invariant.to_owned(),
             detail: collapse_padding(&failure.detail),
             calls: failure.calls.clone(),
             watch: failure.watch,

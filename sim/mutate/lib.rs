@@ -15,7 +15,6 @@ pub use patch::{Detector, Patch, load};
 
 /// Why the mutants could not be applied.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A file could not be read or written.
     #[error("{}: {source}", path.display())]

@@ -11,7 +11,6 @@ use crate::{Error, files, io_error, workspace};
 /// The edits that add one mutant, and what is known about it.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Patch {
     /// The name of the file, in camel case. `None` for edits that only support the mutants.
     #[serde(skip)]
@@ -47,7 +46,6 @@ pub struct Patch {
 /// The program that must detect a mutant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Detector {
     /// The simulator's core tier.
     Core,

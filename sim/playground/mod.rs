@@ -90,7 +90,7 @@ impl Playground {
             unanswered: count(|outcome| matches!(outcome, Outcome::Unknown)),
             compared: world.hashes.compared,
             messages: world.counts.messages,
-            failure: failure.map(|failure| (failure.promise.to_string(), failure.detail.clone())),
+            failure: failure.map(|failure| (failure.invariant.to_string(), failure.detail.clone())),
         }
     }
 

@@ -361,7 +361,7 @@ fn draw_upgrades(options: &Options, rng: &mut Rng, list: &mut Vec<(u64, Fault)>)
         let is_old = rng.chance_permille(500);
         let down_us = rng.heavy_tailed(200_000);
 
-        if options.is_mixed && options.profile != Profile::Calm && is_old {
+        if options.is_heterogeneous && options.profile != Profile::Calm && is_old {
             list.push((at_us, Fault::Upgrade { node, down_us }));
         }
     }

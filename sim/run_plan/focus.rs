@@ -151,7 +151,7 @@ impl Options {
         }
 
         if !matches!(focus, Requests | Watches) {
-            self.guests = 0;
+            self.non_root_users = 0;
             self.watchers = self.watchers.min(1);
         }
 
@@ -166,7 +166,7 @@ impl Options {
             Consensus => self.nodes = self.nodes.max(3),
             Membership => {
                 self.member_every_us = rng.between(1, 8) * self.safety_us / 40;
-                self.is_mixed = true;
+                self.is_heterogeneous = true;
                 self.hardships.has_mixed_flags = true;
                 self.quota_bytes = *rng.pick(&[0, 0, 1, 10_000]);
             }
@@ -200,7 +200,7 @@ impl Options {
             Requests => {
                 self.nodes = *rng.pick(&[1, 1, 3]);
                 self.has_inspector = true;
-                self.guests = rng.below(3) as usize;
+                self.non_root_users = rng.below(3) as usize;
             }
             Overlap => self.prepare_overlap(rng),
         }
@@ -227,7 +227,7 @@ impl Options {
         self.compact_pause_ms = 10;
         self.watch_revisions = 1;
 
-        self.is_mixed = false;
+        self.is_heterogeneous = false;
         self.hardships.has_mixed_flags = false;
         self.limits = norn_node::Limits::default();
         self.snapshot_crash_permille = 0;
@@ -241,9 +241,9 @@ impl Options {
             self.message_bytes = 200;
         }
 
-        self.guests = rng.below(2) as usize;
+        self.non_root_users = rng.below(2) as usize;
         self.has_inspector = rng.below(2) == 0;
-        self.setting.has_users = self.guests > 0;
+        self.setting.has_users = self.non_root_users > 0;
 
         let changes_membership = matches!(
             self.overlap(),

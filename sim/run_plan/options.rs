@@ -85,7 +85,7 @@ pub struct Options {
     pub watchers: usize,
     pub slow_watcher_permille: u64,
     /// Core tier: the number of clients with restricted permissions. 0: authentication is off.
-    pub guests: usize,
+    pub non_root_users: usize,
     /// Whether an operator enables and cancels downgrades.
     pub goes_back: bool,
     /// Core tier: whether an inspector makes the calls that clients do not, and writes hundreds of
@@ -131,7 +131,7 @@ pub struct Options {
     /// Mean time between misdirected writes. 0: never.
     pub stray_every_us: u64,
     /// Whether members have different configurations, and some run an older version for a while.
-    pub is_mixed: bool,
+    pub is_heterogeneous: bool,
     /// Share of peer messages that arrive corrupted, and are rejected.
     pub garble_permille: u64,
     /// Minimum replay debt that triggers an index image. `u64::MAX`: never.
@@ -213,8 +213,8 @@ impl Options {
         options.draw_workloads(&mut Rng::new(seed ^ 0x5374_6f72_6965));
         options.draw_disks(&mut Rng::new(seed ^ 0x0044_6973_6b73));
 
-        options.is_mixed = Rng::new(seed ^ 0x004d_6978_6564).chance_permille(300);
-        options.draw_guests(&mut Rng::new(seed ^ 0x0055_7365_7273));
+        options.is_heterogeneous = Rng::new(seed ^ 0x004d_6978_6564).chance_permille(300);
+        options.draw_non_root_users(&mut Rng::new(seed ^ 0x0055_7365_7273));
         options.goes_back = has_faults && Rng::new(seed ^ 0x0042_6163_6b77).chance_permille(150);
         options.draw_last_pause(&mut Rng::new(seed ^ 0x004c_6561_7365));
 
@@ -233,7 +233,7 @@ impl Options {
         options.draw_background_work(&mut Rng::new(seed ^ 0x5061_7573_6573));
         options.draw_limits(&mut Rng::new(seed ^ 0x004c_696d_6974));
 
-        if !options.is_mixed && mix(seed ^ 0x004c_6f6e_6773).is_multiple_of(8) {
+        if !options.is_heterogeneous && mix(seed ^ 0x004c_6f6e_6773).is_multiple_of(8) {
             options.enable_long_values();
         }
 
@@ -312,7 +312,7 @@ impl Options {
             ],
             stories: [0; 7],
             watchers: rng.between(0, 6) as usize,
-            guests: 0,
+            non_root_users: 0,
             goes_back: false,
             has_inspector: false,
             has_drills: true,
@@ -341,7 +341,7 @@ impl Options {
             full_every_us: 0,
             rot_every_us: 0,
             unreadable_every_us: 0,
-            is_mixed: false,
+            is_heterogeneous: false,
             garble_permille: 0,
             stray_every_us: 0,
             strict_reconfig: false,
@@ -416,7 +416,7 @@ impl Options {
     /// and enough clients to keep them busy until the end.
     fn saturate(&mut self) {
         self.nodes = 3;
-        self.is_mixed = false;
+        self.is_heterogeneous = false;
         self.safety_us = 5_000_000;
         self.latency_us = 100;
         self.disk_us = 1_000;
@@ -434,7 +434,7 @@ impl Options {
         self.keys = 64;
         self.value_bytes = 100;
 
-        self.guests = 0;
+        self.non_root_users = 0;
         self.has_inspector = false;
         self.slow_watcher_permille = 0;
     }
@@ -530,8 +530,8 @@ impl Options {
         }
     }
 
-    fn draw_guests(&mut self, rng: &mut Rng) {
-        self.guests = if rng.chance_permille(200) { rng.between(1, 3) as usize } else { 0 };
+    fn draw_non_root_users(&mut self, rng: &mut Rng) {
+        self.non_root_users = if rng.chance_permille(200) { rng.between(1, 3) as usize } else { 0 };
     }
 
     fn draw_last_pause(&mut self, rng: &mut Rng) {

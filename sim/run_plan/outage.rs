@@ -25,14 +25,14 @@ pub(crate) struct Outage {
     pub loses_snapshot: bool,
     /// If the first victim's disk hangs or is full: what a member of the majority goes through
     /// then.
-    pub handicap: Option<Handicap>,
+    pub degradation: Option<Degradation>,
     /// Seed of the remaining choices.
     pub seed: u64,
 }
 
 /// What makes a sound member depend on its peers, one of which has a bad disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Handicap {
+pub(crate) enum Degradation {
     /// It returns after a downtime, and needs entries or a snapshot.
     Lags,
     /// It returns without its store.
@@ -56,7 +56,8 @@ pub(crate) fn draw(options: &Options) -> Vec<Outage> {
     };
     let of_disks = [Disruption::HangDisk, Disruption::FillDisk];
     let kinds = if options.focus() == Focus::Storage { &of_disks[..] } else { &Disruption::MASKED };
-    let mut handicaps = options.rng_for("handicaps");
+    // The label seeds this generator, so saved cases depend on it.
+    let mut degradations = options.rng_for("handicaps");
     let outage = |_| {
         let victims = if options.profile == Profile::Calm { 0 } else { rng.between(1, 2) };
         Outage {
@@ -68,11 +69,11 @@ pub(crate) fn draw(options: &Options) -> Vec<Outage> {
             ends_compacted: rng.chance_permille(500),
             seed: rng.next(),
             moves_leader: rng.chance_permille(400),
-            handicap: *handicaps.pick(&[
+            degradation: *degradations.pick(&[
                 None,
-                Some(Handicap::Lags),
-                Some(Handicap::Repairs),
-                Some(Handicap::IsCutOff),
+                Some(Degradation::Lags),
+                Some(Degradation::Repairs),
+                Some(Degradation::IsCutOff),
             ]),
         }
     };

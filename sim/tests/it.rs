@@ -26,9 +26,9 @@ fn cluster_options(seed: u64, profile: Profile, bug: Option<HarnessMutant>) -> O
 
 fn assert_passed(report: &Report) {
     if let Some(failure) = &report.failure {
-        let promise = failure.promise;
+        let invariant = failure.invariant;
         let detail = &failure.detail;
-        panic!("{promise}\n{detail}\nreplay: {}", report.options.replay_command());
+        panic!("{invariant}\n{detail}\nreplay: {}", report.options.replay_command());
     }
 }
 

@@ -119,7 +119,7 @@ impl Cluster for RealCluster {
         let path = PathAndQuery::from_static(method::WATCH.path());
         // A relayed stream ends with its connection, whereas the client's own watches resume. A
         // timeout would become the deadline of the whole stream.
-        let call = RelayedCall { path, headers, repeat: Idempotency::Read };
+        let call = RelayedCall { path, headers, idempotency: Idempotency::ReadOnly };
         let stream = self.client.without_response_timeout().relay_stream(call);
 
         let mut watch = Watch { stream, needs_fragments: Rc::clone(&self.needs_fragments) };

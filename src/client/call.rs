@@ -153,7 +153,7 @@ impl Client {
             return Ok(());
         }
 
-        let mut retry = RetryState::new(Idempotency::Read);
+        let mut retry = RetryState::new(Idempotency::ReadOnly);
         let Some(timeout) = self.timeout else { return retry.authenticate(&self.inner).await };
         let in_time = select! {
             biased;
@@ -421,7 +421,7 @@ impl RetryState {
         }
 
         let may_fail_over =
-            request.idempotency != Idempotency::Never && core.pool.addresses.len() > 1;
+            request.idempotency != Idempotency::NonIdempotent && core.pool.addresses.len() > 1;
         self.in_flight =
             Some(AttemptInFlight { connection: Arc::clone(connection), is_sent: true });
         let exchange = send_request(core, connection, guard, request, headers);
@@ -487,7 +487,7 @@ impl RetryState {
 
         self.attempts += 1;
         let had_no_effect = failure.had_no_effect();
-        self.is_indeterminate |= !had_no_effect && self.idempotency != Idempotency::Read;
+        self.is_indeterminate |= !had_no_effect && self.idempotency != Idempotency::ReadOnly;
         let members = core.pool.addresses.len() as u32;
 
         if self.needs_auth_retry(core, path, &failure) {
@@ -521,7 +521,7 @@ impl RetryState {
             // The other members may be down now and accept the call later.
             _ if failure.is_learner() => members > 1,
             _ => {
-                let is_idempotent = self.idempotency != Idempotency::Never;
+                let is_idempotent = self.idempotency != Idempotency::NonIdempotent;
                 failure.is_transient() && (had_no_effect || is_idempotent)
             }
         };

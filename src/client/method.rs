@@ -9,14 +9,11 @@ use norn_proto::{etcdserverpb as pb, nornpb};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Idempotency {
     /// The call changes nothing.
-    #[doc(alias = "ReadOnly")]
-    Read,
+    ReadOnly,
     /// The call is idempotent: it writes, but is safe to apply twice.
-    #[doc(alias = "Idempotent")]
-    Harmless,
+    Idempotent,
     /// The call is not idempotent and must not be applied twice.
-    #[doc(alias = "NonIdempotent")]
-    Never,
+    NonIdempotent,
 }
 
 /// A gRPC method with request type `Q` and response type `R`.
@@ -65,11 +62,11 @@ impl<Q, R> Method<Q, R> {
 
 /// Norn's own method, which verifies and repairs a member's files. etcd does not implement it.
 pub const SCRUB: Method<nornpb::ScrubRequest, nornpb::ScrubResponse> =
-    Method::new("/nornpb.Maintenance/Scrub", Idempotency::Harmless).without_leader();
+    Method::new("/nornpb.Maintenance/Scrub", Idempotency::Idempotent).without_leader();
 
 /// Norn's own method, which reports who causes a member's load. etcd does not implement it.
 pub const TOP: Method<nornpb::TopRequest, nornpb::TopResponse> =
-    Method::new("/nornpb.Diagnostics/Top", Idempotency::Read).without_leader();
+    Method::new("/nornpb.Diagnostics/Top", Idempotency::ReadOnly).without_leader();
 
 macro_rules! methods {
     ($($name:ident: $path:literal, $request:ident => $response:ident, $idempotency:ident $(, $without:ident)?;)*) => {
@@ -82,45 +79,45 @@ macro_rules! methods {
 // Lease grants and revocations are retried, as in etcd's Go client. A duplicate lease simply
 // expires.
 methods! {
-    RANGE: "KV/Range", RangeRequest => RangeResponse, Read;
-    RANGE_STREAM: "KV/RangeStream", RangeRequest => RangeStreamResponse, Read;
-    PUT: "KV/Put", PutRequest => PutResponse, Never;
-    DELETE: "KV/DeleteRange", DeleteRangeRequest => DeleteRangeResponse, Never;
-    TXN: "KV/Txn", TxnRequest => TxnResponse, Never;
-    COMPACT: "KV/Compact", CompactionRequest => CompactionResponse, Never;
-    WATCH: "Watch/Watch", WatchRequest => WatchResponse, Read;
-    LEASE_GRANT: "Lease/LeaseGrant", LeaseGrantRequest => LeaseGrantResponse, Harmless;
-    LEASE_REVOKE: "Lease/LeaseRevoke", LeaseRevokeRequest => LeaseRevokeResponse, Harmless;
-    LEASE_KEEP_ALIVE: "Lease/LeaseKeepAlive", LeaseKeepAliveRequest => LeaseKeepAliveResponse, Harmless;
-    LEASE_TIME_TO_LIVE: "Lease/LeaseTimeToLive", LeaseTimeToLiveRequest => LeaseTimeToLiveResponse, Read;
-    LEASE_LIST: "Lease/LeaseLeases", LeaseLeasesRequest => LeaseLeasesResponse, Read, without_leader;
-    MEMBER_LIST: "Cluster/MemberList", MemberListRequest => MemberListResponse, Read;
-    MEMBER_ADD: "Cluster/MemberAdd", MemberAddRequest => MemberAddResponse, Never;
-    MEMBER_REMOVE: "Cluster/MemberRemove", MemberRemoveRequest => MemberRemoveResponse, Never;
-    MEMBER_UPDATE: "Cluster/MemberUpdate", MemberUpdateRequest => MemberUpdateResponse, Never;
-    MEMBER_PROMOTE: "Cluster/MemberPromote", MemberPromoteRequest => MemberPromoteResponse, Never;
-    ALARM: "Maintenance/Alarm", AlarmRequest => AlarmResponse, Harmless;
-    STATUS: "Maintenance/Status", StatusRequest => StatusResponse, Read, without_leader;
-    DEFRAGMENT: "Maintenance/Defragment", DefragmentRequest => DefragmentResponse, Never, without_leader;
-    HASH_KV: "Maintenance/HashKV", HashKvRequest => HashKvResponse, Read, without_leader;
-    MOVE_LEADER: "Maintenance/MoveLeader", MoveLeaderRequest => MoveLeaderResponse, Harmless;
-    DOWNGRADE: "Maintenance/Downgrade", DowngradeRequest => DowngradeResponse, Never;
-    SNAPSHOT: "Maintenance/Snapshot", SnapshotRequest => SnapshotResponse, Read, without_leader;
-    AUTHENTICATE: "Auth/Authenticate", AuthenticateRequest => AuthenticateResponse, Read;
-    AUTH_STATUS: "Auth/AuthStatus", AuthStatusRequest => AuthStatusResponse, Read;
-    AUTH_ENABLE: "Auth/AuthEnable", AuthEnableRequest => AuthEnableResponse, Never;
-    AUTH_DISABLE: "Auth/AuthDisable", AuthDisableRequest => AuthDisableResponse, Never;
-    USER_ADD: "Auth/UserAdd", AuthUserAddRequest => AuthUserAddResponse, Never;
-    USER_GET: "Auth/UserGet", AuthUserGetRequest => AuthUserGetResponse, Read;
-    USER_LIST: "Auth/UserList", AuthUserListRequest => AuthUserListResponse, Read;
-    USER_DELETE: "Auth/UserDelete", AuthUserDeleteRequest => AuthUserDeleteResponse, Never;
-    USER_CHANGE_PASSWORD: "Auth/UserChangePassword", AuthUserChangePasswordRequest => AuthUserChangePasswordResponse, Never;
-    USER_GRANT_ROLE: "Auth/UserGrantRole", AuthUserGrantRoleRequest => AuthUserGrantRoleResponse, Never;
-    USER_REVOKE_ROLE: "Auth/UserRevokeRole", AuthUserRevokeRoleRequest => AuthUserRevokeRoleResponse, Never;
-    ROLE_ADD: "Auth/RoleAdd", AuthRoleAddRequest => AuthRoleAddResponse, Never;
-    ROLE_GET: "Auth/RoleGet", AuthRoleGetRequest => AuthRoleGetResponse, Read;
-    ROLE_LIST: "Auth/RoleList", AuthRoleListRequest => AuthRoleListResponse, Read;
-    ROLE_DELETE: "Auth/RoleDelete", AuthRoleDeleteRequest => AuthRoleDeleteResponse, Never;
-    ROLE_GRANT_PERMISSION: "Auth/RoleGrantPermission", AuthRoleGrantPermissionRequest => AuthRoleGrantPermissionResponse, Never;
-    ROLE_REVOKE_PERMISSION: "Auth/RoleRevokePermission", AuthRoleRevokePermissionRequest => AuthRoleRevokePermissionResponse, Never;
+    RANGE: "KV/Range", RangeRequest => RangeResponse, ReadOnly;
+    RANGE_STREAM: "KV/RangeStream", RangeRequest => RangeStreamResponse, ReadOnly;
+    PUT: "KV/Put", PutRequest => PutResponse, NonIdempotent;
+    DELETE: "KV/DeleteRange", DeleteRangeRequest => DeleteRangeResponse, NonIdempotent;
+    TXN: "KV/Txn", TxnRequest => TxnResponse, NonIdempotent;
+    COMPACT: "KV/Compact", CompactionRequest => CompactionResponse, NonIdempotent;
+    WATCH: "Watch/Watch", WatchRequest => WatchResponse, ReadOnly;
+    LEASE_GRANT: "Lease/LeaseGrant", LeaseGrantRequest => LeaseGrantResponse, Idempotent;
+    LEASE_REVOKE: "Lease/LeaseRevoke", LeaseRevokeRequest => LeaseRevokeResponse, Idempotent;
+    LEASE_KEEP_ALIVE: "Lease/LeaseKeepAlive", LeaseKeepAliveRequest => LeaseKeepAliveResponse, Idempotent;
+    LEASE_TIME_TO_LIVE: "Lease/LeaseTimeToLive", LeaseTimeToLiveRequest => LeaseTimeToLiveResponse, ReadOnly;
+    LEASE_LIST: "Lease/LeaseLeases", LeaseLeasesRequest => LeaseLeasesResponse, ReadOnly, without_leader;
+    MEMBER_LIST: "Cluster/MemberList", MemberListRequest => MemberListResponse, ReadOnly;
+    MEMBER_ADD: "Cluster/MemberAdd", MemberAddRequest => MemberAddResponse, NonIdempotent;
+    MEMBER_REMOVE: "Cluster/MemberRemove", MemberRemoveRequest => MemberRemoveResponse, NonIdempotent;
+    MEMBER_UPDATE: "Cluster/MemberUpdate", MemberUpdateRequest => MemberUpdateResponse, NonIdempotent;
+    MEMBER_PROMOTE: "Cluster/MemberPromote", MemberPromoteRequest => MemberPromoteResponse, NonIdempotent;
+    ALARM: "Maintenance/Alarm", AlarmRequest => AlarmResponse, Idempotent;
+    STATUS: "Maintenance/Status", StatusRequest => StatusResponse, ReadOnly, without_leader;
+    DEFRAGMENT: "Maintenance/Defragment", DefragmentRequest => DefragmentResponse, NonIdempotent, without_leader;
+    HASH_KV: "Maintenance/HashKV", HashKvRequest => HashKvResponse, ReadOnly, without_leader;
+    MOVE_LEADER: "Maintenance/MoveLeader", MoveLeaderRequest => MoveLeaderResponse, Idempotent;
+    DOWNGRADE: "Maintenance/Downgrade", DowngradeRequest => DowngradeResponse, NonIdempotent;
+    SNAPSHOT: "Maintenance/Snapshot", SnapshotRequest => SnapshotResponse, ReadOnly, without_leader;
+    AUTHENTICATE: "Auth/Authenticate", AuthenticateRequest => AuthenticateResponse, ReadOnly;
+    AUTH_STATUS: "Auth/AuthStatus", AuthStatusRequest => AuthStatusResponse, ReadOnly;
+    AUTH_ENABLE: "Auth/AuthEnable", AuthEnableRequest => AuthEnableResponse, NonIdempotent;
+    AUTH_DISABLE: "Auth/AuthDisable", AuthDisableRequest => AuthDisableResponse, NonIdempotent;
+    USER_ADD: "Auth/UserAdd", AuthUserAddRequest => AuthUserAddResponse, NonIdempotent;
+    USER_GET: "Auth/UserGet", AuthUserGetRequest => AuthUserGetResponse, ReadOnly;
+    USER_LIST: "Auth/UserList", AuthUserListRequest => AuthUserListResponse, ReadOnly;
+    USER_DELETE: "Auth/UserDelete", AuthUserDeleteRequest => AuthUserDeleteResponse, NonIdempotent;
+    USER_CHANGE_PASSWORD: "Auth/UserChangePassword", AuthUserChangePasswordRequest => AuthUserChangePasswordResponse, NonIdempotent;
+    USER_GRANT_ROLE: "Auth/UserGrantRole", AuthUserGrantRoleRequest => AuthUserGrantRoleResponse, NonIdempotent;
+    USER_REVOKE_ROLE: "Auth/UserRevokeRole", AuthUserRevokeRoleRequest => AuthUserRevokeRoleResponse, NonIdempotent;
+    ROLE_ADD: "Auth/RoleAdd", AuthRoleAddRequest => AuthRoleAddResponse, NonIdempotent;
+    ROLE_GET: "Auth/RoleGet", AuthRoleGetRequest => AuthRoleGetResponse, ReadOnly;
+    ROLE_LIST: "Auth/RoleList", AuthRoleListRequest => AuthRoleListResponse, ReadOnly;
+    ROLE_DELETE: "Auth/RoleDelete", AuthRoleDeleteRequest => AuthRoleDeleteResponse, NonIdempotent;
+    ROLE_GRANT_PERMISSION: "Auth/RoleGrantPermission", AuthRoleGrantPermissionRequest => AuthRoleGrantPermissionResponse, NonIdempotent;
+    ROLE_REVOKE_PERMISSION: "Auth/RoleRevokePermission", AuthRoleRevokePermissionRequest => AuthRoleRevokePermissionResponse, NonIdempotent;
 }

@@ -23,23 +23,14 @@ pub struct RelayedCall {
     /// Headers in addition to the client's own, such as an auth token.
     pub headers: HeaderMap,
     /// Whether the call is safe to retry.
-    #[doc(alias = "idempotency")]
-    pub repeat: Idempotency,
+    pub idempotency: Idempotency,
 }
 
 impl RelayedCall {
     fn encode_request(&self, message: &[u8], kind: CallKind, end_stream: bool) -> EncodedRequest {
-        let RelayedCall { path, headers, repeat } = self.clone();
+        let RelayedCall { path, headers, idempotency } = self.clone();
         let framed = add_length_prefix(message);
-        EncodedRequest {
-            path,
-            headers,
-            idempotency: repeat,
-            needs_leader: false,
-            kind,
-            end_stream,
-            framed,
-        }
+        EncodedRequest { path, headers, idempotency, needs_leader: false, kind, end_stream, framed }
     }
 }
 

@@ -32,7 +32,7 @@ impl Client {
     /// ```
     pub fn txn(&self) -> Txn {
         let request = pb::TxnRequest::default();
-        Txn { client: self.clone(), request, idempotency: Idempotency::Never }
+        Txn { client: self.clone(), request, idempotency: Idempotency::NonIdempotent }
     }
 }
 
@@ -66,7 +66,7 @@ impl Txn {
 
     /// Marks the transaction as safe to apply twice, so that it is retried when a response is lost.
     pub fn idempotent(mut self) -> Txn {
-        self.idempotency = Idempotency::Harmless;
+        self.idempotency = Idempotency::Idempotent;
         self
     }
 }
@@ -206,8 +206,7 @@ pub struct TxnResponse {
     /// The store's revision after the transaction.
     pub revision: i64,
     /// The response to each operation of the branch that ran, in order.
-    #[doc(alias = "responses")]
-    pub answers: Vec<OpResponse>,
+    pub responses: Vec<OpResponse>,
 }
 
 /// The response to one operation of a transaction.
@@ -237,7 +236,7 @@ impl From<pb::TxnResponse> for TxnResponse {
         TxnResponse {
             succeeded: reply.succeeded,
             revision: revision_of(reply.header),
-            answers: responses,
+            responses: responses,
         }
     }
 }

@@ -79,7 +79,7 @@ impl Waiter {
         let entered = waiter.unless_lost(async { enter.await }).await?;
 
         waiter.seen_at = entered.revision;
-        waiter.fencing_token = match entered.answers.first() {
+        waiter.fencing_token = match entered.responses.first() {
             Some(OpResponse::Found(found)) => {
                 found.kvs.first().map_or(entered.revision, |kv| kv.create_revision)
             }

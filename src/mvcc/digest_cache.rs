@@ -252,7 +252,7 @@ impl<V: Values> Records<'_, V> {
         let blocked_at =
             self.values.try_scan(start, last_main, &mut visit).map_err(Error::Values)?;
         if let Some(error) = damage {
-            return Err(Error::Damaged(error));
+            return Err(Error::Corrupt(error));
         }
 
         let blocked_at = blocked_at.filter(|revision| *revision < end);

@@ -12,8 +12,7 @@ pub enum Error<V> {
     /// The value could not be read.
     Values(V),
     /// The value was read but is not a `KeyValue`.
-    #[doc(alias = "Corrupt")]
-    Damaged(crate::CodecError),
+    Corrupt(crate::CodecError),
 }
 
 impl<V: fmt::Display> fmt::Display for Error<V> {
@@ -22,7 +21,7 @@ impl<V: fmt::Display> fmt::Display for Error<V> {
             Error::Compacted => f.write_str("mvcc: required revision has been compacted"),
             Error::Future => f.write_str("mvcc: required revision is a future revision"),
             Error::Values(error) => write!(f, "{error}"),
-            Error::Damaged(error) => write!(f, "stored value: {error}"),
+            Error::Corrupt(error) => write!(f, "stored value: {error}"),
         }
     }
 }

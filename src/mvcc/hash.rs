@@ -114,7 +114,7 @@ impl HashScan {
         };
         let blocked_at = values.try_scan(from, to_main, &mut visit).map_err(Error::Values)?;
         if let Some(error) = damaged {
-            return Err(Error::Damaged(error));
+            return Err(Error::Corrupt(error));
         }
 
         if let Some(revision) = blocked_at.or(paused_at) {

@@ -38,8 +38,7 @@ pub enum TombstonePolicy {
     /// The tombstone counts as kept.
     Kept,
     /// The tombstone is left out: it does not count as kept.
-    #[doc(alias = "Omitted")]
-    Left,
+    Omitted,
 }
 
 /// All retained revisions of a key. The newest is stored inline, so a read at the current revision
@@ -530,10 +529,10 @@ mod tests {
     #[test]
     fn hash_omits_final_tombstone() {
         let key = example();
-        assert_eq!(key.kept(5, TombstonePolicy::Left), Some(rev(4, 0)));
-        assert_eq!(key.kept(6, TombstonePolicy::Left), None);
+        assert_eq!(key.kept(5, TombstonePolicy::Omitted), Some(rev(4, 0)));
+        assert_eq!(key.kept(6, TombstonePolicy::Omitted), None);
         assert_eq!(key.kept(6, TombstonePolicy::Kept), Some(rev(6, 0)));
-        assert_eq!(key.kept(9, TombstonePolicy::Left), Some(rev(9, 1)));
-        assert_eq!(key.kept(12, TombstonePolicy::Left), None);
+        assert_eq!(key.kept(9, TombstonePolicy::Omitted), Some(rev(9, 1)));
+        assert_eq!(key.kept(12, TombstonePolicy::Omitted), None);
     }
 }

@@ -203,7 +203,7 @@ where
             let mut records = Vec::new();
             self.fetch(found, &mut records)?;
             for record in &records {
-                let kv = KeyValue::decode(record).map_err(Error::Damaged)?;
+                let kv = KeyValue::decode(record).map_err(Error::Corrupt)?;
                 out.push(KeyValue { value: Bytes::new(), ..kv }.encode());
             }
             return Ok(());

@@ -782,7 +782,7 @@ where
     view.fetch(run, &mut records)?;
 
     for (item, record) in run.iter_mut().zip(&records) {
-        item.bytes = KeyValue::decode(record).map_err(Error::Damaged)?.value;
+        item.bytes = KeyValue::decode(record).map_err(Error::Corrupt)?.value;
     }
 
     Ok(records.iter().map(Bytes::len).sum())

@@ -347,7 +347,7 @@ impl Store {
     pub fn is_hash_ambiguous(&self, main: i64, compacted: i64) -> bool {
         // `Left` leaves the tombstones at `main` out, as a scan does. `Kept` counts them.
         (1..main).contains(&compacted)
-            && !keeps_any(&self.index, main, TombstonePolicy::Left)
+            && !keeps_any(&self.index, main, TombstonePolicy::Omitted)
             && keeps_any(&self.index, main, TombstonePolicy::Kept)
     }
 
@@ -370,7 +370,7 @@ impl Store {
 
         let main = if revision == 0 { self.current } else { revision };
         // Unlike a compaction, HashKV leaves tombstones out of the records that count as kept.
-        Ok(Err(HashScan::new(main, self.compacted, TombstonePolicy::Left)))
+        Ok(Err(HashScan::new(main, self.compacted, TombstonePolicy::Omitted)))
     }
 
     pub(crate) fn view<F>(&self, fetch: F) -> View<'_, F> {

@@ -322,7 +322,7 @@ impl PutRequest {
         let mut value = self.value.clone();
         let mut lease = self.lease;
         if keeps_previous && let Some(prev) = &prev_kv {
-            let prev = KeyValue::decode(prev).map_err(Error::Damaged)?;
+            let prev = KeyValue::decode(prev).map_err(Error::Corrupt)?;
             if self.ignore_value {
                 value = prev.value;
             }
@@ -618,7 +618,7 @@ fn compare_holds<V: Values>(
         let mut stored = KeyValue::default();
         if matches!(compare.target, CompareTarget::Value(_) | CompareTarget::Lease(_)) {
             let bytes = values.read(meta.modified).map_err(Error::Values)?;
-            stored = KeyValue::decode(&bytes).map_err(Error::Damaged)?;
+            stored = KeyValue::decode(&bytes).map_err(Error::Corrupt)?;
         }
         if !compare_with(compare, Some(meta), &stored) {
             return Ok(false);

@@ -89,7 +89,7 @@ pub fn events_between<V: Values>(
     values.scan(Revision::new(from_main, 0), to_main, &mut visit).map_err(Error::Values)?;
 
     match damaged {
-        Some(error) => Err(Error::Damaged(error)),
+        Some(error) => Err(Error::Corrupt(error)),
         None => Ok((events, next)),
     }
 }

@@ -34,8 +34,7 @@ pub enum Credentials {
     /// A simple token, as returned by `Authenticate`.
     Token(Arc<str>),
     /// The user and auth revision of a JWT whose signature was verified.
-    #[doc(alias = "Jwt")]
-    Signed { user: Arc<str>, revision: u64 },
+    Jwt { user: Arc<str>, revision: u64 },
     /// Common name of the client's certificate, which was verified.
     Name(Arc<str>),
     /// The server itself, or another member that has already authenticated its client.
@@ -65,7 +64,7 @@ impl Login {
         let name = match credentials {
             Credentials::Name(name) => name.to_string(),
             Credentials::Server => ROOT.to_owned(),
-            Credentials::None | Credentials::Token(_) | Credentials::Signed { .. } => return None,
+            Credentials::None | Credentials::Token(_) | Credentials::Jwt { .. } => return None,
         };
         Some(Login { name, password: None })
     }

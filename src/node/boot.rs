@@ -84,7 +84,6 @@ impl Config {
 
 /// The source from which startup rebuilds the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RepairSource {
     /// The member's own write-ahead log.
     Wal,

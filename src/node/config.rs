@@ -28,8 +28,7 @@ pub struct Config {
     pub start: Start,
     /// Whether an initial member ignores another initial member's messages until that one has
     /// confirmed that this member is new ([`crate::NodeInput::BootstrapConfirmed`]).
-    #[doc(alias = "bootstrap_check")]
-    pub asks_founders: bool,
+    pub bootstrap_check: bool,
     /// Whether a restart removes all other members, after permanent quorum loss.
     pub force_new_cluster: bool,
     /// URLs at which other members reach this one. Used if the log does not know them.
@@ -130,7 +129,7 @@ impl Config {
             snap_dir: FileName::new("member/snap"),
             rev_dir: FileName::new("member/rev"),
             start: Start::New { members: vec![member], token },
-            asks_founders: false,
+            bootstrap_check: false,
             force_new_cluster: false,
             peer_urls: vec![peer_url.to_owned()],
             client_urls: vec!["http://localhost:2379".to_owned()],

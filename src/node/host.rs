@@ -35,7 +35,6 @@ pub trait Ports {
 /// An event within a turn. Together with the time and the inputs, these determine the turn and its
 /// results.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum HostEvent<'a> {
     DiskCompleted(&'a Completion),
     /// The disk has no more completions. It works concurrently with the node, and is polled more

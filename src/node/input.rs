@@ -14,7 +14,6 @@ use crate::{Error, KeyLimit, Time};
 
 /// Something that has happened to a node.
 #[derive(Clone, Debug, norn_words::Codec)]
-#[non_exhaustive]
 pub enum NodeInput {
     /// Starts a turn. Possibly nothing has happened except that time has passed.
     Wake,
@@ -163,7 +162,6 @@ pub enum NodeInput {
 /// A member's request to join. Before the host passes it to the node, it must have dialled the
 /// URLs, found this ID there, and then completed a [`crate::Method::Barrier`].
 #[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
-#[non_exhaustive]
 pub struct JoinRequest {
     pub id: u64,
     pub peer_urls: Vec<String>,
@@ -183,7 +181,6 @@ impl JoinRequest {
 /// [`crate::Node::advance`]. Anything that must wait for the disk stays inside the node until its
 /// batch completes, so everything here may be sent at once.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct NodeOutput {
     /// Disk batches. They are submitted first: the sooner a sync starts, the sooner it ends.
     pub disk: Vec<DiskBatch>,
@@ -262,7 +259,6 @@ pub const EXPORT_IN_PARTS: Bytes = Bytes::from_static(&[0x08, 1]);
 /// A part of an exported database. The parts come under the name of its file, which does not exist
 /// unless [`ExportPart::InFile`] says so.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub enum ExportPart {
     /// The length of the database. It comes first, with the output that names the file.
     Length(u64),

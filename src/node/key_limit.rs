@@ -13,7 +13,6 @@ pub struct KeyLimit {
 
 /// Why a text is not a [`KeyLimit`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ParseKeyLimitError {
     /// The text lacks the pattern or the `=`.
     Malformed,

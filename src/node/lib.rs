@@ -86,9 +86,9 @@
 //! let mut reply = Vec::new();
 //! loop {
 //!     match range.next(host.node())? {
-//!         RangeStep::Later | RangeStep::Length(_) => {}
+//!         RangeStep::Pending | RangeStep::Length(_) => {}
 //!         RangeStep::Bytes(chunk) => reply.extend_from_slice(&chunk),
-//!         RangeStep::Over => break,
+//!         RangeStep::Done => break,
 //!     }
 //! }
 //! assert_eq!(RangeResponse::decode(&reply[..])?.kvs[0].value, value);

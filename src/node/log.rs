@@ -52,7 +52,7 @@ impl Log {
             Ok(()) => {}
             Err(StepError::Local) => turn.log_drop(DropReason::FalseSender, &head),
             Err(StepError::PeerNotFound) => turn.log_drop(DropReason::NotAMember, &head),
-            Err(StepError::Broken(violation)) => self.fail_on(turn, &violation),
+            Err(StepError::SafetyViolation(violation)) => self.fail_on(turn, &violation),
             Err(_) => turn.log_drop(DropReason::ProposalRefused, &head),
         }
     }

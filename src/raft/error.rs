@@ -62,8 +62,7 @@ pub enum StepError {
     /// A forwarded proposal was dropped.
     Dropped(DropReason),
     /// This node must stop: acknowledged entries were lost, here or on a majority of the members.
-    #[doc(alias = "SafetyViolation")]
-    Broken(SafetyViolation),
+    SafetyViolation(SafetyViolation),
 }
 
 /// Evidence that acknowledged entries were lost. It cannot occur while this member and a majority
@@ -113,7 +112,7 @@ impl fmt::Display for StepError {
             StepError::Local => f.write_str("raft: cannot step raft local message"),
             StepError::PeerNotFound => f.write_str("raft: cannot step as peer not found"),
             StepError::Dropped(reason) => ProposeError(*reason).fmt(f),
-            StepError::Broken(violation) => violation.fmt(f),
+            StepError::SafetyViolation(violation) => violation.fmt(f),
         }
     }
 }

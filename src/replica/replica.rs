@@ -136,7 +136,7 @@ impl<M: StateMachine> Replica<M> {
     /// Handles a message from another member.
     pub fn step(&mut self, message: Message) -> Result<(), Error> {
         match self.raft.step(message) {
-            Err(error @ StepError::Broken(_)) => Err(Error::Safety(error)),
+            Err(error @ StepError::SafetyViolation(_)) => Err(Error::Safety(error)),
             // Any other error only means that the message was dropped, as the network may do too.
             _ => Ok(()),
         }

@@ -43,7 +43,6 @@ use crate::log::Level;
 
 /// The settings of one member.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct MemberConfig {
     pub name: String,
     pub data_dir: PathBuf,
@@ -142,7 +141,6 @@ pub struct MemberConfig {
 }
 
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct AuditLogConfig {
     pub path: PathBuf,
     /// The rotation settings, in etcd's JSON format.

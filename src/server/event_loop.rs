@@ -42,7 +42,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use norn_node::{Credentials, Host, Node, NodeInput, StreamId, Time};
+use norn_node::{Host, Node, NodeInput, Time};
 
 use self::availability::Availability;
 use self::clients::Clients;
@@ -51,7 +51,6 @@ use self::large_reads::LargeReads;
 use self::membership::Membership;
 use self::observers::Observers;
 use crate::config::MemberConfig;
-use crate::connections::reply::{BodyPart, Status};
 use crate::connections::threads::IoThreadPool;
 use crate::connections::threads::shared_node::SharedNode;
 use crate::connections::threads::slow_reads::SlowReads;
@@ -60,7 +59,7 @@ use crate::log::Log;
 use crate::peers::segment_directories::SegmentDirectories;
 use crate::peers::{LocalMember, Transport};
 use crate::platform::runtime::disk::{Disk, Reader};
-use crate::platform::runtime::sync::{Notify, mpsc, watch};
+use crate::platform::runtime::sync::{Notify, watch};
 use crate::platform::runtime::time::{self, Instant};
 use crate::telemetry::metrics::{DiskMetrics, GrpcMetrics, HealthMetrics, TurnMetrics};
 use crate::telemetry::slow_log::SlowLog;
@@ -273,7 +272,7 @@ impl LocalMember for Core {
         self.with_node(|node| node.cluster_version().is_some())
     }
 
-    fn is_asked(&self) -> bool {
+    fn is_under_load(&self) -> bool {
         self.with_node(Node::is_under_load)
     }
 
@@ -281,7 +280,7 @@ impl LocalMember for Core {
         self.with_node(|node| node.raft().term() > term)
     }
 
-    fn removed(&self) {
+    fn mark_removed(&self) {
         Core::mark_removed(self);
     }
 }

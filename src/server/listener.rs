@@ -61,8 +61,7 @@ pub(crate) struct ListenerContext {
     pub tls: Option<Acceptor>,
     /// Whether plaintext connections are accepted next to TLS ones, so that an `http` and an
     /// `https` URL can share a port.
-    #[doc(alias = "accepts_plaintext")]
-    pub takes_plain_text: bool,
+    pub accepts_plaintext: bool,
 }
 
 /// Why a URL cannot be listened on. Scripts match on the messages, which are Go's.
@@ -134,7 +133,7 @@ impl ListenerContext {
         };
         let listener = bind(url, reuse_port).await?;
 
-        Ok(ListenerContext { listener, serves, tls, takes_plain_text: false })
+        Ok(ListenerContext { listener, serves, tls, accepts_plaintext: false })
     }
 }
 
@@ -221,7 +220,7 @@ async fn serve_connection(
     // Metrics listeners have few permits, and a health probe that gets none restarts the member. So
     // when permits are scarce, a connection gets little time and no keep-alive.
     let is_scarce = serves == ListenerKind::Metrics && permit.is_scarce();
-    let is_plain = context.takes_plain_text
+    let is_plain = context.accepts_plaintext
         && !time::timeout(header_timeout(serves, is_scarce), stream.begins_with_tls())
             .await
             .unwrap_or(false);

@@ -120,7 +120,6 @@ impl From<bool> for Value<'_> {
 
 /// Why a [`Log`] could not be opened. The messages are etcd's.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum LogError {
     /// `--log-level` names no level.
     #[error("unrecognized level: \"{0}\"")]

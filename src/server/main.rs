@@ -85,7 +85,6 @@ fn run(args: &[String], variables: Vec<(String, String)>) -> ProcessExit {
             let suggestion = || flags::nearest(name).map(|flag| format!("Did you mean --{flag}?"));
             return usage_error(&error.to_string(), removed_flag_advice(name).or_else(suggestion));
         }
-        Err(error) => return usage_error(&error.to_string(), None),
     };
 
     if values.bool("version") {

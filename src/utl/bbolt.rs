@@ -27,7 +27,6 @@ const PAGE_BYTES: u32 = 4096;
 
 /// Why a database file cannot be opened, verified or written.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum DatabaseError {
     /// The file is not a database, or cannot be written as one.
     #[error("{}: {source}", path.display())]

@@ -131,7 +131,7 @@ fn migrate(line: &CommandLine) -> CommandResult {
     }
 
     let place = data_dir(dir)?;
-    Migration { place, target, force: line.bool("force"), patience: lock_timeout(line) }
+    Migration { place, target, force: line.bool("force"), lock_timeout: lock_timeout(line) }
         .execute()
         .map_err(command_error)
 }

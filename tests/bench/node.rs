@@ -101,7 +101,7 @@ impl SingleNode {
         self.host.run_turn(self.now, inputs, &mut self.sink);
 
         for mut range in self.sink.ranges.drain(..) {
-            while !matches!(range.next(self.host.node()).expect("a chunk"), RangeStep::Over) {}
+            while !matches!(range.next(self.host.node()).expect("a chunk"), RangeStep::Done) {}
             self.sink.replies += 1;
         }
         assert_eq!(self.sink.replies, self.call_id);

@@ -125,7 +125,7 @@ fn format_checks(summary: &Summary) -> String {
     );
 
     text += &match &summary.failure {
-        Some(failure) => format!("FAILED: {}\n{}\n", failure.promise, collapse_padding(&failure.detail)),
+        Some(failure) => format!("FAILED: {}\n{}\n", failure.invariant, collapse_padding(&failure.detail)),
         None if !summary.differences.is_empty() => {
             "invariants were not checked: a diverged member still receives the replies to its recorded messages\n".to_owned()
         }

@@ -24,7 +24,7 @@ pub(super) fn replay(args: &Args) -> Result<RunStatus, String> {
 
     let ran = run_verbosely(args, &runner, &case)?;
     print!("{}", format_result(&case, &ran));
-    if ran.stats.hash == saved.hash && ran.promise == saved.promise {
+    if ran.stats.hash == saved.hash && ran.invariant == saved.invariant {
         println!("the same run as the saved one: trace {:016x}", ran.stats.hash);
         return Ok(ran.exit);
     }
@@ -32,9 +32,9 @@ pub(super) fn replay(args: &Args) -> Result<RunStatus, String> {
     println!(
         "NOT THE SAME RUN: trace {:016x} ({}) was saved, and now it is {:016x} ({})",
         saved.hash,
-        saved.promise.as_deref().unwrap_or("passed"),
+        saved.invariant.as_deref().unwrap_or("passed"),
         ran.stats.hash,
-        ran.promise.as_deref().unwrap_or("passed"),
+        ran.invariant.as_deref().unwrap_or("passed"),
     );
     if saved.commit != git_commit() {
         println!("Another commit may behave differently: try the one that it was saved at.");

@@ -22,9 +22,9 @@ pub(super) fn shrink(args: &Args) -> Result<RunStatus, String> {
     let shrunk = shrinker.shrink()?;
 
     let (ran, recording) = runner.record(&shrunk)?;
-    if ran.promise.as_deref() != Some(shrinker.invariant()) {
+    if ran.invariant.as_deref() != Some(shrinker.invariant()) {
         let invariant = shrinker.invariant();
-        let now = ran.promise.unwrap_or_default();
+        let now = ran.invariant.unwrap_or_default();
         println!("NOT THE SAME RUN: violated {invariant:?}, but {now:?} when rerun");
         return Ok(RunStatus::Difference);
     }

@@ -96,7 +96,7 @@ fn run_case(runner: &Runner, case: &Case, position: usize) -> Result<(CaseResult
     let is_rerun = position.is_multiple_of(one_in);
     if is_rerun {
         let again = runner.run_in_subprocess(case)?;
-        if again.stats.hash != ran.stats.hash || again.promise != ran.promise {
+        if again.stats.hash != ran.stats.hash || again.invariant != ran.invariant {
             ran.exit = RunStatus::Difference;
             ran.text += &format!(
                 "FAILED seed {}: The same seed produces the same run.\ntrace {:016x}, then, in another process, {:016x}\n",

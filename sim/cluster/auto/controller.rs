@@ -1,4 +1,4 @@
-//! The controller: it creates the tenants, and then restarts, wipes and resizes them at any step.
+//! The controller: it creates the installations, and then restarts, wipes and resizes them at any step.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -8,7 +8,7 @@ use madsim::task::spawn_local;
 use madsim::time::{sleep, timeout};
 use norn_server::platform::runtime::simulated::{self as world, CrashKind, Host};
 
-use super::deployment::{Deployment, Entry, Spec, Tenant, VOTERS_MAX};
+use super::deployment::{Deployment, Entry, Installation, Spec, VOTERS_MAX};
 use super::operator;
 use crate::rng::Rng;
 
@@ -71,16 +71,20 @@ const ACTIONS: [Action; 19] = {
     ]
 };
 
-/// Creates the tenants. Some begin with `new`, and adopt `auto` as their pods are recreated.
+/// Creates the installations. Some begin with `new`, and adopt `auto` as their pods are recreated.
 pub(super) async fn install(deployment: &Deployment, rng: &mut Rng) {
     let state = *rng.pick(&["auto", "auto", "auto", "auto", "new"]);
-    for tenant in 0..*rng.pick(&[1, 1, 2]) {
+    for installation in 0..*rng.pick(&[1, 1, 2]) {
         let spec = Spec { list: Vec::new(), state };
         let records = Default::default();
-        deployment.tenants.borrow_mut().push(Tenant { spec, records, has_left_processes: false });
+        deployment.installations.borrow_mut().push(Installation {
+            spec,
+            records,
+            has_left_processes: false,
+        });
 
-        let sizes: &[usize] = if tenant == 0 { &[1, 2, 3, 3, 3, 3, 5] } else { &[1, 3] };
-        grow(deployment, tenant, *rng.pick(sizes), rng);
+        let sizes: &[usize] = if installation == 0 { &[1, 2, 3, 3, 3, 3, 5] } else { &[1, 3] };
+        grow(deployment, installation, *rng.pick(sizes), rng);
     }
 
     let has_data = |host: &Host| deployment.volume(&deployment.pod(*host)).is_used;
@@ -88,16 +92,17 @@ pub(super) async fn install(deployment: &Deployment, rng: &mut Rng) {
         sleep(Duration::from_millis(100)).await;
     }
 
-    for tenant in deployment.tenants.borrow_mut().iter_mut() {
-        tenant.spec.state = "auto";
+    for installation in deployment.installations.borrow_mut().iter_mut() {
+        installation.spec.state = "auto";
     }
 }
 
 /// Lengthens the list, and starts the new pods. The others keep their flags.
-fn grow(deployment: &Deployment, tenant: usize, count: usize, rng: &mut Rng) {
+fn grow(deployment: &Deployment, installation: usize, count: usize, rng: &mut Rng) {
     let mut added = Vec::new();
     {
-        let Tenant { spec, records, .. } = &mut deployment.tenants.borrow_mut()[tenant];
+        let Installation { spec, records, .. } =
+            &mut deployment.installations.borrow_mut()[installation];
         for number in (records.len()..).take(count.min(VOTERS_MAX - spec.list.len())) {
             added.push(Entry { name: format!("n{number}"), host_name: format!("h{number}") });
         }
@@ -105,7 +110,7 @@ fn grow(deployment: &Deployment, tenant: usize, count: usize, rng: &mut Rng) {
     }
 
     for entry in added {
-        let host = deployment.create(tenant, entry);
+        let host = deployment.create(installation, entry);
         deployment.start_after(host, down_time(rng));
     }
 }
@@ -133,8 +138,9 @@ pub(super) async fn run(deployment: &Rc<Deployment>, rng: &mut Rng) {
         }
 
         // Some actions are aimed at the pod that has made progress last.
-        let tenants = deployment.tenants.borrow().len();
-        let listed: Vec<_> = (0..tenants).flat_map(|tenant| deployment.listed(tenant)).collect();
+        let installations = deployment.installations.borrow().len();
+        let listed: Vec<_> =
+            (0..installations).flat_map(|installation| deployment.listed(installation)).collect();
         let last = deployment.last_progress.get().host;
         let is_aimed = rng.chance_permille(400) && listed.contains(&last);
         let host = if is_aimed { last } else { *rng.pick(&listed) };
@@ -150,11 +156,13 @@ fn act(deployment: &Rc<Deployment>, action: Action, host: Host, rng: &mut Rng) {
 
     let pod = deployment.pod(host);
     let kind = *rng.pick(&[CrashKind::Process, CrashKind::Power]);
-    let tenant = pod.tenant;
-    let listed = deployment.listed(pod.tenant);
+    let installation = pod.installation;
+    let listed = deployment.listed(pod.installation);
     let outage = Duration::from_micros(rng.below(OUTAGE_US_MAX));
 
-    let edit = |change: &dyn Fn(&mut Tenant)| change(&mut deployment.tenants.borrow_mut()[tenant]);
+    let edit = |change: &dyn Fn(&mut Installation)| {
+        change(&mut deployment.installations.borrow_mut()[installation]);
+    };
     let mut start = |host| deployment.start_after(host, down_time(rng));
 
     match action {
@@ -178,14 +186,14 @@ fn act(deployment: &Rc<Deployment>, action: Action, host: Host, rng: &mut Rng) {
             spawn_local(interrupt_each_step(Rc::clone(deployment), joiner, Rng::new(rng.next())));
         }
         Action::WipeAndLeaveRunning => {
-            edit(&|tenant| tenant.has_left_processes = true);
+            edit(&|installation| installation.has_left_processes = true);
             deployment.pods.borrow_mut()[host].is_current = false;
-            start(deployment.create(tenant, pod.entry));
+            start(deployment.create(installation, pod.entry));
         }
-        Action::Grow => grow(deployment, tenant, rng.between(1, 2) as usize, rng),
+        Action::Grow => grow(deployment, installation, rng.between(1, 2) as usize, rng),
         Action::Shrink | Action::Unlist if listed.len() == 1 => {}
         Action::Shrink | Action::Unlist => {
-            edit(&|tenant| tenant.spec.list.retain(|entry| *entry != pod.entry));
+            edit(&|installation| installation.spec.list.retain(|entry| *entry != pod.entry));
 
             if matches!(action, Action::Shrink)
                 && let Some(status) = pod.status
@@ -196,20 +204,21 @@ fn act(deployment: &Rc<Deployment>, action: Action, host: Host, rng: &mut Rng) {
         Action::Move => {
             deployment.delete(host, kind);
 
-            let host_name = format!("h{}", deployment.tenants.borrow()[tenant].records.len());
+            let host_name =
+                format!("h{}", deployment.installations.borrow()[installation].records.len());
             let moved = Entry { host_name, ..pod.entry.clone() };
 
-            edit(&|tenant| {
-                for entry in &mut tenant.spec.list {
+            edit(&|installation| {
+                for entry in &mut installation.spec.list {
                     if *entry == pod.entry {
                         *entry = moved.clone();
                     }
                 }
             });
 
-            start(deployment.create(tenant, moved));
+            start(deployment.create(installation, moved));
         }
-        Action::SwitchToJoin => edit(&|tenant| tenant.spec.state = "join"),
+        Action::SwitchToJoin => edit(&|installation| installation.spec.state = "join"),
         Action::Partition => {
             let others = deployment.hosts(|_| true).into_iter();
             let links = others.flat_map(|other| [(host, other), (other, host)]);
@@ -264,10 +273,10 @@ fn heal(deployment: &Deployment) {
         deployment.delete(host, CrashKind::Process);
     }
 
-    let tenants = deployment.tenants.borrow().len();
-    for host in (0..tenants).flat_map(|tenant| deployment.listed(tenant)) {
+    let installations = deployment.installations.borrow().len();
+    for host in (0..installations).flat_map(|installation| deployment.listed(installation)) {
         let pod = deployment.pod(host);
-        if pod.spec != deployment.spec(pod.tenant) {
+        if pod.spec != deployment.spec(pod.installation) {
             deployment.recreate(host, CrashKind::Process, true);
         }
     }

@@ -1,4 +1,4 @@
-//! Tenants, their pods and volumes, and the supervisor that restarts processes.
+//! Installations, their pods and volumes, and the supervisor that restarts processes.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,15 +35,15 @@ impl Entry {
     }
 }
 
-/// The flags that all pods of a tenant have, from their next recreation on.
+/// The flags that all pods of an installation have, from their next recreation on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Spec {
     pub(super) list: Vec<Entry>,
     pub(super) state: &'static str,
 }
 
-/// A cluster's owner. All tenants use the same names, and differ only in their tokens.
-pub(super) struct Tenant {
+/// A cluster's owner. All installations use the same names, and differ only in their tokens.
+pub(super) struct Installation {
     pub(super) spec: Spec,
     /// The machines that each host name has had. The last is current.
     pub(super) records: BTreeMap<String, Vec<Host>>,
@@ -90,7 +90,7 @@ pub(super) struct Status {
 /// What runs on one machine. Its index is that of the machine.
 #[derive(Clone, Debug)]
 pub(super) struct Pod {
-    pub(super) tenant: usize,
+    pub(super) installation: usize,
     pub(super) entry: Entry,
     pub(super) spec: Spec,
     pub(super) volume: usize,
@@ -130,7 +130,7 @@ struct Exit {
 }
 
 pub(super) struct Deployment {
-    pub(super) tenants: RefCell<Vec<Tenant>>,
+    pub(super) installations: RefCell<Vec<Installation>>,
     pub(super) pods: RefCell<Vec<Pod>>,
     pub(super) volumes: RefCell<Vec<Volume>>,
     pub(super) acknowledged: RefCell<Vec<Write>>,
@@ -177,7 +177,7 @@ impl Deployment {
         }
 
         let deployment = Rc::new(Deployment {
-            tenants: RefCell::default(),
+            installations: RefCell::default(),
             pods: RefCell::default(),
             volumes: RefCell::default(),
             acknowledged: RefCell::default(),
@@ -210,7 +210,7 @@ impl Deployment {
     pub(super) fn note(&self, host: Host, step: impl std::fmt::Display) {
         let pod = &self.pods.borrow()[host];
         let at = world::now().as_secs_f64();
-        let step = format!("{at:.3} {}.t{}@{host}: {step}", pod.entry.host_name, pod.tenant);
+        let step = format!("{at:.3} {}.t{}@{host}: {step}", pod.entry.host_name, pod.installation);
         if self.failure.borrow().is_none() {
             self.steps.borrow_mut().push(step);
         }
@@ -225,8 +225,8 @@ impl Deployment {
         self.pods.borrow()[host].clone()
     }
 
-    pub(super) fn spec(&self, tenant: usize) -> Spec {
-        self.tenants.borrow()[tenant].spec.clone()
+    pub(super) fn spec(&self, installation: usize) -> Spec {
+        self.installations.borrow()[installation].spec.clone()
     }
 
     pub(super) fn volume(&self, pod: &Pod) -> Volume {
@@ -239,23 +239,25 @@ impl Deployment {
         (0..pods.len()).filter(|host| pods[*host].is_wanted && condition(&pods[*host])).collect()
     }
 
-    /// The current pods of a tenant's list.
-    pub(super) fn listed(&self, tenant: usize) -> Vec<Host> {
-        let list = self.spec(tenant).list;
-        self.hosts(|pod| pod.tenant == tenant && pod.is_current && list.contains(&pod.entry))
+    /// The current pods of an installation's list.
+    pub(super) fn listed(&self, installation: usize) -> Vec<Host> {
+        let list = self.spec(installation).list;
+        self.hosts(|pod| {
+            pod.installation == installation && pod.is_current && list.contains(&pod.entry)
+        })
     }
 
     /// Creates a pod with an empty volume on a new machine, and points its name there.
-    pub(super) fn create(&self, tenant: usize, entry: Entry) -> Host {
+    pub(super) fn create(&self, installation: usize, entry: Entry) -> Host {
         let host = add_exact_machine();
-        let spec = self.spec(tenant);
-        let records = &mut self.tenants.borrow_mut()[tenant].records;
+        let spec = self.spec(installation);
+        let records = &mut self.installations.borrow_mut()[installation].records;
         records.entry(entry.host_name.clone()).or_default().push(host);
 
         let mut volumes = self.volumes.borrow_mut();
         volumes.push(Volume::default());
         self.pods.borrow_mut().push(Pod {
-            tenant,
+            installation,
             entry,
             spec,
             volume: volumes.len() - 1,
@@ -285,7 +287,7 @@ impl Deployment {
     pub(super) fn recreate(&self, host: Host, kind: CrashKind, keeps_volume: bool) -> Host {
         self.delete(host, kind);
         let old = self.pod(host);
-        let new = self.create(old.tenant, old.entry);
+        let new = self.create(old.installation, old.entry);
         if keeps_volume {
             world::install_disk(new, world::disk_of(host));
             self.pods.borrow_mut()[new].volume = old.volume;
@@ -351,7 +353,7 @@ impl Deployment {
             "--listen-client-urls=http://0.0.0.0:2379".to_owned(),
             format!("--initial-cluster={}", initial_cluster.join(",")),
             format!("--initial-cluster-state={}", pod.spec.state),
-            format!("--initial-cluster-token=t{}", pod.tenant),
+            format!("--initial-cluster-token=t{}", pod.installation),
             format!("--force-new-cluster={}", pod.forces_new_cluster),
         ];
         args.extend(self.flags.iter().chain(&pod.extra_flags).cloned());

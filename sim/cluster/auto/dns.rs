@@ -41,8 +41,9 @@ impl Dns {
     ) -> (Duration, Option<Host>) {
         let rng = &mut self.rng;
         let pods = deployment.pods.borrow();
-        let tenants = deployment.tenants.borrow();
-        let history = tenants[pods[from].tenant].records.get(name).map_or(&[][..], Vec::as_slice);
+        let installations = deployment.installations.borrow();
+        let history =
+            installations[pods[from].installation].records.get(name).map_or(&[][..], Vec::as_slice);
         let current = history.last().copied();
 
         let quick_us = rng.heavy_tailed(LOOKUP_US);
@@ -56,10 +57,12 @@ impl Dns {
             *record = match rng.chance_permille(self.wrong_permille).then(|| rng.below(4)) {
                 None => current,
                 Some(0) => None,
-                // Another tenant's pod of the same name.
-                Some(1) => {
-                    rng.pick(&tenants).records.get(name).and_then(|hosts| hosts.last().copied())
-                }
+                // Another installation's pod of the same name.
+                Some(1) => rng
+                    .pick(&installations)
+                    .records
+                    .get(name)
+                    .and_then(|hosts| hosts.last().copied()),
                 Some(2) if !history.is_empty() => Some(*rng.pick(history)),
                 Some(_) => Some(rng.below(pods.len() as u64) as Host),
             };

@@ -104,7 +104,7 @@ impl Environment for SeededEnvironment {
         self.rng.next()
     }
 
-    fn shape(&mut self, config: Config) -> Config {
+    fn adjust_config(&mut self, config: Config) -> Config {
         Config {
             wal_segment_bytes: SEGMENT_BYTES,
             wal_spare_pieces: 2,
@@ -121,7 +121,7 @@ impl Environment for SeededEnvironment {
         }
     }
 
-    fn turned(&mut self, host: Host, node: &Node<Reader>) {
+    fn on_turn(&mut self, host: Host, node: &Node<Reader>) {
         if let Some(monitors) = &mut self.monitors {
             monitors.on_turn(host, node);
         }
@@ -150,7 +150,7 @@ impl Environment for SeededEnvironment {
         }
     }
 
-    fn said(&mut self, host: Host, line: &str) {
+    fn on_log_line(&mut self, host: Host, line: &str) {
         let fields: serde_json::Value = serde_json::from_str(line).expect("the log is JSON");
         let field = |name: &str| fields[name].as_str().unwrap_or_default();
 
@@ -165,7 +165,7 @@ impl Environment for SeededEnvironment {
         }
 
         // With `new`, a member cannot tell a stranger that awaits its URL from its own cluster.
-        let has_strangers = self.deployment.pods.borrow().iter().any(|pod| pod.tenant != 0);
+        let has_strangers = self.deployment.pods.borrow().iter().any(|pod| pod.installation != 0);
         let is_misled = has_strangers && field("error").contains("it must join that cluster");
         if is_misled || field("msg").contains("starting over") {
             self.deployment.pods.borrow_mut()[host].may_fail = true;
@@ -182,14 +182,14 @@ impl Environment for SeededEnvironment {
         }
     }
 
-    fn disk_stopped(&mut self, host: Host) {
+    fn on_disk_failure(&mut self, host: Host) {
         let incarnation = self.deployment.pods.borrow()[host].incarnation;
         self.deployment.on_exit(host, incarnation, ProcessExit::Code(1));
     }
 
     // Connections are not corrupted here.
-    fn carried(&mut self, _: Host, _: Host, _: &[u8]) {}
-    fn spoilt(&mut self, _: Host, _: Host) {}
-    fn swallowed(&mut self, _: Host, _: Host) {}
-    fn sends(&mut self, _: Host, _: &[Message]) {}
+    fn on_data_sent(&mut self, _: Host, _: Host, _: &[u8]) {}
+    fn on_data_corrupted(&mut self, _: Host, _: Host) {}
+    fn on_corruption_accepted(&mut self, _: Host, _: Host) {}
+    fn on_messages(&mut self, _: Host, _: &[Message]) {}
 }

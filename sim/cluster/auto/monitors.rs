@@ -124,8 +124,8 @@ impl Monitors {
     }
 
     pub(super) fn on_turn(&mut self, host: Host, node: &Node<Reader>) {
-        if let Err(Failure { promise, detail, .. }) = self.check_turn(host, node) {
-            self.deployment.fail(promise, format!("@{host}: {detail}"));
+        if let Err(Failure { invariant, detail, .. }) = self.check_turn(host, node) {
+            self.deployment.fail(invariant, format!("@{host}: {detail}"));
         }
     }
 
@@ -184,9 +184,12 @@ impl Monitors {
         for voter in node.raft().conf_state().voters {
             let unknown = || Failure::new(ONE_CLUSTER, format!("no server has generated {voter}"));
             let id = self.ids.get_mut(&voter.0).ok_or_else(unknown)?;
-            let Pod { tenant, spec, entry, .. } = &id.pod;
-            let agrees = *tenant == own.tenant && *spec == own.spec && spec.state == "auto";
-            require(agrees, ONE_CLUSTER, || format!("{voter} has {spec:?} of tenant {tenant}"))?;
+            let Pod { installation, spec, entry, .. } = &id.pod;
+            let agrees =
+                *installation == own.installation && *spec == own.spec && spec.state == "auto";
+            require(agrees, ONE_CLUSTER, || {
+                format!("{voter} has {spec:?} of installation {installation}")
+            })?;
 
             let is_free = id.initial_in.replace(cluster).is_none_or(|other| other == cluster);
             require(is_free, ONE_CLUSTER, || format!("{voter} is in two clusters"))?;
@@ -202,9 +205,11 @@ impl Monitors {
         })?;
 
         // A process that was left running can stand in for its successor: a documented limit.
-        let may_be_stale = self.deployment.tenants.borrow()[own.tenant].has_left_processes;
+        let may_be_stale =
+            self.deployment.installations.borrow()[own.installation].has_left_processes;
         let with_data = self.deployment.hosts(|pod| {
-            let is_listed = pod.tenant == own.tenant && own.spec.list.contains(&pod.entry);
+            let is_listed =
+                pod.installation == own.installation && own.spec.list.contains(&pod.entry);
             // Another limit: a member whose list omits this one may have bootstrapped meanwhile.
             is_listed && pod.spec.list.contains(&own.entry) && self.deployment.volume(pod).is_used
         });
@@ -239,7 +244,7 @@ impl Monitors {
 
         let leader = self.deployment.pod(host);
         let volume = self.deployment.volume(&sender);
-        let is_invited = sender.tenant == leader.tenant && leader.spec.state != "new";
+        let is_invited = sender.installation == leader.installation && leader.spec.state != "new";
         let is_free = volume
             .identity
             .is_none_or(|(cluster, member)| member != join.id || cluster == node.cluster_id());

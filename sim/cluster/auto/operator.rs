@@ -45,38 +45,38 @@ pub(super) async fn remove(through: Host, id: u64) {
     call::<()>(through, Method::MemberRemove, &pb::MemberRemoveRequest { id }).await;
 }
 
-/// Polls a tenant until all its listed members vote, and intervenes as a person would.
-pub(super) async fn converge(deployment: &Deployment, tenant: usize) {
+/// Polls an installation until all its listed members vote, and intervenes as a person would.
+pub(super) async fn converge(deployment: &Deployment, installation: usize) {
     let began = world::now();
     let mut led_at = world::now();
     while world::now() - began < CONVERGENCE_TIMEOUT {
         sleep(POLL_INTERVAL).await;
 
-        let listed = deployment.listed(tenant);
+        let listed = deployment.listed(installation);
         let statuses: Vec<_> =
             listed.iter().filter_map(|host| deployment.pod(*host).status).collect();
         match statuses.iter().find(|status| status.has_leader) {
             Some(status) if has_converged(deployment, &listed, status.cluster).await => return,
             Some(status) => {
                 led_at = world::now();
-                clear_leftovers(deployment, tenant, status.cluster).await;
+                clear_leftovers(deployment, installation, status.cluster).await;
             }
             None if world::now() - led_at < LEADER_TIMEOUT => {}
             None => {
                 led_at = world::now();
-                recover(deployment, tenant);
+                recover(deployment, installation);
             }
         }
     }
-    fail_to_converge(deployment, tenant);
+    fail_to_converge(deployment, installation);
 }
 
-fn fail_to_converge(deployment: &Deployment, tenant: usize) {
+fn fail_to_converge(deployment: &Deployment, installation: usize) {
     let describe = |host| {
         let Pod { entry, status, was_removed, .. } = deployment.pod(host);
         format!("@{host} {} removed: {was_removed} {status:x?}", entry.host_name)
     };
-    let hosts = deployment.hosts(|pod| pod.tenant == tenant);
+    let hosts = deployment.hosts(|pod| pod.installation == installation);
     let pods: Vec<_> = hosts.into_iter().map(describe).collect();
     deployment.fail(ALL_VOTE, pods.join("\n"));
 }
@@ -120,8 +120,8 @@ async fn has_converged(deployment: &Deployment, listed: &[Host], cluster: u64) -
 
 /// Empties the listed pods that were removed or have another cluster's data, and removes the
 /// members that are neither listed nor running.
-async fn clear_leftovers(deployment: &Deployment, tenant: usize, cluster: u64) {
-    for host in deployment.listed(tenant) {
+async fn clear_leftovers(deployment: &Deployment, installation: usize, cluster: u64) {
+    for host in deployment.listed(installation) {
         let pod = deployment.pod(host);
         let is_foreign = |status: &Status| status.cluster != cluster && status.has_leaders_entries;
         if pod.was_removed || pod.is_superseded || pod.status.as_ref().is_some_and(is_foreign) {
@@ -136,15 +136,15 @@ async fn clear_leftovers(deployment: &Deployment, tenant: usize, cluster: u64) {
     let members = deployment.pod(leader).status.expect("it leads").members;
 
     let is_full = members.len() >= VOTERS_MAX;
-    for member in members.iter().filter(|member| !is_listed(deployment, tenant, member)) {
+    for member in members.iter().filter(|member| !is_listed(deployment, installation, member)) {
         if is_full || member.is_learner || !is_running(deployment, cluster, member.id) {
             remove(leader, member.id).await;
         }
     }
 }
 
-fn is_listed(deployment: &Deployment, tenant: usize, member: &Member) -> bool {
-    deployment.spec(tenant).list.iter().any(|entry| member.peer_urls == [entry.url()])
+fn is_listed(deployment: &Deployment, installation: usize, member: &Member) -> bool {
+    deployment.spec(installation).list.iter().any(|entry| member.peer_urls == [entry.url()])
 }
 
 fn is_running(deployment: &Deployment, cluster: u64, id: u64) -> bool {
@@ -153,27 +153,27 @@ fn is_running(deployment: &Deployment, cluster: u64, id: u64) -> bool {
 }
 
 /// Does what the manual says about a cluster without a leader, if it has a reason to have none.
-fn recover(deployment: &Deployment, tenant: usize) {
-    let listed = deployment.listed(tenant);
+fn recover(deployment: &Deployment, installation: usize) {
+    let listed = deployment.listed(installation);
     let needs_person = |host: &Host| {
         let pod = deployment.pod(*host);
         // It cannot know what has become of a member that is no longer listed.
         let knows_all = |status: &Status| {
-            status.members.iter().all(|member| is_listed(deployment, tenant, member))
+            status.members.iter().all(|member| is_listed(deployment, installation, member))
         };
         pod.was_removed
             || pod.is_superseded
             || pod.status.is_some_and(|status| status.has_leaders_entries || !knows_all(&status))
     };
 
-    let is_join_only = deployment.spec(tenant).state == "join";
+    let is_join_only = deployment.spec(installation).state == "join";
     let statuses = || listed.iter().filter_map(|host| Some((*host, deployment.pod(*host).status?)));
     let has_quorum = statuses().any(|(_, status)| can_be_elected(deployment, &status));
     if has_quorum || !(is_join_only || listed.iter().any(needs_person)) {
-        return fail_to_converge(deployment, tenant);
+        return fail_to_converge(deployment, installation);
     }
 
-    // One member that can continue forces a new cluster. Without one, the tenant bootstraps again.
+    // One member that can continue forces a new cluster. Without one, the installation bootstraps again.
     let can_continue = |(host, status): &(Host, Status)| {
         let is_voter = status.members.voters().any(|member| member.id == status.id);
         is_voter && !status.has_pending_change && deployment.volume(&deployment.pod(*host)).is_used
@@ -184,10 +184,10 @@ fn recover(deployment: &Deployment, tenant: usize) {
         deployment.acknowledged.borrow_mut().retain(|write| write.cluster != cluster);
         deployment.newest_members.borrow_mut().remove(&cluster);
     } else {
-        deployment.tenants.borrow_mut()[tenant].spec.state = "auto";
+        deployment.installations.borrow_mut()[installation].spec.state = "auto";
     }
 
-    for host in deployment.hosts(|pod| pod.tenant == tenant) {
+    for host in deployment.hosts(|pod| pod.installation == installation) {
         let is_survivor = survivor.as_ref().is_some_and(|(survivor, _)| *survivor == host);
         if !listed.contains(&host) {
             deployment.delete(host, CrashKind::Process);

@@ -59,5 +59,5 @@ async fn replace() -> CheckResult {
 
     madsim::time::sleep(CORRUPTION_CHECK_PERIOD).await;
     let invariant = "A cluster counts only responses from its own members.";
-    check_writable(0, "more").await.map_err(|failure| Failure { promise: invariant, ..failure })
+    check_writable(0, "more").await.map_err(|failure| Failure { invariant, ..failure })
 }

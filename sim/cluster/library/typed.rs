@@ -181,6 +181,6 @@ fn txn_response(r: norn_client::TxnResponse) -> pb::TxnResponse {
     pb::TxnResponse {
         header: header(r.revision),
         succeeded: r.succeeded,
-        responses: r.answers.into_iter().map(convert).collect(),
+        responses: r.responses.into_iter().map(convert).collect(),
     }
 }

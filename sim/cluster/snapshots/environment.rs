@@ -87,7 +87,7 @@ impl Environment for SlowLinks {
         Duration::from_micros(self.rng.heavy_tailed(typical_us))
     }
 
-    fn disk_stopped(&mut self, host: Host) {
+    fn on_disk_failure(&mut self, host: Host) {
         self.exited.lock().expect("no panic while it is locked").push(host);
     }
 
@@ -95,7 +95,7 @@ impl Environment for SlowLinks {
         self.rng.next()
     }
 
-    fn shape(&mut self, config: Config) -> Config {
+    fn adjust_config(&mut self, config: Config) -> Config {
         Config {
             wal_segment_bytes: SEGMENT_BYTES,
             wal_spare_pieces: 1,
@@ -109,7 +109,7 @@ impl Environment for SlowLinks {
         }
     }
 
-    fn turned(&mut self, host: Host, node: &Node<Reader>) {
+    fn on_turn(&mut self, host: Host, node: &Node<Reader>) {
         let mut observations = self.observations.borrow_mut();
         observations.member_ids[host] = node.id();
         observations.is_installing[host] = node.is_installing_snapshot();
@@ -121,13 +121,13 @@ impl Environment for SlowLinks {
         }
     }
 
-    fn carried(&mut self, from: Host, to: Host, data: &[u8]) {
+    fn on_data_sent(&mut self, from: Host, to: Host, data: &[u8]) {
         if self.link_rate(from, to).is_some() {
             self.observations.borrow_mut().bytes_to_receiver += data.len() as u64;
         }
     }
 
-    fn said(&mut self, host: Host, line: &str) {
+    fn on_log_line(&mut self, host: Host, line: &str) {
         if line.contains(r#""level":"info""#) {
             return;
         }
@@ -139,11 +139,11 @@ impl Environment for SlowLinks {
         warnings.push_back(format!("n{host}: {}", line.trim_end()));
     }
 
-    fn swallowed(&mut self, from: Host, to: Host) {
+    fn on_corruption_accepted(&mut self, from: Host, to: Host) {
         panic!("at {:?}, n{to} has accepted corrupt data from n{from}", world::now());
     }
 
     // The model needs no messages.
-    fn spoilt(&mut self, _: Host, _: Host) {}
-    fn sends(&mut self, _: Host, _: &[Message]) {}
+    fn on_data_corrupted(&mut self, _: Host, _: Host) {}
+    fn on_messages(&mut self, _: Host, _: &[Message]) {}
 }

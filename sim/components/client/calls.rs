@@ -434,7 +434,7 @@ impl Caller {
 
         retries.attempts += 1;
         retries.is_indeterminate |=
-            status.effect == Effect::Unknown && op.idempotency != Idempotency::Read;
+            status.effect == Effect::Unknown && op.idempotency != Idempotency::ReadOnly;
 
         let failing_for = now - *retries.first_failure.get_or_insert(now);
         let has_time = retries.retry_timeout.is_none_or(|timeout| failing_for < timeout);
@@ -467,7 +467,7 @@ impl Caller {
                 retries.attempts < member_count
             }
             Effect::Rejected => is_transient,
-            Effect::Unknown => is_transient && op.idempotency != Idempotency::Never,
+            Effect::Unknown => is_transient && op.idempotency != Idempotency::NonIdempotent,
         };
         is_retried && has_time
     }
@@ -494,13 +494,14 @@ fn vanish(
     // A call that may be retried fails over early, but a retry first gets the time to upload. Any
     // other call waits until the connection is closed.
     let upload = Duration::from_secs((op.request.len() / UPLOAD_RATE_MIN) as u64);
-    let (earliest, latest) = if op.idempotency != Idempotency::Never && members.order.len() > 1 {
-        let grace = if retries.attempts > 0 { upload } else { Duration::ZERO };
-        (start + grace, members.now() + FAILOVER_DELAY_MAX)
-    } else {
-        let closed_at = members.now() + KEEPALIVE_TIMEOUT + upload;
-        (closed_at, closed_at + RETRY_DELAY_MAX)
-    };
+    let (earliest, latest) =
+        if op.idempotency != Idempotency::NonIdempotent && members.order.len() > 1 {
+            let grace = if retries.attempts > 0 { upload } else { Duration::ZERO };
+            (start + grace, members.now() + FAILOVER_DELAY_MAX)
+        } else {
+            let closed_at = members.now() + KEEPALIVE_TIMEOUT + upload;
+            (closed_at, closed_at + RETRY_DELAY_MAX)
+        };
 
     members.run_until(latest, |_| task.is_done())?;
     require!(task.is_done() || members.has_request());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use http::HeaderValue;
 use http::uri::PathAndQuery;
-use norn_client::method::Idempotency::{self, Harmless, Never, Read};
+use norn_client::method::Idempotency::{self, Idempotent, NonIdempotent, ReadOnly};
 use norn_client::{Client, Error, Keys, RelayedCall, prefix};
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
@@ -53,7 +53,7 @@ pub(super) fn draw(rng: &mut Rng, client: Client) -> Operation {
             let call = async move { client.defragment().await };
             Operation {
                 needs_leader: false,
-                ..operation("Maintenance/Defragment", Never, (), call)
+                ..operation("Maintenance/Defragment", NonIdempotent, (), call)
             }
         }
         _ => draw_administration(rng, client),
@@ -70,7 +70,7 @@ fn draw_write(rng: &mut Rng, client: &Client) -> Operation {
         pb::PutRequest { key: "k".into(), value: vec![7; len].into(), ..Default::default() };
 
     if rng.chance_permille(500) || len > 40_000 {
-        return operation("KV/Put", Never, request, put);
+        return operation("KV/Put", NonIdempotent, request, put);
     }
 
     let put_op = pb::request_op::Request::RequestPut(request);
@@ -78,9 +78,9 @@ fn draw_write(rng: &mut Rng, client: &Client) -> Operation {
     let request = pb::TxnRequest { success, ..Default::default() };
 
     if rng.chance_permille(300) {
-        operation("KV/Txn", Never, request, client.txn().then(put))
+        operation("KV/Txn", NonIdempotent, request, client.txn().then(put))
     } else {
-        operation("KV/Txn", Harmless, request, client.txn().then(put).idempotent())
+        operation("KV/Txn", Idempotent, request, client.txn().then(put).idempotent())
     }
 }
 
@@ -106,7 +106,7 @@ fn draw_range(rng: &mut Rng, client: &Client) -> Operation {
     };
 
     let range = if serializable { client.range(keys).serializable() } else { client.range(keys) };
-    Operation { needs_leader: !serializable, ..operation("KV/Range", Read, request, range) }
+    Operation { needs_leader: !serializable, ..operation("KV/Range", ReadOnly, request, range) }
 }
 
 /// Draws a call that a proxy relays: its message is opaque, and its headers are the caller's.
@@ -123,8 +123,8 @@ fn draw_relayed(rng: &mut Rng, client: Client) -> Operation {
     }
 
     let path = "/etcdserverpb.KV/Txn";
-    let repeat = *rng.pick(&[Read, Harmless, Never]);
-    let relayed = RelayedCall { path: PathAndQuery::from_static(path), headers, repeat };
+    let idempotency = *rng.pick(&[ReadOnly, Idempotent, NonIdempotent]);
+    let relayed = RelayedCall { path: PathAndQuery::from_static(path), headers, idempotency };
 
     let request = "opaque".to_owned();
     let message = request.encode_to_vec();
@@ -134,7 +134,7 @@ fn draw_relayed(rng: &mut Rng, client: Client) -> Operation {
         needs_leader,
         is_relayed: true,
         forwards_token,
-        ..operation("KV/Txn", repeat, request, call)
+        ..operation("KV/Txn", idempotency, request, call)
     }
 }
 
@@ -145,43 +145,53 @@ fn draw_administration(rng: &mut Rng, client: Client) -> Operation {
     match rng.below(10) {
         0 => {
             let call = async move { client.grant(Duration::from_millis(2_001)).await };
-            operation("Lease/LeaseGrant", Harmless, pb::LeaseGrantRequest { ttl: 3, id: 0 }, call)
+            operation("Lease/LeaseGrant", Idempotent, pb::LeaseGrantRequest { ttl: 3, id: 0 }, call)
         }
         1 => {
             let request = pb::CompactionRequest { revision: 7, physical: false };
-            operation("KV/Compact", Never, request, async move { client.compact(7).await })
+            operation("KV/Compact", NonIdempotent, request, async move { client.compact(7).await })
         }
         2 => {
             let request = pb::MemberAddRequest { peer_ur_ls, is_learner: true };
             let call = async move { client.add_learner(&["url"]).await };
-            operation("Cluster/MemberAdd", Never, request, call)
+            operation("Cluster/MemberAdd", NonIdempotent, request, call)
         }
         3 => {
             let call = async move { client.update_member(id, &["url"]).await };
             let request = pb::MemberUpdateRequest { id, peer_ur_ls };
-            operation("Cluster/MemberUpdate", Never, request, call)
+            operation("Cluster/MemberUpdate", NonIdempotent, request, call)
         }
         4 => {
             let call = async move { client.promote_member(id).await };
-            operation("Cluster/MemberPromote", Never, pb::MemberPromoteRequest { id }, call)
+            operation("Cluster/MemberPromote", NonIdempotent, pb::MemberPromoteRequest { id }, call)
         }
         5 => {
             let call = async move { client.remove_member(id).await };
-            operation("Cluster/MemberRemove", Never, pb::MemberRemoveRequest { id }, call)
+            operation("Cluster/MemberRemove", NonIdempotent, pb::MemberRemoveRequest { id }, call)
         }
         6 => {
             let request = pb::MoveLeaderRequest { target_id: id };
             let call = async move { client.move_leader(id).await };
-            operation("Maintenance/MoveLeader", Harmless, request, call)
+            operation("Maintenance/MoveLeader", Idempotent, request, call)
         }
-        7 => operation("Auth/AuthEnable", Never, (), async move { client.enable_auth().await }),
+        7 => operation(
+            "Auth/AuthEnable",
+            NonIdempotent,
+            (),
+            async move { client.enable_auth().await },
+        ),
         8 => {
             let request = pb::MemberListRequest { linearizable: true };
-            operation("Cluster/MemberList", Read, request, async move { client.members().await })
+            operation(
+                "Cluster/MemberList",
+                ReadOnly,
+                request,
+                async move { client.members().await },
+            )
         }
         _ => {
             let call = async move { client.status().await };
-            Operation { needs_leader: false, ..operation("Maintenance/Status", Read, (), call) }
+            Operation { needs_leader: false, ..operation("Maintenance/Status", ReadOnly, (), call) }
         }
     }
 }

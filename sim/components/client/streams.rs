@@ -135,7 +135,8 @@ pub(super) fn relay(members: &mut Members<'_>) -> Check {
     let client = members.client(|options| options)?;
     let filter = EndpointFilter::default();
     let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
-    let relayed = RelayedCall { path, headers: http::HeaderMap::new(), repeat: Idempotency::Read };
+    let relayed =
+        RelayedCall { path, headers: http::HeaderMap::new(), idempotency: Idempotency::ReadOnly };
     let mut stream = client.with_relay_filter(filter.clone()).relay_stream(relayed);
 
     let requests = ["first", "", "last"];

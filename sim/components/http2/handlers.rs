@@ -61,7 +61,7 @@ impl Episode<'_> {
 
         let inbound = self.server.read_data(id);
         let Some(stream) = self.streams.get_mut(&id) else {
-            require_eq!(inbound, Inbound::Gone);
+            require_eq!(inbound, Inbound::Closed);
             return Ok(());
         };
 
@@ -73,7 +73,7 @@ impl Episode<'_> {
             other => {
                 require!(stream.unread.is_empty());
                 stream.awaits_readable = !stream.is_request_complete;
-                let expected = if stream.awaits_readable { Inbound::Later } else { Inbound::End };
+                let expected = if stream.awaits_readable { Inbound::Pending } else { Inbound::End };
                 require_eq!(other, expected);
             }
         }

@@ -32,10 +32,10 @@ pub(super) struct StreamedRange {
 }
 
 pub(super) fn generator(options: &Options) -> CallGenerator {
-    let guests = options.guests;
+    let non_root_users = options.non_root_users;
     let has_fixed_members = options.machines() == options.nodes && options.stray_every_us == 0;
     let abilities = Abilities {
-        guests,
+        non_root_users,
         has_guest_certificates: true,
         allows_anonymous: true,
         has_fixed_members,
@@ -69,9 +69,9 @@ fn prepare_for_node(request: &mut Request, number: u64) -> Bytes {
 }
 
 impl World {
-    /// Credentials of all callers that are not guests.
+    /// Credentials of all callers that are not non-root users.
     pub(super) fn root_credentials(&self) -> Credentials {
-        match self.options.guests {
+        match self.options.non_root_users {
             0 => Credentials::None,
             _ => Credentials::Name(ROOT.into()),
         }

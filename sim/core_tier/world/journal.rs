@@ -57,7 +57,6 @@ fn changes_in_journal(applied: &AppliedCommand) -> Changes<'_> {
         match change {
             KeyChange::Put { key, .. } => changes.put_keys.push(key),
             KeyChange::Delete { deleted, .. } => changes.deleted_count += deleted,
-            other => unreachable!("the simulator does not know {other:?}"),
         }
     }
     changes

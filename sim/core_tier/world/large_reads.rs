@@ -47,14 +47,14 @@ impl World {
         };
 
         let result = match chunk {
-            Ok(RangeStep::Later | RangeStep::Length(_)) => {
+            Ok(RangeStep::Pending | RangeStep::Length(_)) => {
                 return self.schedule_range_chunk(node, range);
             }
             Ok(RangeStep::Bytes(bytes)) => {
                 range.read.extend_from_slice(&bytes);
                 return self.schedule_range_chunk(node, range);
             }
-            Ok(RangeStep::Over) => Ok(Bytes::from(range.read)),
+            Ok(RangeStep::Done) => Ok(Bytes::from(range.read)),
             Err(Error::Storage(reason)) => {
                 self.turn(node, NodeInput::Fail { reason: reason.clone() });
                 Err(Error::Storage(reason))

@@ -123,7 +123,7 @@ impl World {
         }
 
         member.config.seed = mix(member.config.seed);
-        if self.options.is_mixed {
+        if self.options.is_heterogeneous {
             draw_flags(&mut member.config, &self.options);
         }
         // Once the faults have ended, the operator lifts the quota.

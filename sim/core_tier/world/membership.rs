@@ -197,7 +197,7 @@ impl World {
             inputs.push(NodeInput::PeerActive { peer, is_active: true });
             self.deliver_input_later(other, NodeInput::PeerActive { peer: own, is_active: true });
             self.deliver_input_later(other, self.accepts_segments(node));
-            if !self.members[node].is_founder || self.options.is_mixed {
+            if !self.members[node].is_founder || self.options.is_heterogeneous {
                 let version = Some(self.members[node].version);
                 self.deliver_input_later(other, NodeInput::PeerVersion { peer: own, version });
             }

@@ -236,7 +236,7 @@ impl Etcd {
 }
 
 fn expect(checked: CheckResult) {
-    checked.unwrap_or_else(|failure| panic!("{}\n{}", failure.promise, failure.detail));
+    checked.unwrap_or_else(|failure| panic!("{}\n{}", failure.invariant, failure.detail));
 }
 
 /// The gRPC path of a request's method.
@@ -323,7 +323,7 @@ async fn run_seed(binary: &std::path::Path, seed: u64) {
         ..Options::draw(seed, Profile::Storm, None)
     };
     let abilities = Abilities {
-        guests: 2 * (seed % 2) as usize,
+        non_root_users: 2 * (seed % 2) as usize,
         has_guest_certificates: false,
         allows_anonymous: true,
         has_fixed_members: true,

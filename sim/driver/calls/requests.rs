@@ -30,7 +30,7 @@ impl CallGenerator {
 
         let caller = self.draw_caller();
 
-        let auth_weight = if self.abilities.guests > 0 { 8 } else { 0 };
+        let auth_weight = if self.abilities.non_root_users > 0 { 8 } else { 0 };
         let bulk_weight = if options.has_inspector { 3 } else { 0 };
         let weights = [16, bulk_weight, 4, 4, 4, auth_weight];
         let request = match weighted_index(&mut self.rng, &weights) {

@@ -17,7 +17,7 @@ impl CallGenerator {
         let abilities = self.abilities;
         let name = self.pick_user();
         match (self.rng.below(20), self.tokens.get(&name)) {
-            _ if abilities.guests == 0 => Caller::Root,
+            _ if abilities.non_root_users == 0 => Caller::Root,
             (0, _) if abilities.allows_anonymous => Caller::Anonymous,
             (1, _) => Caller::Token("unknown.1".into()),
             (2..5, Some(tokens)) => Caller::Token(self.rng.pick(tokens).clone()),
@@ -39,17 +39,17 @@ impl CallGenerator {
     }
 
     pub(super) fn pick_user(&mut self) -> String {
-        self.pick_name("guest", self.abilities.guests.max(1) as u64)
+        self.pick_name("guest", self.abilities.non_root_users.max(1) as u64)
     }
 
     pub(super) fn pick_role(&mut self) -> String {
         self.pick_name("role", 2)
     }
 
-    /// Most other requests are only interesting with authentication, and guests that may do
+    /// Most other requests are only interesting with authentication, and non-root users that may do
     /// something. So while those are missing, every other call adds the next of them.
     pub(super) fn next_step_to_authentication(&mut self, model: &Model) -> Option<Request> {
-        if self.abilities.guests == 0 || self.rng.chance_permille(500) {
+        if self.abilities.non_root_users == 0 || self.rng.chance_permille(500) {
             return None;
         }
         let auth = &model.users;

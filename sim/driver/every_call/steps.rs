@@ -210,7 +210,7 @@ impl<C: Cluster> Drill<'_, C> {
 
         // No member can join during a downgrade, and the cluster may have no room for a learner.
         let has_learner = self.cluster.members().iter().any(|member| !member.is_voter);
-        if has_learner || self.is_downgraded() || self.cluster.options().is_mixed {
+        if has_learner || self.is_downgraded() || self.cluster.options().is_heterogeneous {
             return Ok(());
         }
         let Some(machine) = self.cluster.spare_machine() else { return Ok(()) };

@@ -371,7 +371,7 @@ class Timeline {
 
   failure() {
     const { run, g, colour } = this;
-    if (!run.promise) return;
+    if (!run.invariant) return;
     g.strokeStyle = g.fillStyle = colour.bad;
     g.lineWidth = 2;
     for (const i of run.failing) {

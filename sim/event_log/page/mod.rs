@@ -31,7 +31,7 @@ struct PageData<'a> {
     replay: &'a str,
     options: &'a str,
     hash: String,
-    promise: &'a str,
+    invariant: &'a str,
     detail: &'a str,
     /// Calls that show the failure: client, time.
     calls: &'a [(usize, u64)],
@@ -122,7 +122,7 @@ fn page_data<'a>(recording: &'a Recording, head: &'a PageHeader) -> PageData<'a>
         replay: &head.replay,
         options: &recording.options,
         hash: format!("{:016x}", recording.hash),
-        promise: failure.map_or("", |failure: &RecordedFailure| &failure.promise),
+        invariant: failure.map_or("", |failure: &RecordedFailure| &failure.invariant),
         detail: failure.map_or("", |failure| &failure.detail),
         calls: failure.map_or(&[], |failure| &failure.calls),
         watch: failure.and_then(|failure| failure.watch),

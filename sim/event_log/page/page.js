@@ -290,15 +290,15 @@ function legend() {
 }
 
 byId("title").textContent = run.title;
-byId("promise").textContent = run.promise ? "invariant violated: " + run.promise : "passed";
-byId("promise").className = run.promise ? "" : "passed";
+byId("invariant").textContent = run.invariant ? "invariant violated: " + run.invariant : "passed";
+byId("invariant").className = run.invariant ? "" : "passed";
 byId("replay").textContent = `${run.replay}   (commit ${run.commit}, trace ${run.hash})`;
 byId("detail").textContent = run.detail || "none";
 byId("options").textContent = run.options;
-byId("failing").hidden = !run.promise;
+byId("failing").hidden = !run.invariant;
 filters();
 legend();
 listen();
 setView(run.begin < run.end / 10 ? 0 : run.begin, run.end);
 setCursor((timeline.view[0] + run.end) / 2);
-if (run.promise) showFailure();
+if (run.invariant) showFailure();

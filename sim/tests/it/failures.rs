@@ -108,7 +108,7 @@ fn diverging_replay_is_reported() {
     assert_output(&run_sim(&["replay", "other.case"], &dir), 5, "NOT THE SAME RUN");
 
     let sound = Case { bug: None, ..case };
-    ran.promise = Some("Water flows down.".to_owned());
+    ran.invariant = Some("Water flows down.".to_owned());
     SavedFailure::new(&sound, &ran, "abc").write(&dir.join("sound.case")).unwrap();
     assert_output(&run_sim(&["replay", "sound.case"], &dir), 5, "NOT THE SAME RUN");
     assert_output(&run_sim(&["shrink", "sound.case"], &dir), 6, "nothing to shrink");
@@ -140,7 +140,7 @@ fn removing_parts_of_a_case_keeps_the_other_faults() {
     let faults = |less: Reductions| -> Vec<(u64, String)> {
         let case = Case { seed: 2, profile: Profile::Storm, less, ..Case::default() };
         let (ran, recording) = runner::run_core(&case, true);
-        assert_eq!(ran.promise, None, "{}", ran.text);
+        assert_eq!(ran.invariant, None, "{}", ran.text);
 
         let records = recording.unwrap().records.into_iter();
         // Damaged messages are left out: they depend on the messages that are sent.
@@ -161,7 +161,7 @@ fn removing_parts_of_a_case_keeps_the_other_faults() {
     assert_eq!(left.len(), 2);
     assert!(left.iter().all(|fault| all.contains(fault)), "{left:?}");
 
-    let less = Reductions::parse("ops=5:off=inspector,guests").unwrap();
+    let less = Reductions::parse("ops=5:off=inspector,non-root-users").unwrap();
     let case = Case { seed: 2, profile: Profile::Storm, less, ..Case::default() };
     assert_eq!(runner::run_core(&case, false).0.stats.drawn, 5);
 }

@@ -8,7 +8,7 @@ fn a_cluster_is_restored_from_any_disk_that_lost_power() {
     for seed in 0..12 {
         match restore(seed) {
             Ok(count) => keys += count,
-            Err(failure) => panic!("seed {seed}: {}\n{}", failure.promise, failure.detail),
+            Err(failure) => panic!("seed {seed}: {}\n{}", failure.invariant, failure.detail),
         }
     }
     assert!(keys > 30, "{keys}");

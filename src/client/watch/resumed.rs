@@ -277,7 +277,7 @@ impl ResumedWatch {
 }
 
 fn retry_state(fail_without_leader: bool) -> RetryState {
-    let mut retry = RetryState::new(Idempotency::Read);
+    let mut retry = RetryState::new(Idempotency::ReadOnly);
     retry.fail_without_leader = fail_without_leader;
     retry.find_rejection = |first| {
         let response = decode_response(first).ok()?;

@@ -147,7 +147,7 @@ async fn clean_up(context: &Context, client: &Client, prefix: &str) -> CommandRe
         prev_kv: false,
     };
     let reply: pb::DeleteRangeResponse =
-        client.call(&method::DELETE.with_idempotency(Idempotency::Harmless), &request).await?;
+        client.call(&method::DELETE.with_idempotency(Idempotency::Idempotent), &request).await?;
 
     if context.line.bool("auto-compact") {
         let revision = reply.header.map_or(0, |header| header.revision);

@@ -142,7 +142,7 @@ async fn create(client: &Client, put: pb::PutRequest) -> Result<Outcome, CallFai
     let put = pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) };
     let request = pb::TxnRequest { compare: vec![is_absent], success: vec![put], failure: vec![] };
 
-    match client.call(&method::TXN.with_idempotency(Idempotency::Harmless), &request).await {
+    match client.call(&method::TXN.with_idempotency(Idempotency::Idempotent), &request).await {
         Ok(response) if response.succeeded => Ok(Outcome::Created),
         Ok(_) => Ok(Outcome::Exists),
         Err(error) => {

@@ -450,7 +450,7 @@ impl Migration<'_> {
         let action = pb::downgrade_request::DowngradeAction::Cancel.into();
         let request = pb::DowngradeRequest { action, version: String::new() };
         self.retry("ending the downgrade", async || {
-            let method = method::DOWNGRADE.with_idempotency(Idempotency::Harmless);
+            let method = method::DOWNGRADE.with_idempotency(Idempotency::Idempotent);
             let reply = self.client.call(&method, &request).await;
             reply.map(drop).map_err(StepError::Call)
         })

@@ -177,7 +177,7 @@ impl Mirror {
         while !ops.is_empty() {
             let rest = ops.split_off(ops.len().min(self.batch_max));
             let request = pb::TxnRequest { success: ops, ..Default::default() };
-            let method = method::TXN.with_idempotency(Idempotency::Harmless);
+            let method = method::TXN.with_idempotency(Idempotency::Idempotent);
             self.destination.call(&method, &request).await.map_err(CallFailure::from)?;
             ops = rest;
         }

@@ -37,14 +37,14 @@ impl Unread {
     pub(crate) fn split<T>(
         result: Result<T, norn_mvcc::Error<LimitedError>>,
     ) -> Result<Result<T, Unread>, Error> {
-        use norn_mvcc::Error::{Compacted, Damaged, Future, Values};
+        use norn_mvcc::Error::{Compacted, Corrupt, Future, Values};
         let error = match result {
             Ok(read) => return Ok(Ok(read)),
             Err(Values(LimitedError::Unread(unread))) => return Ok(Err(unread)),
             Err(Values(LimitedError::Backend(error))) => Values(error),
             Err(Compacted) => Compacted,
             Err(Future) => Future,
-            Err(Damaged(error)) => Damaged(error),
+            Err(Corrupt(error)) => Corrupt(error),
         };
         Err(error.into())
     }

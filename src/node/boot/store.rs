@@ -91,7 +91,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
 
     /// Opens the store that startup inspected.
     pub(super) fn open(&mut self, store: InspectedLog<R>) -> Result<RevisionLog<R>, BootError> {
-        let cut = store.recovered().cut.clone();
+        let cut = store.recovered().truncation.clone();
         let (log, kept) = store.open(self.disk, Some(&self.config.quarantine_dir()))?;
 
         if let Some(cut) = cut {

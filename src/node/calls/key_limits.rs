@@ -40,7 +40,6 @@ pub(crate) struct KeyLimits {
 
 /// How full a prefix with a [`KeyLimit`] is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PrefixUsage {
     pub prefix: Bytes,
     /// Number of keys under the prefix.

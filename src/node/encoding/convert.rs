@@ -171,7 +171,7 @@ impl<V: std::fmt::Display> From<mvcc::Error<V>> for Error {
             mvcc::Error::Compacted => Error::Compacted,
             mvcc::Error::Future => Error::FutureRevision,
             mvcc::Error::Values(error) => Error::Storage(error.to_string()),
-            mvcc::Error::Damaged(error) => Error::Storage(error.to_string()),
+            mvcc::Error::Corrupt(error) => Error::Storage(error.to_string()),
         }
     }
 }

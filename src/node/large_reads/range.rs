@@ -58,14 +58,12 @@ enum ReadStage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RangeStep {
     /// No output yet; more steps are needed.
-    #[doc(alias = "Pending")]
-    Later,
+    Pending,
     /// Length of the whole response. Returned once, before any bytes.
     Length(u64),
     /// The next bytes of the encoded response.
     Bytes(Bytes),
-    #[doc(alias = "Done")]
-    Over,
+    Done,
 }
 
 impl LargeRange {
@@ -222,7 +220,7 @@ impl LargeRange {
                 _ => ReadStage::Measuring(Box::new(pairs.scan.clone())),
             };
         }
-        Ok(RangeStep::Later)
+        Ok(RangeStep::Pending)
     }
 
     /// Encodes the items up to the next scan, and some of its pairs.
@@ -264,8 +262,8 @@ impl LargeRange {
 
         Ok(match (writer.is_empty(), is_complete) {
             (false, _) => RangeStep::Bytes(writer.finish()),
-            (true, false) => RangeStep::Later,
-            (true, true) => RangeStep::Over,
+            (true, false) => RangeStep::Pending,
+            (true, true) => RangeStep::Done,
         })
     }
 

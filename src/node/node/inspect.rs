@@ -143,7 +143,7 @@ impl<R: Reader> Node<R> {
         match credentials {
             Credentials::None | Credentials::Server => None,
             Credentials::Token(token) => self.state.auth.tokens().owner(token),
-            Credentials::Signed { user, .. } | Credentials::Name(user) => Some(user),
+            Credentials::Jwt { user, .. } | Credentials::Name(user) => Some(user),
         }
     }
 

@@ -80,7 +80,6 @@ pub(crate) fn term_of_vote_request(raft: &RawNode, message: &Message) -> Option<
 
 /// What has created a log to which no leader has written yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum LogOrigin {
     /// The member was started on an empty directory.
     Bootstrap,
@@ -110,7 +109,7 @@ pub(crate) fn needs_bootstrap_check<R: Reader>(
     let is_saving_snapshot = raft.first_index() > raft.storage().first_index();
     let is_joining = is_saving_snapshot && state.members.member(state.id.0).is_none();
 
-    turn.config.asks_founders
+    turn.config.bootstrap_check
         && !is_joining
         && log_origin(raft).is_some()
         && voters.len() > 1

@@ -34,7 +34,6 @@ const LEARNERS_MAX: usize = 16;
 
 /// The membership change that a [`JoinRequest`] causes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum JoinStep {
     /// Removes the member that had the URL before.
     Remove {
@@ -46,7 +45,6 @@ pub enum JoinStep {
 
 /// Why a [`JoinRequest`] causes no change now. The message is for the member that waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum JoinRefusal {
     /// This member is not an established leader, or another change is in progress.
     Busy,

@@ -25,10 +25,10 @@ impl<R: Reader> State<R> {
             Credentials::None => return Ok(Caller::default()),
             Credentials::Server => return Ok(Caller::root(revision)),
             Credentials::Name(name) => name.to_string(),
-            Credentials::Signed { revision: issued_at, .. } if *issued_at < revision => {
+            Credentials::Jwt { revision: issued_at, .. } if *issued_at < revision => {
                 return Err(Error::AuthOldRevision);
             }
-            Credentials::Signed { user, .. } => user.to_string(),
+            Credentials::Jwt { user, .. } => user.to_string(),
             Credentials::Token(token) => {
                 let token = Arc::clone(token);
                 self.auth

@@ -15,7 +15,6 @@ use crate::{Error, Time};
 
 /// An event in the journal. See [`crate::Node::enable_journal`].
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum JournalEvent {
     /// A call for which [`Method::is_administrative`] holds was authorized, and begins.
     Started { token: CallId },
@@ -28,7 +27,6 @@ pub enum JournalEvent {
 }
 
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct AppliedCommand {
     pub index: u64,
     pub header: CommandHeader,
@@ -48,7 +46,6 @@ pub struct AppliedCommand {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum KeyChange {
     Put { key: Bytes, lease: i64 },
     Delete { range: KeyRange, deleted: i64 },

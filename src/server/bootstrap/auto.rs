@@ -35,7 +35,7 @@ use self::own_urls::OwnUrls;
 use super::protocol::{
     self, Details, Directory, Join, Origin, PeerError, Query, Refusal, Report, Sender,
 };
-use super::survey::{Round, Survey, cluster_data};
+use super::survey::{Round, Survey, cluster_data, data_of};
 use super::{report, root_password};
 use crate::config::{AutoMode, MemberConfig};
 use crate::connections::dialer::Dialer;
@@ -288,7 +288,7 @@ impl Applicant {
     async fn explain_block(&self, dialer: &Dialer, id: u64, listed: &Round) {
         let mut survey = self.survey(dialer);
         survey.skip_listed();
-        for data in listed.values().flatten().filter_map(cluster_data) {
+        for data in listed.values().flatten().filter_map(data_of) {
             survey.add_members(&data.members, data.member);
         }
         for url in self.callers() {

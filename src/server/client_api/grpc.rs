@@ -94,8 +94,9 @@ pub(crate) fn accept(
 
     // Norn's own methods have no route, and are not counted in etcd's metrics.
     if let Some(extension) = extensions::Extension::at(head.path()) {
-        let caller = Caller { core: Rc::clone(core), by: credentials(core, head, extensions) };
-        match Compression::of(head) {
+        let caller =
+            Caller { core: Rc::clone(core), credentials: credentials(core, head, extensions) };
+        match Compression::from_headers(head) {
             Ok(compression) => {
                 let frames = MessageReader::new(core, compression);
                 tokio::task::spawn_local(extension.serve(caller, frames, body, deadline, respond));
@@ -127,7 +128,7 @@ pub(crate) fn accept(
         return;
     }
 
-    let compression = match Compression::of(head) {
+    let compression = match Compression::from_headers(head) {
         Ok(compression) => compression,
         Err(status) => {
             response.finish(&core.grpc_metrics, Err(status));
@@ -161,7 +162,8 @@ fn request_stream(
     headers: &impl Metadata,
     extensions: &Extensions,
 ) -> RequestStream {
-    let caller = Caller { core: Rc::clone(core), by: credentials(core, headers, extensions) };
+    let caller =
+        Caller { core: Rc::clone(core), credentials: credentials(core, headers, extensions) };
     let expiring = match METHODS[route].route {
         Route::Watch | Route::KeepAlive => ExpiringToken::from_metadata(core, headers),
         _ => None,

@@ -145,7 +145,7 @@ impl ConnectionOwner for LocalConnection<'_> {
         self.link.set_writer(writer);
     }
 
-    fn hand_on(&self) -> bool {
+    fn dispatch_requests(&self) -> bool {
         let mut has_any = false;
         while let Some((id, head)) = self.link.with(Connection::next_request) {
             has_any = true;
@@ -155,7 +155,7 @@ impl ConnectionOwner for LocalConnection<'_> {
         has_any
     }
 
-    fn is_called_away(&self) -> bool {
+    fn should_migrate(&self) -> bool {
         self.threads.is_some_and(|threads| threads.on_connection_polled(&self.seen))
     }
 }
@@ -192,7 +192,7 @@ async fn serve_client(
         // The connection may move to an I/O thread and back any number of times.
         loop {
             let outcome = drive_metered(&owner, &mut wire, began, link.account()).await;
-            let (DriveOutcome::CalledAway, Some(threads)) = (outcome, threads) else { return };
+            let (DriveOutcome::Migrating, Some(threads)) = (outcome, threads) else { return };
 
             let moving = threads.migrate(&link, wire, began, Rc::clone(&accept));
             let Some(back) = moving.await else { return };

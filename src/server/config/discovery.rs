@@ -72,7 +72,7 @@ impl Discovery {
         let tls = tls::Options {
             own: KeyPairPaths { cert: text("discovery-cert"), key: text("discovery-key") },
             trusted_ca_file: text("discovery-cacert"),
-            trusts_everybody: values.bool("discovery-insecure-skip-tls-verify"),
+            insecure_skip_verify: values.bool("discovery-insecure-skip-tls-verify"),
             speaks_http2: true,
             ..tls::Options::default()
         };

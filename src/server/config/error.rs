@@ -11,7 +11,6 @@ const INVALID_TRACING: &str = "distributed tracing configurition is not valid";
 
 /// Flags are invalid or contradict each other. `nornd` logs it as `failed to verify flags`.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ConfigError {
     #[error("--logger=capnslog is removed in v3.5")]
     RemovedLogger,
@@ -106,7 +105,6 @@ pub enum ConfigError {
 
 /// Why `--feature-gates` is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum GateError {
     #[error("missing bool value for {name}")]
     MissingValue { name: String },
@@ -120,7 +118,6 @@ pub enum GateError {
 
 /// A protection that was asked for, and that another setting cancels.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum DroppedProtection {
     #[error(
         "{setting} would have no effect, because no URL in {urls} is https. Use an https URL, or \

@@ -286,7 +286,6 @@ pub fn parse(
 
 /// Why [`parse_args`] returned no values.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ParseArgsError {
     /// There is no flag with this name. The message is that of Go's `flag` package.
     #[error("flag provided but not defined: -{name}")]

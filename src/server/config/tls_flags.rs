@@ -34,7 +34,7 @@ impl Options {
             crl_file: values.text("peer-crl-file").to_owned(),
             allowed_cns: values.list("peer-cert-allowed-cn"),
             allowed_hostnames: values.list("peer-cert-allowed-hostname"),
-            skips_origin: values.bool("peer-skip-client-san-verification"),
+            skip_client_san_verification: values.bool("peer-skip-client-san-verification"),
             is_auto: values.bool("peer-auto-tls"),
             ..Options::default()
         }

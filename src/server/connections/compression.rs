@@ -9,12 +9,11 @@ use crate::connections::reply::Status;
 pub trait FromHeaders: Sized {
     /// # Errors
     /// The encoding is not supported.
-    #[doc(alias = "from_headers")]
-    fn of(headers: &impl Metadata) -> Result<Self, Status>;
+    fn from_headers(headers: &impl Metadata) -> Result<Self, Status>;
 }
 
 impl FromHeaders for Compression {
-    fn of(headers: &impl Metadata) -> Result<Compression, Status> {
+    fn from_headers(headers: &impl Metadata) -> Result<Compression, Status> {
         Ok(Compression::from_header(headers.value("grpc-encoding"))?)
     }
 }

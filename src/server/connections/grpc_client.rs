@@ -67,7 +67,7 @@ impl UpstreamCall {
 
     fn to_relayed(&self, idempotency: Idempotency) -> Result<RelayedCall, Status> {
         let path = self.path.parse().map_err(|_| Status::new(Code::Unimplemented, "bad path"))?;
-        Ok(RelayedCall { path, headers: self.headers.clone(), repeat: idempotency })
+        Ok(RelayedCall { path, headers: self.headers.clone(), idempotency: idempotency })
     }
 }
 
@@ -200,7 +200,8 @@ impl GrpcClient {
         message: &Bytes,
         is_idempotent: bool,
     ) -> Result<Bytes, Status> {
-        let idempotency = if is_idempotent { Idempotency::Harmless } else { Idempotency::Never };
+        let idempotency =
+            if is_idempotent { Idempotency::Idempotent } else { Idempotency::NonIdempotent };
         let response = self.client().relay(&call.to_relayed(idempotency)?, message).await;
         response.map_err(|error| self.to_status(&error))
     }
@@ -210,7 +211,7 @@ impl GrpcClient {
     /// # Errors
     /// The path of the call is malformed.
     pub(crate) fn open(self: &Rc<Self>, call: &UpstreamCall) -> Result<UpstreamStream, Status> {
-        let stream = self.client().relay_stream(call.to_relayed(Idempotency::Read)?);
+        let stream = self.client().relay_stream(call.to_relayed(Idempotency::ReadOnly)?);
         Ok(UpstreamStream { stream, upstream: Rc::clone(self) })
     }
 
@@ -247,7 +248,7 @@ pub(crate) fn client_tls(options: &tls::Options) -> Tls {
     let key_pair = if options.dialling.is_empty() { &options.own } else { &options.dialling };
     let tls =
         Tls::new().ca_file(&options.trusted_ca_file).certificate(&key_pair.cert, &key_pair.key);
-    if options.trusts_everybody { tls.insecure_skip_verify() } else { tls }
+    if options.insecure_skip_verify { tls.insecure_skip_verify() } else { tls }
 }
 
 /// One open call to a member. Dropping it cancels the call.

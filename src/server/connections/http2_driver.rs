@@ -43,12 +43,10 @@ pub trait ConnectionOwner {
     fn set_writer(&self, writer: Option<Waker>);
 
     /// Dispatches new requests. Returns whether there were any.
-    #[doc(alias = "dispatch_requests")]
-    fn hand_on(&self) -> bool;
+    fn dispatch_requests(&self) -> bool;
 
     /// Whether the connection should migrate to another thread.
-    #[doc(alias = "should_migrate")]
-    fn is_called_away(&self) -> bool {
+    fn should_migrate(&self) -> bool {
         false
     }
 }
@@ -57,8 +55,7 @@ pub trait ConnectionOwner {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DriveOutcome {
     Closed,
-    #[doc(alias = "Migrating")]
-    CalledAway,
+    Migrating,
 }
 
 /// Reads and writes a connection until either side closes it or it migrates. Errors concern only
@@ -144,7 +141,7 @@ pub(crate) async fn drive_metered(
                 Poll::Ready(Ok(len)) => len,
                 Poll::Pending => 0,
             };
-            let has_requests = owner.hand_on();
+            let has_requests = owner.dispatch_requests();
             if len == 0 && !has_requests {
                 break;
             }
@@ -155,8 +152,8 @@ pub(crate) async fn drive_metered(
             reads += len.div_ceil(READ_BYTES.get()).max(1);
         }
 
-        if owner.is_called_away() {
-            return Poll::Ready(DriveOutcome::CalledAway);
+        if owner.should_migrate() {
+            return Poll::Ready(DriveOutcome::Migrating);
         }
         if let Some(meter) = &meter
             && !is_check_due
@@ -235,7 +232,7 @@ mod tests {
 
         fn set_writer(&self, _: Option<Waker>) {}
 
-        fn hand_on(&self) -> bool {
+        fn dispatch_requests(&self) -> bool {
             false
         }
     }

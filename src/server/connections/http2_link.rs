@@ -359,18 +359,18 @@ impl ConnectionHandle {
                 mirror.is_read = is_read;
                 (stream, Wake::Reader)
             }
-            ConnectionEvent::Room { stream } => {
+            ConnectionEvent::Writable { stream } => {
                 let Some(mirror) = remote.streams.get_mut(&stream) else { return };
                 mirror.in_flight = 0;
                 (stream, Wake::Writer)
             }
-            ConnectionEvent::Gone { stream } => {
+            ConnectionEvent::Cancelled { stream } => {
                 remote.streams.remove(&stream);
                 (stream, Wake::Both)
             }
             ConnectionEvent::Closed
             | ConnectionEvent::Returned(_)
-            | ConnectionEvent::MayRead { .. }
+            | ConnectionEvent::ReadBarrier { .. }
             | ConnectionEvent::Answered(_) => return,
         };
 
@@ -387,10 +387,10 @@ impl ConnectionHandle {
         let next = match &mut state.location {
             Location::Local(connection) => connection.read_data(stream),
             Location::Remote(remote) => remote.read_data(stream),
-            Location::Closed => Inbound::Gone,
+            Location::Closed => Inbound::Closed,
         };
 
-        if next == Inbound::Later {
+        if next == Inbound::Pending {
             state.waiting.entry(stream).or_default().data = Some(task.clone());
             return Poll::Pending;
         }
@@ -590,7 +590,7 @@ impl ConnectionHandle {
 
 impl RemoteConnection {
     fn read_data(&mut self, stream: u32) -> Inbound {
-        let Some(mirror) = self.streams.get_mut(&stream) else { return Inbound::Gone };
+        let Some(mirror) = self.streams.get_mut(&stream) else { return Inbound::Closed };
         match mirror.inbound.pop_front() {
             Some(data) => {
                 // Bytes that were released ahead must not be reported a second time.
@@ -602,7 +602,7 @@ impl RemoteConnection {
                 Inbound::Data(data)
             }
             None if mirror.is_read => Inbound::End,
-            None => Inbound::Later,
+            None => Inbound::Pending,
         }
     }
 }

@@ -150,7 +150,9 @@ impl RequestBody {
         self.link.poll_data(self.stream, cx.waker()).map(|next| match next {
             connection::Inbound::Data(data) => Some(Ok(data)),
             connection::Inbound::End => None,
-            connection::Inbound::Gone | connection::Inbound::Later => Some(Err(RequestCancelled)),
+            connection::Inbound::Closed | connection::Inbound::Pending => {
+                Some(Err(RequestCancelled))
+            }
         })
     }
 }

@@ -100,19 +100,16 @@ pub enum ConnectionEvent {
         is_read: bool,
     },
     /// The stream has send capacity again.
-    #[doc(alias = "Writable")]
-    Room {
+    Writable {
         stream: u32,
     },
     /// The client has cancelled its request.
-    #[doc(alias = "Cancelled")]
-    Gone {
+    Cancelled {
         stream: u32,
     },
     Closed,
     /// Requests a read barrier for the reads of this round.
-    #[doc(alias = "ReadBarrier")]
-    MayRead {
+    ReadBarrier {
         round: u64,
     },
     /// Calls that the I/O thread served itself.

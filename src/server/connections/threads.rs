@@ -56,12 +56,10 @@ pub trait ReadService {
 
     /// Runs a read barrier for the requests received so far, and calls `then` with the result: see
     /// [`BarrierResult`].
-    #[doc(alias = "read_barrier")]
-    fn may_read(self: Rc<Self>, then: Box<dyn FnOnce(BarrierResult)>);
+    fn read_barrier(self: Rc<Self>, then: Box<dyn FnOnce(BarrierResult)>);
 
     /// Records metrics for calls that an I/O thread has served.
-    #[doc(alias = "record_served")]
-    fn answered(&self, calls: Vec<ServedRead>);
+    fn record_served(&self, calls: Vec<ServedRead>);
 }
 
 pub struct IoThreadPool {
@@ -300,11 +298,13 @@ impl IoThread {
             threads.record_activity();
             for (id, event) in batch.drain(..) {
                 match event {
-                    ConnectionEvent::MayRead { round } => self.run_read_barrier(&threads, round),
+                    ConnectionEvent::ReadBarrier { round } => {
+                        self.run_read_barrier(&threads, round)
+                    }
                     ConnectionEvent::Answered(calls) => {
                         threads.reads_elsewhere.update(|reads| reads + calls.len() as u64);
                         if let Some(server) = threads.server.upgrade() {
-                            server.answered(calls);
+                            server.record_served(calls);
                         }
                     }
                     event => self.handle_event(id, event),
@@ -327,7 +327,7 @@ impl IoThread {
             |node: Arc<SharedNode>| node.read(|node| node.is_learner() || node.is_auth_enabled());
         match threads.server.upgrade() {
             Some(server) if !server.node().is_some_and(needs_turn) => {
-                server.may_read(Box::new(then));
+                server.read_barrier(Box::new(then));
             }
             _ => then(None),
         }

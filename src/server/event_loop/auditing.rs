@@ -105,7 +105,6 @@ impl Auditor {
                 JournalEvent::MemberReplaced { index, id, successor, peer_urls } => {
                     records.push(log.describe_replacement(index, id, successor, &peer_urls));
                 }
-                _ => {}
             }
         }
 

@@ -1,7 +1,6 @@
 //! Submits unary calls to the node, for clients and for the server itself.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use norn_node::{CallId, Credentials, Error, Method, NodeInput};

@@ -25,7 +25,7 @@ impl ReadService for Core {
     }
 
     /// Runs a read barrier, and passes its result to `then`, or `None` if this member was removed.
-    fn may_read(self: Rc<Self>, then: Box<dyn FnOnce(BarrierResult)>) {
+    fn read_barrier(self: Rc<Self>, then: Box<dyn FnOnce(BarrierResult)>) {
         if self.is_removed() {
             then(None);
             return;
@@ -38,7 +38,7 @@ impl ReadService for Core {
     }
 
     /// Records the metrics, the slow log lines and the load of reads that an I/O thread has served.
-    fn answered(&self, calls: Vec<ServedRead>) {
+    fn record_served(&self, calls: Vec<ServedRead>) {
         let route = METHODS.iter().position(|known| known.route == Route::Unary(Method::Range));
         let route = route.expect("Range is a method");
 

@@ -271,7 +271,7 @@ async fn next_step(
 
     match step.await {
         Step::Chunk(bytes) => Ok(RangeStep::Bytes(bytes)),
-        Step::Partial => Ok(RangeStep::Later),
+        Step::Partial => Ok(RangeStep::Pending),
         Step::Other(other) => other,
     }
 }
@@ -311,7 +311,7 @@ async fn stream_response(
         let Ok(slot) = parts.try_reserve() else { break None };
 
         match step {
-            Ok(RangeStep::Later) => {}
+            Ok(RangeStep::Pending) => {}
             Ok(RangeStep::Length(length)) => {
                 let outline = ResponseStats::of(method, &range.outline());
                 stats = Some(ResponseStats { bytes: length as usize, ..outline });
@@ -326,7 +326,7 @@ async fn stream_response(
                 }
                 slot.send(BodyPart::Raw(bytes));
             }
-            Ok(RangeStep::Over) => break Some(Ok(())),
+            Ok(RangeStep::Done) => break Some(Ok(())),
             Err(error) => {
                 // If the message has begun, close the connection: gRPC clients ignore a status that
                 // arrives within a message.
@@ -363,14 +363,14 @@ async fn collect_response(
     let mut reserved = None;
     loop {
         match next_step(&mut reader, &mut range).await? {
-            RangeStep::Later => {}
+            RangeStep::Pending => {}
             RangeStep::Length(length) => {
                 let length = length as usize;
                 reserved = Some(Arc::clone(&account).reserve(Use::Responses, length).await);
                 all.reserve_exact(length);
             }
             RangeStep::Bytes(bytes) => all.extend_from_slice(&bytes),
-            RangeStep::Over => {
+            RangeStep::Done => {
                 let charge = reserved.expect("the length comes first");
                 return Ok(charge.attach(all.into()));
             }

@@ -33,7 +33,7 @@ impl MetricsProvider for Core {
         self.observers.certificates.write_metrics(page, &self.log);
     }
 
-    fn measured<T>(&self, f: impl FnOnce(&MetricSources<'_>) -> T) -> T {
+    fn with_sources<T>(&self, f: impl FnOnce(&MetricSources<'_>) -> T) -> T {
         self.with_node(|node| {
             f(&MetricSources {
                 node,

@@ -24,14 +24,10 @@ static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
 /// A method's request and response types, and whether each is streamed.
 #[derive(Clone, Debug)]
 pub struct MethodTypes {
-    #[doc(alias = "request")]
-    pub question: MessageDescriptor,
-    #[doc(alias = "response")]
-    pub answer: MessageDescriptor,
-    #[doc(alias = "is_client_streaming")]
-    pub asks_many: bool,
-    #[doc(alias = "is_server_streaming")]
-    pub answers_many: bool,
+    pub request: MessageDescriptor,
+    pub response: MessageDescriptor,
+    pub is_client_streaming: bool,
+    pub is_server_streaming: bool,
 }
 
 impl MethodTypes {
@@ -39,10 +35,10 @@ impl MethodTypes {
         let service = POOL.get_service_by_name(service)?;
         let method = service.methods().find(|known| known.name() == method)?;
         Some(MethodTypes {
-            question: method.input(),
-            answer: method.output(),
-            asks_many: method.is_client_streaming(),
-            answers_many: method.is_server_streaming(),
+            request: method.input(),
+            response: method.output(),
+            is_client_streaming: method.is_client_streaming(),
+            is_server_streaming: method.is_server_streaming(),
         })
     }
 }
@@ -105,7 +101,7 @@ mod tests {
         let mut values = JsonSplitter::default();
         values.push(json.as_bytes());
         let json = values.last_json().unwrap().expect("there is a value");
-        let message = to_protobuf(&kv_method_types("Range").question, &json)?;
+        let message = to_protobuf(&kv_method_types("Range").request, &json)?;
         Ok(pb::RangeRequest::decode(message).unwrap())
     }
 
@@ -196,13 +192,13 @@ mod tests {
         };
         let reply =
             pb::RangeResponse { header: Some(header), kvs: vec![kv], more: false, count: 1 };
-        let json =
-            from_protobuf(&kv_method_types("Range").answer, reply.encode_to_vec().into()).unwrap();
+        let json = from_protobuf(&kv_method_types("Range").response, reply.encode_to_vec().into())
+            .unwrap();
         let expected = r#"{"header":{"cluster_id":"18446744073709551615","revision":"3"},"kvs":[{"key":"Zm9v","mod_revision":"3"}],"count":"1"}"#;
         assert_eq!(json, expected);
         let status = MethodTypes::lookup("etcdserverpb.Maintenance", "Status").unwrap();
         let reply = pb::StatusResponse { db_size: 5, ..Default::default() };
-        let json = from_protobuf(&status.answer, reply.encode_to_vec().into()).unwrap();
+        let json = from_protobuf(&status.response, reply.encode_to_vec().into()).unwrap();
         assert_eq!(json, r#"{"dbSize":"5"}"#);
     }
 }

@@ -28,7 +28,6 @@ const INVALID: &str = "auth: invalid auth options: --auth-token";
 
 /// Why the options of `--auth-token=jwt` are rejected.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum JwtError {
     #[error("{INVALID}: {option:?} has no value")]
     MissingValue { option: String },

@@ -36,7 +36,6 @@ pub struct SnapshotHeaderDecoder(BytesMut);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotHeaderError {
     TooLarge,
-    #[doc(alias = "NotASnapshot")]
     NoSnapshot,
 }
 
@@ -207,6 +206,10 @@ impl ChunkedBuffer {
     fn share(&mut self, chunk: Bytes) {
         self.finished.push(std::mem::take(&mut self.current).into());
         self.finished.push(chunk);
+    }
+
+    pub fn into_chunks(mut self) -> Vec<Bytes> {
+        self.drain().collect()
     }
 
     /// The number of buffered bytes.

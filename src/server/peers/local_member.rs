@@ -15,8 +15,7 @@ pub(crate) trait LocalMember {
     fn reader(&self) -> Reader;
     fn knows_cluster_version(&self) -> bool;
     /// Whether clients send so many requests that a snapshot must be throttled.
-    #[doc(alias = "is_under_load")]
-    fn is_asked(&self) -> bool {
+    fn is_under_load(&self) -> bool {
         true
     }
     /// Whether the member has moved on to a later Raft term than `term`.
@@ -24,6 +23,5 @@ pub(crate) trait LocalMember {
         false
     }
     /// Records that a peer reported this member as removed from the cluster.
-    #[doc(alias = "mark_removed")]
-    fn removed(&self);
+    fn mark_removed(&self);
 }

@@ -13,7 +13,6 @@ use crate::log::LogError;
 /// Why a proxy does not start: a flag is invalid, or the proxy cannot serve with it.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
-#[non_exhaustive]
 pub struct ProxyError(ErrorKind);
 
 impl<E: Into<ErrorKind>> From<E> for ProxyError {

@@ -63,7 +63,6 @@ pub(super) enum ServeError {
 
 /// Why an embedded server is not serving.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RunError {
     #[error("not ready after {timeout:?}")]
     NotReady { timeout: Duration },

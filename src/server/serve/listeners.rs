@@ -197,7 +197,7 @@ async fn open_listeners(
             config.reuse_port,
         )
         .await?;
-        listeners.push(ListenerContext { takes_plain_text: is_shared, ..listener });
+        listeners.push(ListenerContext { accepts_plaintext: is_shared, ..listener });
     }
     Ok(listeners)
 }

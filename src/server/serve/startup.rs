@@ -284,7 +284,7 @@ impl Opening<'_> {
         };
         let base = node_config(&config, *started);
         let node_config =
-            Config { start: entry.start, asks_founders: !has_generated_id, ..base.clone() };
+            Config { start: entry.start, bootstrap_check: !has_generated_id, ..base.clone() };
         let startup = Startup { config: &config, node_config: &base, dialer: &dialer, log };
 
         let now = Time::from_ms(1);

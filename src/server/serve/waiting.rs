@@ -107,14 +107,14 @@ async fn serve_connection(
     // A member may dial its own peer port without TLS. Such a connection learns only whether it has
     // reached its own process.
     let is_peer_port = context.serves == ListenerKind::Peers;
-    let may_be_plain = context.takes_plain_text || (is_peer_port && stream.can_peek());
+    let may_be_plain = context.accepts_plaintext || (is_peer_port && stream.can_peek());
 
     let (stream, is_trusted) = match acceptor {
         Some(tls) if !may_be_plain || stream.begins_with_tls().await => {
             let (stream, _) = tls.accept(stream, member.log).await?;
             (stream, true)
         }
-        _ => (MaybeTlsStream::plain(stream), acceptor.is_none() || context.takes_plain_text),
+        _ => (MaybeTlsStream::plain(stream), acceptor.is_none() || context.accepts_plaintext),
     };
 
     let service = service_fn(|request: Request<Incoming>| async move {

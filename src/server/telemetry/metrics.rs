@@ -46,8 +46,7 @@ pub struct MetricSources<'a> {
 /// Gives access to the [`MetricSources`].
 pub trait MetricsProvider {
     /// Calls `f` with the sources for one scrape.
-    #[doc(alias = "with_sources")]
-    fn measured<T>(&self, f: impl FnOnce(&MetricSources<'_>) -> T) -> T;
+    fn with_sources<T>(&self, f: impl FnOnce(&MetricSources<'_>) -> T) -> T;
 
     /// Writes metrics that do not come from the sources.
     fn write_more(&self, _page: &mut MetricsPage) {}
@@ -60,7 +59,7 @@ pub fn write_process(page: &mut MetricsPage) {
 
 /// Renders all metrics as text.
 pub fn render(provider: &impl MetricsProvider) -> String {
-    let mut page = provider.measured(write);
+    let mut page = provider.with_sources(write);
     provider.write_more(&mut page);
     page.finish()
 }

@@ -280,8 +280,7 @@ pub struct Recovered {
     /// Error of an index image that could not be read. It costs a longer scan and nothing else.
     pub index_damage: Option<RevLogError>,
     /// The torn tail that was truncated, if any. This is normal after a power loss.
-    #[doc(alias = "truncation")]
-    pub cut: Option<TornTail>,
+    pub truncation: Option<TornTail>,
 }
 
 /// The torn tail that recovery truncates.

@@ -60,13 +60,13 @@ impl<R: DiskRead> InspectedLog<R> {
         log.load_state(&manifest);
 
         let mut unsynced = Vec::new();
-        let cut = log.replay_batches(disk, &manifest, &files, &mut unsynced)?;
+        let truncation = log.replay_batches(disk, &manifest, &files, &mut unsynced)?;
         let mut recovered = Recovered {
             applied_index: log.applied_index,
             term: log.term,
             last_main: log.last.0,
             checkpoint_index: manifest.applied_index,
-            cut,
+            truncation,
             ..Recovered::default()
         };
         log.on_segments_changed();
@@ -126,7 +126,7 @@ impl<R: DiskRead> InspectedLog<R> {
             }
         }
 
-        if let Some(TornTail { file, offset, .. }) = self.recovered.cut {
+        if let Some(TornTail { file, offset, .. }) = self.recovered.truncation {
             sometimes!("the revision log has a torn tail");
 
             // The truncation must be durable. Otherwise a power loss could keep the next batch
@@ -156,7 +156,7 @@ impl<R: DiskRead> InspectedLog<R> {
             kept.push(quarantine::move_into(disk, dir, &file)?);
         }
 
-        if let Some(TornTail { file, offset, .. }) = &self.recovered.cut {
+        if let Some(TornTail { file, offset, .. }) = &self.recovered.truncation {
             let name = format!("{}.from-byte-{offset}", file.base());
             let mut ops = Vec::new();
             let to = quarantine::reserve(disk, dir, &name, &mut ops)?;
@@ -578,7 +578,7 @@ impl Default for Recovered {
             checkpoint_index: 0,
             index_image: None,
             index_damage: None,
-            cut: None,
+            truncation: None,
         }
     }
 }

@@ -74,7 +74,6 @@ fn is_later(one: &Data, other: &Data) -> bool {
 
 /// The point at which the histories of two copies part, as far as their records tell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Fork {
     /// The copies have no later write in common.
     pub revision: i64,

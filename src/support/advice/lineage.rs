@@ -9,7 +9,6 @@ use crate::situation::Source;
 
 /// The cluster that has taken the place of a member's own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
-#[non_exhaustive]
 pub struct Successor {
     /// Its ID.
     pub cluster: u64,
@@ -23,7 +22,6 @@ pub struct Successor {
 /// The contents of the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Lineage {
     /// The cluster that this record is about. It says nothing about any other.
     pub cluster: u64,

@@ -7,7 +7,6 @@ use crate::situation::{Activity, Data, Directory, QueryFailure, Server, Situatio
 
 /// Why a new cluster must not serve yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Obstacle<'a> {
     /// This peer's cluster has a leader, or can elect one.
     Available(&'a Server),

@@ -8,7 +8,6 @@ macro_rules! remedies {
     ($($(#[doc = $doc:literal])+ $name:ident: $code:literal, $summary:literal;)*) => {
         /// What an operator should do. Each has a process test that follows it.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
-        #[non_exhaustive]
         pub enum Remedy {
             $($(#[doc = $doc])+ #[serde(rename = $code)] $name,)*
         }
@@ -67,7 +66,6 @@ remedies! {
 
 /// What is wrong, and what to do about it.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-#[non_exhaustive]
 pub struct Advice {
     /// The kind of advice.
     #[serde(rename = "code")]

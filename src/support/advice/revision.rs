@@ -19,7 +19,6 @@ const MARGIN: i64 = 1_000_000_000;
 
 /// Where the revisions of a new cluster begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FirstRevision {
     /// A revision that no earlier cluster has reached.
     pub revision: i64,

@@ -10,7 +10,6 @@ pub type MemberList = BTreeMap<String, Vec<String>>;
 
 /// How a member with an empty data directory finds its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Mode {
     /// `--initial-cluster-state=auto`.
     Auto,
@@ -22,7 +21,6 @@ pub enum Mode {
 
 /// The last entry of a log. As in an election, a higher term outranks a longer log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
-#[non_exhaustive]
 pub struct Position {
     /// The term of the entry.
     pub term: u64,
@@ -46,7 +44,6 @@ impl fmt::Display for Position {
 /// What a member is for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Role {
     /// It counts towards the quorum.
     #[default]
@@ -59,7 +56,6 @@ pub enum Role {
 
 /// An entry of a cluster's membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
-#[non_exhaustive]
 pub struct Member {
     /// The member ID.
     pub id: u64,
@@ -83,7 +79,6 @@ impl Member {
 /// What a server does with the data that it has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Activity {
     /// It takes part in its cluster.
     #[default]
@@ -102,7 +97,6 @@ pub enum Activity {
 
 /// The cluster from which another was restored or recovered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
-#[non_exhaustive]
 pub struct Source {
     /// Its ID. A snapshot has none.
     pub cluster: Option<u64>,
@@ -274,7 +268,6 @@ impl Source {
 
 /// What an initialized data directory holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Data {
     /// The cluster ID.
     pub cluster: u64,
@@ -353,7 +346,6 @@ impl Data {
 
 /// What is known about a server's data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 #[allow(clippy::large_enum_variant, reason = "a situation has only a few servers")]
 pub enum Directory {
     /// The server has not responded, so it may hold anything.
@@ -381,7 +373,6 @@ pub enum Directory {
 
 /// Why a peer's directory is [unknown](Directory::Unknown).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum QueryFailure {
     /// No server has responded.
     #[default]
@@ -394,7 +385,6 @@ pub enum QueryFailure {
 
 /// The terms on which an empty server takes part in a bootstrap.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Offer {
     /// Its `--initial-cluster`.
     pub list: MemberList,
@@ -413,7 +403,6 @@ impl Offer {
 
 /// A server: the one that asks, or a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Server {
     /// Its name in `--initial-cluster` or in the membership, or else its URL.
     pub name: String,
@@ -534,7 +523,6 @@ impl fmt::Display for Server {
 
 /// A member to whose log no leader has written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FirstStart {
     /// The ID of the cluster that it is to be in.
     pub cluster: u64,
@@ -550,7 +538,6 @@ pub struct FirstStart {
 
 /// Everything that one member knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Situation {
     /// Its `--initial-cluster-state`.
     pub mode: Mode,

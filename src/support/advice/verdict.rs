@@ -7,7 +7,6 @@ use crate::situation::Member;
 
 /// What a member does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Verdict {
     /// It starts, or keeps running.
     Serve,
@@ -29,7 +28,6 @@ pub enum Verdict {
 
 /// Why a member must not make its first start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Conflict {
     /// A member with its ID has run before.
     HasRun,
@@ -43,7 +41,6 @@ pub enum Conflict {
 
 /// The next step of a member with an empty data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Step {
     /// All listed members are empty. If the next round has the same IDs, they were all empty at one
     /// instant.
@@ -65,7 +62,6 @@ pub enum Step {
 
 /// What keeps an empty member from its next step. Its text says what the operator can do.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Hindrance {
     /// The peer with this name has another list or state.
     OtherFlags(String),

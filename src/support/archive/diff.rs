@@ -21,7 +21,6 @@ pub struct KeySet {
 
 /// A key whose value or lease differs between two sets.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Difference {
     /// The key.
     pub key: Bytes,

@@ -11,7 +11,6 @@ const LISTED_MAX: usize = 20;
 
 /// Why an operation failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The object store failed.
     #[error("cannot {operation}: {source}")]
@@ -104,7 +103,6 @@ pub enum Error {
      `diff`, and select a revision:{}",
     indented(&.candidates.iter().map(describe_candidate).collect::<Vec<_>>())
 )]
-#[non_exhaustive]
 pub struct AmbiguousTime {
     /// The request.
     pub time: Timestamp,
@@ -119,7 +117,6 @@ fn describe_candidate((timeline, revision): &(u32, i64)) -> String {
 /// An object that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{name} {defect}")]
-#[non_exhaustive]
 pub struct ObjectError {
     /// The object.
     pub name: Name,
@@ -135,7 +132,6 @@ impl ObjectError {
 
 /// A target that cannot be restored, with the alternatives.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Unrestorable {
     /// The request.
     pub target: Target,

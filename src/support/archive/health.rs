@@ -18,7 +18,6 @@ const UNUSABLE_MAX: usize = 1000;
 
 /// A backup whose latest revision can be restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Health {
     /// The timeline of the latest revision.
     pub timeline: u32,

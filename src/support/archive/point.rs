@@ -29,7 +29,6 @@ impl fmt::Display for Timestamp {
 
 /// A revision, and a time at which it had been committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Point {
     /// The cluster's revision.
     pub revision: i64,
@@ -45,7 +44,6 @@ impl fmt::Display for Point {
 
 /// The state that a user asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Target {
     /// The end of the log.
     Latest,
@@ -67,7 +65,6 @@ impl fmt::Display for Target {
 
 /// A target on a timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Selection {
     /// The state to select.
     pub target: Target,
@@ -86,7 +83,6 @@ impl Selection {
 
 /// Consecutive revisions of which each can be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RestorableRange {
     /// The number of the timeline.
     pub timeline: u32,

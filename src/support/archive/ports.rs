@@ -30,7 +30,6 @@ pub trait Host {
 
 /// The severity of a logged event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Level {
     /// Normal operation.
     Info,
@@ -73,7 +72,6 @@ pub trait ObjectStore {
 
 /// Why a request to the cluster failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ClusterError {
     /// The requested revision is compacted.
     #[error("the revision is compacted")]

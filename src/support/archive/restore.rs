@@ -33,7 +33,6 @@ const REVISION_MARGIN: i64 = 1_000_000_000;
 
 /// Facts about a snapshot that was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RestoreSummary {
     /// The length of the file.
     pub bytes: u64,

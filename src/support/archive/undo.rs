@@ -30,7 +30,6 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The treatment of keys whose lease has expired since the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ExpiredLeases {
     /// The keys are not put back, because their owner is gone.
     Skip,
@@ -40,7 +39,6 @@ pub enum ExpiredLeases {
 
 /// The writes that put keys back.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct UndoPlan {
     /// The revision at which the cluster was read.
     pub revision: i64,
@@ -54,7 +52,6 @@ pub struct UndoPlan {
 
 /// The result of applying a plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct UndoOutcome {
     /// The number of keys that are as planned now.
     pub done: usize,

@@ -19,7 +19,6 @@ use crate::snapshot_file::Database;
 
 /// The findings of [`Archive::verify`].
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Verification {
     /// The ranges that remain without the unusable objects, and those objects.
     pub catalog: Catalog,

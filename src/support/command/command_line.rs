@@ -9,7 +9,6 @@ use std::str::FromStr;
 
 /// Why a command line was rejected.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum UsageError {
     #[error("unknown flag {0}")]
     UnknownFlag(String),

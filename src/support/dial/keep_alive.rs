@@ -15,8 +15,7 @@ pub struct KeepAlive {
     /// Time from one unanswered probe to the next.
     pub interval: Duration,
     /// Number of unanswered probes after which the connection is dropped.
-    #[doc(alias = "probes_max")]
-    pub questions_max: u32,
+    pub probes_max: u32,
 }
 
 impl KeepAlive {
@@ -24,7 +23,7 @@ impl KeepAlive {
     pub const DIALLED: KeepAlive = KeepAlive {
         idle: Duration::from_secs(15),
         interval: Duration::from_secs(15),
-        questions_max: 9,
+        probes_max: 9,
     };
     /// Parameters for accepted connections: those of etcd's listeners.
     pub const ACCEPTED: KeepAlive =
@@ -34,7 +33,7 @@ impl KeepAlive {
     pub fn set(self, socket: &impl AsFd) -> io::Result<()> {
         sockopt::set_tcp_keepidle(socket, self.idle)?;
         sockopt::set_tcp_keepintvl(socket, self.interval)?;
-        sockopt::set_tcp_keepcnt(socket, self.questions_max)?;
+        sockopt::set_tcp_keepcnt(socket, self.probes_max)?;
         sockopt::set_socket_keepalive(socket, true)?;
         Ok(())
     }
@@ -47,7 +46,7 @@ impl KeepAlive {
         Ok(Some(KeepAlive {
             idle: sockopt::tcp_keepidle(socket)?,
             interval: sockopt::tcp_keepintvl(socket)?,
-            questions_max: sockopt::tcp_keepcnt(socket)?,
+            probes_max: sockopt::tcp_keepcnt(socket)?,
         }))
     }
 }

@@ -11,7 +11,6 @@ pub use query::{LookupError, Target, lookup_srv};
 /// Neither the TLS nor the plain service was found.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", describe_failures(.failures))]
-#[non_exhaustive]
 pub struct DiscoveryError {
     /// The name of each service, and why its lookup failed.
     pub failures: Vec<(String, LookupError)>,

@@ -25,7 +25,6 @@ pub struct Target {
 
 /// Why a lookup failed, on the last server that was asked. The messages are Go's.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum LookupError {
     #[error("lookup {name}: no DNS server")]
     NoServer { name: String },

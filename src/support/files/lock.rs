@@ -196,7 +196,6 @@ impl DirectoryLock {
 
 /// Result of [`DirectoryLock::presence`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Presence {
     Intact,
     /// The newest segment of the log was removed or replaced.

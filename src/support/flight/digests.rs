@@ -92,7 +92,7 @@ impl Redactor {
             Credentials::None | Credentials::Server => credentials.clone(),
             Credentials::Token(text)
             | Credentials::Name(text)
-            | Credentials::Signed { user: text, .. } => {
+            | Credentials::Jwt { user: text, .. } => {
                 Credentials::Name(String::from_utf8_lossy(&self.digest(text.as_bytes())).into())
             }
         }

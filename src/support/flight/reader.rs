@@ -76,7 +76,6 @@ pub struct RecordingPart(PathBuf);
 
 /// An event of a recorded run.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum RunEvent {
     /// A turn. The outcome is `None` if the recording ends before it.
     Turn(RecordedTurn, Option<TurnOutcome>),
@@ -98,7 +97,6 @@ pub struct RecordedEvents {
 
 /// Why a recording cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReadError {
     #[error("{path}: {source}")]
     Io { path: PathBuf, source: io::Error },

@@ -40,7 +40,6 @@ const IMAGE_AMORTIZATION: u64 = 4;
 /// Why a recording cannot start, or has stopped. It can be cloned, because the threads of a
 /// recorder report it at every later turn.
 #[derive(Clone, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RecordError {
     /// A file or directory cannot be created or copied.
     #[error("{path}: {source}")]

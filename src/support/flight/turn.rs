@@ -10,7 +10,6 @@ use norn_words::Codec;
 
 /// Time and inputs of a turn.
 #[derive(Clone, Debug, Codec)]
-#[non_exhaustive]
 pub struct RecordedTurn {
     /// Time by the node's clock.
     pub now: Time,
@@ -119,7 +118,6 @@ impl TurnObserver {
                     self.outcome.answered.extend(results);
                 }
             }
-            _ => {}
         }
     }
 

@@ -9,7 +9,6 @@ use crate::quote;
 
 /// An argument or an environment variable is not UTF-8.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum NotUtf8Error {
     #[error("argument {index} is not UTF-8 text: {}", quote(.value.as_bytes()))]
     Argument { index: usize, value: OsString },

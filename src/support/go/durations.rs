@@ -6,7 +6,6 @@ use crate::quote;
 
 /// Why a text is not a duration. The messages are Go's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum DurationError {
     /// The text is malformed, or the value is out of range.
     #[error("time: invalid duration {}", quote(.text.as_bytes()))]

@@ -3,7 +3,6 @@
 
 /// Why a text is not CSV. The messages are Go's; columns count bytes from 1.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ListError {
     #[error("parse error on line 1, column {column}: bare \" in non-quoted-field")]
     BareQuote { column: usize },

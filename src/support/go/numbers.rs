@@ -4,7 +4,6 @@ use crate::quote;
 
 /// Why a text is not a number or a boolean. `function` is the one that Go's message names.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ParseError {
     #[error("strconv.{function}: parsing {}: invalid syntax", quote(.text.as_bytes()))]
     Syntax { function: &'static str, text: String },

@@ -29,7 +29,6 @@ pub fn ignore_unused_signals() {
 
 /// The termination signals for which a program has its own handlers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Handled {
     None,
     /// SIGINT and SIGTERM.

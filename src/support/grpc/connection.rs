@@ -71,7 +71,7 @@ pub struct Limits {
 /// A stream event that a task may wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamEvent {
-    /// Data or the end of the request arrived after [`Connection::take`] had found none.
+    /// Data or the end of the request arrived after [`Connection::read_data`] had found none.
     Readable(u32),
     /// The stream has send capacity again after [`Connection::has_send_capacity`] had found none,
     /// or is [flushed](Connection::is_flushed).
@@ -301,7 +301,7 @@ impl Connection {
             Some(_) => State::Open,
             // Client-initiated streams have odd ids (RFC, section 5.1.1).
             None if stream > self.last_stream || stream.is_multiple_of(2) => State::Idle,
-            None if self.reset_streams.contains(&stream) => State::Abandoned,
+            None if self.reset_streams.contains(&stream) => State::LocallyReset,
             None => State::Closed,
         }
     }
@@ -463,7 +463,7 @@ impl Connection {
         self.go_away_state != GoAwayState::Failed && self.output.len() < BACKPRESSURE_BYTES
     }
 
-    /// The send buffer. Report written bytes with [`wrote`](Self::wrote).
+    /// The send buffer. Report written bytes with [`Connection::advance_output`].
     pub fn output(&self) -> &Output {
         &self.output
     }

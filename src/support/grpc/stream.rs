@@ -24,8 +24,7 @@ pub enum State {
     Closed,
     /// We reset the stream. Frames that the client sent before it saw the reset may still be in
     /// flight.
-    #[doc(alias = "LocallyReset")]
-    Abandoned,
+    LocallyReset,
 }
 
 /// What to do with a received frame.
@@ -44,14 +43,14 @@ pub enum FrameAction {
 impl State {
     /// Decides how to treat a frame of type `kind` in this state (RFC, section 5.1).
     pub fn action_for(self, kind: u8) -> FrameAction {
-        use State::{Abandoned, Closed, HalfClosed, Idle, Open};
+        use State::{Closed, HalfClosed, Idle, LocallyReset, Open};
         match (self, kind) {
             (_, PRIORITY) => FrameAction::Ignore,
             (Idle | Open, HEADERS) => FrameAction::Accept,
             (Idle, _) => FrameAction::EndConnection(Reason::ProtocolError),
             (Open, _) => FrameAction::Accept,
             (HalfClosed, RST_STREAM | WINDOW_UPDATE) => FrameAction::Accept,
-            (Abandoned, _) | (Closed, RST_STREAM | WINDOW_UPDATE) => FrameAction::Ignore,
+            (LocallyReset, _) | (Closed, RST_STREAM | WINDOW_UPDATE) => FrameAction::Ignore,
             (HalfClosed, DATA | HEADERS) | (Closed, DATA) => {
                 FrameAction::EndStream(Reason::StreamClosed)
             }
@@ -172,7 +171,7 @@ mod tests {
             (State::Open, Accept, Accept, Accept, Accept),
             (State::HalfClosed, closed, closed, Accept, Accept),
             (State::Closed, closed, EndConnection(Reason::StreamClosed), Ignore, Ignore),
-            (State::Abandoned, Ignore, Ignore, Ignore, Ignore),
+            (State::LocallyReset, Ignore, Ignore, Ignore, Ignore),
         ] {
             let judged =
                 [DATA, HEADERS, RST_STREAM, WINDOW_UPDATE].map(|kind| state.action_for(kind));

@@ -5,7 +5,6 @@ use std::{fmt, io};
 /// The input is not text in a supported encoding. The message never quotes the input, which may be
 /// a secret. The caller adds the name of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DecodeError {
     /// A line is not UTF-8. Legacy code pages cannot be told apart, so none is assumed.
     InvalidUtf8 {

@@ -22,7 +22,6 @@ pub fn read_stdin_line() -> io::Result<String> {
 
 /// Yields an input as UTF-8, by the rules of [`decode`](crate::decode).
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct TextReader<R> {
     input: R,
     decoder: LineDecoder,

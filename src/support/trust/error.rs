@@ -10,7 +10,6 @@ use crate::error_messages::go_io_error;
 
 /// Why a file with certificates, a key or a revocation list cannot be used.
 #[derive(Clone, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum LoadError {
     #[error("open {path}: {}", go_io_error(.source))]
     Read { path: String, source: Arc<io::Error> },
@@ -39,7 +38,6 @@ impl LoadError {
 
 /// What is wrong with the contents of a file. `labels` are those of its PEM blocks.
 #[derive(Clone, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ContentError {
     #[error(transparent)]
     Certificate(#[from] ParseError),
@@ -82,7 +80,6 @@ pub enum ContentError {
 
 /// Why bytes are not a valid certificate.
 #[derive(Clone, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ParseError {
     #[error("x509: malformed certificate: {0}")]
     Encoding(#[source] Arc<dyn Error + Send + Sync>),

@@ -7,7 +7,6 @@ use crate::Certificate;
 
 /// Why a certificate is not valid for a host. The messages are Go's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum HostError {
     #[error("x509: certificate relies on legacy Common Name field, use SANs instead")]
     LegacyCommonName,

@@ -11,7 +11,6 @@ static IN_USE: Registry<Arc<TrustStore>> = Registry::new(BTreeMap::new());
 
 /// Trusted CAs whose file may be replaced at any time.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ReloadingTrustStore(Source);
 
 #[derive(Debug)]

@@ -13,7 +13,6 @@ use rustls::SignatureScheme;
 
 /// A public RSA key of 1,024 to 8,192 bits.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct RsaPssKey(PublicKey);
 
 impl RsaPssKey {

@@ -27,7 +27,6 @@ pub trait CertPolicy: Debug + Send + Sync {
 
 /// Which verifiers must accept a peer's certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Verification {
     /// Only ours, which accepts what etcd accepts.
     #[default]

@@ -77,7 +77,6 @@ impl WebPkiVerifiers {
      causes are version 1, CA:TRUE, an RSA key under 2,048 bits and an unusual critical extension. \
      Issue another certificate, or turn off the setting strict-cert-verification"
 )]
-#[non_exhaustive]
 pub struct StrictError {
     pub(crate) source: Error,
 }

@@ -25,7 +25,6 @@ pub const VARINT_BYTES_MAX: usize = 10;
 
 /// Why bytes do not begin with a varint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum VarintError {
     /// The bytes end within the varint.
     Truncated,

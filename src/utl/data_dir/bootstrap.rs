@@ -29,7 +29,6 @@ use norn_files::{DataDirPaths, LayeredDisk};
 
 /// Why the data directory of a new member cannot be created.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum BootstrapError {
     #[error(
         "couldn't find local name \"{name}\" in the initial cluster configuration: \
@@ -59,8 +58,7 @@ pub struct InitialLog {
     pub id: u64,
     pub cluster_id: u64,
     /// The entries that precede the database's state: the initial membership.
-    #[doc(alias = "bootstrap_entries")]
-    pub founding: Vec<WalEntry>,
+    pub bootstrap_entries: Vec<WalEntry>,
     /// Position of the last entry that the database contains.
     pub applied: LogPosition,
     /// Entries after the state of the database.
@@ -103,7 +101,7 @@ impl InitialLog {
         Ok(InitialLog {
             id: own.id,
             cluster_id: cluster_id(members.iter().map(|member| member.id)),
-            founding: bootstrap_entries,
+            bootstrap_entries: bootstrap_entries,
             applied,
             following: Vec::new(),
             state: WalHardState {
@@ -296,7 +294,7 @@ fn write_log(disk: &mut LayeredDisk, initial_log: &InitialLog) -> Result<(), Boo
     let mut ops = Vec::new();
     wal.append(
         &Save {
-            entries: &initial_log.founding,
+            entries: &initial_log.bootstrap_entries,
             state: Some(WalHardState { commit: initial_log.applied.index, ..initial_log.state }),
             snapshot: None,
             sync: true,

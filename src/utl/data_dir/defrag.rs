@@ -18,7 +18,6 @@ use norn_files::lock::{DirectoryLock, LockError};
 
 /// Why a data directory cannot be defragmented.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum DefragError {
     #[error(transparent)]
     Lock(#[from] LockError),

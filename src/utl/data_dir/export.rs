@@ -80,7 +80,7 @@ pub(crate) fn export_for(
     let initial_log = InitialLog {
         id: node.id(),
         cluster_id: node.cluster_id(),
-        founding: Vec::new(),
+        bootstrap_entries: Vec::new(),
         applied,
         following,
         state: WalHardState {

@@ -12,7 +12,6 @@ use norn_files::lock::LockError;
 
 /// Why a member's data cannot be opened or read.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum MemberError {
     #[error(
         "{} is not a backup: it is a copy of the placeholder that Norn keeps at member/snap/db, \

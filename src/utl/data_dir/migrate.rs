@@ -34,7 +34,6 @@ const FIRST_WITH_STORAGE_VERSION: Version = (3, 6);
 
 /// Why the storage version cannot be changed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum MigrateError {
     #[error("wrong target version format, expected \"X.Y\", got {}", go::quote(text.as_bytes()))]
     InvalidVersion { text: String },
@@ -89,15 +88,14 @@ pub struct Migration {
     pub target: Version,
     /// Whether the log may have entries that the target version cannot read.
     pub force: bool,
-    #[doc(alias = "lock_timeout")]
-    pub patience: std::time::Duration,
+    pub lock_timeout: std::time::Duration,
 }
 
 impl Migration {
     /// # Errors
     /// The data cannot be changed to the target version. The message is etcdutl's.
     pub fn execute(&self) -> Result<(), MigrateError> {
-        let _lock = DirectoryLock::for_tool(&self.place, self.patience)?;
+        let _lock = DirectoryLock::for_tool(&self.place, self.lock_timeout)?;
         let (major, minor) = self.target;
         let shown = format!("{major}.{minor}");
 

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 /// Why a file or directory cannot be read, written or put in place.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum FileError {
     #[error("{}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },

@@ -13,7 +13,6 @@ use norn_files::lock::LockError;
 
 /// Why a copy cannot be read or chosen, or the new member cannot be put in place.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RecoveryError {
     #[error("nothing to recover from")]
     NoCandidates,

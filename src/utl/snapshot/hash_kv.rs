@@ -11,7 +11,6 @@ use crate::bbolt::Database;
 
 /// Why the hash of a key space cannot be computed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum HashError {
     #[error("not an etcd database: bucket \"key\" is missing")]
     NoKeyBucket,

@@ -27,7 +27,6 @@ const INITIAL_REVISION_MAX: i64 = Revision::MAIN_MAX / 2;
 
 /// Why a snapshot cannot be restored.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RestoreError {
     #[error("--bump-revision must be at most {bump_max} for this snapshot")]
     BumpTooLarge { bump_max: i64 },

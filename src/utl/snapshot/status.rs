@@ -23,7 +23,6 @@ pub struct SnapshotStatus {
 /// The database is damaged.
 #[derive(Debug, thiserror::Error)]
 #[error("snapshot file integrity check failed. 1 errors found.\n{source}")]
-#[non_exhaustive]
 pub struct StatusError {
     pub source: BoltError,
 }

@@ -135,8 +135,11 @@ async fn token_that_cannot_be_replaced_is_not_retried() {
 
     let (address, calls) = start_rejecting_server().await;
     let headers = [("token".parse().unwrap(), "old".parse().unwrap())].into_iter().collect();
-    let call =
-        RelayedCall { path: PUT.path().parse().unwrap(), headers, repeat: Idempotency::Never };
+    let call = RelayedCall {
+        path: PUT.path().parse().unwrap(),
+        headers,
+        idempotency: Idempotency::NonIdempotent,
+    };
     let error = Client::new(address).unwrap().relay(&call, &[]).await.unwrap_err();
     assert_eq!((error.etcd_error(), calls.load(SeqCst)), (Some(EtcdError::AuthOldRevision), 1));
 }

@@ -57,7 +57,7 @@ async fn unread_relayed_streams_delay_nothing() {
     let call = RelayedCall {
         path: WATCH.path().parse().unwrap(),
         headers: http::HeaderMap::new(),
-        repeat: Idempotency::Read,
+        idempotency: Idempotency::ReadOnly,
     };
     let create =
         WatchRequest { request_union: Some(RequestUnion::CreateRequest(req::watch("big"))) };

@@ -60,7 +60,7 @@ fn assert_memory_is_bounded(server: &Server, work: impl FnOnce()) {
 /// The text of a response that is converted as a whole.
 fn whole_text(method: &str, response: &impl Message) -> String {
     let types = MethodTypes::lookup("etcdserverpb.KV", method).unwrap();
-    json::from_protobuf(&types.answer, response.encode_to_vec().into()).unwrap()
+    json::from_protobuf(&types.response, response.encode_to_vec().into()).unwrap()
 }
 
 /// Sends the head of a request, and the start of its body.

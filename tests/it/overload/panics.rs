@@ -52,7 +52,8 @@ async fn client_handles_extreme_headers_and_timeouts() {
         }
     }
     let path = "/etcdserverpb.Maintenance/Status".parse().unwrap();
-    let error = client.relay(&RelayedCall { path, headers, repeat: Idempotency::Read }, &[]).await;
+    let error =
+        client.relay(&RelayedCall { path, headers, idempotency: Idempotency::ReadOnly }, &[]).await;
     assert_eq!(error.unwrap_err().status().unwrap().code, Code::ResourceExhausted);
 }
 

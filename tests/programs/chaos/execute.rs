@@ -95,7 +95,7 @@ async fn act(run: &mut Run, action: Action, join_kills: &[JoinKill]) -> Result<(
         Action::Pause(targets, length) => faults::pause(run, targets, length).await,
         Action::Partition(targets, length) => faults::partition(run, targets, length).await,
         Action::RestartProxies(targets, down) => faults::restart_proxies(run, targets, down).await,
-        Action::Overlap(fault, handicap) => overlap::run(run, fault, handicap).await,
+        Action::Overlap(fault, degradation) => overlap::run(run, fault, degradation).await,
         Action::Restart(target) => procedures::restart(run, target).await,
         Action::Damage { target, seed } => procedures::damage(run, target, seed).await,
         Action::RollingRestart(settings) => procedures::rolling_restart(run, settings).await,

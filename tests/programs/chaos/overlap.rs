@@ -8,7 +8,7 @@ use norn_tests::req::put;
 use crate::faults::{end_disk_fault, inject_disk_fault};
 use crate::problem::{Problem, eventually};
 use crate::run::Run;
-use crate::schedule::{DiskFault, Handicap, minority};
+use crate::schedule::{Degradation, DiskFault, minority};
 use crate::verdict::Impact;
 
 /// Entries that a follower misses. With the small values of `--snapshot-count`, it then needs a
@@ -18,20 +18,20 @@ const MISSED_WRITES: usize = 120;
 pub(crate) async fn run(
     run: &mut Run,
     fault: DiskFault,
-    handicap: Handicap,
+    degradation: Degradation,
 ) -> Result<(), Problem> {
     let faulty = run.resolve(fault.targets);
     let leader = run.leadership.leader;
     let count = run.members.count();
     let others = (0..count).filter(|member| *member != leader && !faulty.contains(member));
-    // The first has the handicap. With the rest down, every quorum has it or the faulty member.
+    // The first has the degradation. With the rest down, every quorum has it or the faulty member.
     let others: Vec<usize> = others.take(minority(count)).collect();
     let member = others[0];
     let spares = &others[1..];
 
     run.members.kill(spares).await;
     run.down.clone_from(&others);
-    if handicap == Handicap::IsCutOff {
+    if degradation == Degradation::IsCutOff {
         run.members.cut_link(member, leader);
     } else {
         run.members.kill(&[member]).await;
@@ -41,14 +41,14 @@ pub(crate) async fn run(
                 .await?;
         }
     }
-    run.end_step("handicap", Impact::None).await?;
+    run.end_step("degradation", Impact::None).await?;
 
     let disks = inject_disk_fault(run, fault, faulty).await?;
     // etcd's operator could not replace a member without a quorum, so there it only lags.
-    if handicap == Handicap::Repairs && !run.members.system.is_etcd() {
+    if degradation == Degradation::Repairs && !run.members.system.is_etcd() {
         lose_store(run, member).map_err(Problem::io("damage a store"))?;
     }
-    if handicap != Handicap::IsCutOff {
+    if degradation != Degradation::IsCutOff {
         run.start(member).await?;
     }
     run.end_step("overlap", Impact::QuorumLoss).await?;

@@ -130,8 +130,8 @@ pub(crate) enum Action {
         target: Targets,
         seed: u64,
     },
-    /// A disk fault on one member, while a follower that the quorum then needs has a handicap.
-    Overlap(DiskFault, Handicap),
+    /// A disk fault on one member, while a follower that the quorum then needs has a degradation.
+    Overlap(DiskFault, Degradation),
     /// Also switches to the newest binary.
     RollingRestart(Settings),
     /// Adds this many learners, and then promotes them.
@@ -159,7 +159,7 @@ pub(crate) enum Role {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Handicap {
+pub(crate) enum Degradation {
     /// It returns after a downtime.
     Lags,
     /// The same, and Norn has to fetch its store from a peer.
@@ -258,14 +258,15 @@ impl Generator {
     }
 
     fn overlap(&mut self) -> Action {
-        let handicap = *self.rng.pick(&[Handicap::Lags, Handicap::Repairs, Handicap::IsCutOff]);
+        let degradation =
+            *self.rng.pick(&[Degradation::Lags, Degradation::Repairs, Degradation::IsCutOff]);
         let state = *self.rng.pick(&[DiskState::Hung, DiskState::Hung, DiskState::Full]);
         let mut targets = self.targets(1);
-        if handicap == Handicap::IsCutOff {
+        if degradation == Degradation::IsCutOff {
             targets.leader = true;
             targets.followers = 0;
         }
-        Action::Overlap(DiskFault { state, targets, length: self.duration(LONG_MS) }, handicap)
+        Action::Overlap(DiskFault { state, targets, length: self.duration(LONG_MS) }, degradation)
     }
 
     /// Restarts are frequent here, because an operator who sees a bad disk tends to try one.
@@ -418,13 +419,13 @@ impl Display for Action {
                 write!(f, "stop the proxy of {targets} for {down:?}")
             }
             Action::Damage { target, .. } => write!(f, "damage a file of {target}"),
-            Action::Overlap(fault, handicap) => {
-                let handicap = match handicap {
-                    Handicap::Lags => "lags",
-                    Handicap::Repairs => "repairs its store",
-                    Handicap::IsCutOff => "is cut off from the leader",
+            Action::Overlap(fault, degradation) => {
+                let degradation = match degradation {
+                    Degradation::Lags => "lags",
+                    Degradation::Repairs => "repairs its store",
+                    Degradation::IsCutOff => "is cut off from the leader",
                 };
-                write!(f, "{fault}, while a follower {handicap}")
+                write!(f, "{fault}, while a follower {degradation}")
             }
             Action::RollingRestart(settings) => {
                 write!(f, "rolling restart with {}", settings.flags().join(" "))
@@ -488,11 +489,11 @@ mod tests {
             let loads = episodes().map(|e| discriminant(&e.load));
             let sizes = schedules.iter().map(|schedule| schedule.members);
             assert_eq!(actions.collect::<HashSet<_>>().len(), 11, "from {first}");
-            let handicaps = episodes().filter_map(|e| match e.action? {
-                Action::Overlap(_, handicap) => Some(handicap),
+            let degradations = episodes().filter_map(|e| match e.action? {
+                Action::Overlap(_, degradation) => Some(degradation),
                 _ => None,
             });
-            assert_eq!(handicaps.collect::<HashSet<_>>().len(), 3, "from {first}");
+            assert_eq!(degradations.collect::<HashSet<_>>().len(), 3, "from {first}");
             assert_eq!(disks.collect::<HashSet<_>>().len(), 4, "from {first}");
             assert_eq!(loads.collect::<HashSet<_>>().len(), 3, "from {first}");
             assert_eq!(sizes.collect::<HashSet<_>>(), HashSet::from([3, 5]));

@@ -53,7 +53,7 @@ fn delete_pod(site: &Site, host: Host) {
 
 fn forget_name(site: &Site, host: Host) {
     let host_name = site.deployment.pod(host).entry.host_name;
-    let records = &mut site.deployment.tenants.borrow_mut()[0].records;
+    let records = &mut site.deployment.installations.borrow_mut()[0].records;
 
     records.get_mut(&host_name).expect("the pod had a record").retain(|other| *other != host);
 }

@@ -247,7 +247,7 @@ fn linked_clusters(deployment: &Deployment) -> BTreeSet<(u64, u64)> {
         return pairs;
     }
 
-    let serving = deployment.hosts(|pod| pod.tenant == 0 && serving_cluster(pod).is_some());
+    let serving = deployment.hosts(|pod| pod.installation == 0 && serving_cluster(pod).is_some());
     let pods: Vec<Pod> = serving.into_iter().map(|host| deployment.pod(host)).collect();
 
     for pod in &pods {

@@ -20,7 +20,7 @@ fn delete_all(site: &Site, hosts: &[Host]) {
 /// A template gives every entry of another cluster's list the same name.
 pub(super) async fn repeat_name(site: &mut Site) -> CheckResult {
     let list = (0..3).map(|number| entry("etcd", number)).collect();
-    let hosts = site.add_tenant(Spec { list, state: "auto" });
+    let hosts = site.add_installation(Spec { list, state: "auto" });
 
     for host in &hosts {
         site.start(*host);
@@ -68,8 +68,8 @@ pub(super) async fn restore_on_one_member(site: &mut Site) -> CheckResult {
     let snapshot = world::disk_of(original).snapshot_image();
 
     let list: Vec<_> = (0..3).map(|number| entry(&format!("n{number}"), number)).collect();
-    let mut hosts = site.add_tenant(Spec { list: list.clone(), state: "new" });
-    let token = format!("t{}", site.deployment.pod(hosts[0]).tenant);
+    let mut hosts = site.add_installation(Spec { list: list.clone(), state: "new" });
+    let token = format!("t{}", site.deployment.pod(hosts[0]).installation);
 
     let now = site.read_clock();
     let restored = site.rng.between(1, 2) as usize;

@@ -8,7 +8,7 @@ use madsim::time::sleep;
 use norn_server::platform::runtime::simulated::{self as world, CrashKind, Host};
 use norn_storage::MemDisk;
 
-use crate::cluster::auto::deployment::{Deployment, Entry, Spec, Status, Tenant, Volume};
+use crate::cluster::auto::deployment::{Deployment, Entry, Installation, Spec, Status, Volume};
 use crate::event_log::history::{CheckResult, Failure};
 use crate::rng::Rng;
 
@@ -56,13 +56,13 @@ impl Site {
 
         let size = *site.rng.pick(&[3, 3, 3, 5]);
         let list = (0..size).map(|number| entry(&format!("n{number}"), number)).collect();
-        for host in site.add_tenant(Spec { list, state: "auto" }) {
+        for host in site.add_installation(Spec { list, state: "auto" }) {
             site.start(host);
         }
         site.wait_for_all().await?;
 
         if site.rng.chance_permille(600) {
-            site.deployment.tenants.borrow_mut()[0].spec.state = "join";
+            site.deployment.installations.borrow_mut()[0].spec.state = "join";
             for pod in site.deployment.pods.borrow_mut().iter_mut() {
                 pod.spec.state = "join";
             }
@@ -80,14 +80,14 @@ impl Site {
     }
 
     /// Creates the pods of another cluster, without starting them.
-    pub(super) fn add_tenant(&self, spec: Spec) -> Vec<Host> {
-        let tenant = self.deployment.tenants.borrow().len();
+    pub(super) fn add_installation(&self, spec: Spec) -> Vec<Host> {
+        let installation = self.deployment.installations.borrow().len();
         let records = BTreeMap::new();
 
-        let added = Tenant { spec: spec.clone(), records, has_left_processes: false };
-        self.deployment.tenants.borrow_mut().push(added);
+        let added = Installation { spec: spec.clone(), records, has_left_processes: false };
+        self.deployment.installations.borrow_mut().push(added);
 
-        spec.list.into_iter().map(|entry| self.deployment.create(tenant, entry)).collect()
+        spec.list.into_iter().map(|entry| self.deployment.create(installation, entry)).collect()
     }
 
     /// The machines of the listed members.

@@ -123,7 +123,7 @@ fn joining_member_needs_no_bootstrap_check_while_it_saves_its_first_snapshot() {
 
         write(&mut world, leader, "old", 30);
         let (joiner, mut config) = add_member(&mut world, leader, false);
-        config.asks_founders = true;
+        config.bootstrap_check = true;
 
         world.delays_snapshots = true;
         world.add(joiner, config);

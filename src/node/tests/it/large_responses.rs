@@ -1,11 +1,11 @@
 //! Responses that are too large for a turn, or whose values are not in the page cache.
 
-use norn_node::{Credentials, Host, Method, Node, NodeInput, StreamId, WatchOutput, WatchPart};
+use norn_node::{Credentials, Method, NodeInput, StreamId, WatchOutput, WatchPart};
 use norn_proto::etcdserverpb as pb;
 use pb::request_op::Request;
 use prost::Message as _;
 
-use crate::world::{RunningNode, TestCluster, bytes, put_request, watch_request};
+use crate::world::{TestCluster, bytes, put_request, watch_request};
 
 /// A single member with `keys` values of `value_bytes` under "k", and no block cache.
 fn filled(

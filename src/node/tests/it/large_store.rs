@@ -146,12 +146,12 @@ fn read_page(world: &mut TestCluster, id: u64, first: usize, revision: i64) -> (
     for steps in 1.. {
         match range.next(running.host.node()).unwrap() {
             RangeStep::Bytes(bytes) => encoded.extend(bytes),
-            RangeStep::Over => {
+            RangeStep::Done => {
                 let page: pb::RangeResponse = prost::Message::decode(&encoded[..]).unwrap();
                 assert_eq!(page.kvs.len(), 500);
                 return (page.count, steps, misses);
             }
-            RangeStep::Later | RangeStep::Length(_) => {}
+            RangeStep::Pending | RangeStep::Length(_) => {}
         }
         if range.would_block() {
             misses += 1;

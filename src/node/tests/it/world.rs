@@ -482,10 +482,10 @@ fn read_large_range(node: &Node<MemDisk>, mut range: LargeRange) -> Result<Bytes
     let mut all = Vec::new();
     loop {
         match range.next(node)? {
-            RangeStep::Later => {}
+            RangeStep::Pending => {}
             RangeStep::Length(bytes) => assert!(length.replace(bytes).is_none() && all.is_empty()),
             RangeStep::Bytes(bytes) => all.extend_from_slice(&bytes),
-            RangeStep::Over => {
+            RangeStep::Done => {
                 assert_eq!(length, Some(all.len() as u64));
                 return Ok(all.into());
             }

@@ -84,7 +84,7 @@ fn leader_that_lacks_committed_entries_is_rejected() {
 
         // A duplicate message is not a violation.
         sim.raw(2).step(committed).unwrap();
-        assert_eq!(sim.raw(2).step(wrong), Err(StepError::Broken(violation)));
+        assert_eq!(sim.raw(2).step(wrong), Err(StepError::SafetyViolation(violation)));
     }
 }
 

@@ -7,22 +7,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Extensions;
-use norn_node::{Credentials, Error, Method, StreamId};
+use norn_node::{Credentials, Error, Method};
 
 use super::user_from_certificate;
 use crate::connections::metadata::{FORWARDED_MARKER, Metadata};
-use crate::connections::reply::BodyPart;
 use crate::event_loop::Core;
 use crate::formats::jwt::Claims;
-use crate::platform::runtime::sync::mpsc;
 use crate::platform::runtime::time;
 
 /// The core, bound to one client's credentials. The server's own calls go to the core directly.
 #[derive(Clone)]
 pub(crate) struct Caller {
     pub core: Rc<Core>,
-    #[doc(alias = "credentials")]
-    pub by: Credentials,
+    pub credentials: Credentials,
 }
 
 impl Deref for Caller {
@@ -36,7 +33,7 @@ impl Deref for Caller {
 impl Caller {
     /// Like [`Core::call`], on behalf of the client.
     pub(crate) async fn call(&self, method: Method, body: Bytes) -> Result<Bytes, Error> {
-        self.core.call_as(self.by.clone(), method, body).await
+        self.core.call_as(self.credentials.clone(), method, body).await
     }
 }
 
@@ -88,7 +85,7 @@ pub(crate) fn credentials(
 
     let claims = core.signed_tokens.as_ref().and_then(|tokens| tokens.claims(token, time::unix()));
     match claims {
-        Some(Claims { user, revision }) => Credentials::Signed { user: user.into(), revision },
+        Some(Claims { user, revision }) => Credentials::Jwt { user: user.into(), revision },
         None => Credentials::Token(token.into()),
     }
 }

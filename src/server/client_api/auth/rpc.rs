@@ -33,7 +33,7 @@ impl From<&Caller> for Rpc {
 
 impl Rpc {
     pub(crate) fn new(caller: Caller, origin: Origin) -> Rpc {
-        Rpc { core: caller.core, context: CallContext::new(caller.by, origin) }
+        Rpc { core: caller.core, context: CallContext::new(caller.credentials, origin) }
     }
 
     /// Calls the node with the client's credentials.

@@ -80,7 +80,7 @@ impl RequestStream {
         };
 
         if let Some(expired) = self.expiring.as_ref().and_then(ExpiringToken::expired_credentials) {
-            self.caller.by = expired;
+            self.caller.credentials = expired;
         }
 
         if let Some(Ok(message)) = &next {
@@ -88,7 +88,7 @@ impl RequestStream {
             self.caller.observers.load.count_request(
                 self.route,
                 &self.origin(),
-                &self.caller.by,
+                &self.caller.credentials,
                 message,
             );
         }
@@ -108,20 +108,32 @@ impl RequestStream {
 
     /// Makes a reply from the response stream that `open` returns, and attributes it to the client.
     pub(super) fn attribute_stream(self, open: impl FnOnce(RequestStream) -> Body) -> Reply {
-        let Caller { core, by } = self.caller.clone();
+        let Caller { core, credentials } = self.caller.clone();
         let origin = self.origin();
         let route = METHODS[self.route].route;
 
         let body = open(self);
-        Reply::Stream(core.observers.load.count_stream(origin, &by, route, Bytes::new(), body))
+        Reply::Stream(core.observers.load.count_stream(
+            origin,
+            &credentials,
+            route,
+            Bytes::new(),
+            body,
+        ))
     }
 
     /// Attributes a reply to the client, if it is a stream. A turn attributes other replies.
     pub(super) fn attribute_reply(&self, request: Bytes, reply: Reply) -> Reply {
         let Reply::Stream(body) = reply else { return reply };
-        let Caller { core, by } = &self.caller;
+        let Caller { core, credentials } = &self.caller;
         let route = METHODS[self.route].route;
-        Reply::Stream(core.observers.load.count_stream(self.origin(), by, route, request, body))
+        Reply::Stream(core.observers.load.count_stream(
+            self.origin(),
+            credentials,
+            route,
+            request,
+            body,
+        ))
     }
 
     /// Whether the caller's token has expired since the call began.

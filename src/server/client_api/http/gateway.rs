@@ -92,8 +92,8 @@ where
     // This keeps the account of an HTTP/1.1 connection for the whole call.
     let client = core.clients.at(remote);
     let json_bytes_max = message_bytes_max(core) * JSON_SIZE_FACTOR;
-    let requests = JsonRequests::new(core, &head, body, descriptors.question, json_bytes_max);
-    if descriptors.asks_many {
+    let requests = JsonRequests::new(core, &head, body, descriptors.request, json_bytes_max);
+    if descriptors.is_client_streaming {
         task::spawn_local(requests.forward_stream(sender));
     } else {
         match requests.read_unary().await {
@@ -109,7 +109,7 @@ where
 
     let needs_leader = headers.get(grpc::HAS_LEADER).is_some_and(|value| value == "true");
     let certificate = TlsPeerIdentity::common_name_of(&head.extensions);
-    let framing = if !descriptors.answers_many {
+    let framing = if !descriptors.is_server_streaming {
         Framing::Single
     } else if head.extensions.get::<AllowsOwnChunks>().is_some() {
         Framing::Chunks
@@ -123,17 +123,17 @@ where
         .await
     {
         Ok(Reply::Message(message)) => {
-            unary_response(JsonResponses::from_message(message, descriptors.answer, client)).await
+            unary_response(JsonResponses::from_message(message, descriptors.response, client)).await
         }
         Ok(Reply::Stream(body)) => {
-            let responses = JsonResponses::from_frames(body, descriptors.answer, framing, client);
+            let responses = JsonResponses::from_frames(body, descriptors.response, framing, client);
             match framing {
                 Framing::Single => unary_response(responses).await,
                 Framing::Lines | Framing::Chunks => stream_response(responses, framing).await,
             }
         }
         // A stream reports an error as a line too.
-        Err(status) if descriptors.answers_many => {
+        Err(status) if descriptors.is_server_streaming => {
             error_response_with_body(&status, &error_line(&status))
         }
         Err(status) => error_response(&status),
@@ -178,7 +178,6 @@ pub struct GatewayMetadata {
 
 /// Why a client's headers are rejected. The messages are for the client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum MetadataError {
     #[error("invalid grpc-timeout: {0}")]
     Timeout(String),

@@ -115,7 +115,9 @@ fn read_one(
 
     let proper = name.to_ascii_uppercase().replace('-', "_");
     if name != proper {
-        return Err(FlagsError::Verify(format!("rename the environment variable {name} to {proper}")));
+        return Err(FlagsError::Verify(format!(
+            "rename the environment variable {name} to {proper}"
+        )));
     }
 
     values.notes.push(("info", "recognized and used environment variable", "variable-name", name));

@@ -232,7 +232,7 @@ impl HostedConnection {
 
     fn finish_local_call(&self) {
         self.local_calls.set(self.local_calls.get() - 1);
-        if self.is_called_away() {
+        if self.should_migrate() {
             self.wake_writer();
         }
     }
@@ -249,7 +249,7 @@ impl HostedConnection {
         let id = self.id;
         let sender = Rc::clone(&self.sender);
         let event = match (outcome, Rc::into_inner(self)) {
-            (DriveOutcome::CalledAway, Some(hosted)) => {
+            (DriveOutcome::Migrating, Some(hosted)) => {
                 let connection = hosted.connection.into_inner();
                 let migrating = MigratingConnection { connection, wire, began: hosted.began };
                 ConnectionEvent::Returned(Box::new(migrating))
@@ -299,8 +299,8 @@ impl HostedConnection {
             let (data, is_read) = match connection.read_data(stream) {
                 Inbound::Data(data) => (data, false),
                 Inbound::End => (Bytes::new(), true),
-                Inbound::Later => return,
-                Inbound::Gone => {
+                Inbound::Pending => return,
+                Inbound::Closed => {
                     by_stream.remove(&stream);
                     return;
                 }
@@ -350,7 +350,7 @@ impl HostedConnection {
                         && connection.has_send_capacity(stream) == Some(true)
                     {
                         *bytes = 0;
-                        self.emit(ConnectionEvent::Room { stream });
+                        self.emit(ConnectionEvent::Writable { stream });
                     }
                 }
                 command => execute_command(connection, command, self.began.elapsed()),
@@ -370,11 +370,11 @@ impl ConnectionOwner for HostedConnection {
                 StreamEvent::Readable(stream) => self.forward_body(&mut connection, stream),
                 StreamEvent::Writable(stream) => {
                     self.unreported.borrow_mut().remove(&stream);
-                    self.emit(ConnectionEvent::Room { stream });
+                    self.emit(ConnectionEvent::Writable { stream });
                 }
                 StreamEvent::Reset(stream) => {
                     self.remove_stream(stream);
-                    self.emit(ConnectionEvent::Gone { stream });
+                    self.emit(ConnectionEvent::Cancelled { stream });
                 }
             }
         }
@@ -389,11 +389,11 @@ impl ConnectionOwner for HostedConnection {
         self.writer.set(writer);
     }
 
-    fn is_called_away(&self) -> bool {
+    fn should_migrate(&self) -> bool {
         self.is_recalled.get() && self.local_calls.get() == 0
     }
 
-    fn hand_on(&self) -> bool {
+    fn dispatch_requests(&self) -> bool {
         let mut connection = self.connection.borrow_mut();
         let mut has_any = false;
         while let Some((stream, head)) = connection.next_request() {

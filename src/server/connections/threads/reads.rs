@@ -222,7 +222,7 @@ impl LocalReads {
         let number = self.last_round.get() + 1;
         self.last_round.set(number);
         rounds.push_back(BarrierRound { number, delivery_count, reads: vec![read] });
-        self.sender.send((NO_CONNECTION, ConnectionEvent::MayRead { round: number }));
+        self.sender.send((NO_CONNECTION, ConnectionEvent::ReadBarrier { round: number }));
     }
 
     /// Handles the result of a read barrier: serves the round's reads, fails them, or forwards them

@@ -184,7 +184,7 @@ impl Acceptor {
         Ok(Acceptor {
             handshakes: Arc::new(handshakes),
             is_for_members: matches!(serves, ListenerKind::Peers),
-            checks_peer_address: !is_client && !options.skips_origin,
+            checks_peer_address: !is_client && !options.skip_client_san_verification,
             rejected: match serves {
                 ListenerKind::Peers => "rejected connection on peer endpoint",
                 _ => "rejected connection on client endpoint",

@@ -59,7 +59,7 @@ impl Files {
     fn trust_store(&self) -> Result<Option<Arc<TrustStore>>, SetupError> {
         if self.trust_store.get().is_none() {
             let options = &self.options;
-            let verifies = !options.is_auto && !options.trusts_everybody;
+            let verifies = !options.is_auto && !options.insecure_skip_verify;
             let store = if verifies {
                 Some(ReloadingTrustStore::load(&options.trusted_ca_file)?)
             } else {

@@ -8,7 +8,6 @@ use norn_trust::LoadError;
 
 /// TLS options are invalid, or contradict each other.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum OptionsError {
     #[error("unexpected TLS version {0:?} (must be one of: TLS1.2, TLS1.3)")]
     UnknownVersion(String),
@@ -30,7 +29,6 @@ pub enum OptionsError {
 /// Why TLS cannot be set up for a listener, a dialer or a handshake. It can be cloned, because
 /// handshakes reuse the last result while reading the files hangs.
 #[derive(Clone, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SetupError {
     #[error("KeyFile and CertFile must both be present[key: {key}, cert: {cert}]")]
     IncompletePair { cert: String, key: String },

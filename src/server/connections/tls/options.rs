@@ -23,8 +23,7 @@ pub struct Options {
     pub allowed_cns: Vec<String>,
     pub allowed_hostnames: Vec<String>,
     /// Whether a member may connect from an address that its certificate does not name.
-    #[doc(alias = "skip_client_san_verification")]
-    pub skips_origin: bool,
+    pub skip_client_san_verification: bool,
     /// Whether we make a self-signed certificate, which the other side cannot verify.
     pub is_auto: bool,
     pub auto_years: u64,
@@ -34,8 +33,7 @@ pub struct Options {
     /// Whether we offer HTTP/2 when dialling.
     pub speaks_http2: bool,
     /// Whether to skip verification of the certificates of servers that we dial.
-    #[doc(alias = "insecure_skip_verify")]
-    pub trusts_everybody: bool,
+    pub insecure_skip_verify: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

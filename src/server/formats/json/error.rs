@@ -7,7 +7,6 @@ use norn_go::{quote, quote_byte};
 
 /// Why bytes are not JSON. The messages are those of Go's encoding/json.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum SyntaxError {
     #[error("invalid character {} {context}", quote_byte(*.byte))]
     InvalidCharacter { byte: u8, context: &'static str },
@@ -23,7 +22,6 @@ pub enum SyntaxError {
 /// Why a JSON value is not a message of its type. The messages are those of Go's protojson.
 /// Tokens are quoted as they were written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum DecodeError {
     #[error("proto: unexpected EOF")]
     UnexpectedEof,
@@ -45,7 +43,6 @@ pub enum DecodeError {
 
 /// The line and column of a character, both counted from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Position {
     pub line: usize,
     pub column: usize,
@@ -59,7 +56,6 @@ impl fmt::Display for Position {
 
 /// Why a message cannot be written as JSON.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum EncodeError {
     /// The bytes are not a message of this type.
     #[error(transparent)]

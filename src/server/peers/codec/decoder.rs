@@ -28,7 +28,7 @@ enum Field {
 
 /// Splits a stream into messages, dropping keep-alives.
 #[derive(Debug)]
-pub(crate) struct Decoder {
+pub struct Decoder {
     kind: StreamKind,
     pub(super) at: AppendPosition,
     from: NodeId,
@@ -50,11 +50,11 @@ pub(crate) struct Decoder {
 
 /// The stream contains bytes that no member would send.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct StreamDecodeError(pub String);
+pub struct StreamDecodeError(pub String);
 
 impl Decoder {
     /// Creates a decoder for the stream from member `from` to the local member `to`.
-    pub(crate) fn new(kind: StreamKind, from: u64, to: u64) -> Decoder {
+    pub fn new(kind: StreamKind, from: u64, to: u64) -> Decoder {
         let (field, missing) = first_field(kind);
         Decoder {
             kind,
@@ -73,7 +73,7 @@ impl Decoder {
         }
     }
 
-    pub(crate) fn push(&mut self, mut data: &[u8]) {
+    pub fn push(&mut self, mut data: &[u8]) {
         while self.error.is_none() {
             let (chunk, rest) = data.split_at(self.missing.min(data.len()));
             data = rest;
@@ -98,7 +98,7 @@ impl Decoder {
         }
     }
 
-    pub(crate) fn next_message(&mut self) -> Result<Option<Message>, StreamDecodeError> {
+    pub fn next_message(&mut self) -> Result<Option<Message>, StreamDecodeError> {
         match (self.decoded.pop_front(), &self.error) {
             (None, Some(error)) => Err(error.clone()),
             (message, _) => Ok(message),

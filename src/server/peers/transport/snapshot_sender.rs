@@ -333,7 +333,7 @@ impl<L: LocalMember> SnapshotSender<L> {
 
             let is_pause_due = self.segments.is_none()
                 || self.export.offset() - paused_at >= SEGMENT_BYTES_PER_PAUSE;
-            if is_pause_due && self.local.is_asked() {
+            if is_pause_due && self.local.is_under_load() {
                 paused_at = self.export.offset();
                 time::sleep(PAUSE).await;
             }

@@ -144,7 +144,7 @@ impl<L: LocalMember> StreamReader<L> {
         match response.status().as_u16() {
             200 => {}
             410 => {
-                self.local.removed();
+                self.local.mark_removed();
                 return Err("removed member".into());
             }
             // The body is the whole error, as in etcd's log: "cluster ID mismatch", for example.

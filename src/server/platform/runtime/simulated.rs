@@ -84,28 +84,21 @@ pub trait Environment {
     fn disk_delay(&mut self, host: Host) -> Duration;
     /// Reports that the disk failed during a write that is not the node's. A node that writes
     /// nothing itself would never notice.
-    #[doc(alias = "on_disk_failure")]
-    fn disk_stopped(&mut self, host: Host);
+    fn on_disk_failure(&mut self, host: Host);
     /// The seed of a process that starts.
     fn seed(&mut self, host: Host) -> u64;
     /// Changes the limits of a node that starts.
-    #[doc(alias = "adjust_config")]
-    fn shape(&mut self, config: Config) -> Config;
+    fn adjust_config(&mut self, config: Config) -> Config;
     /// Observes the node after each turn.
-    #[doc(alias = "on_turn")]
-    fn turned(&mut self, host: Host, node: &Node<disk::Reader>);
+    fn on_turn(&mut self, host: Host, node: &Node<disk::Reader>);
     /// Observes a log line of a process.
-    #[doc(alias = "on_log_line")]
-    fn said(&mut self, host: Host, line: &str);
+    fn on_log_line(&mut self, host: Host, line: &str);
     /// Observes data being sent.
-    #[doc(alias = "on_data_sent")]
-    fn carried(&mut self, from: Host, to: Host, data: &[u8]);
+    fn on_data_sent(&mut self, from: Host, to: Host, data: &[u8]);
     /// Reports that data was corrupted in transit.
-    #[doc(alias = "on_data_corrupted")]
-    fn spoilt(&mut self, from: Host, to: Host);
+    fn on_data_corrupted(&mut self, from: Host, to: Host);
     /// Reports that a reader kept reading after corrupt data as if it were valid.
-    #[doc(alias = "on_corruption_accepted")]
-    fn swallowed(&mut self, from: Host, to: Host);
+    fn on_corruption_accepted(&mut self, from: Host, to: Host);
     /// Observes the inputs that a node is about to handle.
     fn on_inputs(&mut self, _host: Host, _inputs: &[NodeInput]) {}
     /// Observes an output of a node, during its turn.
@@ -113,8 +106,7 @@ pub trait Environment {
     /// Observes a completion that a node gets from its disk, during its turn.
     fn on_disk_completion(&mut self, _host: Host, _completion: &Completion) {}
     /// Observes the messages that a node sends to other members.
-    #[doc(alias = "on_messages")]
-    fn sends(&mut self, host: Host, messages: &[Message]);
+    fn on_messages(&mut self, host: Host, messages: &[Message]);
 }
 
 struct Machine {
@@ -417,7 +409,7 @@ impl std::io::Write for HostLog {
     fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
         if let Some(host) = self.0 {
             let text = String::from_utf8_lossy(line);
-            with_world(|world| world.fate.said(host, text.trim_end()));
+            with_world(|world| world.fate.on_log_line(host, text.trim_end()));
         }
         Ok(line.len())
     }
@@ -428,7 +420,7 @@ impl std::io::Write for HostLog {
 }
 
 pub fn adjust_config(config: Config) -> Config {
-    with_world(|world| world.fate.shape(config))
+    with_world(|world| world.fate.adjust_config(config))
 }
 
 pub fn observe_turn_inputs(inputs: &[NodeInput]) {
@@ -453,12 +445,12 @@ pub fn reported_hash(hash: u32) -> u32 {
 
 pub fn observe_messages(messages: &[Message]) {
     if let Some(host) = current_host() {
-        with_world(|world| world.fate.sends(host, messages));
+        with_world(|world| world.fate.on_messages(host, messages));
     }
 }
 
 pub fn observe_turn(node: &Node<disk::Reader>) {
     if let Some(host) = current_host() {
-        with_world(|world| world.fate.turned(host, node));
+        with_world(|world| world.fate.on_turn(host, node));
     }
 }

@@ -142,7 +142,7 @@ async fn serve_request(proxy: Rc<Proxy>, request: Request<RequestBody>, mut resp
         Ok(route) => route,
         Err(status) => return send_status(respond, &status),
     };
-    let frames = match Compression::of(&head.headers) {
+    let frames = match Compression::from_headers(&head.headers) {
         Ok(compression) => MessageReader::with_limit(proxy.request_bytes_max, compression),
         Err(status) => return send_status(respond, &status),
     };

@@ -101,7 +101,7 @@ impl Options {
         let upstream_tls = upstream_tls_options(flags)?;
 
         let is_secure = upstream_tls.has_certificate()
-            || upstream_tls.trusts_everybody
+            || upstream_tls.insecure_skip_verify
             || !upstream_tls.trusted_ca_file.is_empty();
         let with_scheme = |endpoint: String| {
             if endpoint.contains("://") {
@@ -214,7 +214,7 @@ fn upstream_tls_options(flags: &CommandFlags) -> Result<tls::Options, FlagError>
     Ok(tls::Options {
         own,
         trusted_ca_file: flags.string("cacert"),
-        trusts_everybody: flags.bool("insecure-skip-tls-verify"),
+        insecure_skip_verify: flags.bool("insecure-skip-tls-verify"),
         speaks_http2: true,
         ..tls::Options::default()
     })

@@ -73,7 +73,6 @@ impl Record {
                     detach(start);
                     detach(end);
                 }
-                _ => {}
             }
         }
     }
@@ -166,7 +165,6 @@ fn describe_change(change: &KeyChange) -> Option<ChangeText<'_>> {
             let detail = Some(("deleted", Field::Number(*deleted)));
             Some(ChangeText { kind: "delete", key, end, detail })
         }
-        _ => None,
     }
 }
 

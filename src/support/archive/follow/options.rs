@@ -8,7 +8,6 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 /// The settings of a [`Follower`](super::Follower).
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct FollowOptions {
     /// The minimum time between two segments that are not full. It bounds the loss in a disaster.
     pub interval: Duration,
@@ -60,7 +59,6 @@ impl Default for FollowOptions {
 
 /// The state of a [`Follower`](super::Follower), and its counters since the start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FollowerStatus {
     /// Whether another instance writes the log.
     pub is_standby: bool,

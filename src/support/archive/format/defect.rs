@@ -2,7 +2,6 @@
 
 /// Why an object cannot be used. The text follows the object's name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Defect {
     /// The object does not exist.
     #[error("is missing")]

@@ -21,7 +21,6 @@ pub struct Key {
 #[error(
     "expected 32 random bytes, as 64 hex digits or in base64: `openssl rand -hex 32` makes them"
 )]
-#[non_exhaustive]
 pub struct InvalidKey;
 
 impl Key {

@@ -15,7 +15,6 @@ pub struct SnapshotId {
 
 /// The name of an object, relative to the archive's root.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Name {
     /// A segment of the log: timeline and sequence number.
     Segment(u32, u64),

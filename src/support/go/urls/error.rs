@@ -2,7 +2,6 @@
 
 /// Why a URL in a flag is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum UrlError {
     #[error("parse {url:?}: {source}")]
     Syntax { url: String, source: SyntaxError },
@@ -16,7 +15,6 @@ pub enum UrlError {
 
 /// Why Go's `net/url` rejects a text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum SyntaxError {
     #[error("net/url: invalid control character in URL")]
     ControlCharacter,
@@ -38,7 +36,6 @@ pub enum SyntaxError {
 
 /// Why the value of `--initial-cluster` is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ClusterError {
     #[error("invalid initial-cluster entry \"{entry}\"")]
     Entry { entry: String },

@@ -20,7 +20,6 @@ const STREAM_BYTES: usize = 2 << 10;
 
 /// How hard a connection slows down its client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Backpressure {
     /// The limits of the connection apply.
     #[default]
@@ -33,7 +32,6 @@ pub enum Backpressure {
 
 /// The memory of a connection, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemoryUsage {
     /// Open streams, with their decoded headers and their unread data.
     pub streams: usize,

@@ -32,13 +32,11 @@ pub enum Inbound {
     /// The next chunk of the body.
     Data(Bytes),
     /// No data is available. [`StreamEvent::Readable`] signals when there is more.
-    #[doc(alias = "Pending")]
-    Later,
+    Pending,
     /// The client has sent everything.
     End,
     /// The stream is closed.
-    #[doc(alias = "Closed")]
-    Gone,
+    Closed,
 }
 
 /// Whether a stream would depend on itself (RFC 7540, section 5.3.1).
@@ -61,10 +59,10 @@ impl Connection {
     /// Reads the next chunk of a request body and releases its flow-control capacity.
     pub fn read_data(&mut self, id: u32) -> Inbound {
         let threshold = self.stream_update_bytes();
-        let Some(stream) = self.streams.get_mut(&id) else { return Inbound::Gone };
+        let Some(stream) = self.streams.get_mut(&id) else { return Inbound::Closed };
         let Some(data) = stream.inbound.pop() else {
             stream.wants_data = !stream.is_read;
-            return if stream.is_read { Inbound::End } else { Inbound::Later };
+            return if stream.is_read { Inbound::End } else { Inbound::Pending };
         };
 
         let len = data.len() as u32;

@@ -10,7 +10,6 @@ use norn_files::lock::LockError;
 
 /// Why a member cannot be exported for etcd.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ExportError {
     #[error(
         "entry {index} raises the cluster version to {version}, and is not applied yet: run the \

@@ -25,9 +25,9 @@ const SLICE_BYTES: Knob<usize> = Knob::new(16 << 10, 30..=1_000);
 /// Serves a Watch stream. A task passes the client's requests to the node, and the returned body
 /// yields the node's responses.
 pub(crate) fn watch(mut requests_in: RequestStream, needs_leader: bool) -> Body {
-    let Caller { core, by } = requests_in.caller.clone();
+    let Caller { core, credentials } = requests_in.caller.clone();
     let (mut requests, responses) =
-        core.event_loop.watch(&requests_in.client(), by, requests_in.accepts_parts);
+        core.event_loop.watch(&requests_in.client(), credentials, requests_in.accepts_parts);
     let may_slice = requests_in.accepts_parts && !requests_in.needs_previews;
 
     if requests_in.needs_previews {
@@ -101,7 +101,7 @@ async fn submit(requests_in: &RequestStream, requests: &mut WatchRequests, body:
         return;
     }
 
-    if let Credentials::Token(_) = requests_in.caller.by {
+    if let Credentials::Token(_) = requests_in.caller.credentials {
         // The node learns of a token later than the member that issued it, so this call waits
         // until it has caught up. If the token is invalid, the node rejects the watch request.
         let known = requests_in.caller.call(Method::Identify, Bytes::new()).await;

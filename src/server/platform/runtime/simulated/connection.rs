@@ -141,7 +141,7 @@ impl Direction {
         if let Segment::Data(data) = &segment {
             self.bytes += data.len();
             self.sent += 1;
-            env.carried(self.from, self.to, data);
+            env.on_data_sent(self.from, self.to, data);
             if let Some(rate) = env.link_rate(self.from, self.to) {
                 transmission = Duration::from_micros(data.len() as u64 * 1_000_000 / rate.max(1));
             }

@@ -133,7 +133,7 @@ impl Disk {
 
     fn complete_foreign(&self, done: Completion) {
         if !matches!(done.result, Ok(()) | Err(DiskError::NoSpace { .. })) {
-            with_world(|world| world.fate.disk_stopped(self.host));
+            with_world(|world| world.fate.on_disk_failure(self.host));
         }
         if let Some(waiting) = self.foreign.borrow_mut().remove(&done.id.0) {
             // An error means that the sender of the file has gone.

@@ -153,7 +153,7 @@ impl Net {
             && connection.push_corrupted(side, is_cut, env, *corruption, data)
         {
             self.pending_corruption.remove(&link);
-            return env.spoilt(link.0, link.1);
+            return env.on_data_corrupted(link.0, link.1);
         }
 
         connection.push(side, is_cut, env, segment);
@@ -424,7 +424,7 @@ impl Net {
                     if data.is_empty() {
                         direction.segments.pop_front();
                         if direction.record_read() == Some(CORRUPTION_ACCEPTED_AFTER) {
-                            env.swallowed(direction.from, direction.to);
+                            env.on_corruption_accepted(direction.from, direction.to);
                         }
                     }
                     wake(&mut direction.writer);

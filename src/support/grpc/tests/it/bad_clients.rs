@@ -215,10 +215,10 @@ fn infrequent_pings_do_not_close_the_connection() {
 fn early_response_resets_the_request_stream() {
     let mut client = RawClient::new();
     client.send(HEADERS, END_HEADERS, 1, REQUEST);
-    assert_eq!(client.connection.read_data(1), Inbound::Later);
+    assert_eq!(client.connection.read_data(1), Inbound::Pending);
     client.connection.send_headers(1, 200, &[], true);
     assert_eq!(client.connection.drain_events().collect::<Vec<_>>(), [StreamEvent::Reset(1)]);
-    assert_eq!(client.connection.read_data(1), Inbound::Gone);
+    assert_eq!(client.connection.read_data(1), Inbound::Closed);
 }
 
 #[test]

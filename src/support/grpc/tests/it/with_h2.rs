@@ -126,7 +126,7 @@ fn advance_one(connection: &mut Connection, id: u32, serving: &mut BTreeMap<u32,
                 }
                 now.got += data.len();
             }
-            Inbound::Later => return,
+            Inbound::Pending => return,
             Inbound::End => {
                 assert_eq!(now.got, now.call.request_bytes);
                 if now.call.chunks == 1 {
@@ -144,7 +144,7 @@ fn advance_one(connection: &mut Connection, id: u32, serving: &mut BTreeMap<u32,
                 connection.send_headers(id, 200, &[(b"content-type", b"a")], false);
                 now.left = Some(now.call.chunks);
             }
-            Inbound::Gone => panic!("the client does not cancel"),
+            Inbound::Closed => panic!("the client does not cancel"),
         }
     }
     while now.left > Some(0) {

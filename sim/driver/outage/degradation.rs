@@ -5,7 +5,7 @@
 use super::{Checked, FOREVER_US, OutageRun, RECOVERY_TIMEOUT_US, violation};
 use crate::driver::Cluster;
 use crate::run_plan::disruption::Disruption;
-use crate::run_plan::outage::Handicap;
+use crate::run_plan::outage::Degradation;
 
 /// Election timeouts for which the member is down before the disk fault. With a small
 /// `--snapshot-catchup-entries` it then needs a snapshot.
@@ -14,10 +14,10 @@ const DOWN_ELECTIONS: u64 = 4;
 const RETURN_ELECTIONS_MAX: u64 = 3;
 
 impl<C: Cluster> OutageRun<'_, C> {
-    pub(super) fn handicap(&self) -> Option<Handicap> {
+    pub(super) fn degradation(&self) -> Option<Degradation> {
         let first = self.plan.disruptions.first();
         let is_of_disk = matches!(first, Some(Disruption::HangDisk | Disruption::FillDisk));
-        self.plan.handicap.filter(|_| is_of_disk && self.healthy.len() >= 3)
+        self.plan.degradation.filter(|_| is_of_disk && self.healthy.len() >= 3)
     }
 
     /// Whether every quorum has a member that is down or faulty, for a while. An alarm is then due,
@@ -28,15 +28,15 @@ impl<C: Cluster> OutageRun<'_, C> {
         self.returning.is_some() || (!self.victims.is_empty() && !is_minority)
     }
 
-    pub(super) async fn check_handicap(&mut self, handicap: Handicap) -> Checked {
+    pub(super) async fn check_degradation(&mut self, degradation: Degradation) -> Checked {
         let mut followers = self.healthy_followers();
         let first = self.rng.below(followers.len() as u64) as usize;
         followers.rotate_left(first);
 
         let member = followers[0];
-        let hits_leader = self.plan.hits_leader || handicap == Handicap::IsCutOff;
+        let hits_leader = self.plan.hits_leader || degradation == Degradation::IsCutOff;
         let faulty = if hits_leader { self.leader } else { followers[1] };
-        self.cluster.note(member, || format!("outage: {handicap:?}"));
+        self.cluster.note(member, || format!("outage: {degradation:?}"));
 
         // Without these, every quorum has the member or the faulty one.
         let spares = (self.healthy.len() - 1) / 2 - 1;
@@ -44,12 +44,12 @@ impl<C: Cluster> OutageRun<'_, C> {
             self.add_victim(node, Disruption::Kill);
         }
 
-        if handicap == Handicap::IsCutOff {
+        if degradation == Degradation::IsCutOff {
             self.cluster.disrupt(member, Disruption::RejectLeader, FOREVER_US);
             self.victims.push((member, Disruption::RejectLeader));
             self.add_victim(faulty, self.plan.disruptions[0]);
         } else {
-            self.restart_during_disk_fault(member, faulty, handicap).await?;
+            self.restart_during_disk_fault(member, faulty, degradation).await?;
         }
 
         self.wait_for_writes("A healthy majority elects a leader and accepts writes.").await?;
@@ -61,13 +61,13 @@ impl<C: Cluster> OutageRun<'_, C> {
         &mut self,
         member: usize,
         faulty: usize,
-        handicap: Handicap,
+        degradation: Degradation,
     ) -> Checked {
         let election_us = self.cluster.options().election_us();
 
         self.add_victim(member, Disruption::Kill);
         self.run_for(DOWN_ELECTIONS * election_us).await?;
-        if handicap == Handicap::Repairs {
+        if degradation == Degradation::Repairs {
             self.cluster.lose_store(member);
         }
 
