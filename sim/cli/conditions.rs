@@ -8,7 +8,7 @@ use crate::run_plan::focus::Focus;
 
 const MARKER: &str = "sometimes!(";
 /// The folders of `src` whose code the simulator runs.
-const MARKED_CRATES: [&str; 6] = ["support/advice", "mvcc", "node", "raft", "server", "storage"];
+const MARKED_CRATES: [&str; 6] = ["membership", "mvcc", "node", "raft", "server", "storage"];
 /// The file in this package that says why an hour of seeds may not reach a condition.
 const REASONS_FILE: &str = "rare_conditions.txt";
 

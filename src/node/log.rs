@@ -64,7 +64,7 @@ impl Log {
         // has kept them.
         let has_lost_entries = matches!(violation, SafetyViolation::Lost { .. });
         turn.has_lost_entries |= has_lost_entries;
-        let remedy = if has_lost_entries { REMEDY } else { norn_advice::DIVERGED };
+        let remedy = if has_lost_entries { REMEDY } else { norn_membership::DIVERGED };
 
         turn.fail(&format!(
             "{violation}: a member has voted after losing its data, or data was copied from \

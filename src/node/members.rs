@@ -10,7 +10,7 @@ pub(crate) mod v2_store;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use norn_advice::Role;
+use norn_membership::Role;
 use norn_raft::{ConfChangeKind, ConfState, NodeId};
 use serde::{Deserialize, Serialize};
 use sha1::{Digest, Sha1};
@@ -99,8 +99,8 @@ impl Member {
     }
 
     /// The member, as advice refers to it.
-    pub fn describe(&self) -> norn_advice::Member {
-        let mut described = norn_advice::Member::default();
+    pub fn describe(&self) -> norn_membership::Member {
+        let mut described = norn_membership::Member::default();
         described.id = self.id;
         described.name.clone_from(&self.name);
         described.peer_urls.clone_from(&self.peer_urls);

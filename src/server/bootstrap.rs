@@ -18,7 +18,7 @@ pub(crate) mod survey;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use norn_advice::shell_word;
+use norn_membership::shell_word;
 use norn_node::{Member, Members, SERVER_VERSION, Start};
 
 use self::auto::{Applicant, Entry};

@@ -17,7 +17,7 @@ const CALLS: [&str; 8] = [
 fn programs_use_the_file_operations_of_norn_files() {
     let mut found = Vec::new();
     for (path, text) in sources("src") {
-        if path.starts_with("src/support/files") || is_within(&path, &["tests", "bench"]) {
+        if path.starts_with("src/files") || is_within(&path, &["tests", "bench"]) {
             continue;
         }
         let lines = text.lines().take_while(|line| *line != "#[cfg(test)]");

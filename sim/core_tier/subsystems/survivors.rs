@@ -3,7 +3,7 @@
 //! A case begins with diverged logs. Each server then keeps its log, loses it, or does not respond.
 //! The model is Raft's rule for elections: a log that would lose one may lack committed entries.
 
-use norn_advice::{
+use norn_membership::{
     Activity, Data, Directory, Member, Mode, Position, Remedy, Server, Situation, Source, Step,
     Verdict, advise, decide,
 };

@@ -5,12 +5,12 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::time::Duration;
 
-use norn_advice::{first_revision, shell_word};
 use norn_archive::{History, RestoreSummary, Selection};
 use norn_command::exit::CommandResult;
 use norn_command::temporary::{self, Temporary};
 use norn_files::entries;
 use norn_go as go;
+use norn_membership::{first_revision, shell_word};
 use serde_json::json;
 
 use super::print;

@@ -111,7 +111,10 @@ pub async fn migrate(context: &Context) -> CommandResult {
         "Added {name} as member {new:x}. Start it now, with an empty data directory and these flags (nornd and etcd have the same):\n"
     );
     println!("{}\n", start_flags(&before, name, &urls));
-    println!("{} Its --initial-cluster must name these members.\n", norn_advice::AUTOMATIC_REJOIN);
+    println!(
+        "{} Its --initial-cluster must name these members.\n",
+        norn_membership::AUTOMATIC_REJOIN
+    );
 
     migration.wait_for_start(new).await.map_err(with_rollback_hint)?;
     println!("{name} runs. It is copying the data.");

@@ -22,8 +22,8 @@ use std::time::Duration;
 
 use http::{Request, Response};
 use hyper::body::Incoming;
-use norn_advice::{Advice, Lineage, Source, Step, Verdict, advise, decide};
 use norn_knobs::sometimes;
+use norn_membership::{Advice, Lineage, Source, Step, Verdict, advise, decide};
 use norn_node::{
     JoinRefusal, Member, NodeInput, SERVER_VERSION, Start, generate_member_id,
     is_generated_member_id,
@@ -226,7 +226,7 @@ impl Applicant {
         self.status.set("querying the listed members");
 
         let survey = self.survey(dialer);
-        let mut confirming: Option<Vec<norn_advice::Member>> = None;
+        let mut confirming: Option<Vec<norn_membership::Member>> = None;
         let mut backoff = INITIAL_BACKOFF;
 
         loop {
@@ -235,7 +235,7 @@ impl Applicant {
             let round = survey.query(sender).await;
 
             let mut situation =
-                survey.situation(norn_advice::Directory::Empty { member: id }, &round);
+                survey.situation(norn_membership::Directory::Empty { member: id }, &round);
             situation.is_init_requested = self.is_init_requested();
             situation.confirmed = confirming.take();
 
@@ -296,7 +296,7 @@ impl Applicant {
         }
         let unlisted = survey.query(Sender { id, claims: false }).await;
 
-        let own = || norn_advice::Directory::Empty { member: id };
+        let own = || norn_membership::Directory::Empty { member: id };
         let mut situation = self.survey(dialer).situation(own(), listed);
         situation.peers.extend(survey.situation(own(), &unlisted).peers);
 
@@ -402,7 +402,7 @@ impl Applicant {
         let has_leader = cluster.leader != 0;
         let own = cluster_data(id, &cluster);
 
-        let mut situation = survey.situation(norn_advice::Directory::Data(own), &round);
+        let mut situation = survey.situation(norn_membership::Directory::Data(own), &round);
         situation.awaits_first_leader = true;
 
         // Until its first write is complete, an initial member knows no members.
@@ -470,7 +470,7 @@ impl Applicant {
     }
 }
 
-fn initial_member(member: norn_advice::Member) -> Member {
+fn initial_member(member: norn_membership::Member) -> Member {
     Member { id: member.id, name: member.name, peer_urls: member.peer_urls, ..Member::default() }
 }
 

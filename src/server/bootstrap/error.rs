@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use norn_advice::Advice;
+use norn_membership::Advice;
 use norn_node::SERVER_VERSION;
 use norn_storage::REMEDY;
 

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use norn_advice::{Conflict, Data, Directory, FirstStart, Server, Situation, Verdict, decide};
 use norn_knobs::sometimes;
+use norn_membership::{Conflict, Data, Directory, FirstStart, Server, Situation, Verdict, decide};
 use norn_node::{LogOrigin, Member, Node, NodeInput, cluster_id};
 
 use super::survey::{Membership, Survey, query_membership};

@@ -5,7 +5,7 @@
 //! state before they accept each other's messages. The hash is sent in a header of `/members`.
 
 use http::{HeaderMap, HeaderName};
-pub(crate) use norn_advice::EMPTY_INITIAL_STATE as EMPTY;
+pub(crate) use norn_membership::EMPTY_INITIAL_STATE as EMPTY;
 use norn_node::{Node, Reader};
 use norn_raft::{Index, Term};
 

@@ -1,6 +1,6 @@
 //! Reads and writes `member/lineage.json`.
 
-use norn_advice::Lineage;
+use norn_membership::Lineage;
 use norn_node::LINEAGE_FILE;
 use norn_storage::{Disk, DiskError, DiskOp, DiskRead, FileName};
 

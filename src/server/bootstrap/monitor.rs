@@ -6,11 +6,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join;
-use norn_advice::{
+use norn_knobs::sometimes;
+use norn_membership::{
     Advice, Data, Directory, Remedy, Server, Situation, Source, Verdict, advise, decide,
     find_other_clusters, is_related,
 };
-use norn_knobs::sometimes;
 use norn_node::{NodeInput, cluster_id, is_generated_member_id};
 
 use super::protocol::{self, Origin, Sender};

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-pub(crate) use norn_advice::MemberList;
-use norn_advice::{Activity, Position, Source};
+pub(crate) use norn_membership::MemberList;
+use norn_membership::{Activity, Position, Source};
 use norn_node::Member;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -75,7 +75,7 @@ pub(crate) struct Details {
     pub(crate) activity: Activity,
     pub(crate) position: Position,
     pub(crate) revision: i64,
-    /// See [`norn_advice::Data::unapplied_writes`].
+    /// See [`norn_membership::Data::unapplied_writes`].
     pub(crate) unapplied_writes: i64,
     pub(crate) has_removed_members: bool,
     pub(crate) initial_state: Option<u64>,

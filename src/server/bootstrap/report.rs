@@ -1,6 +1,6 @@
 //! What a member reports about itself, while it runs and before its node is open.
 
-use norn_advice::{Activity, Lineage, Position};
+use norn_membership::{Activity, Lineage, Position};
 use norn_node::{Command, Inspection, LogOrigin, Node, Reader};
 use norn_raft::{Entry, EntryKind, Index};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::future::{join, join_all};
 use futures_util::stream::FuturesUnordered;
-use norn_advice::{
+use norn_membership::{
     self as advice, Activity, Data, Directory, Mode, Offer, QueryFailure, Server, Situation, Source,
 };
 use norn_node::{Member, cluster_id, is_generated_member_id};

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::PathBuf;
 
-use norn_advice::Remedy;
+use norn_membership::Remedy;
 use norn_server::config::flags::FlagValues;
 
 use super::invocation::User;

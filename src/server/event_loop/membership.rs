@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use norn_advice::Lineage;
+use norn_membership::Lineage;
 
 use super::version_limit::VersionLimit;
 use crate::config::MemberConfig;

@@ -1,7 +1,7 @@
 //! Decides whether a member with data may open its node: it may be superseded, removed, a copy, or
 //! a new cluster that must first look for the old one. See `docs/internals/membership.md`.
 
-use norn_advice::{
+use norn_membership::{
     Activity, Lineage, Member, OVERRIDE_FLAG, Role, Source, Verdict, advise, decide,
 };
 use norn_node::{Inspection, LogOrigin};

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use norn_advice::DIVERGED;
+use norn_membership::DIVERGED;
 use norn_node::{Method, NodeInput};
 use norn_storage::DiskError;
 

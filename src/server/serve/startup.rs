@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use norn_advice::Lineage;
+use norn_membership::Lineage;
 use norn_node::{
     Config, Host, Inspection, Node, RepairSource, Start, Time, is_generated_member_id,
 };

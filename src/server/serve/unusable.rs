@@ -1,7 +1,7 @@
 //! Adds advice to an error about unusable files. The storage and the node know neither the member's
 //! mode nor its peers, so their errors end in the general [`REMEDY`] or in [`DIVERGED`].
 
-use norn_advice::{DIVERGED, Directory, advise};
+use norn_membership::{DIVERGED, Directory, advise};
 use norn_storage::REMEDY;
 
 use crate::bootstrap::survey::Survey;

@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::rc::Rc;
 use std::time::Duration;
 
-use norn_advice::{Advice, Remedy};
+use norn_membership::{Advice, Remedy};
 
 use crate::formats::prometheus::MetricsPage;
 use crate::log::Log;

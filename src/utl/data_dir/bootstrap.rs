@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use norn_advice::Lineage;
 use norn_command::temporary::{self, Temporary};
 use norn_files::entries::{self, parent};
+use norn_membership::Lineage;
 use norn_node::{LINEAGE_FILE, Member, Members, cluster_id};
 use norn_proto::etcdserverpb as pb;
 use norn_raft::{

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use norn_advice::Position;
+use norn_membership::Position;
 use norn_node::{
     CallId, Config, Credentials, Error, ExportPart, Host, LargeRange, Method, Node, NodeEvent,
     NodeInput, Ports, StreamId, Time, WatchPart,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use norn_advice::{Lineage, Position, Source};
+use norn_membership::{Lineage, Position, Source};
 use norn_node::{LINEAGE_FILE, Member, quorum};
 
 use super::error::RecoveryError;

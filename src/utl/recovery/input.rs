@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use norn_advice::{Lineage, Position, Source, shell_word};
+use norn_membership::{Lineage, Position, Source, shell_word};
 use norn_node::Member;
 
 use super::backup::{Restored, Timeline};

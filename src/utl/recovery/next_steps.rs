@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use norn_advice::{AUTOMATIC_REJOIN, Role, shell_word};
+use norn_membership::{AUTOMATIC_REJOIN, Role, shell_word};
 use norn_node::Member;
 
 use super::plan::RecoveryPlan;

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use norn_advice::{Lineage, Source, first_revision};
 use norn_command::exit::{CommandResult, bad_args};
 use norn_command::flags::CommandLine;
 use norn_command::temporary::{self, Temporary};
 use norn_files::entries;
+use norn_membership::{Lineage, Source, first_revision};
 use norn_node::Member;
 
 use super::copies::Copies;

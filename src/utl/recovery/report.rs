@@ -4,9 +4,9 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use norn_advice::first_revision;
 use norn_command::table::render;
 use norn_go as go;
+use norn_membership::first_revision;
 
 use super::candidate::{self, Candidate, DataLoss};
 use super::copies::Copies;

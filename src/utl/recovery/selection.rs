@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::ops::RangeInclusive;
 
-use norn_advice::{Position, Source};
+use norn_membership::{Position, Source};
 
 use super::history::{History, Overlap};
 
@@ -314,7 +314,7 @@ pub(super) fn recommend(copies: &[&Contents]) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use norn_advice::Member;
+    use norn_membership::Member;
 
     use super::*;
 

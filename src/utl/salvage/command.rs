@@ -3,10 +3,10 @@
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use norn_advice::shell_word;
 use norn_command::exit::CommandResult;
 use norn_command::flags::CommandLine;
 use norn_files::entries;
+use norn_membership::shell_word;
 
 use super::error::SalvageError;
 use super::salvaged::{AuthLossPolicy, SalvagedData};
@@ -47,7 +47,7 @@ pub(crate) fn run(line: &CommandLine) -> CommandResult {
          To start a new cluster from the snapshot, stop all old members, and run:\n\n  {command}\n",
         salvaged.report,
         output.display(),
-        norn_advice::Remedy::Replace.summary(),
+        norn_membership::Remedy::Replace.summary(),
     );
     std::io::stdout().write_all(text.as_bytes()).map_err(command_error)
 }

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::SystemTime;
 
-use norn_advice::{Lineage, Source, first_revision};
+use norn_membership::{Lineage, Source, first_revision};
 use norn_mvcc::Revision;
 use norn_node::{Member, Members};
 use norn_storage::bbolt::BoltError;

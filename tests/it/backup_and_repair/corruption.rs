@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use norn_advice::Lineage;
+use norn_membership::Lineage;
 use norn_tests::cluster::initial_cluster;
 use norn_tests::command::server_is_etcd;
 use norn_tests::pb::alarm_request::AlarmAction;

@@ -5,8 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use norn_advice::{Advice, Remedy};
 use norn_faults::relay::{Link, Relay};
+use norn_membership::{Advice, Remedy};
 use norn_tests::port::Port;
 use norn_tests::{Server, ServerSetup, http};
 

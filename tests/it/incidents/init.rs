@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use norn_advice::Remedy;
+use norn_membership::Remedy;
 
 use super::site::{Mode, Site};
 

@@ -1,6 +1,6 @@
 //! The page "Recover a cluster", with the output that it shows.
 
-use norn_advice::Remedy;
+use norn_membership::Remedy;
 use norn_tests::page;
 
 use super::site::{Mode, Site};

@@ -1,6 +1,6 @@
 //! An operator who runs the commands that were printed, and adds nothing of their own.
 
-use norn_advice::AUTOMATIC_REJOIN;
+use norn_membership::AUTOMATIC_REJOIN;
 
 use super::site::{Mode, Site};
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use norn_advice::Remedy;
+use norn_membership::Remedy;
 use norn_tests::authority::TestCa;
 use norn_tests::port::Port;
 
@@ -21,7 +21,8 @@ fn single_member() -> Site {
 }
 
 fn wait_until_superseded(site: &Site, host: usize) {
-    let has_stopped = |advice: &norn_advice::Advice| advice.finding.contains("has taken the place");
+    let has_stopped =
+        |advice: &norn_membership::Advice| advice.finding.contains("has taken the place");
     until("the old member to stop", || site.hosts[host].advice().filter(has_stopped));
 }
 

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use norn_advice::Remedy;
+use norn_membership::Remedy;
 use norn_tests::page;
 
 use super::operator::{self, commands};

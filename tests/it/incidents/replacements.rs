@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 
-use norn_advice::Remedy;
+use norn_membership::Remedy;
 use norn_tests::command::server_path;
 
 use super::host::Host;

@@ -5,7 +5,7 @@ use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt as _;
 use std::time::{Duration, SystemTime};
 
-use norn_advice::Remedy;
+use norn_membership::Remedy;
 use norn_tests::page;
 use norn_tests::skip::require_program;
 use rustix::process::Signal;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use norn_advice::Remedy;
+use norn_membership::Remedy;
 use norn_tests::page::{self, Terminal};
 use rustix::process::Signal;
 

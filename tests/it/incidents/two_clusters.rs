@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::time::{Duration, SystemTime};
 
-use norn_advice::Remedy;
+use norn_membership::Remedy;
 use norn_tests::page;
 use rustix::process::Signal;
 
@@ -165,7 +165,7 @@ fn recovery_needs_no_override_and_supersedes_the_hosts_that_return() {
     site.hosts[2].start();
 
     for host in 0..2 {
-        let has_steps = |advice: &norn_advice::Advice| advice.instruction.contains("mv -T");
+        let has_steps = |advice: &norn_membership::Advice| advice.instruction.contains("mv -T");
         let advice = until("advice", || site.hosts[host].advice().filter(has_steps));
         operator::replace(&mut site, host, &advice.instruction);
     }
@@ -230,7 +230,8 @@ fn wiped_member_that_lists_only_itself_stops_when_its_leader_reaches_it() {
     site.hosts[0].set("initial-cluster", alone);
     site.hosts[0].launch();
 
-    let has_stopped = |advice: &norn_advice::Advice| advice.finding.contains("has taken the place");
+    let has_stopped =
+        |advice: &norn_membership::Advice| advice.finding.contains("has taken the place");
     let advice = until("the stop", || site.hosts[0].advice().filter(has_stopped));
     assert!(advice.instruction.contains("--initial-cluster-state=join"), "{advice}");
 

@@ -263,7 +263,7 @@ async fn member_that_was_restored_from_an_older_snapshot_is_named() {
     // Members refuse a peer that began with other data. These record the same beginning, and so
     // behave like members that an earlier release has started.
     let cluster_id = client.status().await.unwrap().header.unwrap().cluster_id;
-    let mut lineage = norn_advice::Lineage::new(cluster_id);
+    let mut lineage = norn_membership::Lineage::new(cluster_id);
     lineage.initial_state = Some(1);
 
     cluster.servers.iter_mut().for_each(Server::kill);

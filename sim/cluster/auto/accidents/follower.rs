@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use madsim::time::sleep;
-use norn_advice::{Advice, Remedy};
+use norn_membership::{Advice, Remedy};
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 use norn_server::platform::runtime::simulated::{self as world, Host};

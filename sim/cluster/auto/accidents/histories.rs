@@ -1,7 +1,7 @@
 //! Accidents after which the copies of the data hold different histories.
 
 use madsim::time::sleep;
-use norn_advice::Remedy;
+use norn_membership::Remedy;
 use norn_server::platform::runtime::simulated::{self as world, Host};
 
 use super::copies::copy_of;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use madsim::time::timeout;
-use norn_advice::{Advice, Lineage, Source, first_revision};
 use norn_files::DataDirPaths;
+use norn_membership::{Advice, Lineage, Source, first_revision};
 use norn_server::platform::runtime::net::{Stream, address};
 use norn_server::platform::runtime::simulated::Host;
 use norn_storage::MemDisk;

@@ -4,11 +4,11 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures_util::future::{join, join_all, join3, join4};
-use norn_advice::Advice;
 use norn_client::method::{self, Method};
 use norn_client::{Code, Error, EtcdError};
 use norn_command::exit::{self, CommandError, CommandResult};
 use norn_go::{self as go, urls};
+use norn_membership::Advice;
 use norn_proto::etcdserverpb as pb;
 use norn_proto::nornpb::TopRequest;
 use prost::Message;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use norn_advice::{Advice, Remedy};
+use norn_membership::{Advice, Remedy};
 use norn_proto::etcdserverpb as pb;
 use norn_proto::nornpb::TopResponse;
 

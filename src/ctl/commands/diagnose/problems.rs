@@ -1,6 +1,6 @@
 //! The problems that the checks can find, each with its remedy and its section of the manual.
 
-use norn_advice::Remedy;
+use norn_membership::Remedy;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Problem {

@@ -10,10 +10,10 @@ mod probe;
 
 use std::time::{Duration, Instant};
 
-use norn_advice::{AUTOMATIC_REJOIN, Remedy};
 use norn_client::{Client, Code, Error, EtcdError, Member, method};
 use norn_command::exit::{self, CommandError, CommandResult, bad_args, failed};
 use norn_go as go;
+use norn_membership::{AUTOMATIC_REJOIN, Remedy};
 use norn_proto::etcdserverpb as pb;
 
 use self::plan::{Plan, ReplaceArgs, Replacement, label, same_urls};

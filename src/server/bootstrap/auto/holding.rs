@@ -4,7 +4,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use norn_advice::{Activity, Advice, Directory, Lineage, Situation, Verdict, advise, decide};
+use norn_membership::{Activity, Advice, Directory, Lineage, Situation, Verdict, advise, decide};
 
 use super::Applicant;
 use crate::bootstrap::protocol::{self, Origin, Report, Sender};
@@ -123,7 +123,7 @@ impl Applicant {
             // until the URLs are shown to lead to it.
             match &response {
                 Some(Ok(report)) => {
-                    let is_same = |other: &norn_advice::Data| {
+                    let is_same = |other: &norn_membership::Data| {
                         (other.cluster, other.member) == (data.cluster, data.member)
                     };
                     if data_of(report).as_ref().is_some_and(is_same) {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use norn_advice::{Advice, Remedy};
 use norn_go::format_duration;
+use norn_membership::{Advice, Remedy};
 
 use super::{each_member, labels};
 use crate::commands::diagnose::observed::{Cluster, Member, Sample, Unavailable};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use norn_advice::Remedy;
 use norn_go::format_duration;
+use norn_membership::Remedy;
 
 use super::{each_member, labels};
 use crate::commands::diagnose::observed::{Cluster, Member, Observed};

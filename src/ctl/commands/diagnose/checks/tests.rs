@@ -48,7 +48,7 @@ fn old_fsyncs(cluster: &mut Cluster, slow: u32) {
     cluster.members[1].first = cluster.members[1].second.clone();
 }
 
-fn advice(code: &str) -> Option<norn_advice::Advice> {
+fn advice(code: &str) -> Option<norn_membership::Advice> {
     let advice = json!({"code": code, "member": "n2", "finding": "what n2 knows", "remedy": "Act"});
     serde_json::from_value(advice).unwrap()
 }

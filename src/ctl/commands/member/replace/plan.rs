@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use norn_advice::Remedy;
 use norn_client::Member;
+use norn_membership::Remedy;
 
 /// Fewest hexadecimal digits of an argument that counts as the ID of a removed member rather than a
 /// name such as `c`. IDs are 64-bit hashes, of which one in a million is shorter.
