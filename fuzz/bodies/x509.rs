@@ -1,7 +1,7 @@
 //! The X.509 verifier: generated certificate chains against a model of Go's rules, and damaged
 //! certificates, which must never verify as anything that the CA did not sign.
 
-use norn_trust::{Certificate, Purpose, TrustStore};
+use norn_net::trust::{Certificate, Purpose, TrustStore};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
     GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints, date_time_ymd,

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use norn_server::connections::tls::{Options, PeerTlsConnector};
 use norn_server::platform::runtime::net::address;
-use norn_trust::KeyPairPaths;
+use norn_net::trust::KeyPairPaths;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair,
     KeyUsagePurpose, PKCS_ED25519,

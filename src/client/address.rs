@@ -95,12 +95,12 @@ impl Endpoints {
     /// # Errors
     /// No DNS server responds, or the domain has neither record. The message matches Go's resolver.
     pub fn discover_srv_blocking(suffix: &str, domain: &str) -> Result<Endpoints, Error> {
-        let url = |(scheme, target): (&str, norn_dns::Target)| {
+        let url = |(scheme, target): (&str, norn_net::dns::Target)| {
             let is_ipv6 = target.host.contains(':');
             let host = if is_ipv6 { format!("[{}]", target.host) } else { target.host };
             format!("{scheme}://{host}:{}", target.port)
         };
-        let found = norn_dns::discover("etcd-client", suffix, domain)
+        let found = norn_net::dns::discover("etcd-client", suffix, domain)
             .map_err(|error| Error::Setup(error.to_string()))?;
         Ok(Endpoints(found.into_iter().map(url).collect()))
     }

@@ -204,7 +204,7 @@ impl EndpointPool {
         let dial = |endpoint: usize| self.dialer.connect(&self.addresses[endpoint], endpoint, role);
         let sleep = |length| self.dialer.runtime.sleep(length);
         let connection =
-            norn_dial::happy_eyeballs::race_connections(order.clone(), dial, sleep).await?;
+            norn_net::dial::happy_eyeballs::race_connections(order.clone(), dial, sleep).await?;
 
         // The endpoints before this one did not respond.
         let mut state = self.state();

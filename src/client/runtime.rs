@@ -70,7 +70,7 @@ impl Runtime for Tokio {
         Box::pin(async move {
             match target {
                 DialTarget::Tcp(address) => {
-                    let socket = norn_dial::connect(&address).await?;
+                    let socket = norn_net::dial::connect(&address).await?;
                     // Disable Nagle's algorithm, which would delay small requests.
                     socket.set_nodelay(true)?;
                     Ok(Box::new(socket) as Box<dyn AsyncStream>)

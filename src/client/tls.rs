@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use norn_trust::{CertVerifier, KeyPairPaths, ReloadingKeyPair, ReloadingTrustStore};
+use norn_net::trust::{CertVerifier, KeyPairPaths, ReloadingKeyPair, ReloadingTrustStore};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -114,7 +114,7 @@ impl ClientTlsConnector {
     }
 
     fn config(&self, verifier: Arc<CertVerifier>) -> io::Result<ClientConfig> {
-        let builder = ClientConfig::builder_with_provider(Arc::new(norn_trust::provider()))
+        let builder = ClientConfig::builder_with_provider(Arc::new(norn_net::trust::provider()))
             .with_safe_default_protocol_versions()
             .map_err(|error| io::Error::other(format!("tls: {error}")))?
             .dangerous()

@@ -37,7 +37,7 @@ impl TlsFiles {
 /// # Errors
 /// The server cannot be reached, or one side does not trust the other.
 pub async fn connect(address: &str, tls: Option<&Tls>) -> io::Result<Box<dyn Socket>> {
-    let socket = norn_dial::connect(address).await?;
+    let socket = norn_net::dial::connect(address).await?;
     socket.set_nodelay(true)?;
     secure(socket, address, tls).await
 }

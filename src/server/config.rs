@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use norn_go::{parse_duration_ns, urls as url};
 use norn_node::AutoCompaction;
-use norn_trust::Verification;
+use norn_net::trust::Verification;
 
 use self::discovery::Discovery;
 pub use self::error::DroppedProtection;

@@ -32,7 +32,7 @@ use crate::platform::runtime::time::HyperTimer;
 use crate::platform::runtime::write_buffer::WriteBuffer;
 use crate::platform::runtime::{self, task, time};
 use norn_go::urls::{address, socket_address, socket_path};
-use norn_trust::Verification;
+use norn_net::trust::Verification;
 
 /// The first bytes of an HTTP/2 connection. No other request begins like them.
 pub(crate) const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";

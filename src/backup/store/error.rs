@@ -22,7 +22,7 @@ pub(crate) enum OpenError {
     #[error("AWS_TIMEOUT must be a duration, such as 5m")]
     InvalidTimeout,
     #[error("AWS_CA_BUNDLE: {0}")]
-    InvalidCaBundle(#[from] norn_trust::LoadError),
+    InvalidCaBundle(#[from] norn_net::trust::LoadError),
     /// The directory cannot be opened, or the S3 client cannot be created.
     #[error(transparent)]
     Io(#[from] io::Error),

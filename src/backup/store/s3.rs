@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use norn_archive::format::OBJECT_BYTES_MAX;
 use norn_archive::ports::{ObjectStore, StoreFuture};
-use norn_trust::TrustStore;
+use norn_net::trust::TrustStore;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::client::{HttpError, HttpErrorKind};
 use object_store::list::{PaginatedListOptions, PaginatedListResult, PaginatedListStore as _};

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::header::CONTENT_LENGTH;
 use http_body_util::{BodyExt as _, Full};
-use norn_trust::{CertVerifier, TrustStore};
+use norn_net::trust::{CertVerifier, TrustStore};
 use object_store::client::{HttpClient, HttpConnector, HttpError, HttpErrorKind};
 use object_store::client::{HttpRequest, HttpResponse, HttpResponseBody, HttpService};
 use object_store::{ClientConfigKey, ClientOptions};
@@ -66,7 +66,7 @@ impl Connector {
 
         let is_verified = !is_on(ClientConfigKey::AllowInvalidCertificates);
         let verifier = CertVerifier::new(is_verified.then(|| self.trust_store.clone()), None);
-        let tls = rustls::ClientConfig::builder_with_provider(Arc::new(norn_trust::provider()))
+        let tls = rustls::ClientConfig::builder_with_provider(Arc::new(norn_net::trust::provider()))
             .with_safe_default_protocol_versions()?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier))

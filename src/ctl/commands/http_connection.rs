@@ -4,7 +4,7 @@
 use std::io;
 
 use norn_go::urls;
-use norn_trust::Certificate;
+use norn_net::trust::Certificate;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
@@ -27,7 +27,7 @@ impl Connection {
             Some(path) => (Box::new(UnixStream::connect(path).await?), "localhost".to_owned()),
             None => {
                 let address = urls::socket_address(endpoint);
-                (Box::new(norn_dial::connect(&address).await?), address)
+                (Box::new(norn_net::dial::connect(&address).await?), address)
             }
         };
         let authority = urls::without_zone(&address);

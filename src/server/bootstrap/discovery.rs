@@ -26,7 +26,7 @@ const RETRIES_MAX: u32 = 8;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DiscoveryError {
     #[error(transparent)]
-    Dns(#[from] norn_dns::DiscoveryError),
+    Dns(#[from] norn_net::dns::DiscoveryError),
     #[error("cannot find local etcd member {name:?} in SRV records")]
     NotInRecords { name: String },
     #[error(transparent)]
@@ -78,7 +78,7 @@ async fn discover_from_dns(
     service_name: &str,
     log: &Rc<Log>,
 ) -> Result<String, DiscoveryError> {
-    let targets = norn_dns::discover("etcd-server", service_name, domain)?;
+    let targets = norn_net::dns::discover("etcd-server", service_name, domain)?;
 
     let mut members = Vec::new();
     let mut unnamed = 0;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use norn_trust::KeyPairPaths;
+use norn_net::trust::KeyPairPaths;
 
 use super::error::ConfigError;
 use super::flags::FlagValues;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use norn_go::urls::percent_decode;
-use norn_trust::KeyPairPaths;
+use norn_net::trust::KeyPairPaths;
 
 /// Default timeout of an export request.
 const TIMEOUT: Duration = Duration::from_secs(10);

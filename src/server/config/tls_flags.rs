@@ -1,6 +1,6 @@
 //! TLS options from the flags.
 
-use norn_trust::KeyPairPaths;
+use norn_net::trust::KeyPairPaths;
 
 use super::flags::FlagValues;
 use crate::connections::tls::{Options, OptionsError, TlsVersions};

@@ -67,7 +67,7 @@ impl Dialer {
         Dialer { local, ..self }
     }
 
-    pub(crate) fn with_verification(self, verification: norn_trust::Verification) -> Dialer {
+    pub(crate) fn with_verification(self, verification: norn_net::trust::Verification) -> Dialer {
         Dialer { tls: self.tls.with_verification(verification), ..self }
     }
 

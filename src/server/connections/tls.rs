@@ -58,9 +58,9 @@ struct CertNames {
     ip_addresses: Vec<std::net::IpAddr>,
 }
 
-impl From<norn_trust::Certificate> for CertNames {
-    fn from(certificate: norn_trust::Certificate) -> CertNames {
-        let norn_trust::Certificate { common_name, dns_names, ip_addresses, .. } = certificate;
+impl From<norn_net::trust::Certificate> for CertNames {
+    fn from(certificate: norn_net::trust::Certificate) -> CertNames {
+        let norn_net::trust::Certificate { common_name, dns_names, ip_addresses, .. } = certificate;
         CertNames { common_name, dns_names, ip_addresses }
     }
 }

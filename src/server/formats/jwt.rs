@@ -11,7 +11,7 @@ use aws_lc_rs::{hmac, rsa};
 use base64::Engine as _;
 use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use norn_go as go;
-use norn_trust::{RsaPssKey, SmallRsa, SmallRsaPublic};
+use norn_net::trust::{RsaPssKey, SmallRsa, SmallRsaPublic};
 use rustls::SignatureScheme;
 use serde_json::Value;
 
@@ -39,7 +39,7 @@ pub enum JwtError {
     )]
     UnknownMethod { method: String },
     #[error(transparent)]
-    File(#[from] norn_trust::LoadError),
+    File(#[from] norn_net::trust::LoadError),
     #[error("{INVALID}: priv-key must name a file with the secret")]
     NoSecret,
     #[error("{INVALID}: pub-key or priv-key must name a file with a key")]
@@ -198,7 +198,7 @@ impl JwtProvider {
             if path.is_empty() {
                 return Ok(None);
             }
-            let bytes = norn_trust::read_file(path)?;
+            let bytes = norn_net::trust::read_file(path)?;
             Ok((!bytes.is_empty()).then_some(bytes))
         };
         let public_file = file(public)?;
@@ -395,7 +395,7 @@ impl Signer {
 }
 
 fn read_private(family: SigningFamily, file: &[u8]) -> Option<Signer> {
-    norn_trust::blocks(file).iter().find_map(|block| {
+    norn_net::trust::blocks(file).iter().find_map(|block| {
         let der = &block.bytes;
         match family {
             SigningFamily::Rsa(_, encoding, scheme) => {
@@ -420,8 +420,8 @@ fn read_private(family: SigningFamily, file: &[u8]) -> Option<Signer> {
 
 /// Reads a public key: from a file with the key itself, or from a certificate.
 fn read_public(file: &[u8]) -> Option<Vec<u8>> {
-    norn_trust::blocks(file).into_iter().find_map(|block| match &*block.label {
-        "CERTIFICATE" => norn_trust::public_key(&block.bytes),
+    norn_net::trust::blocks(file).into_iter().find_map(|block| match &*block.label {
+        "CERTIFICATE" => norn_net::trust::public_key(&block.bytes),
         label if label.ends_with("PUBLIC KEY") => Some(block.bytes),
         _ => None,
     })
@@ -463,7 +463,7 @@ mod tests {
 
     #[test]
     fn small_rsa_key_rejects_a_forgery() {
-        let key = concat!(env!("CARGO_MANIFEST_DIR"), "/../support/trust/fixtures/small.key");
+        let key = concat!(env!("CARGO_MANIFEST_DIR"), "/../support/net/fixtures/small.key");
 
         for method in ["RS256", "RS384", "RS512", "PS256", "PS384"] {
             let flag = format!("jwt,sign-method={method},priv-key={key}");

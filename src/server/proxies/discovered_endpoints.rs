@@ -23,7 +23,7 @@ pub(crate) struct SrvDiscovery {
 /// # Errors
 /// The DNS query fails, or no endpoint is left.
 pub(crate) async fn discover(domain: &SrvDiscovery, log: &Log) -> Result<Vec<String>, ErrorKind> {
-    let targets = norn_dns::discover("etcd-client", &domain.service_name, &domain.name)?;
+    let targets = norn_net::dns::discover("etcd-client", &domain.service_name, &domain.name)?;
     let tls = tls::Options {
         trusted_ca_file: domain.trusted_ca_file.clone(),
         speaks_http2: true,

@@ -31,7 +31,7 @@ pub(crate) enum ErrorKind {
     #[error(transparent)]
     Runtime(io::Error),
     #[error(transparent)]
-    Dns(#[from] norn_dns::DiscoveryError),
+    Dns(#[from] norn_net::dns::DiscoveryError),
     #[error("no usable endpoint was found")]
     NoUsableEndpoint,
     #[error(transparent)]

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use norn_go::urls::host;
-use norn_trust::Verification;
+use norn_net::trust::Verification;
 
 use super::error::ServeError;
 use crate::admission::connection_limiter::ConnectionLimiter;

@@ -12,7 +12,7 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use norn_tests::authority::OpensslCerts;
 use norn_tests::req::put;
 use norn_tests::{Server, ServerSetup};
-use norn_trust::SmallRsa;
+use norn_net::trust::SmallRsa;
 use rustls::SignatureScheme;
 use tonic::Code;
 
@@ -41,7 +41,7 @@ impl Key {
     }
 
     fn sign(&self, method: &str, message: &[u8]) -> Vec<u8> {
-        let der = norn_trust::blocks(&self.file).remove(0).bytes;
+        let der = norn_net::trust::blocks(&self.file).remove(0).bytes;
         let mac = |algorithm| {
             hmac::sign(&hmac::Key::new(algorithm, &self.file), message).as_ref().to_vec()
         };

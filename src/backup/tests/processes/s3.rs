@@ -249,7 +249,7 @@ fn self_signed_store_without_conditions_or_list_v2_takes_a_backup() {
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let certificate = params.self_signed(&key).unwrap();
     std::fs::write(backup.path("store.crt"), certificate.pem()).unwrap();
-    let tls = rustls::ServerConfig::builder_with_provider(Arc::new(norn_trust::provider()))
+    let tls = rustls::ServerConfig::builder_with_provider(Arc::new(norn_net::trust::provider()))
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

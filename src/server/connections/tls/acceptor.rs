@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use norn_trust::{
+use norn_net::trust::{
     CertVerifier, Certificate, Purpose, ReloadingKeyPair, ReloadingTrustStore, TrustStore,
     Verification,
 };

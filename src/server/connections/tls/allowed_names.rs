@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use norn_trust::{CertPolicy, Certificate, LoadError, RevocationList};
+use norn_net::trust::{CertPolicy, Certificate, LoadError, RevocationList};
 
 use super::Options;
 

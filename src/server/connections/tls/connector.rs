@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::{Arc, OnceLock};
 
-use norn_trust::{
+use norn_net::trust::{
     CertVerifier, Purpose, ReloadingKeyPair, ReloadingTrustStore, TrustStore, Verification,
 };
 use rustls::ClientConfig;

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::io;
 use std::sync::Arc;
 
-use norn_trust::LoadError;
+use norn_net::trust::LoadError;
 
 /// TLS options are invalid, or contradict each other.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

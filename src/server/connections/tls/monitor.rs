@@ -6,7 +6,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use norn_trust::{Certificate, ReloadingKeyPair, ReloadingTrustStore, RevocationList};
+use norn_net::trust::{Certificate, ReloadingKeyPair, ReloadingTrustStore, RevocationList};
 
 use super::Options;
 use crate::platform::runtime;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use norn_trust::{KeyPairPaths, Purpose, ReloadingKeyPair, TrustStore};
+use norn_net::trust::{KeyPairPaths, Purpose, ReloadingKeyPair, TrustStore};
 use rustls::crypto::CryptoProvider;
 use rustls::{SupportedProtocolVersion, version};
 
@@ -95,7 +95,7 @@ impl Options {
     }
 
     pub(super) fn provider(&self) -> Arc<CryptoProvider> {
-        let mut provider = norn_trust::provider();
+        let mut provider = norn_net::trust::provider();
         if !self.suites.is_empty() {
             provider.cipher_suites.retain(|suite| {
                 let name = suite.suite().as_str().unwrap_or_default();

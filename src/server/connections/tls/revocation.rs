@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use norn_trust::{Certificate, Purpose, ReloadingTrustStore, RevocationList, TrustStore};
+use norn_net::trust::{Certificate, Purpose, ReloadingTrustStore, RevocationList, TrustStore};
 use rustls::CommonState;
 
 use super::Options;

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use norn_go::urls;
-use norn_trust::{Certificate, ContentError, KeyPairPaths};
+use norn_net::trust::{Certificate, ContentError, KeyPairPaths};
 
 use crate::client_api::http2::Http2Limits;
 use crate::config::DroppedProtection;
@@ -221,7 +221,7 @@ fn upstream_tls_options(flags: &CommandFlags) -> Result<tls::Options, FlagError>
 }
 
 fn first_certificate(path: &str) -> Result<Certificate, Box<dyn Error + Send + Sync>> {
-    let blocks = norn_trust::blocks(&std::fs::read(path)?);
+    let blocks = norn_net::trust::blocks(&std::fs::read(path)?);
     let block = blocks.iter().find(|block| block.label == "CERTIFICATE");
     let block = block.ok_or(ContentError::NoPemInCertificateFile)?;
 

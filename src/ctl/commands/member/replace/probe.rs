@@ -80,7 +80,7 @@ impl Probes {
 async fn is_listening(member: &Member, timeout: Duration) -> bool {
     let accepts = async |url: &String| match urls::socket_path(url) {
         Some(path) => UnixStream::connect(path).await.is_ok(),
-        None => norn_dial::connect(&urls::socket_address(url)).await.is_ok(),
+        None => norn_net::dial::connect(&urls::socket_address(url)).await.is_ok(),
     };
     let urls = member.client_urls.iter().chain(&member.peer_urls);
     let results = join_all(urls.map(|url| tokio::time::timeout(timeout, accepts(url)))).await;

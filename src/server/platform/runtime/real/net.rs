@@ -38,7 +38,7 @@ impl Listener {
     /// Binds an address. With `reuse_port`, other processes may listen on it too, and the kernel
     /// balances connections between them.
     pub async fn bind_with_reuse(address: &str, reuse_port: bool) -> io::Result<Listener> {
-        norn_dial::listen(address, reuse_port).await.map(Listener::Tcp)
+        norn_net::dial::listen(address, reuse_port).await.map(Listener::Tcp)
     }
 
     /// Binds a Unix socket. A file at this path is replaced: a killed process may have left its
@@ -109,7 +109,7 @@ pub type Stream = Either<TcpStream, UnixStream>;
 
 impl Stream {
     pub async fn connect(address: &str) -> io::Result<Stream> {
-        norn_dial::connect(address).await.map(Either::One)
+        norn_net::dial::connect(address).await.map(Either::One)
     }
 
     /// Connects from a local address.
@@ -117,7 +117,7 @@ impl Stream {
     /// # Errors
     /// The connection fails, or the peer has no address of the same family (IPv4 or IPv6).
     pub async fn connect_from(local: IpAddr, address: &str) -> io::Result<Stream> {
-        norn_dial::connect_from(local, address).await.map(Either::One)
+        norn_net::dial::connect_from(local, address).await.map(Either::One)
     }
 
     /// Gives up if no host has accepted within `timeout` after the name was resolved.
@@ -126,7 +126,7 @@ impl Stream {
         address: &str,
         timeout: std::time::Duration,
     ) -> io::Result<Stream> {
-        norn_dial::connect_within(local, address, timeout).await.map(Either::One)
+        norn_net::dial::connect_within(local, address, timeout).await.map(Either::One)
     }
 
     pub async fn connect_unix(path: &str) -> io::Result<Stream> {
@@ -136,7 +136,7 @@ impl Stream {
     /// Address of the other side. `None`: it is a Unix socket.
     pub fn remote_address(&self) -> Option<SocketAddr> {
         match self {
-            Either::One(stream) => stream.peer_addr().ok().map(norn_dial::canonical),
+            Either::One(stream) => stream.peer_addr().ok().map(norn_net::dial::canonical),
             Either::Other(_) => None,
         }
     }
@@ -144,7 +144,7 @@ impl Stream {
     /// Address of this side. `None`: it is a Unix socket.
     pub fn local_address(&self) -> Option<SocketAddr> {
         match self {
-            Either::One(stream) => stream.local_addr().ok().map(norn_dial::canonical),
+            Either::One(stream) => stream.local_addr().ok().map(norn_net::dial::canonical),
             Either::Other(_) => None,
         }
     }

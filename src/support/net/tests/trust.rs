@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use norn_trust::{
+use norn_net::trust::{
     CertVerifier, Certificate, KeyPairPaths, Purpose, SmallRsa, StrictError, TrustStore,
     Verification, provider,
 };
@@ -76,7 +76,7 @@ fn trust_store_with(issuers: &[&Issuer]) -> TrustStore {
 }
 
 #[track_caller]
-fn assert_rejected(result: Result<(), norn_trust::VerifyError>, text: &str) {
+fn assert_rejected(result: Result<(), norn_net::trust::VerifyError>, text: &str) {
     let error = result.expect_err(text);
     assert!(error.text.contains(text), "no {text:?} in {error:?}");
 }

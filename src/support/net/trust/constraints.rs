@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use crate::der::{self, Reader};
-use crate::error::ParseError;
-use crate::name_syntax::{Mailbox, is_valid_domain, uri_host};
+use crate::trust::der::{self, Reader};
+use crate::trust::error::ParseError;
+use crate::trust::name_syntax::{Mailbox, is_valid_domain, uri_host};
 
 // The tags of the kinds of names that Go understands.
 const EMAIL: u8 = der::primitive(1);

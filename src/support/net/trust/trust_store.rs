@@ -7,12 +7,12 @@ use std::time::Duration;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, DistinguishedName};
 
-use crate::constraints::{COMPARISONS_MAX, Violation};
-use crate::error::LoadError;
-use crate::policy_validation::has_valid_policies;
-use crate::signature::SignatureError;
-use crate::webpki::{StrictError, WebPkiVerifiers};
-use crate::{Certificate, pem, read_file};
+use crate::trust::constraints::{COMPARISONS_MAX, Violation};
+use crate::trust::error::LoadError;
+use crate::trust::policy_validation::has_valid_policies;
+use crate::trust::signature::SignatureError;
+use crate::trust::webpki::{StrictError, WebPkiVerifiers};
+use crate::trust::{Certificate, pem, read_file};
 
 /// Maximum number of signature checks per verification. Otherwise a client could send many
 /// certificates to waste our CPU.

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::Certificate;
-use crate::policies::{ANY_POLICY, Policies};
+use crate::trust::Certificate;
+use crate::trust::policies::{ANY_POLICY, Policies};
 
 /// Whether a chain satisfies the policy constraints of its certificates. The chain starts with the
 /// leaf. Its last certificate is the trust anchor, whose policy extensions do not count.

@@ -10,11 +10,11 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-use crate::key::KeyKind;
-use crate::signature::RSA_BITS_MAX;
-use crate::trust_store::VerifyErrorKind;
-use crate::webpki::StrictError;
-use crate::{Certificate, Purpose, TrustStore, VerifyError, error_messages, provider};
+use crate::trust::key::KeyKind;
+use crate::trust::signature::RSA_BITS_MAX;
+use crate::trust::trust_store::VerifyErrorKind;
+use crate::trust::webpki::StrictError;
+use crate::trust::{Certificate, Purpose, TrustStore, VerifyError, error_messages, provider};
 
 /// An additional check for certificates whose chain is trusted.
 pub trait CertPolicy: Debug + Send + Sync {

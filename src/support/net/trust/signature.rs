@@ -4,9 +4,9 @@ use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{AlgorithmIdentifier, SignatureVerificationAlgorithm, alg_id};
 use rustls::{CertificateError, DigitallySignedStruct, Error, PeerMisbehaved, SignatureScheme};
 
-use crate::der::{self, Algorithm, Reader};
-use crate::key::{Key, KeyKind};
-use crate::{provider, small_rsa};
+use crate::trust::der::{self, Algorithm, Reader};
+use crate::trust::key::{Key, KeyKind};
+use crate::trust::{provider, small_rsa};
 
 /// Smallest RSA key in bits for `aws-lc-rs`. Smaller ones are left to [`small_rsa`].
 const AWS_LC_RSA_BITS_MIN: usize = 2_048;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use crate::error::LoadError;
+use crate::trust::error::LoadError;
 
 /// The files that a process has in use, by their paths.
 pub(crate) type Registry<T> = Mutex<BTreeMap<Vec<String>, Weak<Shared<T>>>>;
@@ -58,7 +58,7 @@ impl<T: Clone> Reloading<T> {
     ) -> Result<T, LoadError> {
         let Shared { paths, loaded, error } = &*self.shared;
         let mut loaded = lock(loaded);
-        match paths.iter().map(|path| crate::read_file(path)).collect::<Result<Vec<_>, _>>() {
+        match paths.iter().map(|path| crate::trust::read_file(path)).collect::<Result<Vec<_>, _>>() {
             Err(failure) => {
                 loaded.contents = None;
                 *lock(error) = Some(failure);

@@ -9,7 +9,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, Error, RootCertStore};
 
-use crate::{Certificate, provider};
+use crate::trust::{Certificate, provider};
 
 /// The verifiers of `rustls` for one set of trusted certificates.
 #[derive(Debug)]

@@ -3,8 +3,8 @@
 use aws_lc_rs::signature::{self as aws_lc, ParsedPublicKey, VerificationAlgorithm};
 use rustls::pki_types::alg_id;
 
-use crate::der::{self, Algorithm, Reader};
-use crate::error::ParseError;
+use crate::trust::der::{self, Algorithm, Reader};
+use crate::trust::error::ParseError;
 
 // The OIDs of the key algorithms that Go knows.
 const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1];

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::TrustStore;
-use crate::error::LoadError;
-use crate::reloading::{Registry, Reloading};
+use crate::trust::TrustStore;
+use crate::trust::error::LoadError;
+use crate::trust::reloading::{Registry, Reloading};
 
 static IN_USE: Registry<Arc<TrustStore>> = Registry::new(BTreeMap::new());
 

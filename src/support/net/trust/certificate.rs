@@ -2,11 +2,11 @@
 
 use std::net::IpAddr;
 
-use crate::constraints::AlternativeNames;
-use crate::der::{self, Algorithm, Reader};
-use crate::error::ParseError;
-use crate::extensions::Extensions;
-use crate::key::Key;
+use crate::trust::constraints::AlternativeNames;
+use crate::trust::der::{self, Algorithm, Reader};
+use crate::trust::error::ParseError;
+use crate::trust::extensions::Extensions;
+use crate::trust::key::Key;
 
 /// The number that stands for version 3, the first with extensions.
 const VERSION_3: i64 = 2;

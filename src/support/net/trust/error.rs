@@ -6,7 +6,7 @@ use std::error::Error;
 use std::io;
 use std::sync::Arc;
 
-use crate::error_messages::go_io_error;
+use crate::trust::error_messages::go_io_error;
 
 /// Why a file with certificates, a key or a revocation list cannot be used.
 #[derive(Clone, Debug, thiserror::Error)]

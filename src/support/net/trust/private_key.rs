@@ -7,9 +7,9 @@ use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::SigningKey;
 
-use crate::error::ContentError;
-use crate::pem::Block;
-use crate::small_rsa::SmallRsa;
+use crate::trust::error::ContentError;
+use crate::trust::pem::Block;
+use crate::trust::small_rsa::SmallRsa;
 
 /// Reads a key in PKCS#1, PKCS#8 or SEC1. The label does not matter, as in Go.
 ///

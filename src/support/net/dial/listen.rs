@@ -6,8 +6,8 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpSocket};
 
-use crate::keep_alive::KeepAlive;
-use crate::resolve::resolve;
+use crate::dial::keep_alive::KeepAlive;
+use crate::dial::resolve::resolve;
 
 /// The listen backlog. The system's own limit applies if it is lower.
 const BACKLOG: u32 = 4096;

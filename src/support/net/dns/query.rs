@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
 
-use crate::resolv_conf::ResolvConf;
+use crate::dns::resolv_conf::ResolvConf;
 
 /// Maximum size of a UDP response.
 const DATAGRAM_BYTES: usize = 4096;

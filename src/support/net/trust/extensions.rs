@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use x509_parser::der_parser::asn1_rs::Oid;
 
-use crate::constraints::{AlternativeNames, Constraints};
-use crate::der::{self, Reader};
-use crate::error::{InvalidField, ParseError};
-use crate::policies::Policies;
+use crate::trust::constraints::{AlternativeNames, Constraints};
+use crate::trust::der::{self, Reader};
+use crate::trust::error::{InvalidField, ParseError};
+use crate::trust::policies::Policies;
 
 // The OIDs under 2.5.29.
 const SUBJECT_KEY_ID: &[u8] = &[0x55, 29, 14];

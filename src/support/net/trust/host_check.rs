@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::net::IpAddr;
 
-use crate::Certificate;
+use crate::trust::Certificate;
 
 /// Why a certificate is not valid for a host. The messages are Go's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

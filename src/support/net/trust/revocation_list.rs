@@ -6,8 +6,8 @@ use std::sync::Arc;
 use x509_parser::der_parser::asn1_rs::FromDer as _;
 use x509_parser::revocation_list::CertificateRevocationList;
 
-use crate::error::{ContentError, LoadError};
-use crate::{Certificate, pem, read_file};
+use crate::trust::error::{ContentError, LoadError};
+use crate::trust::{Certificate, pem, read_file};
 
 /// Serial numbers of revoked certificates.
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::der::{self, Reader};
+use crate::trust::der::{self, Reader};
 
 /// The OID 2.5.29.32.0, which stands for every policy.
 pub(crate) const ANY_POLICY: &[u8] = &[0x55, 29, 32, 0];

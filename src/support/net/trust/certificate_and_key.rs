@@ -6,9 +6,9 @@ use std::sync::Arc;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-use crate::error::{ContentError, LoadError};
-use crate::reloading::{Registry, Reloading};
-use crate::{Certificate, pem, private_key, read_file};
+use crate::trust::error::{ContentError, LoadError};
+use crate::trust::reloading::{Registry, Reloading};
+use crate::trust::{Certificate, pem, private_key, read_file};
 
 /// Paths of a certificate and its key. The certificate file may also contain intermediates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
