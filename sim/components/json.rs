@@ -2,8 +2,8 @@
 //! mapping allows, some with a defect. `serde_json` decides what is well-formed.
 
 use norn_proto::etcdserverpb as pb;
-use norn_server::formats::json::values::JsonSplitter;
-use norn_server::formats::json::{self, MethodTypes};
+use norn_server::client_api::http::json::values::JsonSplitter;
+use norn_server::client_api::http::json::{self, MethodTypes};
 use prost::Message as _;
 use serde::de::IgnoredAny;
 

@@ -38,7 +38,7 @@ pub(crate) use self::listed_member::AutoMode;
 use self::member_urls::MemberUrls;
 use self::tracing_flags::TracingConfig;
 use crate::connections::tls;
-use crate::formats::jwt::{self, JwtProvider};
+use crate::jwt::{self, JwtProvider};
 use crate::log::Level;
 
 /// The settings of one member.

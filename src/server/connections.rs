@@ -19,6 +19,7 @@ pub mod messages;
 pub mod metadata;
 pub(crate) mod nonces;
 pub mod reply;
+pub(crate) mod response_count;
 pub mod threads;
 pub mod tls;
 pub mod traffic;

@@ -54,7 +54,7 @@ use crate::config::MemberConfig;
 use crate::connections::threads::IoThreadPool;
 use crate::connections::threads::shared_node::SharedNode;
 use crate::connections::threads::slow_reads::SlowReads;
-use crate::formats::jwt::JwtProvider;
+use crate::jwt::JwtProvider;
 use crate::log::Log;
 use crate::peers::segment_directories::SegmentDirectories;
 use crate::peers::{LocalMember, Transport};

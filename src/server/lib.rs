@@ -8,13 +8,14 @@
 //! modules too.
 
 mod admission;
-mod bootstrap;
+mod membership;
 pub mod client_api;
 pub mod config;
 pub mod connections;
 pub mod embed;
 mod event_loop;
-pub mod formats;
+mod jwt;
+mod prometheus;
 mod listener;
 pub mod log;
 pub mod panic_hook;

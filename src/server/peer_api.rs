@@ -17,8 +17,8 @@ use norn_proto::{etcdserverpb as pb, leasepb};
 use norn_raft::codec;
 use prost::Message;
 
-use crate::bootstrap::auto::responder;
-use crate::bootstrap::initial_state;
+use crate::membership::auto::responder;
+use crate::membership::initial_state;
 use crate::client_api::auth::credentials;
 use crate::client_api::http::{browsers, routes};
 use crate::config::MemberConfig;

@@ -13,7 +13,7 @@ use hyper::body::Incoming;
 use norn_knobs::sometimes;
 use serde::Deserialize;
 
-use crate::bootstrap::protocol;
+use crate::membership::protocol;
 use crate::connections::nonces::{self, Confirmation, NONCE_HEADER, Nonces};
 use crate::connections::reply::{Body, PLAIN, page};
 use crate::connections::tls::TlsPeerIdentity;

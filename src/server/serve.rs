@@ -25,7 +25,7 @@ use self::owner::EmbedderLink;
 use self::shutdown::ShutdownTrigger;
 use self::startup::{OpenedMember, Opening};
 use self::waiting::Waiting;
-use crate::bootstrap::auto::Applicant;
+use crate::membership::auto::Applicant;
 use crate::config::MemberConfig;
 use crate::log::{Level, Log};
 use crate::platform::disk::DiskMetrics;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use norn_knobs::Knob;
 
-use crate::formats::prometheus::MetricsPage;
+use crate::prometheus::MetricsPage;
 use crate::log::Log;
 use crate::platform::runtime::sync::{Notify, Semaphore};
 use crate::platform::runtime::time::Instant;

@@ -4,6 +4,7 @@ mod abortable_body;
 pub(crate) mod browsers;
 pub(crate) mod debug;
 pub mod gateway;
+pub mod json;
 mod json_converter;
 mod json_requests;
 mod json_responses;

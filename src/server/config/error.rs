@@ -5,7 +5,7 @@ use std::str::ParseBoolError;
 use norn_go::urls::ClusterError;
 
 use crate::connections::tls;
-use crate::formats::jwt::JwtError;
+use crate::jwt::JwtError;
 
 const INVALID_TRACING: &str = "distributed tracing configurition is not valid";
 

@@ -8,7 +8,7 @@ use norn_node::{Credentials, JournalEvent, Node};
 use super::outputs::TurnOutputs;
 use crate::config::MemberConfig;
 use crate::connections::threads::shared_node::SharedNode;
-use crate::formats::prometheus::MetricsPage;
+use crate::prometheus::MetricsPage;
 use crate::log::Log;
 use crate::platform::runtime::disk::Reader;
 use crate::telemetry::audit::{

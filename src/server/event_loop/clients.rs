@@ -12,7 +12,7 @@ use crate::admission::budget::MemoryBudget;
 use crate::admission::fair_queue::Client;
 use crate::admission::weak_map::WeakMap;
 use crate::config::MemberConfig;
-use crate::formats::prometheus::MetricsPage;
+use crate::prometheus::MetricsPage;
 use crate::log::Log;
 
 /// Size up to which a response needs no reservation, because the charge for its stream covers it.

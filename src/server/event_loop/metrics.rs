@@ -1,7 +1,7 @@
 //! Gathers the sources of `/metrics`.
 
 use super::Core;
-use crate::formats::prometheus::MetricsPage;
+use crate::prometheus::MetricsPage;
 use crate::telemetry::metrics::{MetricSources, MetricsProvider, write_key_limits};
 
 impl MetricsProvider for Core {

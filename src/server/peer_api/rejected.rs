@@ -10,7 +10,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 
 use super::check_cluster;
-use crate::bootstrap::auto::responder;
+use crate::membership::auto::responder;
 use crate::config::MemberConfig;
 use crate::connections::dialer::CLUSTER_ID;
 use crate::connections::reply::Body;

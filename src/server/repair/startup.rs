@@ -7,7 +7,7 @@ use norn_node::{BootError, Config, Inspection};
 use norn_storage::{Disk as _, DiskError, DiskOp, REMEDY};
 
 use super::transfer::{self, FetchError, SnapshotFetcher};
-use crate::bootstrap::{self, BootstrapError};
+use crate::membership::{self, BootstrapError};
 use crate::config::MemberConfig;
 use crate::connections::dialer::Dialer;
 use crate::log::Log;
@@ -77,7 +77,7 @@ impl Startup<'_> {
         let urls = if self.config.force_new_cluster {
             Vec::new()
         } else if members.is_empty() {
-            bootstrap::other_urls(self.config)
+            membership::other_urls(self.config)
         } else {
             transfer::peer_urls(members, member)
         };
@@ -107,7 +107,7 @@ impl Startup<'_> {
         let inspection = Inspection::new(reader.clone(), self.node_config);
         let inspection = inspection.map_err(|error| self.with_directories(error))?;
         if let Some((id, _)) = inspection.ids() {
-            bootstrap::check_directory(self.config, id, inspection.members())?;
+            membership::check_directory(self.config, id, inspection.members())?;
         }
         Ok(inspection)
     }

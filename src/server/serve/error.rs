@@ -8,9 +8,9 @@ use std::time::Duration;
 use norn_flight::RecordError;
 use norn_storage::{ACCESS_REMEDY, DiskError};
 
-use crate::bootstrap::BootstrapError;
-use crate::bootstrap::discovery::DiscoveryError;
-use crate::bootstrap::root_password::PasswordFileError;
+use crate::membership::BootstrapError;
+use crate::membership::discovery::DiscoveryError;
+use crate::membership::root_password::PasswordFileError;
 use crate::config::DroppedProtection;
 use crate::connections::tls;
 use crate::listener::ListenError;

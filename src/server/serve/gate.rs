@@ -6,12 +6,12 @@ use norn_membership::{
 };
 use norn_node::{Inspection, LogOrigin};
 
-use crate::bootstrap::BootstrapError;
-use crate::bootstrap::auto::Applicant;
-use crate::bootstrap::auto::holding::{NewCluster, survey_as_stopped};
-use crate::bootstrap::protocol::{self, Report};
-use crate::bootstrap::report;
-use crate::bootstrap::survey::{data_of, own_urls};
+use crate::membership::BootstrapError;
+use crate::membership::auto::Applicant;
+use crate::membership::auto::holding::{NewCluster, survey_as_stopped};
+use crate::membership::protocol::{self, Report};
+use crate::membership::report;
+use crate::membership::survey::{data_of, own_urls};
 use crate::config::MemberConfig;
 use crate::connections::dialer::Dialer;
 use crate::log::Log;

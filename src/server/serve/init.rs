@@ -15,8 +15,8 @@ use hyper::body::Incoming;
 use serde::Deserialize;
 
 use super::initial_auth;
-use crate::bootstrap::auto::Applicant;
-use crate::bootstrap::protocol;
+use crate::membership::auto::Applicant;
+use crate::membership::protocol;
 use crate::config::MemberConfig;
 use crate::connections::reply::{Body, PLAIN, page};
 use crate::platform::runtime::sync::Semaphore;

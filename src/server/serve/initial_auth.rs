@@ -14,8 +14,8 @@ use norn_node::{AuthCall, Error, Method, Node};
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
-use crate::bootstrap::protocol::{self, Failure, Origin, Report, Sender};
-use crate::bootstrap::root_password::{
+use crate::membership::protocol::{self, Failure, Origin, Report, Sender};
+use crate::membership::root_password::{
     self, FLAG, PasswordFileError, Problem, parse_password, read_text,
 };
 use crate::client_api::auth::passwords;

@@ -9,7 +9,7 @@ use norn_storage::DiskError;
 
 use super::error::RunError;
 use super::{ProcessExit, RunOutcome, unusable};
-use crate::bootstrap::lineage;
+use crate::membership::lineage;
 use crate::config::MemberConfig;
 use crate::event_loop::{Core, Phase};
 use crate::log::{Level, Value};

@@ -16,10 +16,10 @@ use super::listeners::TlsSetup;
 use super::node_config::node_config;
 use super::start_log::log_start;
 use super::{data_dir, flight, initial_auth, unusable};
-use crate::bootstrap::auto::directory_watch::DirectoryWatch;
-use crate::bootstrap::auto::{Applicant, Entry};
-use crate::bootstrap::discovery::DiscoveryError;
-use crate::bootstrap::{self, discovery, initial_state, lineage, monitor};
+use crate::membership::auto::directory_watch::DirectoryWatch;
+use crate::membership::auto::{Applicant, Entry};
+use crate::membership::discovery::DiscoveryError;
+use crate::membership::{self, discovery, initial_state, lineage, monitor};
 use crate::config::MemberConfig;
 use crate::config::discovery::Discovery;
 use crate::connections::dialer::Dialer;
@@ -246,7 +246,7 @@ impl Opening<'_> {
         }
 
         let config = with_initial_cluster(config, self.log, is_initialized).await?;
-        let entry = bootstrap::choose_start(&config, dialer, applicant, is_initialized).await?;
+        let entry = membership::choose_start(&config, dialer, applicant, is_initialized).await?;
 
         if let (Start::Join { cluster_id, .. }, Some(source)) = (&entry.start, &entry.source) {
             *lineage = Lineage::new(*cluster_id);
@@ -415,7 +415,7 @@ impl OpenedMember {
         task::spawn_local(Rc::clone(&core.transport).keep_alive());
         task::spawn_local(Rc::clone(&core.transport).poll_versions(Rc::clone(core)));
         task::spawn_local(monitor::run(Rc::clone(core), Rc::clone(config)));
-        bootstrap::spawn_bootstrap_checks(core, config);
+        membership::spawn_bootstrap_checks(core, config);
         Ok(())
     }
 

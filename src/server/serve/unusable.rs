@@ -4,7 +4,7 @@
 use norn_membership::{DIVERGED, Directory, advise};
 use norn_storage::REMEDY;
 
-use crate::bootstrap::survey::Survey;
+use crate::membership::survey::Survey;
 use crate::config::MemberConfig;
 use crate::connections::dialer::Dialer;
 

@@ -15,15 +15,15 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 
 use super::init::InitService;
-use crate::bootstrap::auto::Applicant;
-use crate::bootstrap::protocol::{self, Refusal};
+use crate::membership::auto::Applicant;
+use crate::membership::protocol::{self, Refusal};
 use crate::client_api::http::browsers;
 use crate::config::MemberConfig;
 use crate::connections::nonces::Nonces;
 use crate::connections::reply::{Body, JSON, PLAIN, page};
 use crate::connections::tls::{self, Acceptor, MaybeTlsStream};
 use crate::connections::traffic::ListenerKind;
-use crate::formats::prometheus::MetricsPage;
+use crate::prometheus::MetricsPage;
 use crate::listener::{ACCEPT_RETRY, ListenerContext};
 use crate::log::Log;
 use crate::platform::open_files::FdBudget;

@@ -25,7 +25,7 @@ pub use turns::{RequestInfo, TurnMetrics};
 
 use norn_node::Node;
 
-use crate::formats::prometheus::{Histogram, MetricsPage};
+use crate::prometheus::{Histogram, MetricsPage};
 pub use crate::platform::disk::DiskMetrics;
 use crate::platform::runtime::disk::Reader;
 

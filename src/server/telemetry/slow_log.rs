@@ -10,7 +10,7 @@ use norn_node::Method;
 
 use self::request_text::{count_operations, describe_request};
 use crate::config::MemberConfig;
-use crate::formats::response_count::{deleted_count, has_succeeded, range_count};
+use crate::connections::response_count::{deleted_count, has_succeeded, range_count};
 use crate::log::{AdmittedLine, Level, Log};
 use crate::platform::runtime::time;
 use crate::routes::{METHODS, Route};

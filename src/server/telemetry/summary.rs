@@ -6,7 +6,7 @@ use norn_node::{Command, Method};
 use norn_proto::etcdserverpb::RequestOp;
 use norn_proto::etcdserverpb::request_op::Request;
 
-use crate::formats::protobuf::{nested_field, nested_fields};
+use crate::telemetry::protobuf::{nested_field, nested_fields};
 use crate::routes::Recipe::{Proclaim, Resign};
 use crate::routes::Route;
 

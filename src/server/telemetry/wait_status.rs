@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use norn_membership::{Advice, Remedy};
 
-use crate::formats::prometheus::MetricsPage;
+use crate::prometheus::MetricsPage;
 use crate::log::Log;
 use crate::log::throttle::LogThrottle;
 use crate::platform::runtime::time::{self, Instant};

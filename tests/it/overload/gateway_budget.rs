@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use norn_server::formats::json::{self, MethodTypes};
+use norn_server::client_api::http::json::{self, MethodTypes};
 use norn_tests::poll::until;
 use norn_tests::req::*;
 use norn_tests::websocket::{ServerMessage, WebSocket};

@@ -12,7 +12,7 @@ use norn_node::{Credentials, Error, Method};
 use super::user_from_certificate;
 use crate::connections::metadata::{FORWARDED_MARKER, Metadata};
 use crate::event_loop::Core;
-use crate::formats::jwt::Claims;
+use crate::jwt::Claims;
 use crate::platform::runtime::time;
 
 /// The core, bound to one client's credentials. The server's own calls go to the core directly.

@@ -28,7 +28,7 @@ use crate::connections::reply::{Body, BodyPart, JSON, Status, page};
 use crate::connections::tls::TlsPeerIdentity;
 use crate::connections::traffic::RemoteAddress;
 use crate::event_loop::Core;
-use crate::formats::json::MethodTypes;
+use crate::client_api::http::json::MethodTypes;
 use crate::platform::runtime::sync::mpsc;
 use crate::platform::runtime::task;
 use crate::routes::table::GATEWAY;

@@ -20,7 +20,7 @@ use crate::client_api::grpc::framing::{check_len, message_bytes_max};
 use crate::connections::reply::Status;
 use crate::connections::traffic::RemoteAddress;
 use crate::event_loop::Core;
-use crate::formats::json::{self, values::JsonSplitter};
+use crate::client_api::http::json::{self, values::JsonSplitter};
 use crate::platform::runtime::sync::mpsc;
 use crate::platform::runtime::{self, run_on_helper};
 

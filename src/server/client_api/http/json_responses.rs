@@ -17,7 +17,7 @@ use crate::admission::account::Charge;
 use crate::admission::budget::Use;
 use crate::admission::fair_queue::Client;
 use crate::connections::reply::{Body, BodyPart, Status};
-use crate::formats::json;
+use crate::client_api::http::json;
 use crate::platform::runtime::run_on_helper;
 use crate::platform::runtime::sync::{OwnedSemaphorePermit, Semaphore};
 

@@ -32,7 +32,7 @@ use crate::connections::messages::{
     BarrierResult, ConnectionEvent, ConnectionId, NO_CONNECTION, ServedRead,
 };
 use crate::connections::reply::FRAME_HEAD_BYTES;
-use crate::formats::response_count::range_count;
+use crate::connections::response_count::range_count;
 use crate::platform::runtime::disk::Reader;
 use crate::platform::runtime::sync::Notify;
 use crate::platform::runtime::task;

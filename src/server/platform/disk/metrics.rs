@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::repair_metrics::RepairMetrics;
-use crate::formats::prometheus::{Histogram, MetricsPage};
+use crate::prometheus::{Histogram, MetricsPage};
 
 /// Kind of a file, by its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use norn_node::RepairSource;
 
-use crate::formats::prometheus::MetricsPage;
+use crate::prometheus::MetricsPage;
 
 #[derive(Debug, Default)]
 pub(crate) struct RepairMetrics {

@@ -1,7 +1,7 @@
 //! Metrics of the TLS files: when their certificates expire, and whether they can be reloaded.
 
 use crate::connections::tls::{FileStatus, TlsMonitor};
-use crate::formats::prometheus::MetricsPage;
+use crate::prometheus::MetricsPage;
 use crate::log::Log;
 use crate::log::throttle::LogThrottle;
 

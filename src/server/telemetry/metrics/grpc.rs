@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::connections::messages::ServedRead;
-use crate::formats::prometheus::{Histogram, MetricsPage};
+use crate::prometheus::{Histogram, MetricsPage};
 use crate::platform::runtime::time::Instant;
 use crate::routes::{Labels, route_labels};
 

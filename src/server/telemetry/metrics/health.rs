@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-use crate::formats::prometheus::MetricsPage;
+use crate::prometheus::MetricsPage;
 
 /// Result of the last check, and the numbers of failed and passed ones.
 type CheckResults = (bool, [u64; 2]);

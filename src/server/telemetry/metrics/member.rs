@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use norn_node::{Counters, LEASE_TTL_BOUNDS, Node, PrefixUsage, Reader};
 use norn_proto::etcdserverpb::AlarmType;
 
-use crate::formats::prometheus::{Histogram, MetricsPage};
+use crate::prometheus::{Histogram, MetricsPage};
 
 /// Feature gates that etcd reports as enabled by default: the stable ones of this version.
 const DEFAULT_ENABLED_GATES: &[&str] =

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::formats::prometheus::{Histogram, MetricsPage};
+use crate::prometheus::{Histogram, MetricsPage};
 
 /// Maximum number of peers tracked, including former members. Further peers are not counted.
 const PEERS_MAX: usize = 256;

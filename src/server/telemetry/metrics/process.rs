@@ -1,6 +1,6 @@
 //! Process metrics, read from `/proc`.
 
-use crate::formats::prometheus::MetricsPage;
+use crate::prometheus::MetricsPage;
 use crate::platform::runtime::HAS_PROCFS;
 
 pub(super) fn write(page: &mut MetricsPage) {

@@ -14,7 +14,7 @@ use norn_node::{AuthCall, Code, Counters, Credentials, Error, Method, Node, OPS,
 use prost::encoding::{WireType, decode_key, decode_varint};
 
 use crate::connections::messages::ServedRead;
-use crate::formats::prometheus::{Histogram, MetricsPage};
+use crate::prometheus::{Histogram, MetricsPage};
 use crate::platform::disk::DiskMetrics;
 use crate::platform::runtime::time::{self, Instant};
 use crate::telemetry::audit::Origin;

@@ -1,5 +1,5 @@
-//! Cluster bootstrap: starts a member either as an initial member of a new cluster or by joining an
-//! existing one.
+//! A member's place in its cluster: it starts as an initial member of a new cluster or joins an
+//! existing one, and then watches for signs that it must stop. `norn-membership` decides.
 
 pub(crate) mod auto;
 pub(crate) mod discovery;

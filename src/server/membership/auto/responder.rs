@@ -1,4 +1,4 @@
-//! How a running member responds to [queries and requests to join](crate::bootstrap::protocol).
+//! How a running member responds to [queries and requests to join](crate::membership::protocol).
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use norn_node::{
 };
 
 use super::credential;
-use crate::bootstrap::protocol::{self, Join, Origin, Query, Refusal, Report, Sender};
-use crate::bootstrap::report;
+use crate::membership::protocol::{self, Join, Origin, Query, Refusal, Report, Sender};
+use crate::membership::report;
 use crate::config::MemberConfig;
 use crate::connections::reply::Body;
 use crate::connections::tls::TlsPeerIdentity;

@@ -7,7 +7,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use crate::bootstrap::protocol::{self, PeerError, Refusal};
+use crate::membership::protocol::{self, PeerError, Refusal};
 use crate::connections::dialer::Dialer;
 use crate::platform::runtime;
 use crate::routes::paths::SELF_PATH;

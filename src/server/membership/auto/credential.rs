@@ -13,7 +13,7 @@ use bcrypt::HashParts;
 use norn_node::Method;
 use serde::{Deserialize, Serialize};
 
-use crate::bootstrap::protocol::{Join, Refusal};
+use crate::membership::protocol::{Join, Refusal};
 use crate::event_loop::Core;
 use crate::platform::runtime;
 
