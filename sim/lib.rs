@@ -12,21 +12,19 @@
 //! bug, in the node or in the simulator.
 
 #[cfg(madsim)]
-#[macro_use]
-mod components;
-
-#[cfg(madsim)]
 pub mod application;
 pub mod checkers;
 #[cfg(not(target_family = "wasm"))]
 pub mod cli;
 #[cfg(madsim)]
-pub mod cluster;
+pub mod cluster_tier;
+mod components;
 pub mod core_tier;
 mod driver;
 pub mod event_log;
 #[cfg(not(target_family = "wasm"))]
 pub mod flight;
+pub mod machine;
 pub mod playground;
 mod rng;
 pub mod run_plan;

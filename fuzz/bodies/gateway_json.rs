@@ -3,9 +3,9 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
-use norn_server::client_api::http::{gateway, paths};
 use norn_server::client_api::http::json::values::{Json, JsonSplitter};
 use norn_server::client_api::http::json::{self, MethodTypes};
+use norn_server::client_api::http::{gateway, paths};
 use prost::Message as _;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
 use serde::de::IgnoredAny;

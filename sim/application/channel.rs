@@ -13,7 +13,7 @@ use http::{Request, Response, Uri};
 use tower_service::Service;
 
 use super::connection::{self, ResponseBody};
-use crate::cluster::channel;
+use crate::cluster_tier::channel;
 
 /// Timeout for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -12,7 +12,7 @@ use norn_server::platform::runtime::simulated::{Clock, CrashKind};
 
 use super::channel::Channel;
 use super::{Instant, sleep};
-use crate::cluster::standalone::{self, MemberStatus, Observations, SeededEnvironment};
+use crate::cluster_tier::standalone::{self, MemberStatus, Observations, SeededEnvironment};
 use crate::rng::Rng;
 
 /// Timeout of [`Cluster::wait_for`] in simulated time, long enough for many elections.

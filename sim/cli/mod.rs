@@ -2,6 +2,8 @@
 
 pub mod args;
 pub mod case_result;
+#[cfg(madsim)]
+pub mod cluster_program;
 pub mod command;
 mod conditions;
 pub mod coverage;

@@ -7,10 +7,10 @@ use rustix::time::ClockId::ThreadCPUTime;
 pub use crate::cli::case_result::CaseResult;
 use crate::cli::launch::{Launcher, cpu_us};
 use crate::cli::mutant_list;
-use crate::core_tier::panics;
 use crate::core_tier::run::{Report, run};
 use crate::event_log::recording::Recording;
 use crate::event_log::report::{RunStatus, Stats, describe_failure};
+use crate::machine::panics;
 use crate::run_plan::case::{Case, Tier};
 
 /// The programs that run cases.

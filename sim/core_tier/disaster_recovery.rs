@@ -9,10 +9,10 @@ use norn_proto::etcdserverpb as pb;
 use crate::checkers::invariants::hash::HashCheck;
 use crate::checkers::invariants::raft::RaftCheck;
 use crate::checkers::invariants::state;
-use crate::core_tier::disk::SimDisk;
 use crate::core_tier::member::{Member, TurnOutputs};
-use crate::core_tier::panics;
 use crate::event_log::history::{CheckResult, Failure};
+use crate::machine::disk::SimDisk;
+use crate::machine::panics;
 use crate::rng::Rng;
 
 /// Timeout of each step, in milliseconds. A single member's election takes less.

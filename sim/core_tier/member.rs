@@ -9,7 +9,8 @@ use norn_raft::Message;
 use norn_storage::FileName;
 
 use crate::checkers::monitors::node::MemberMonitors;
-use crate::core_tier::disk::SimDisk;
+use crate::machine::CrashPoint;
+use crate::machine::disk::SimDisk;
 
 pub struct Member {
     /// Id in the cluster. 0: not known yet.
@@ -71,14 +72,6 @@ impl Member {
     pub(crate) fn take_held_inputs(&mut self) -> Vec<NodeInput> {
         std::mem::take(&mut self.inbox)
     }
-}
-
-#[derive(Clone, Copy, Debug)]
-pub struct CrashPoint {
-    pub batches: u64,
-    pub power: bool,
-    pub sends: bool,
-    pub down_us: u64,
 }
 
 /// A clock with an offset and a rate of its own.

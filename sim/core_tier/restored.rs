@@ -23,10 +23,10 @@ use crate::checkers::invariants::hash::HashCheck;
 use crate::checkers::invariants::state;
 use crate::checkers::model::Model;
 use crate::checkers::responses::check_forked_database;
-use crate::core_tier::disk::SimDisk;
 use crate::core_tier::member::TurnOutputs;
 use crate::core_tier::world::World;
 use crate::event_log::history::Failure;
+use crate::machine::disk::SimDisk;
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;
 

@@ -2,8 +2,8 @@
 
 use crate::checkers::invariants::linearizable::SearchStats;
 use crate::checkers::verdict::{self, RunHistory};
+use crate::components;
 use crate::core_tier::world::{Counts, World};
-use crate::core_tier::{raft_runs, store_runs, subsystems};
 use crate::driver::recovery;
 use crate::event_log::history::{CheckResult, Failure, Outcome};
 use crate::event_log::tally::EventCounts;
@@ -47,9 +47,9 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
         let has_knobs = !world.options.less.off.contains(&KNOBS);
 
         for result in [
-            raft_runs::run_all(seed),
-            store_runs::run_all(seed),
-            subsystems::run_all(seed, has_knobs),
+            components::raft::run_all(seed),
+            components::revision_log::run_all(seed),
+            components::node::run_all(seed, has_knobs),
         ] {
             match result {
                 Ok(hash) => world.trace.fold(hash),

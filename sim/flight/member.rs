@@ -21,7 +21,7 @@ use norn_storage::{Disk as _, DiskError, DiskOp, DiskRead as _, FileName};
 use tempfile::TempDir;
 
 use super::disk::RecordedDisk;
-use crate::core_tier::panics;
+use crate::machine::panics;
 
 /// Chunk size for copying received snapshots to the replayed disk.
 const CHUNK_BYTES: usize = 1 << 20;

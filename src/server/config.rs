@@ -25,8 +25,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use norn_go::{parse_duration_ns, urls as url};
-use norn_node::AutoCompaction;
 use norn_net::trust::Verification;
+use norn_node::AutoCompaction;
 
 use self::discovery::Discovery;
 pub use self::error::DroppedProtection;

@@ -8,20 +8,20 @@
 //! modules too.
 
 mod admission;
-mod membership;
 pub mod client_api;
 pub mod config;
 pub mod connections;
 pub mod embed;
 mod event_loop;
 mod jwt;
-mod prometheus;
 mod listener;
 pub mod log;
+mod membership;
 pub mod panic_hook;
 mod peer_api;
 pub mod peers;
 pub mod platform;
+mod prometheus;
 pub mod proxies;
 mod repair;
 #[doc(hidden)]

@@ -17,14 +17,14 @@ use norn_proto::{etcdserverpb as pb, leasepb};
 use norn_raft::codec;
 use prost::Message;
 
-use crate::membership::auto::responder;
-use crate::membership::initial_state;
 use crate::client_api::auth::credentials;
 use crate::client_api::http::{browsers, routes};
 use crate::config::MemberConfig;
 use crate::connections::dialer::{self, CLUSTER_ID};
 use crate::connections::reply::{Body, JSON, PLAIN, page};
 use crate::event_loop::Core;
+use crate::membership::auto::responder;
+use crate::membership::initial_state;
 use crate::peers::codec::StreamKind;
 use crate::peers::resumable;
 use crate::peers::transport::{FAST_FAILOVER, NORN_VERSION, STREAM_ESTABLISHED, hex_header};

@@ -13,11 +13,11 @@ use hyper::body::Incoming;
 use norn_knobs::sometimes;
 use serde::Deserialize;
 
-use crate::membership::protocol;
 use crate::connections::nonces::{self, Confirmation, NONCE_HEADER, Nonces};
 use crate::connections::reply::{Body, PLAIN, page};
 use crate::connections::tls::TlsPeerIdentity;
 use crate::event_loop::Core;
+use crate::membership::protocol;
 use crate::platform::runtime::time;
 use crate::routes::Needs;
 use crate::routes::paths::CONFIRM_PATH;

@@ -11,7 +11,7 @@ use crate::cli::failure_file::SavedFailure;
 use crate::cli::parallel;
 use crate::cli::progress::Progress;
 use crate::cli::runner::{CaseResult, Runner};
-use crate::core_tier::raft_runs::RUNS_PER_SEED;
+use crate::components::raft::RUNS_PER_SEED;
 use crate::event_log::report::{RunStatus, Stats};
 use crate::event_log::tally::EventCounts;
 use crate::run_plan::case::{Case, Tier};

@@ -7,10 +7,10 @@
 use norn_storage::{FileName, MisdirectedWrite};
 
 use super::{ScheduledEvent, World};
-use crate::core_tier::damage;
-use crate::core_tier::disk::sealed_files;
 use crate::driver::operator::Task;
 use crate::event_log::record::EventKind;
+use crate::machine::damage;
+use crate::machine::disk::sealed_files;
 use crate::rng::{Rng, mix};
 use crate::run_plan::profile::Profile;
 

@@ -11,7 +11,6 @@ use super::{ScheduledEvent, World, members};
 use crate::checkers::invariants::raft::RaftCheck;
 use crate::checkers::model::Model;
 use crate::checkers::monitors::node::{FileHistory, Overlaps};
-use crate::core_tier::damage;
 use crate::driver::calls::{Call, CallGenerator};
 use crate::driver::operator::{MemberReport, Task};
 use crate::driver::{
@@ -20,6 +19,7 @@ use crate::driver::{
 use crate::event_log::fault_log::{MachineFault, OPEN_ENDED};
 use crate::event_log::history::{CheckResult, OpRequest, Outcome};
 use crate::event_log::record::EventKind;
+use crate::machine::damage;
 use crate::run_plan::disruption::Disruption;
 use crate::run_plan::fault::Direction;
 use crate::run_plan::options::Options;

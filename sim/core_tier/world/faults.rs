@@ -4,10 +4,10 @@ use norn_node::NodeInput;
 
 use super::{ScheduledEvent, World};
 use crate::checkers::invariants::versions::NEWEST;
-use crate::core_tier::member::CrashPoint;
-use crate::core_tier::network::Network;
 use crate::event_log::fault_log::{ClusterFault, MachineFault, OPEN_ENDED};
 use crate::event_log::record::EventKind;
+use crate::machine::CrashPoint;
+use crate::machine::network::Network;
 use crate::rng::{Rng, mix};
 use crate::run_plan::fault::Fault;
 

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use norn_node::{Host, Node};
 
 use super::World;
-use crate::core_tier::disk::SimDisk;
 use crate::event_log::history::Failure;
+use crate::machine::disk::SimDisk;
 
 /// Maximum number of images per run. Members whose messages are reordered may resend tens of
 /// thousands of them. That makes as many turns, and each image is large.

@@ -11,12 +11,13 @@ use super::large_reads::LargeRead;
 use super::{PendingCall, QUEUES, ScheduledEvent, World};
 use crate::checkers::invariants::bounds;
 use crate::checkers::invariants::versions::NEWEST;
-use crate::core_tier::disk::SimDisk;
-use crate::core_tier::member::{Clock, CrashPoint, Member, MonitoredOutputs, TurnOutputs};
-use crate::core_tier::{damage, panics};
+use crate::core_tier::member::{Clock, Member, MonitoredOutputs, TurnOutputs};
 use crate::driver::client::AttemptEnd;
 use crate::event_log::history::{CheckResult, Failure, Outcome};
 use crate::event_log::record::{EventKind, NodeStatus};
+use crate::machine::CrashPoint;
+use crate::machine::disk::SimDisk;
+use crate::machine::{damage, panics};
 use crate::rng::{Rng, mix};
 use crate::run_plan::options::{
     HarnessMutant, Options, TOKEN_TTL_S, checkpoint_interval_ms, watch_limits,

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use norn_raft::{Message, codec};
 
 use super::World;
-use crate::core_tier::panics;
 use crate::event_log::history::Failure;
 use crate::event_log::record::EventKind;
+use crate::machine::panics;
 use crate::run_plan::fault::FaultKind;
 
 /// Maximum number of consecutive bytes that are overwritten.

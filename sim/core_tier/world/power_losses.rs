@@ -8,8 +8,8 @@ use norn_storage::{Disk as _, DiskBatch, DiskOp};
 
 use super::World;
 use crate::checkers::invariants::state;
-use crate::core_tier::disk::SimDisk;
 use crate::event_log::history::{CheckResult, Failure};
+use crate::machine::disk::SimDisk;
 use crate::rng::{Rng, mix};
 use crate::run_plan::focus::Focus;
 

@@ -9,9 +9,9 @@ use norn_storage::scrub::ScrubTarget;
 use norn_storage::{Disk, DiskOp, MemDisk};
 
 use super::{PendingCall, ScheduledEvent, World};
-use crate::core_tier::member::CrashPoint;
 use crate::event_log::history::{CheckResult, Failure};
 use crate::event_log::record::EventKind;
+use crate::machine::CrashPoint;
 use crate::rng::{Rng, mix};
 
 /// Time between two scrubs of some member.

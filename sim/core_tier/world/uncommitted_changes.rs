@@ -9,8 +9,8 @@ use norn_raft::{ConfChangeKind, Entry, EntryKind, Index, codec};
 
 use super::World;
 use crate::core_tier::disaster_recovery;
-use crate::core_tier::disk::SimDisk;
 use crate::event_log::history::CheckResult;
+use crate::machine::disk::SimDisk;
 use crate::run_plan::focus::Focus;
 
 /// Torn copies that a run starts, and how many of them come from one write.

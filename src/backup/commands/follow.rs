@@ -67,5 +67,8 @@ async fn listen(args: &Arguments) -> CommandResult<Option<TcpListener>> {
     if address.is_empty() {
         return Ok(None);
     }
-    norn_net::dial::listen(address, false).await.map(Some).map_err(|error| args.invalid(FLAG, error))
+    norn_net::dial::listen(address, false)
+        .await
+        .map(Some)
+        .map_err(|error| args.invalid(FLAG, error))
 }

@@ -66,11 +66,12 @@ impl Connector {
 
         let is_verified = !is_on(ClientConfigKey::AllowInvalidCertificates);
         let verifier = CertVerifier::new(is_verified.then(|| self.trust_store.clone()), None);
-        let tls = rustls::ClientConfig::builder_with_provider(Arc::new(norn_net::trust::provider()))
-            .with_safe_default_protocol_versions()?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier))
-            .with_no_client_auth();
+        let tls =
+            rustls::ClientConfig::builder_with_provider(Arc::new(norn_net::trust::provider()))
+                .with_safe_default_protocol_versions()?
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(verifier))
+                .with_no_client_auth();
 
         let mut builder = reqwest::Client::builder()
             .user_agent(concat!("nornbackup/", env!("CARGO_PKG_VERSION")))

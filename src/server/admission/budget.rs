@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use norn_knobs::Knob;
 
-use crate::prometheus::MetricsPage;
 use crate::log::Log;
 use crate::platform::runtime::sync::{Notify, Semaphore};
 use crate::platform::runtime::time::Instant;
+use crate::prometheus::MetricsPage;
 
 /// Bytes that a connection may always hold. Its small calls therefore never wait for memory.
 pub(super) const SHARE_MIN: Knob<usize> = Knob::new(128 << 10, 200..=2_000);

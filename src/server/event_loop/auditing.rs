@@ -8,9 +8,9 @@ use norn_node::{Credentials, JournalEvent, Node};
 use super::outputs::TurnOutputs;
 use crate::config::MemberConfig;
 use crate::connections::threads::shared_node::SharedNode;
-use crate::prometheus::MetricsPage;
 use crate::log::Log;
 use crate::platform::runtime::disk::Reader;
+use crate::prometheus::MetricsPage;
 use crate::telemetry::audit::{
     self, AuditError, AuditLog, CloseOnDrop, Field, Origin, PeerDownload, Record,
 };

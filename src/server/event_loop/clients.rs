@@ -12,8 +12,8 @@ use crate::admission::budget::MemoryBudget;
 use crate::admission::fair_queue::Client;
 use crate::admission::weak_map::WeakMap;
 use crate::config::MemberConfig;
-use crate::prometheus::MetricsPage;
 use crate::log::Log;
+use crate::prometheus::MetricsPage;
 
 /// Size up to which a response needs no reservation, because the charge for its stream covers it.
 pub(super) const UNRESERVED_RESPONSE_BYTES: Knob<usize> = Knob::new(4 << 10, 100..=1_000);

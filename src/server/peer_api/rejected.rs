@@ -10,12 +10,12 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 
 use super::check_cluster;
-use crate::membership::auto::responder;
 use crate::config::MemberConfig;
 use crate::connections::dialer::CLUSTER_ID;
 use crate::connections::reply::Body;
 use crate::connections::tls::{MisplacedPeer, Rejection};
 use crate::event_loop::Core;
+use crate::membership::auto::responder;
 use crate::peers::transport::hex_header;
 use crate::platform::runtime::time;
 use crate::routes::pages::PeerPage;

@@ -7,10 +7,10 @@ use norn_node::{BootError, Config, Inspection};
 use norn_storage::{Disk as _, DiskError, DiskOp, REMEDY};
 
 use super::transfer::{self, FetchError, SnapshotFetcher};
-use crate::membership::{self, BootstrapError};
 use crate::config::MemberConfig;
 use crate::connections::dialer::Dialer;
 use crate::log::Log;
+use crate::membership::{self, BootstrapError};
 use crate::peers::segment_directories;
 use crate::platform::runtime;
 use crate::platform::runtime::disk::{Disk, Reader, close_replaced};

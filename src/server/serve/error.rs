@@ -8,12 +8,12 @@ use std::time::Duration;
 use norn_flight::RecordError;
 use norn_storage::{ACCESS_REMEDY, DiskError};
 
-use crate::membership::BootstrapError;
-use crate::membership::discovery::DiscoveryError;
-use crate::membership::root_password::PasswordFileError;
 use crate::config::DroppedProtection;
 use crate::connections::tls;
 use crate::listener::ListenError;
+use crate::membership::BootstrapError;
+use crate::membership::discovery::DiscoveryError;
+use crate::membership::root_password::PasswordFileError;
 use crate::repair::corruption_alarms::InitialCheckError;
 use crate::repair::startup::StartupError;
 use crate::telemetry::audit::AuditError;

@@ -6,15 +6,15 @@ use norn_membership::{
 };
 use norn_node::{Inspection, LogOrigin};
 
+use crate::config::MemberConfig;
+use crate::connections::dialer::Dialer;
+use crate::log::Log;
 use crate::membership::BootstrapError;
 use crate::membership::auto::Applicant;
 use crate::membership::auto::holding::{NewCluster, survey_as_stopped};
 use crate::membership::protocol::{self, Report};
 use crate::membership::report;
 use crate::membership::survey::{data_of, own_urls};
-use crate::config::MemberConfig;
-use crate::connections::dialer::Dialer;
-use crate::log::Log;
 use crate::platform::runtime::disk::Reader;
 
 /// How the start continues.

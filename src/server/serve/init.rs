@@ -15,10 +15,10 @@ use hyper::body::Incoming;
 use serde::Deserialize;
 
 use super::initial_auth;
-use crate::membership::auto::Applicant;
-use crate::membership::protocol;
 use crate::config::MemberConfig;
 use crate::connections::reply::{Body, PLAIN, page};
+use crate::membership::auto::Applicant;
+use crate::membership::protocol;
 use crate::platform::runtime::sync::Semaphore;
 use crate::platform::runtime::time;
 

@@ -14,13 +14,13 @@ use norn_node::{AuthCall, Error, Method, Node};
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
+use crate::client_api::auth::passwords;
+use crate::config::MemberConfig;
+use crate::event_loop::Core;
 use crate::membership::protocol::{self, Failure, Origin, Report, Sender};
 use crate::membership::root_password::{
     self, FLAG, PasswordFileError, Problem, parse_password, read_text,
 };
-use crate::client_api::auth::passwords;
-use crate::config::MemberConfig;
-use crate::event_loop::Core;
 use crate::platform::runtime::{task, time};
 
 /// The name of the user, and of its role.

@@ -9,10 +9,10 @@ use norn_storage::DiskError;
 
 use super::error::RunError;
 use super::{ProcessExit, RunOutcome, unusable};
-use crate::membership::lineage;
 use crate::config::MemberConfig;
 use crate::event_loop::{Core, Phase};
 use crate::log::{Level, Value};
+use crate::membership::lineage;
 use crate::platform::runtime::signal::ShutdownSignals;
 use crate::platform::runtime::sync::watch;
 use crate::platform::runtime::{self, time};

@@ -4,9 +4,9 @@
 use norn_membership::{DIVERGED, Directory, advise};
 use norn_storage::REMEDY;
 
-use crate::membership::survey::Survey;
 use crate::config::MemberConfig;
 use crate::connections::dialer::Dialer;
+use crate::membership::survey::Survey;
 
 /// Returns the error with what the listed members report now, and with the advice that follows from
 /// their reports. Returns `None` if the error is not about unusable files.

@@ -25,9 +25,9 @@ pub use turns::{RequestInfo, TurnMetrics};
 
 use norn_node::Node;
 
-use crate::prometheus::{Histogram, MetricsPage};
 pub use crate::platform::disk::DiskMetrics;
 use crate::platform::runtime::disk::Reader;
+use crate::prometheus::{Histogram, MetricsPage};
 
 /// Everything that the metrics are collected from.
 pub struct MetricSources<'a> {

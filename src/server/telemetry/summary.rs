@@ -6,9 +6,9 @@ use norn_node::{Command, Method};
 use norn_proto::etcdserverpb::RequestOp;
 use norn_proto::etcdserverpb::request_op::Request;
 
-use crate::telemetry::protobuf::{nested_field, nested_fields};
 use crate::routes::Recipe::{Proclaim, Resign};
 use crate::routes::Route;
+use crate::telemetry::protobuf::{nested_field, nested_fields};
 
 /// Maximum nesting depth of a transaction in which a key is looked for.
 const TXN_DEPTH_MAX: usize = 8;

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use norn_membership::{Advice, Remedy};
 
-use crate::prometheus::MetricsPage;
 use crate::log::Log;
 use crate::log::throttle::LogThrottle;
 use crate::platform::runtime::time::{self, Instant};
+use crate::prometheus::MetricsPage;
 
 /// Every start passes through a few short waits. One is logged when it has lasted longer than an
 /// election, or when they have taken long together.

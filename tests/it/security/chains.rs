@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use norn_tests::command::{find_tool, run};
 use norn_net::trust::{CertVerifier, Certificate, Purpose, TrustStore, Verification};
+use norn_tests::command::{find_tool, run};
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier as _;

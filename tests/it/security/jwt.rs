@@ -9,10 +9,10 @@ use aws_lc_rs::signature::{self as aws_lc, EcdsaKeyPair, Ed25519KeyPair, RsaKeyP
 use aws_lc_rs::{hmac, signature::RsaEncoding};
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
+use norn_net::trust::SmallRsa;
 use norn_tests::authority::OpensslCerts;
 use norn_tests::req::put;
 use norn_tests::{Server, ServerSetup};
-use norn_net::trust::SmallRsa;
 use rustls::SignatureScheme;
 use tonic::Code;
 

@@ -11,10 +11,10 @@ use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
 use super::Rpc;
-use crate::membership::root_password::PASSWORD_BYTES_MAX;
 use crate::connections::reply::Status;
 use crate::event_loop::Core;
 use crate::jwt::Claims;
+use crate::membership::root_password::PASSWORD_BYTES_MAX;
 use crate::platform::runtime::{self, time};
 
 /// Attempts to read a password. One failover seldom has more than two elections.

@@ -5,9 +5,9 @@ use norn_knobs::Knob;
 use prost_reflect::MessageDescriptor;
 
 use super::own_chunks::{CHUNK_END, chunk_head};
+use crate::client_api::http::json::transcoder::{self, MalformedMessage, Transcoder};
 use crate::connections::reply::FRAME_HEAD_BYTES;
 use crate::event_loop::PREVIEW_FLAG;
-use crate::client_api::http::json::transcoder::{self, MalformedMessage, Transcoder};
 
 /// Size at which a piece of output ends. A shorter response is never divided.
 const PIECE_BYTES: Knob<usize> = Knob::new(32 << 10, 16..=200);

@@ -17,10 +17,10 @@ use crate::admission::budget::Use;
 use crate::admission::fair_queue::Client;
 use crate::admission::upload::{self, LARGE_BYTES, Upload};
 use crate::client_api::grpc::framing::{check_len, message_bytes_max};
+use crate::client_api::http::json::{self, values::JsonSplitter};
 use crate::connections::reply::Status;
 use crate::connections::traffic::RemoteAddress;
 use crate::event_loop::Core;
-use crate::client_api::http::json::{self, values::JsonSplitter};
 use crate::platform::runtime::sync::mpsc;
 use crate::platform::runtime::{self, run_on_helper};
 

@@ -16,8 +16,8 @@ use super::own_chunks::{CHUNK_END, chunk_head};
 use crate::admission::account::Charge;
 use crate::admission::budget::Use;
 use crate::admission::fair_queue::Client;
-use crate::connections::reply::{Body, BodyPart, Status};
 use crate::client_api::http::json;
+use crate::connections::reply::{Body, BodyPart, Status};
 use crate::platform::runtime::run_on_helper;
 use crate::platform::runtime::sync::{OwnedSemaphorePermit, Semaphore};
 

@@ -13,8 +13,8 @@ use bcrypt::HashParts;
 use norn_node::Method;
 use serde::{Deserialize, Serialize};
 
-use crate::membership::protocol::{Join, Refusal};
 use crate::event_loop::Core;
+use crate::membership::protocol::{Join, Refusal};
 use crate::platform::runtime;
 
 /// The length of a bcrypt string's last part, which is the hash itself.

@@ -7,10 +7,10 @@ use std::time::Duration;
 use norn_membership::{Activity, Advice, Directory, Lineage, Situation, Verdict, advise, decide};
 
 use super::Applicant;
-use crate::membership::protocol::{self, Origin, Report, Sender};
-use crate::membership::survey::{Survey, data_of, own_urls};
 use crate::config::MemberConfig;
 use crate::connections::dialer::{Dialer, RESPONSE_TIMEOUT};
+use crate::membership::protocol::{self, Origin, Report, Sender};
+use crate::membership::survey::{Survey, data_of, own_urls};
 use crate::platform::runtime::time;
 
 /// Pause between two surveys of a member that waits for its operator.

@@ -7,8 +7,8 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use crate::membership::protocol::{self, PeerError, Refusal};
 use crate::connections::dialer::Dialer;
+use crate::membership::protocol::{self, PeerError, Refusal};
 use crate::platform::runtime;
 use crate::routes::paths::SELF_PATH;
 

@@ -10,12 +10,12 @@ use norn_node::{
 };
 
 use super::credential;
-use crate::membership::protocol::{self, Join, Origin, Query, Refusal, Report, Sender};
-use crate::membership::report;
 use crate::config::MemberConfig;
 use crate::connections::reply::Body;
 use crate::connections::tls::TlsPeerIdentity;
 use crate::event_loop::Core;
+use crate::membership::protocol::{self, Join, Origin, Query, Refusal, Report, Sender};
+use crate::membership::report;
 use crate::platform::runtime::time::{self, Instant};
 use crate::telemetry::audit::PeerDownload;
 

@@ -13,8 +13,8 @@ use super::Proxy;
 use super::member_watch::{MemberWatch, WatchKey};
 use crate::client_api::http::debug;
 use crate::connections::reply::{Body, JSON, PLAIN, page};
-use crate::prometheus::MetricsPage;
 use crate::platform::runtime::time;
+use crate::prometheus::MetricsPage;
 use crate::routes::pages::ProxyPage;
 use crate::routes::{self, table};
 

@@ -8,8 +8,8 @@ use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 use norn_proto::nornpb::top_request::Order;
 
-use crate::telemetry::protobuf::{nested_field, nested_fields};
 use crate::routes::Route;
+use crate::telemetry::protobuf::{nested_field, nested_fields};
 use crate::telemetry::summary::decode;
 
 const READ_NS: u64 = 2_000;

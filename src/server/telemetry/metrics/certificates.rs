@@ -1,9 +1,9 @@
 //! Metrics of the TLS files: when their certificates expire, and whether they can be reloaded.
 
 use crate::connections::tls::{FileStatus, TlsMonitor};
-use crate::prometheus::MetricsPage;
 use crate::log::Log;
 use crate::log::throttle::LogThrottle;
+use crate::prometheus::MetricsPage;
 
 #[derive(Default)]
 pub(crate) struct CertificateMonitor {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::connections::messages::ServedRead;
-use crate::prometheus::{Histogram, MetricsPage};
 use crate::platform::runtime::time::Instant;
+use crate::prometheus::{Histogram, MetricsPage};
 use crate::routes::{Labels, route_labels};
 
 /// Maximum number of distinct client versions. Clients choose the label, so any further ones count

@@ -1,7 +1,7 @@
 //! Process metrics, read from `/proc`.
 
-use crate::prometheus::MetricsPage;
 use crate::platform::runtime::HAS_PROCFS;
+use crate::prometheus::MetricsPage;
 
 pub(super) fn write(page: &mut MetricsPage) {
     if !HAS_PROCFS {

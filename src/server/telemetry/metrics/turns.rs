@@ -14,9 +14,9 @@ use norn_node::{AuthCall, Code, Counters, Credentials, Error, Method, Node, OPS,
 use prost::encoding::{WireType, decode_key, decode_varint};
 
 use crate::connections::messages::ServedRead;
-use crate::prometheus::{Histogram, MetricsPage};
 use crate::platform::disk::DiskMetrics;
 use crate::platform::runtime::time::{self, Instant};
+use crate::prometheus::{Histogram, MetricsPage};
 use crate::telemetry::audit::Origin;
 
 /// A request's method, etcd metric label and start time.

@@ -58,7 +58,8 @@ impl<T: Clone> Reloading<T> {
     ) -> Result<T, LoadError> {
         let Shared { paths, loaded, error } = &*self.shared;
         let mut loaded = lock(loaded);
-        match paths.iter().map(|path| crate::trust::read_file(path)).collect::<Result<Vec<_>, _>>() {
+        match paths.iter().map(|path| crate::trust::read_file(path)).collect::<Result<Vec<_>, _>>()
+        {
             Err(failure) => {
                 loaded.contents = None;
                 *lock(error) = Some(failure);

@@ -1,0 +1,128 @@
+//! The cluster tier's entry point: runs one case for [`crate::cli::launch::Launcher`]. It is
+//! invoked by `norn-sim`, not by users.
+
+use std::process::ExitCode;
+
+use norn_command::command_line::{CommandLine, UsageError};
+
+use crate::cli::args::read_case;
+use crate::cli::command::print_result;
+use crate::cli::coverage::with_facts;
+use crate::cli::runner::CaseResult;
+use crate::cluster_tier::run::{Report, run};
+use crate::components;
+use crate::event_log::history::Outcome;
+use crate::event_log::recording::Recording;
+use crate::event_log::report::{RunStatus, Stats, describe_failure};
+use crate::run_plan::case::Case;
+
+pub fn main() -> ExitCode {
+    match run_case() {
+        Ok(exit) => exit.into(),
+        Err(error) => {
+            eprintln!("{error}");
+            RunStatus::Harness.into()
+        }
+    }
+}
+
+struct Flags {
+    case: Case,
+    /// The file to write the run's recording to.
+    recording: Option<String>,
+    prints_coverage: bool,
+}
+
+fn read_flags(mut line: CommandLine) -> Result<Flags, UsageError> {
+    let case = read_case(&mut line)?;
+    let recording = line.value("--recording")?;
+    let prints_coverage = line.flag("--coverage");
+    line.check_empty()?;
+    Ok(Flags { case, recording, prints_coverage })
+}
+
+fn read_flags_and_enable_mutant() -> Result<Flags, String> {
+    let flags = read_flags(CommandLine::from_env())
+        .map_err(|error| format!("{error}; this program is run by `cargo sim --tier cluster`"))?;
+
+    crate::cli::mutant_list::enable(flags.case.mutant.as_deref())?;
+    Ok(flags)
+}
+
+fn run_case() -> Result<RunStatus, String> {
+    // The seed determines this thread's hash maps only if none exists before the run. Looking up a
+    // mutant creates some.
+    let flags = std::thread::spawn(read_flags_and_enable_mutant).join();
+    let Flags { case, recording, prints_coverage } =
+        flags.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+    crate::cli::launch::limit_cpu_time()?;
+
+    // Members send the absolute paths of their directories, so the working directory is an input.
+    let recording = recording.map(std::path::absolute).transpose();
+    let recording = recording.map_err(|error| format!("--recording: {error}"))?;
+    std::env::set_current_dir("/").map_err(|error| format!("cannot change to /: {error}"))?;
+
+    if prints_coverage {
+        return Ok(print_result(&with_facts(|| {
+            summarize(&run(case.options(), &components::OF_CLUSTER_TIER, false))
+        })));
+    }
+
+    let report = run(case.options(), &components::OF_CLUSTER_TIER, recording.is_some());
+    let result = summarize(&report);
+
+    let state = &report.state;
+    let records = state.trace.borrow_mut().records.take();
+    if let (Some(file), Some(records)) = (recording, records) {
+        let failure = state.failure.borrow();
+        let hash = result.stats.hash;
+        Recording::new(&state.options, hash, failure.as_ref(), records).write(file.as_ref())?;
+    }
+    Ok(print_result(&result))
+}
+
+fn summarize(report: &Report) -> CaseResult {
+    let cpu_us = crate::cli::launch::cpu_us(rustix::time::ClockId::ProcessCPUTime);
+
+    let state = &report.state;
+    let seed = state.options.seed;
+
+    let trace = state.trace.borrow();
+    let ops = state.ops.borrow();
+    let unknown = ops.iter().filter(|op| matches!(op.outcome, Outcome::Unknown)).count();
+    let raft = state.raft.borrow();
+    let counts = *state.counts.borrow();
+
+    let unsearched = report.effort.given_up;
+    let unfollowed = raft.lost_at.is_some();
+
+    let mut text = format!(
+        "seed {seed}: trace {:016x}, {} members, {:.1} s simulated, {} operations ({unknown} unknown), \
+         {} watches, revision {}, {} terms, {counts:?}, {} hashes compared, {unsearched} keys given up, log {}\n",
+        trace.hash,
+        state.options.nodes,
+        report.simulated_us as f64 / 1e6,
+        ops.len(),
+        state.spans.borrow().len(),
+        raft.model.revision,
+        raft.leader_count(),
+        state.hashes.borrow().compared,
+        if unfollowed { "lost" } else { "followed" },
+    );
+    let failure = state.failure.borrow();
+    let exit = describe_failure(seed, failure.as_ref(), &mut text);
+
+    let stats = Stats {
+        hash: trace.hash,
+        simulated_us: report.simulated_us,
+        ops: ops.len() as u64,
+        events: counts.turns,
+        unsearched: unsearched as u64,
+        unfollowed: unfollowed.into(),
+        faults: counts.faults as u64,
+        drawn: counts.drawn as u64,
+        cpu_us,
+    };
+    let invariant = failure.as_ref().map(|failure| failure.invariant.to_owned());
+    CaseResult { exit, stats, tally: trace.tally.clone(), invariant, text }
+}

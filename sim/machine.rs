@@ -1,0 +1,15 @@
+//! The parts of a simulated machine that the tiers and the component runs share.
+
+pub(crate) mod damage;
+pub mod disk;
+pub mod network;
+pub mod panics;
+
+/// A crash that is due after a number of disk batches.
+#[derive(Clone, Copy, Debug)]
+pub struct CrashPoint {
+    pub batches: u64,
+    pub power: bool,
+    pub sends: bool,
+    pub down_us: u64,
+}
