@@ -1,10 +1,9 @@
 //! The file format of a recording: a header with the format version, followed by frames with a
 //! length and a checksum.
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 
 use crate::VERSION;
-use norn_words::{Codec, DecodeError};
 
 const MAGIC: &[u8; 8] = b"NORNFLY\n";
 /// Size of a frame header: the length and the checksum.
@@ -14,22 +13,34 @@ pub(crate) const HEADER_BYTES: usize = 8;
 pub(crate) fn encode_file_header(build: &str) -> Vec<u8> {
     let mut head = MAGIC.to_vec();
     head.extend_from_slice(&VERSION.to_le_bytes());
-    build.to_owned().put(&mut head);
+    norn_words::encode(build, &mut head);
     head
 }
 
+/// Why a file of a recording cannot be decoded.
+#[derive(Debug, thiserror::Error)]
+pub enum FormatError {
+    #[error("not a flight recorder file")]
+    NotARecording,
+    #[error(
+        "recorded by {build}, in format {version}; this program reads format {VERSION}. Replay it \
+         with norn-sim of that build"
+    )]
+    OtherVersion { build: String, version: u32 },
+    #[error("damaged, or recorded by another build: {0}")]
+    Invalid(#[from] norn_words::DecodeError),
+}
+
 /// Consumes the file header. Returns the build that recorded the file.
-pub(crate) fn decode_file_header(from: &mut Bytes) -> Result<String, DecodeError> {
+pub(crate) fn decode_file_header(from: &mut Bytes) -> Result<String, FormatError> {
     if from.len() < MAGIC.len() + 4 || from.split_to(MAGIC.len())[..] != MAGIC[..] {
-        return Err(DecodeError("not a flight recorder file".into()));
+        return Err(FormatError::NotARecording);
     }
 
-    let version = from.split_to(4).iter().rev().fold(0, |sum, byte| sum << 8 | u32::from(*byte));
-    let build = String::take(from)?;
+    let version = from.get_u32_le();
+    let build = norn_words::decode(from)?;
     if version != VERSION {
-        return Err(DecodeError(format!(
-            "recorded by {build}, in format {version}; this program reads format {VERSION}. Replay it with norn-sim of that build"
-        )));
+        return Err(FormatError::OtherVersion { build, version });
     }
     Ok(build)
 }

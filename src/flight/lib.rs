@@ -28,7 +28,7 @@ mod turn;
 
 pub use capture::{MemberDirs, WAL_PREFIX_BYTES};
 pub use files::Options;
-pub use norn_words::DecodeError;
+pub use frames::FormatError;
 pub use reader::{
     PartHeader, ReadError, RecordedEvents, RecordedRun, RecordingPart, RunEvent, find_members,
     open_runs,
@@ -38,4 +38,4 @@ pub use startup_disk::StartupDisk;
 pub use turn::{NodeStatus, RecordedTurn, TurnObserver, TurnOutcome};
 
 /// The format version. A recording with another version needs the build that made it.
-pub const VERSION: u32 = 2;
+pub const VERSION: u32 = 3;

@@ -7,15 +7,17 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use norn_node::{Config, Time};
 use norn_storage::Disk;
+use serde::{Deserialize, Serialize};
 
 use crate::capture::{STATE_DIR, received_path};
 use crate::frames;
+use crate::frames::FormatError;
 use crate::startup_disk::StartupDisk;
 use crate::turn::{RecordedTurn, TurnOutcome};
-use norn_words::{Codec, DecodeError};
+use norn_words::decode;
 
 /// The first frame of a part: the member's configuration and clock.
-#[derive(Clone, Debug, Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PartHeader {
     /// Whether this part continues a run that started in an earlier part.
     pub goes_on: bool,
@@ -106,7 +108,7 @@ pub enum ReadError {
     #[error("{path}: damaged, {bytes_left} bytes before its end")]
     Damaged { path: PathBuf, bytes_left: usize },
     #[error("{path}: {source}")]
-    Decode { path: PathBuf, source: DecodeError },
+    Decode { path: PathBuf, source: FormatError },
 }
 
 /// Returns one directory per recorded member: `dir` itself, or its subdirectories.
@@ -147,7 +149,7 @@ pub fn open_runs(dir: &Path) -> Result<Vec<RecordedRun>, ReadError> {
         let part = RecordingPart(part_dir(dir, number));
         // A process that exited immediately may have recorded nothing.
         let Some(mut frame) = turns.next_frame()? else { continue };
-        let begin = PartHeader::take(&mut frame).map_err(|error| turns.decode_error(error))?;
+        let begin = decode::<PartHeader>(&mut frame).map_err(|error| turns.decode_error(error))?;
 
         // A continuation part either follows its predecessor or begins with an image of the member.
         let continues_run = begin.goes_on && last == number.checked_sub(1);
@@ -201,8 +203,8 @@ impl RecordedEvents {
         part_dir(&self.dir, self.part).join(file_name(file))
     }
 
-    fn decode_error(&self, source: DecodeError) -> ReadError {
-        ReadError::Decode { path: self.path(self.file), source }
+    fn decode_error(&self, source: impl Into<FormatError>) -> ReadError {
+        ReadError::Decode { path: self.path(self.file), source: source.into() }
     }
 
     /// The next frame of this part.
@@ -235,7 +237,7 @@ impl RecordedEvents {
     fn next_part(&mut self) -> Result<Option<RecordingPart>, ReadError> {
         let mut next = RecordedEvents::open(&self.dir, self.part + 1);
         let Some(mut frame) = next.next_frame()? else { return Ok(None) };
-        let begin = PartHeader::take(&mut frame).map_err(|error| next.decode_error(error))?;
+        let begin = decode::<PartHeader>(&mut frame).map_err(|error| next.decode_error(error))?;
         if !begin.goes_on {
             return Ok(None);
         }
@@ -260,10 +262,10 @@ impl RecordedEvents {
         }
 
         let turn_input =
-            RecordedTurn::take(&mut turn_input).map_err(|error| self.decode_error(error))?;
+            decode::<RecordedTurn>(&mut turn_input).map_err(|error| self.decode_error(error))?;
         let outcome = match self.next_frame()?.filter(|frame| !frame.is_empty()) {
             Some(mut frame) => {
-                Some(TurnOutcome::take(&mut frame).map_err(|error| self.decode_error(error))?)
+                Some(decode::<TurnOutcome>(&mut frame).map_err(|error| self.decode_error(error))?)
             }
             None => None,
         };
@@ -277,9 +279,8 @@ mod tests {
 
     use super::*;
 
-    /// The test data records one put and one range, with bincode's integer encoding. If a recorded
-    /// type changes so that it can no longer be read, increment [`crate::VERSION`] and replace the
-    /// recording.
+    /// The test data records one put and one range. If a recorded type changes so that it can no
+    /// longer be read, increment [`crate::VERSION`] and replace the recording.
     #[test]
     fn a_recording_of_an_earlier_build_can_be_read() {
         let recording = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use norn_files::entries;
 use norn_node::{Config, HostEvent, Node, NodeInput, Reader, Time};
-use norn_words::{Codec as _, Image};
+use norn_words::Image;
 
 use crate::capture::{DeferredCopies, MemberDirs, create_private_dir};
 use crate::digests::Redactor;
@@ -284,7 +284,7 @@ impl Recorder {
                 *message = redactor.redact_message(message);
             }
         }
-        outcome.put(&mut self.frames);
+        norn_words::encode(&outcome, &mut self.frames);
         frames::end(&mut self.frames, self.frame);
         self.enqueue_frames()?;
 
@@ -393,7 +393,7 @@ impl Drop for Recorder {
 fn first_frame(header: &PartHeader) -> Vec<u8> {
     let mut frames = Vec::new();
     let frame = frames::begin(&mut frames);
-    header.put(&mut frames);
+    norn_words::encode(&header, &mut frames);
     frames::end(&mut frames, frame);
     frames
 }

@@ -5,11 +5,10 @@ use norn_node::{
 };
 use norn_raft::Message;
 use norn_storage::{Completion, DiskOp};
-
-use norn_words::Codec;
+use serde::{Deserialize, Serialize};
 
 /// Time and inputs of a turn.
-#[derive(Clone, Debug, Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RecordedTurn {
     /// Time by the node's clock.
     pub now: Time,
@@ -19,7 +18,7 @@ pub struct RecordedTurn {
 }
 
 /// What happened during a turn, and the resulting state.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TurnOutcome {
     /// Disk completions, each with the number of times that the node had polled the disk before it.
     pub done: Vec<(u32, Completion)>,
@@ -35,7 +34,7 @@ pub struct TurnOutcome {
 }
 
 /// State of a member after a turn.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Codec)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeStatus {
     pub role: u8,
     pub term: u64,
@@ -48,15 +47,9 @@ pub struct NodeStatus {
 }
 
 impl RecordedTurn {
-    /// Encodes the same bytes as [`Word::put`], from borrowed inputs that the node is about to
-    /// consume.
+    /// Encodes a turn from borrowed inputs, which the node is about to consume.
     pub(crate) fn encode_borrowed(now: Time, at_us: u64, inputs: &[NodeInput], out: &mut Vec<u8>) {
-        now.put(out);
-        at_us.put(out);
-        inputs.len().put(out);
-        for input in inputs {
-            input.put(out);
-        }
+        norn_words::encode(&(now, at_us, inputs), out);
     }
 }
 

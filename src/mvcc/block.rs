@@ -11,6 +11,7 @@
 use std::cmp::Ordering;
 
 use norn_knobs::Knob;
+use serde::{Deserialize, Serialize};
 
 use crate::branch::Summary;
 use crate::history::KeyHistory;
@@ -22,7 +23,7 @@ pub(crate) const KEYS_MAX: Knob<usize> = Knob::new(128, 4..=12);
 /// half of its memory unused, and only keys that arrive in ascending order avoid splits.
 const GROWTH_SLOTS: usize = 16;
 
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Block {
     prefix: Box<[u8]>,
     suffixes: Vec<u8>,

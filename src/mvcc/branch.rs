@@ -12,8 +12,7 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use norn_words::{Codec, DecodeError};
+use serde::{Deserialize, Serialize};
 
 /// What a branch caches about each of its children.
 pub(crate) trait Summary {
@@ -24,7 +23,7 @@ pub(crate) trait Summary {
     fn has_history(&self) -> bool;
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Branch<T> {
     children: Vec<Arc<T>>,
     live_counts: Vec<u32>,
@@ -34,7 +33,7 @@ pub(crate) struct Branch<T> {
 
 /// Separator keys, stored contiguously. Each is greater than all keys to its left, and not greater
 /// than any key to its right.
-#[derive(Clone, Debug, Default, Codec)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Fences {
     bytes: Vec<u8>,
     /// Fence `i` is `bytes[ends[i - 1]..ends[i]]`.
@@ -249,21 +248,5 @@ impl<T: Summary> Branch<T> {
             let fence = self.fences.get(i);
             assert!(pair[0].1 < fence.to_vec() && fence <= &pair[1].0[..], "fence {i}");
         }
-    }
-}
-
-impl<T: Codec> Codec for Branch<T> {
-    fn put(&self, out: &mut Vec<u8>) {
-        let Branch { children, live_counts, has_history, fences } = self;
-        children.put(out);
-        live_counts.put(out);
-        fences.put(out);
-        has_history.put(out);
-    }
-
-    fn take(from: &mut Bytes) -> Result<Branch<T>, DecodeError> {
-        let (children, live_counts, fences) = Codec::take(from)?;
-        let has_history = Codec::take(from)?;
-        Ok(Branch { children, live_counts, has_history, fences })
     }
 }

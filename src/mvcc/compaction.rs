@@ -13,6 +13,7 @@
 //! No step reads what has not changed since the previous compaction.
 
 use norn_knobs::sometimes;
+use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
 use crate::digest_cache::{DigestCache, Records};
@@ -24,7 +25,7 @@ use crate::{Error, KeyIndex, Revision, Values};
 pub(crate) const NEVER_COMPACTED: i64 = -1;
 
 /// An accepted compaction that is not complete.
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Compaction {
     pub(crate) main: i64,
     /// The revision of the compaction before this one.
@@ -32,7 +33,7 @@ pub(crate) struct Compaction {
     stage: Stage,
 }
 
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 enum Stage {
     Accepted,
     /// The compaction was found at startup. Its hash is lost, because some of its records may be

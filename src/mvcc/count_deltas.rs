@@ -5,6 +5,7 @@
 use std::collections::VecDeque;
 
 use norn_knobs::Knob;
+use serde::{Deserialize, Serialize};
 
 use crate::KeyRange;
 
@@ -15,7 +16,7 @@ const CHANGES_MAX: Knob<usize> = Knob::new(32_768, 1..=40);
 /// Maximum total size of the keys kept.
 const KEY_BYTES_MAX: Knob<usize> = Knob::new(4 << 20, 8..=200);
 
-#[derive(Clone, Debug, Default, norn_words::Codec)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct KeyCountDeltas {
     /// Changes, oldest first.
     changes: VecDeque<Change>,
@@ -24,7 +25,7 @@ pub(crate) struct KeyCountDeltas {
     since: i64,
 }
 
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Change {
     main: i64,
     key: Vec<u8>,

@@ -5,13 +5,15 @@
 //! takes two multiplications. `crc32c::crc32c_combine` derives the factor on each call, which takes
 //! hundreds of times as long.
 
+use serde::{Deserialize, Serialize};
+
 /// The polynomial of CRC-32C. In all values here, the highest bit is the coefficient of `x^0`.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 const ONE: u32 = 1 << 31;
 const X_TO_THE_8: u32 = ONE >> 8;
 
 /// The checksum of a sequence of bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Digest {
     crc: u32,
     /// `x^(8n)` modulo the polynomial, for a sequence of `n` bytes.

@@ -17,6 +17,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use norn_knobs::Knob;
+use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
 use crate::hash::record_cost;
@@ -31,20 +32,20 @@ const GROUP_CHUNKS_MAX: Knob<usize> = Knob::new(64, 1..=4);
 /// The cost of starting a prefetch. A step of the usual size starts sixty.
 const PREFETCH_COST: usize = 16;
 
-#[derive(Clone, Debug, Default, norn_words::Codec)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct DigestCache {
     /// The groups, in the order of their revisions. No group is empty.
     groups: Vec<Group>,
 }
 
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Group {
     chunks: Vec<Chunk>,
     /// The digest of all its chunks. `None` if the group is stale.
     digest: Option<Digest>,
 }
 
-#[derive(Clone, Copy, Debug, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Chunk {
     /// The first revision after the chunk. A chunk starts where the previous chunk ends.
     end: Revision,

@@ -14,6 +14,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use crc32c::crc32c_append;
 use norn_knobs::{Knob, sometimes};
+use serde::{Deserialize, Serialize};
 
 use crate::history::TombstonePolicy;
 use crate::{CodecError, Error, KeyIndex, KeyRange, KeyValue, Revision, Values};
@@ -30,7 +31,7 @@ pub(crate) fn record_cost(record: &[u8]) -> usize {
 }
 
 /// A hash, with the two revisions it depends on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvHash {
     /// The CRC-32C checksum.
     pub hash: u32,
@@ -41,7 +42,7 @@ pub struct KvHash {
 }
 
 /// An incremental HashKV computation that handles a bounded number of records per step.
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct HashScan {
     main: i64,
     compacted: i64,

@@ -16,12 +16,13 @@
 use std::sync::Arc;
 
 use norn_knobs::sometimes;
+use serde::{Deserialize, Serialize};
 
 use crate::Revision;
 
 /// A key's metadata at some revision. It suffices for `keys_only`, counts, filters, and sorting by
 /// anything but the value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyMeta {
     /// The revision of the last put.
     pub modified: Revision,
@@ -33,7 +34,7 @@ pub struct KeyMeta {
 
 /// Whether a tombstone at exactly the compacted revision counts as kept. Compaction keeps it, but
 /// HashKV omits it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TombstonePolicy {
     /// The tombstone counts as kept.
     Kept,
@@ -43,7 +44,7 @@ pub enum TombstonePolicy {
 
 /// All retained revisions of a key. The newest is stored inline, so a read at the current revision
 /// never follows a pointer, however long the history is.
-#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyHistory {
     /// The live version. If the key is deleted, the tombstone, with version 0.
     newest: KeyMeta,
@@ -52,7 +53,7 @@ pub struct KeyHistory {
     older: Option<Arc<OlderRevisions>>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct OlderRevisions {
     /// Finished generations, oldest first.
     finished: Vec<Generation>,
@@ -61,7 +62,7 @@ struct OlderRevisions {
 }
 
 /// One lifetime of a key, from its creation to its deletion.
-#[derive(Clone, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Generation {
     pub(crate) created: i64,
     /// Version after the last revision; a tombstone counts as one.

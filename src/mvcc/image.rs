@@ -15,6 +15,7 @@
 use std::ops::ControlFlow;
 
 use norn_words::{put_varint, read_varint};
+use serde::{Deserialize, Serialize};
 
 use crate::block::common_prefix;
 use crate::history::{Generation, Generations, KeyHistory};
@@ -24,7 +25,7 @@ use crate::{KeyIndex, KeyRange, Revision};
 ///
 /// Nothing is copied, even while the index changes: each history can be read as of an older
 /// revision until it is compacted. So no compaction may run between the first step and the last.
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct IndexEncoder {
     main: i64,
     /// The last key encoded.

@@ -9,6 +9,7 @@
 use std::ops::ControlFlow;
 
 use norn_knobs::Knob;
+use serde::{Deserialize, Serialize};
 
 use crate::block::{Block, KEYS_MAX};
 use crate::branch::{Branch, Summary as _};
@@ -24,7 +25,7 @@ fn merge_threshold() -> usize {
 }
 
 /// An ordered map from keys to their histories. Clones are cheap, copy-on-write snapshots.
-#[derive(Clone, Debug, Default, norn_words::Codec)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct KeyIndex {
     groups: Branch<Branch<Block>>,
     live_count: usize,

@@ -1,9 +1,10 @@
 //! Key ranges.
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 /// A set of keys, as `key` and `range_end` name it on the wire.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum KeyRange {
     /// One key.
     Key(Bytes),

@@ -2,13 +2,14 @@
 
 use bytes::Bytes;
 use norn_knobs::sometimes;
+use serde::{Deserialize, Serialize};
 
 use crate::count_deltas::KeyCountDeltas;
 use crate::history::KeyMeta;
 use crate::{Error, KeyIndex, KeyRange, KeyValue, Revision};
 
 /// The sort direction of a range request.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SortOrder {
     /// No explicit order. With a target other than the key, the keys within the limit are sorted
     /// ascending.
@@ -21,7 +22,7 @@ pub enum SortOrder {
 }
 
 /// The field by which a range is sorted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SortTarget {
     /// The key.
     #[default]
@@ -38,7 +39,7 @@ pub enum SortTarget {
 
 /// Inclusive bounds on a revision. 0 means unbounded; any other value, even a negative one, is a
 /// bound.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bounds {
     /// The lower bound, or 0.
     pub min: i64,
@@ -57,7 +58,7 @@ impl Bounds {
 }
 
 /// A range read, as etcd's `RangeRequest`.
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RangeRequest {
     /// The keys to read.
     pub range: KeyRange,

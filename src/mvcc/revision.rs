@@ -3,9 +3,13 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 /// The position of a change in the history. `main` counts the transactions that changed something,
 /// from 2, because 1 is the empty store. `sub` counts the changes within a transaction, from 0.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, norn_words::Codec)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 pub struct Revision {
     /// The transaction's revision, which is what clients see.
     pub main: i64,

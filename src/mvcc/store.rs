@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use norn_knobs::sometimes;
+use serde::{Deserialize, Serialize};
 
 use crate::compaction::{Compaction, NEVER_COMPACTED, Target};
 use crate::count_deltas::KeyCountDeltas;
@@ -24,7 +25,7 @@ pub const COMPACTION_HASHES_MAX: usize = 10;
 
 /// The MVCC key space; see the crate documentation. Methods that need values take a [`Values`]
 /// implementation.
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Store {
     index: KeyIndex,
     count_deltas: KeyCountDeltas,
@@ -37,7 +38,7 @@ pub struct Store {
     compactions: VecDeque<Compaction>,
     hashes: VecDeque<KvHash>,
     digests: DigestCache,
-    #[codec(skip)]
+    #[serde(skip)]
     page_counts: PageCounts,
 }
 

@@ -9,6 +9,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use norn_knobs::sometimes;
+use serde::{Deserialize, Serialize};
 
 use crate::history::KeyMeta;
 use crate::range_set::RangeSet;
@@ -18,7 +19,7 @@ use crate::{
 };
 
 /// The operator of a comparison, with the stored value on the left.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CompareOp {
     /// `==`
     Equal,
@@ -33,7 +34,7 @@ pub enum CompareOp {
 }
 
 /// The field that a comparison tests, with the operand.
-#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CompareTarget {
     /// The key's version.
     Version(i64),
@@ -50,7 +51,7 @@ pub enum CompareTarget {
 }
 
 /// A condition that must hold for every key in a range.
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Compare {
     /// The keys to test.
     pub range: KeyRange,
@@ -61,7 +62,7 @@ pub struct Compare {
 }
 
 /// A put, as etcd's `PutRequest`.
-#[derive(Clone, Debug, Default, norn_words::Codec)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct PutRequest {
     /// The key, which must not be empty.
     pub key: Bytes,
@@ -78,7 +79,7 @@ pub struct PutRequest {
 }
 
 /// A delete, as etcd's `DeleteRangeRequest`.
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct DeleteRequest {
     /// The keys to delete.
     pub range: KeyRange,
@@ -87,7 +88,7 @@ pub struct DeleteRequest {
 }
 
 /// An operation of a transaction.
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Op {
     /// A read.
     Range(RangeRequest),
@@ -103,7 +104,7 @@ pub enum Op {
 }
 
 /// A transaction, as etcd's `TxnRequest`.
-#[derive(Clone, Debug, Default, norn_words::Codec)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct TxnRequest {
     /// The conditions, all of which must hold.
     pub compare: Vec<Compare>,
@@ -226,7 +227,7 @@ impl ResponseReads {
 }
 
 /// Why [`check_txn`] rejects a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CheckError {
     /// A key is empty.
     EmptyKey,

@@ -3,11 +3,12 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::{Change, CodecError, Error, KeyRange, KeyValue, Revision, Values};
 
 /// One change as a watcher sees it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     /// The revision of the change.
     pub revision: Revision,

@@ -15,6 +15,7 @@ mod tokens;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 pub(crate) use apply::log_line;
 #[doc(hidden)]
@@ -27,7 +28,7 @@ pub(crate) use tokens::log_index;
 pub(crate) const ROOT: &str = "root";
 
 /// Identity that comes with a call.
-#[derive(Clone, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Credentials {
     #[default]
     None,
@@ -51,7 +52,7 @@ pub(crate) struct Caller {
 
 /// What a client has proved. It outlives the client's token, and ends when the user is deleted or
 /// gets another password.
-#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Login {
     pub(crate) name: String,
     /// The hash of the user's password at that time. `None` if the proof was a certificate.

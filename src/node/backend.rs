@@ -13,7 +13,7 @@ use norn_storage::revlog::{
     AppendId, Batch, ReadOutcome, RevLogError, RevisionLog, RevisionRecord, Table, TableRecord,
 };
 
-use norn_words::{Codec, DecodeError, Image};
+use norn_words::{DecodeError, Image, decode};
 
 pub(crate) use self::limited::{LimitedError, LimitedValues, ReadLimits, Unread};
 pub(crate) use self::view::ReadView;
@@ -244,7 +244,7 @@ impl<R: Reader> Backend<R> {
 
     pub(crate) fn resume(reader: R, from: &mut Bytes) -> Result<Backend<R>, DecodeError> {
         let log = RevisionLog::resume(reader.clone(), from)?;
-        let (revisions, tables, bytes) = Codec::take(from)?;
+        let (revisions, tables, bytes) = decode(from)?;
         Ok(Backend { log, reader, revisions, tables, bytes })
     }
 }

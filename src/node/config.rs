@@ -5,6 +5,7 @@ pub(crate) mod limits;
 
 use norn_storage::FileName;
 use norn_storage::revlog::RevLogOptions;
+use serde::{Deserialize, Serialize};
 
 use crate::config::limits::Limits;
 use crate::members::Member;
@@ -17,7 +18,7 @@ const OFFLINE_TICK_MS: u64 = 1 << 40;
 /// minimum derived from the member's own timeout would be stored, and would last for centuries.
 const OFFLINE_LEASE_TTL_MIN: i64 = 2;
 
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Config {
     pub name: String,
     /// Directories of the WAL, the snapshot files and the revision log, relative to the root of the
@@ -100,7 +101,7 @@ pub struct Config {
 
 /// How a member starts when it has no WAL yet. Later starts ignore it, unless the first one did not
 /// get past bootstrap.
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Start {
     /// Bootstraps a cluster of these members. This member is the one with its name.
     New { members: Vec<Member>, token: String },
@@ -108,7 +109,7 @@ pub enum Start {
     Join { cluster_id: u64, member_id: u64, members: Vec<Member> },
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AutoCompaction {
     #[default]
     Off,

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use norn_raft::{LogLine, Message, NodeId};
 use norn_storage::revlog::SegmentList;
 use norn_storage::{Completion, DiskBatch, FileName};
+use serde::{Deserialize, Serialize};
 
 use crate::auth::Credentials;
 use crate::ids::{CallId, StreamId};
@@ -13,7 +14,7 @@ use crate::watch::part::WatchOutput;
 use crate::{Error, KeyLimit, Time};
 
 /// Something that has happened to a node.
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum NodeInput {
     /// Starts a turn. Possibly nothing has happened except that time has passed.
     Wake,
@@ -161,7 +162,7 @@ pub enum NodeInput {
 
 /// A member's request to join. Before the host passes it to the node, it must have dialled the
 /// URLs, found this ID there, and then completed a [`crate::Method::Barrier`].
-#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinRequest {
     pub id: u64,
     pub peer_urls: Vec<String>,

@@ -3,9 +3,11 @@
 use std::fmt;
 use std::str::FromStr;
 
+use serde::{Deserialize, Serialize};
+
 /// A limit such as `/registry/*/=100000`: each prefix that matches the pattern may have that many
 /// keys. A `*` stands for one or more bytes up to the next `/`, which must follow it.
-#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyLimit {
     pattern: String,
     keys_max: u64,

@@ -18,7 +18,8 @@ use sha1::{Digest, Sha1};
 use crate::Error;
 
 /// A member, in the field order of etcd's JSON.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, norn_words::Codec)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Member {
     pub id: u64,
     #[serde(rename = "peerURLs", deserialize_with = "nullable")]
@@ -35,6 +36,30 @@ pub struct Member {
         deserialize_with = "nullable"
     )]
     pub client_urls: Vec<String>,
+}
+
+// etcd's JSON omits empty fields. A recording has no field names, so it needs all of them.
+impl Serialize for Member {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if serializer.is_human_readable() {
+            return Member::serialize(self, serializer);
+        }
+
+        let Member { id, peer_urls, is_learner, name, client_urls } = self;
+        (id, peer_urls, is_learner, name, client_urls).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Member {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Member, D::Error> {
+        if deserializer.is_human_readable() {
+            return Member::deserialize(deserializer);
+        }
+
+        let (id, peer_urls, is_learner, name, client_urls) =
+            Deserialize::deserialize(deserializer)?;
+        Ok(Member { id, peer_urls, is_learner, name, client_urls })
+    }
 }
 
 /// The context of a membership entry.
@@ -147,7 +172,7 @@ pub fn cluster_id(members: impl IntoIterator<Item = u64>) -> u64 {
 }
 
 /// The current members, and the ids of all removed ones.
-#[derive(Clone, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Members {
     members: BTreeMap<u64, Member>,
     removed: BTreeSet<u64>,

@@ -1,9 +1,11 @@
 //! The methods of client calls.
 
+use serde::{Deserialize, Serialize};
+
 use crate::auth::AuthCall;
 
 /// The unary methods that a node serves. Requests and responses are encoded messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Method {
     Range,
     Put,

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use norn_knobs::sometimes;
 use norn_raft::{Index, RawNode};
+use serde::{Deserialize, Serialize};
 
 use crate::auth::Credentials;
 use crate::ids::CallId;
@@ -27,7 +28,7 @@ const APPLY_WAIT_MS: u64 = 1_000;
 const SLOW_READ_MS: u64 = 1_000;
 
 /// A pending read. `kind` is what it does when released.
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct PendingRead {
     pub(crate) call_id: CallId,
     pub(crate) started: Time,
@@ -42,7 +43,7 @@ impl PendingRead {
     }
 }
 
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 struct ReadIndexRound {
     /// Contexts of all requests sent for this round. A response to any of them confirms it.
     contexts: Vec<Bytes>,
@@ -51,7 +52,7 @@ struct ReadIndexRound {
     reads: Vec<PendingRead>,
 }
 
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ReadQueue {
     /// Reads that wait for the next round.
     waiting: Vec<PendingRead>,

@@ -8,14 +8,13 @@
 use std::collections::{VecDeque, vec_deque};
 use std::ops::Range;
 
-use bytes::Bytes;
 use norn_knobs::Knob;
-use norn_words::{Codec, DecodeError};
+use serde::{Deserialize, Serialize};
 
 /// Elements per block: the most that are copied at once while a block grows, or freed at once.
 const BLOCK_LEN: Knob<usize> = Knob::new(1024, 1..=8);
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BlockDeque<T> {
     /// Blocks in order. No block is empty.
     blocks: VecDeque<VecDeque<T>>,
@@ -182,18 +181,6 @@ impl<'a, T> Iterator for Iter<'a, T> {
 }
 
 impl<T> ExactSizeIterator for Iter<'_, T> {}
-
-impl<T: Codec> Codec for BlockDeque<T> {
-    fn put(&self, out: &mut Vec<u8>) {
-        self.blocks.put(out);
-    }
-
-    fn take(from: &mut Bytes) -> Result<BlockDeque<T>, DecodeError> {
-        let blocks: VecDeque<VecDeque<T>> = Codec::take(from)?;
-        let len = blocks.iter().map(VecDeque::len).sum();
-        Ok(BlockDeque { blocks, len })
-    }
-}
 
 #[cfg(test)]
 mod tests {

@@ -630,26 +630,3 @@ pub fn decode_conf_change_v2(bytes: Bytes) -> Result<ConfChangeV2, CodecError> {
     })?;
     Ok(change)
 }
-
-/// The message in its wire format, followed by its responses, which here may exceed
-/// [`RESPONSES_MAX`].
-impl norn_words::Codec for Message {
-    fn put(&self, out: &mut Vec<u8>) {
-        let bare: Message;
-        let mut message = self;
-        if !self.responses.is_empty() {
-            bare = Message { responses: Vec::new(), ..self.clone() };
-            message = &bare;
-        }
-
-        message_len(message).put(out);
-        encode_message_into(message, out);
-        self.responses.put(out);
-    }
-
-    fn take(from: &mut Bytes) -> Result<Message, norn_words::DecodeError> {
-        let message = decode_message(norn_words::Codec::take(from)?)
-            .map_err(|error| norn_words::DecodeError(format!("invalid message: {error:?}")))?;
-        Ok(Message { responses: norn_words::Codec::take(from)?, ..message })
-    }
-}

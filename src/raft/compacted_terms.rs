@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use serde::{Deserialize, Serialize};
+
 use crate::types::{Index, Term};
 
 /// The number of terms that are remembered. A follower that has missed more elections gets a
@@ -9,7 +11,7 @@ use crate::types::{Index, Term};
 const TERMS_MAX: usize = 256;
 
 /// The terms of the entries that were compacted most recently.
-#[derive(Clone, Debug, Default, norn_words::Codec)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct CompactedTerms {
     /// The first known index of each term, ascending.
     starts: VecDeque<(Index, Term)>,

@@ -2,10 +2,12 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use crate::types::{Index, NodeId};
 
 /// How a leader confirms its leadership before it serves a read.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReadOnly {
     /// ReadIndex: confirm with a quorum. Needs no clock.
     #[default]
@@ -15,7 +17,7 @@ pub enum ReadOnly {
 }
 
 /// Parameters of a node. Construct with [`Config::new`] and overwrite fields.
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Config {
     /// This node's ID. It must be neither [`NodeId::NONE`] nor the ID of a storage thread.
     pub id: NodeId,

@@ -2,10 +2,12 @@
 
 use std::collections::VecDeque;
 
+use serde::{Deserialize, Serialize};
+
 use crate::types::Index;
 
 /// Appends sent and not acknowledged, oldest first, bounded by count and by payload bytes.
-#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inflights {
     /// Last index and payload bytes of each append.
     window: VecDeque<(Index, u64)>,

@@ -10,6 +10,7 @@
 //! quorum.
 
 use norn_knobs::{Knob, sometimes};
+use serde::{Deserialize, Serialize};
 
 use crate::sink::{LogSink, note};
 use crate::storage::{self, MemStorage, StorageError};
@@ -17,7 +18,7 @@ use crate::types::{Entry, EntryKind, Index, Snapshot, Term};
 use crate::unstable::Unstable;
 
 /// Entries with their cursors.
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Log {
     pub(crate) storage: MemStorage,
     unstable: Unstable,

@@ -3,11 +3,14 @@
 //! All kinds share one struct, as on the wire. The kind decides which fields have a meaning.
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::types::{Entry, Index, NodeId, Snapshot, Term};
 
 /// The 24 kinds of message, numbered as in etcd's `raftpb`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
+)]
 #[repr(u8)]
 pub enum MessageKind {
     /// Local: start an election.
@@ -174,7 +177,7 @@ impl MessageKind {
 const _: () = assert!(MessageKind::are_in_order(), "a number would be read as another kind");
 
 /// One message. Cloning shares payloads.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message {
     /// The message type, which decides what the other fields mean.
     pub kind: MessageKind,

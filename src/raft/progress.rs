@@ -3,6 +3,7 @@
 use std::fmt;
 
 use norn_knobs::sometimes;
+use serde::{Deserialize, Serialize};
 
 use crate::config::Config;
 use crate::inflights::Inflights;
@@ -10,7 +11,7 @@ use crate::quorum::{VoteResult, Voters};
 use crate::types::{ConfState, Index, NodeId};
 
 /// Ways in which a leader sends entries to a follower.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProgressState {
     /// The leader does not know where the logs diverge. It sends one append at a time.
     #[default]
@@ -33,7 +34,7 @@ impl ProgressState {
 }
 
 /// A leader's view of one member. `matched < next` always.
-#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     /// Highest index up to which the member's log is known to be durable and equal to ours. It
     /// never decreases within a term.
@@ -226,7 +227,7 @@ impl fmt::Display for Progress {
 ///
 /// Learners are in neither half of the voters; `learners_next` are voters of the outgoing half
 /// only.
-#[derive(Clone, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
     /// The voters, with both halves if the configuration is joint.
     pub voters: Voters,
@@ -290,7 +291,7 @@ impl fmt::Display for Membership {
 }
 
 /// The members with their progress, and the votes of the current election.
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Tracker {
     /// The membership in force.
     pub membership: Membership,

@@ -3,10 +3,12 @@
 //! In a joint configuration everything needs a majority of both halves. A half without voters
 //! agrees to everything, so that a plain configuration is a joint one whose outgoing half is empty.
 
+use serde::{Deserialize, Serialize};
+
 use crate::types::{Index, NodeId};
 
 /// The voters: incoming half, and outgoing half while joint. Both sorted, without duplicates.
-#[derive(Clone, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Voters {
     /// The voters of the new, or only, configuration.
     pub incoming: Vec<NodeId>,

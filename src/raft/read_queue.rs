@@ -8,13 +8,14 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use norn_knobs::sometimes;
+use serde::{Deserialize, Serialize};
 
 use crate::message::Message;
 use crate::quorum::Voters;
 use crate::types::{Entry, Index, NodeId};
 
 /// Pending ReadIndex requests. The queue is discarded when the leader steps down.
-#[derive(Clone, Debug, Default, norn_words::Codec)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ReadQueue {
     /// Number of reads released so far. Read number n (from 1) is at `queue[n - 1 - confirmed]`.
     confirmed: u64,
@@ -26,7 +27,7 @@ pub(crate) struct ReadQueue {
 }
 
 /// A read request, with the commit index at which it may be served.
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct PendingRead {
     pub(crate) from: NodeId,
     pub(crate) entries: Vec<Entry>,

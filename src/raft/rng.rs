@@ -3,8 +3,10 @@
 //!
 //! SplitMix64 (Steele, Lea, Flood 2014). Not for secrets.
 
+use serde::{Deserialize, Serialize};
+
 /// State of the generator; any value is a good start.
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Rng(u64);
 
 impl Rng {

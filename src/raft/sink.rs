@@ -3,8 +3,10 @@
 //! The crate has no logger. It keeps lines until the caller drains them, and formats no line below
 //! the threshold, which is initially `Off`.
 
+use serde::{Deserialize, Serialize};
+
 /// Severity of a [`LogLine`], and threshold below which lines are not collected.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum LogLevel {
     /// Replication details.
     Debug,
@@ -33,7 +35,7 @@ impl LogLevel {
 }
 
 /// One line, in etcd's wording where etcd has one.
-#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogLine {
     /// The severity.
     pub level: LogLevel,
@@ -46,13 +48,13 @@ pub struct LogLine {
 const LINES_MAX: usize = 65_536;
 
 /// Collects lines at or above a threshold until they are drained.
-#[derive(Clone, Debug, Default, norn_words::Codec)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct LogSink {
     threshold: LogLevel,
     lines: Vec<LogLine>,
     /// See `RawNode::mute_stale_acks`. It is not encoded, so the application must set it again
     /// after decoding a node.
-    #[codec(skip)]
+    #[serde(skip)]
     pub(crate) mutes_stale_acks: bool,
 }
 

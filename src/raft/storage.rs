@@ -12,6 +12,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::block_deque::BlockDeque;
 use crate::codec;
@@ -19,7 +20,7 @@ use crate::compacted_terms::CompactedTerms;
 use crate::types::{ConfState, Entry, HardState, Index, Snapshot, Term};
 
 /// The stable log. Indexes `base + 1 ..= last` are contiguous and their terms never fall.
-#[derive(Clone, Debug, Default, norn_words::Codec)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct MemStorage {
     hard_state: HardState,
     /// The newest snapshot this log was restored from or that was created from it.

@@ -6,9 +6,12 @@
 use std::fmt;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 /// A member of the group, or one of the two local storage threads. Prints as hex without padding.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, norn_words::Codec)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 pub struct NodeId(pub u64);
 
 impl NodeId {
@@ -39,7 +42,9 @@ impl fmt::Display for NodeId {
 }
 
 /// Election term. 0 means "before any election" and, in a message, "no term attached".
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, norn_words::Codec)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 pub struct Term(pub u64);
 
 impl fmt::Display for Term {
@@ -49,7 +54,9 @@ impl fmt::Display for Term {
 }
 
 /// Position in the log. The first entry has index 1; 0 means "before the log".
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, norn_words::Codec)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 pub struct Index(pub u64);
 
 impl Index {
@@ -99,7 +106,7 @@ impl fmt::Display for Index {
 }
 
 /// Kind of an [`Entry`]: tells how to read its payload.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum EntryKind {
     /// Application data, or empty for a new leader's first entry.
     #[default]
@@ -111,7 +118,7 @@ pub enum EntryKind {
 }
 
 /// One log entry. Cloning costs a reference count, never a copy of the payload.
-#[derive(Clone, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// How to interpret `data`.
     pub kind: EntryKind,
@@ -131,7 +138,7 @@ impl Entry {
 }
 
 /// State that must survive a crash besides the log itself.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HardState {
     /// The current term.
     pub term: Term,
@@ -150,7 +157,7 @@ impl HardState {
 }
 
 /// State that the application should learn at once, but that need not survive a crash.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SoftState {
     /// The leader of the current term, or [`NodeId::NONE`] while unknown.
     pub leader: NodeId,
@@ -159,7 +166,7 @@ pub struct SoftState {
 }
 
 /// A node's role in its current term.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Role {
     /// Replicates the leader's log.
     #[default]
@@ -186,7 +193,7 @@ impl Role {
 }
 
 /// Membership at some index. Lists are sorted when produced by this crate.
-#[derive(Clone, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfState {
     /// The voters; the incoming half when joint.
     pub voters: Vec<NodeId>,
@@ -218,7 +225,7 @@ impl ConfState {
 }
 
 /// The state machine up to and including `index`, opaque to this crate.
-#[derive(Clone, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
     /// The application's state.
     pub data: Bytes,
@@ -239,7 +246,7 @@ impl Snapshot {
 }
 
 /// One kind of membership change.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConfChangeKind {
     /// Add a voter, or promote a learner.
     #[default]
@@ -288,7 +295,7 @@ impl ConfChangeTransition {
 }
 
 /// The original, single-member change (the only one etcd's server proposes).
-#[derive(Clone, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfChange {
     /// Id by which the application recognises its own change. Raft ignores it.
     pub id: u64,
@@ -378,7 +385,7 @@ pub struct Peer {
 }
 
 /// A linearizable read that may be served once the state machine has applied `index`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadState {
     /// The read index.
     pub index: Index,

@@ -6,6 +6,7 @@
 //! ```
 
 use norn_knobs::sometimes;
+use serde::{Deserialize, Serialize};
 
 use crate::block_deque::BlockDeque;
 use crate::sink::{LogSink, note};
@@ -14,7 +15,7 @@ use crate::types::{Entry, Index, Snapshot, Term};
 /// Entries and possibly a snapshot on their way to the disk.
 ///
 /// `offset <= offset_in_progress <= offset + entries.len()`; `entries[i]` has index `offset + i`.
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Unstable {
     snapshot: Option<Snapshot>,
     snapshot_in_progress: bool,

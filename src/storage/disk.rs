@@ -13,12 +13,14 @@
 use std::fmt;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 #[doc(hidden)]
 pub use bytes::Bytes;
 
 /// A path relative to the root of the disk (the data directory), with `/` as separator and no `.`
 /// or `..` parts.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct FileName(Arc<str>);
 
 impl FileName {
@@ -72,7 +74,7 @@ impl fmt::Debug for FileName {
 
 /// One change to the disk. Nothing is durable before a later [`DiskOp::Sync`] of the file (data and
 /// length) and, for names, a [`DiskOp::SyncDir`] of the directory have succeeded.
-#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DiskOp {
     /// Makes a directory and its parents; an existing one is fine.
     MakeDir {
@@ -176,7 +178,7 @@ impl DiskOp {
 }
 
 /// The two independent queues for batches.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum DiskQueue {
     /// WAL appends: a client waits for each of them.
     Log,
@@ -185,11 +187,11 @@ pub enum DiskQueue {
 }
 
 /// Identifies a submitted batch; chosen by the submitter, unique for the life of the disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BatchId(pub u64);
 
 /// Operations submitted together and completed together.
-#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskBatch {
     /// Returned in the batch's [`Completion`].
     pub id: BatchId,
@@ -203,7 +205,7 @@ pub struct DiskBatch {
 /// have in part. All later batches in the same queue fail too, because they depend on it. After
 /// `NoSpace`, exactly the operations that did not run may be resubmitted, in order: a rename must
 /// happen only once.
-#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Completion {
     /// The batch's ID.
     pub id: BatchId,
@@ -214,7 +216,7 @@ pub struct Completion {
 }
 
 /// Error of the disk, with the file that it concerns.
-#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DiskError {
     /// The disk or quota is full. This is the only recoverable error.
     NoSpace {
@@ -236,7 +238,8 @@ pub enum DiskError {
         /// The file.
         file: FileName,
         /// The operation that failed.
-        action: &'static str,
+        #[serde(deserialize_with = "norn_words::leak_str")]
+        action: norn_words::StaticStr,
         /// The operating system's error message.
         reason: String,
     },
@@ -333,14 +336,4 @@ pub trait Disk: DiskRead {
     fn submit(&mut self, batch: DiskBatch);
     /// The next completion, if there is one.
     fn poll(&mut self) -> Option<Completion>;
-}
-
-impl norn_words::Codec for FileName {
-    fn put(&self, out: &mut Vec<u8>) {
-        self.0.put(out);
-    }
-
-    fn take(from: &mut Bytes) -> Result<FileName, norn_words::DecodeError> {
-        norn_words::Codec::take(from).map(FileName)
-    }
 }

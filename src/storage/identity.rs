@@ -17,6 +17,7 @@
 
 use bytes::{Buf, BufMut, BytesMut};
 use norn_knobs::sometimes;
+use serde::{Deserialize, Serialize};
 
 use crate::disk::{DiskError, DiskOp, DiskRead, FileName};
 use crate::wal::WalMark;
@@ -28,7 +29,7 @@ const MAGIC: [u8; 8] = *b"NORNIDN1";
 const BYTES: usize = 48;
 
 /// Content of the file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Identity {
     /// The member that owns the revision log.

@@ -3,11 +3,12 @@
 use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
+use serde::{Deserialize, Serialize};
 
 macro_rules! requests {
     ($($name:ident = $field:literal, $message:ident;)*) => {
         /// A kind of request. Its number is that of its field in etcd's `InternalRaftRequest`.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         pub enum AuthCall {
             $($name = $field,)*
         }
@@ -77,16 +78,4 @@ requests! {
     RoleGet = 1202, AuthRoleGetRequest;
     RoleGrantPermission = 1203, AuthRoleGrantPermissionRequest;
     RoleRevokePermission = 1204, AuthRoleRevokePermissionRequest;
-}
-
-impl norn_words::Codec for AuthCall {
-    fn put(&self, out: &mut Vec<u8>) {
-        (*self as u32).put(out);
-    }
-
-    fn take(from: &mut Bytes) -> Result<AuthCall, norn_words::DecodeError> {
-        let number = <u32 as norn_words::Codec>::take(from)?;
-        let unknown = || norn_words::DecodeError(format!("no call has number {number}"));
-        AuthCall::from_field(number).ok_or_else(unknown)
-    }
 }

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use norn_raft::Index;
+use serde::{Deserialize, Serialize};
 
 use crate::Time;
 
@@ -12,13 +13,13 @@ use crate::Time;
 /// costs 0.1 s of CPU for bcrypt, so legitimate clients cannot reach this within a token's TTL.
 const TOKENS_MAX: usize = 100_000;
 
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 struct TokenInfo {
     user: String,
     expires_at: Time,
 }
 
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct SimpleTokens {
     all: BTreeMap<String, TokenInfo>,
 }

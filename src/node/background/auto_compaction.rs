@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use norn_proto::etcdserverpb as pb;
 use norn_raft::RawNode;
+use serde::{Deserialize, Serialize};
 
 use crate::calls::Proposals;
 use crate::command::Command;
@@ -19,7 +20,7 @@ const REVISION_CHECK_MS: u64 = 300_000;
 /// Samples per compaction interval of the periodic mode.
 const SAMPLES_PER_INTERVAL: u64 = 10;
 
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct AutoCompactor {
     mode: AutoCompaction,
     next_check: Time,

@@ -9,6 +9,7 @@ use norn_knobs::Knob;
 use norn_raft::{Index, RawNode, codec};
 use norn_storage::snap_file::{self, SnapName};
 use norn_storage::wal::WalSnapshot;
+use serde::{Deserialize, Serialize};
 
 use crate::backend::Backend;
 use crate::log::writes::{BulkPart, WriteQueues};
@@ -34,7 +35,7 @@ const MANY_REVISIONS: Knob<u64> = Knob::new(50_000, 10..=200);
 /// revision per this many live ones. A restart repeats a smaller removal quickly.
 const LIVE_PER_REMOVED_REVISION: u64 = 8;
 
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Checkpoints {
     /// Applied index of the last checkpoint.
     index: Index,

@@ -3,6 +3,7 @@
 
 use norn_knobs::Knob;
 use norn_storage::revlog::GcProgress;
+use serde::{Deserialize, Serialize};
 
 use super::compaction::PAUSE_DIVISOR;
 use crate::log::writes::{BulkPart, WriteQueues};
@@ -15,7 +16,7 @@ use crate::{Reader, Time};
 /// disk.
 const COLLECT_BYTES: Knob<u64> = Knob::new(512 << 10, 200..=4_000);
 
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct GarbageCollector {
     /// Whether a step's write is in flight.
     pub(crate) is_writing: bool,

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use norn_knobs::Knob;
 use norn_mvcc::CompactProgress;
 use norn_storage::revlog::Table;
+use serde::{Deserialize, Serialize};
 
 use crate::ids::CallId;
 use crate::log::writes::WriteQueues;
@@ -26,7 +27,7 @@ const HELD_MS_MAX: u64 = 3_000;
 pub(super) const POSTPONED: &str =
     "a client is still reading compacted revisions; their space is freed when it has finished";
 
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct CompactionTask {
     pub(super) pace: Pacer,
     /// Time when the running compaction began, and `Counters::keys_compacted` at that time.
@@ -38,7 +39,7 @@ pub(crate) struct CompactionTask {
     /// Compactions up to this revision wait for no watcher, because their space is needed.
     pub(super) urgent_until: i64,
     /// Calls waiting for a physical compaction.
-    #[codec(skip)]
+    #[serde(skip)]
     waiting: Vec<HeldReply>,
 }
 

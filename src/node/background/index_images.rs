@@ -12,6 +12,7 @@ use bytes::{BufMut, Bytes};
 use norn_knobs::Knob;
 use norn_mvcc::{IndexEncoder, Revision, Values};
 use norn_storage::revlog::IndexWriter;
+use serde::{Deserialize, Serialize};
 
 use crate::backend::Backend;
 use crate::log::writes::{BulkPart, WriteQueues};
@@ -33,7 +34,7 @@ const REWRITE_FACTOR: u64 = 4;
 /// was 7 ms with full steps and 5 ms with quarter steps.
 const TARGET_STEPS: Knob<usize> = Knob::new(1_000, 2..=20);
 
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct IndexImages {
     job: Option<ImageJob>,
     pub(super) pace: Pacer,
@@ -47,7 +48,7 @@ pub(crate) struct IndexImages {
     unverified: Option<(Revision, i64)>,
 }
 
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 struct ImageJob {
     writer: IndexWriter,
     part: ImageSection,
@@ -55,7 +56,7 @@ struct ImageJob {
     is_writing: bool,
 }
 
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 enum ImageSection {
     Index {
         encoder: IndexEncoder,

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use norn_raft::Index;
+use serde::{Deserialize, Serialize};
 
 use crate::Reader;
 use crate::log::Log;
@@ -20,7 +21,7 @@ const DATABASE_TO_LOG_RATIO: u64 = 16;
 /// entries, and only if none was ever trimmed.
 const SOLE_MEMBER_DIVISOR: u64 = 16;
 
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct LogRetention {
     /// Applied index at the last retention decision.
     decided_at: Index,

@@ -13,6 +13,7 @@
 use bytes::Bytes;
 use norn_knobs::Knob;
 use norn_raft::Index;
+use serde::{Deserialize, Serialize};
 
 use super::compaction::POSTPONED;
 use crate::ids::CallId;
@@ -33,7 +34,7 @@ const TIGHT_QUOTA_PERCENT: u64 = 70;
 /// of compactions that is never empty would let the files grow without bound.
 const OVERDUE_QUOTA_DIVISOR: u64 = 4;
 
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct SpaceReclaimer {
     stage: ReclaimStage,
     /// Calls of Defragment that wait for the end of a round, each with the last compaction before
@@ -51,7 +52,7 @@ pub(crate) struct SpaceReclaimer {
     free_wal_bytes: Option<u64>,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 enum ReclaimStage {
     #[default]
     Idle,

@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 use norn_raft::Index;
+use serde::{Deserialize, Serialize};
 
 use crate::auth::{Credentials, log_index};
 use crate::ids::CallId;
@@ -15,7 +16,7 @@ use crate::turn::Turn;
 use crate::{Error, Reader, Time};
 
 /// A call whose auth token comes from the entry `index`.
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct CallAwaitingToken {
     pub(crate) call_id: CallId,
     pub(crate) method: Method,
@@ -28,7 +29,7 @@ pub(crate) struct CallAwaitingToken {
     unconfirmed_since: Option<u64>,
 }
 
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct CallsAwaitingToken {
     waiting: Vec<CallAwaitingToken>,
 }

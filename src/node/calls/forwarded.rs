@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 
 use norn_knobs::sometimes;
 use norn_raft::{EntryKind, Message, MessageKind, RawNode};
+use serde::{Deserialize, Serialize};
 
 use super::proposals::{PROPOSAL_BYTES, has_room_for, is_applying_change};
 use crate::Time;
@@ -21,7 +22,7 @@ use crate::turn::dropped::DropReason;
 const CAPACITY_BYTES_MIN: u64 = 16 * PROPOSAL_BYTES.production() as u64;
 
 /// Queued forwarded proposals, oldest first, and their payload bytes.
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ForwardedProposals {
     waiting: VecDeque<(Time, Message)>,
     bytes: u64,

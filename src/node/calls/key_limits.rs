@@ -12,6 +12,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use norn_knobs::Knob;
 use norn_mvcc::{KeyIndex, KeyRange};
+use serde::{Deserialize, Serialize};
 
 use crate::error::KEY_LIMIT_MESSAGE;
 use crate::turn::Turn;
@@ -28,7 +29,7 @@ const REPORTED_PREFIX_BYTES_MAX: usize = 1 << 10;
 /// Interval between the warnings about rejected requests. A runaway client causes thousands.
 const WARNING_INTERVAL_MS: u64 = 10_000;
 
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct KeyLimits {
     limits: Vec<KeyLimit>,
     /// The prefixes that a request would have brought to at least half of their limits, with those

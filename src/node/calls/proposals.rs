@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use norn_knobs::{Knob, sometimes};
 use norn_raft::{EntryKind, Message, ProposeError, RawNode, Term};
+use serde::{Deserialize, Serialize};
 
 use crate::auth::{AuthRequest, AuthStore, Caller};
 use crate::command::{Command, CommandHeader};
@@ -56,7 +57,7 @@ pub(crate) fn is_applying_change(raft: &RawNode) -> bool {
 }
 
 /// Proposals of this member's clients, and its own, until they are applied.
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Proposals {
     /// Proposals that are not applied yet, by request id.
     pending: BTreeMap<u64, Proposal>,
@@ -73,7 +74,7 @@ pub(crate) struct Proposals {
     retained_bytes: usize,
 }
 
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Proposal {
     /// The call that waits for the response. `None` for an internal proposal, or if the caller is
     /// gone.

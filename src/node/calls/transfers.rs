@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
 use norn_raft::{NodeId, RawNode};
+use serde::{Deserialize, Serialize};
 
 use crate::encoding::convert::decode;
 use crate::ids::CallId;
@@ -12,12 +13,12 @@ use crate::turn::dispatch::Dispatch;
 use crate::{Error, Time};
 
 /// The calls that wait for a transfer.
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct LeaderTransfers {
     waiting: Vec<PendingTransfer>,
 }
 
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 struct PendingTransfer {
     call_id: CallId,
     transferee: u64,

@@ -4,9 +4,11 @@
 //! configuration. `Node::resource_usage` lists these limits with the current amounts, and the
 //! simulator checks them after every turn.
 
+use serde::{Deserialize, Serialize};
+
 /// Limits on what is buffered for clients and peers. They are not flags, because only simulations
 /// need other values.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
     /// Proposals queued while no leader is known. Further ones are rejected as overload. A busy
     /// server receives 16 k in the few seconds that an election takes.

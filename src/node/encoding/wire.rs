@@ -4,9 +4,10 @@
 use bytes::Bytes;
 use norn_words::put_varint;
 pub(crate) use norn_words::varint_len;
+use serde::{Deserialize, Serialize};
 
 /// The header of every reply: cluster, member, revision and term.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     pub cluster_id: u64,
     pub member_id: u64,

@@ -28,6 +28,7 @@ use norn_storage::revlog::{AppendId, CheckpointTicket, GcTicket};
 use norn_storage::snap_file::{self, SnapName};
 use norn_storage::wal::{Save, UnencodedEntry, WalEntry, WalHardState, WalMark, WalSnapshot};
 use norn_storage::{BatchId, Completion, DiskBatch, DiskError, DiskOp, DiskQueue, FileName};
+use serde::{Deserialize, Serialize};
 
 use crate::ids::CallId;
 use crate::log::Log;
@@ -42,7 +43,7 @@ pub(crate) const RETRY_MS: u64 = 500;
 const BULK_BYTES_MIN: Knob<usize> = Knob::new(256 << 10, 200..=4_000);
 
 /// The writes that are in flight on the two queues, and those that wait for their turn.
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct WriteQueues {
     /// The id of the last batch that was submitted.
     next_batch: u64,
@@ -64,12 +65,12 @@ pub(crate) struct WriteQueues {
     unsaved: Option<WalHardState>,
     /// Membership changes whose commit index is not synced, and the replies that wait for it,
     /// oldest first.
-    #[codec(skip)]
+    #[serde(skip)]
     changes: VecDeque<PendingConfChange>,
     /// Whether something was applied that the revision log does not have yet.
     pub(crate) has_applied: bool,
     /// A durable snapshot that will replace the state.
-    #[codec(skip)]
+    #[serde(skip)]
     pub(crate) install: Option<PendingInstall>,
     /// The desired content of the identity file, which names the newest synced WAL record.
     pub(crate) identity: Identity,
@@ -80,7 +81,7 @@ pub(crate) struct WriteQueues {
 }
 
 /// The next bulk batch: operations that no client waits for.
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct PendingBulkBatch {
     ops: Vec<DiskOp>,
     /// The parts of the batch, which determine what happens on completion.
@@ -165,7 +166,7 @@ struct PendingConfChange {
 }
 
 /// A WAL write that is in flight, or waits for its retry.
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 struct LogWrite {
     batch: DiskBatch,
     is_synced: bool,
@@ -182,7 +183,7 @@ struct LogWrite {
 }
 
 /// A bulk batch that is in flight, or waits for its retry.
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 struct BulkWrite {
     batch: DiskBatch,
     parts: Vec<BulkPart>,
@@ -190,7 +191,7 @@ struct BulkWrite {
 }
 
 /// One part of a bulk batch. It determines what happens when the batch completes.
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum BulkPart {
     Appended(AppendId),
     Checkpoint { ticket: CheckpointTicket, snapshot: WalSnapshot },

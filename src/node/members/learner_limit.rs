@@ -40,7 +40,7 @@ pub(crate) fn limit_in_entry(change: &ConfChange) -> Option<usize> {
 }
 
 /// What a member's records show about the entries that carry no limit.
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct LearnerEvidence {
     /// IDs that have been learners.
     accepted: BTreeSet<u64>,

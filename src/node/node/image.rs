@@ -1,10 +1,11 @@
 //! Node images: serializes a whole node and restores it, so that a recording can start in the
 //! middle of a node's life.
 
+use bytes::Bytes;
 use norn_raft::NodeId;
 use norn_storage::DiskBatch;
 use norn_storage::revlog::{RevisionLog, Table};
-use norn_words::{Bytes, Codec, DecodeError, Image};
+use norn_words::{DecodeError, Image, decode};
 
 use crate::auth::{AuthStore, Credentials};
 use crate::backend::Backend;
@@ -163,52 +164,51 @@ impl<R: Reader> Node<R> {
     pub fn resume(reader: R, mut from: Bytes) -> Result<(Node<R>, ReaderGuards), DecodeError> {
         let from = &mut from;
 
-        let config: crate::Config = Codec::take(from)?;
-        let (id, cluster_id, now) = Codec::take(from)?;
-        let log_id = Codec::take(from)?;
-        let (next_tick, last_tick, stall_barrier) = Codec::take(from)?;
+        let config: crate::Config = decode(from)?;
+        let (id, cluster_id, now) = decode(from)?;
+        let log_id = decode(from)?;
+        let (next_tick, last_tick, stall_barrier) = decode(from)?;
 
-        let log =
-            Log { raft: Codec::take(from)?, wal: Codec::take(from)?, work: Codec::take(from)? };
+        let log = Log { raft: decode(from)?, wal: decode(from)?, work: decode(from)? };
 
-        let checkpoints = Codec::take(from)?;
-        let collector = Codec::take(from)?;
-        let log_memory = Codec::take(from)?;
-        let reclaim = Codec::take(from)?;
-        let drops = Codec::take(from)?;
-        let compaction = Codec::take(from)?;
-        let (last_request_at, request_rate) = Codec::take(from)?;
+        let checkpoints = decode(from)?;
+        let collector = decode(from)?;
+        let log_memory = decode(from)?;
+        let reclaim = decode(from)?;
+        let drops = decode(from)?;
+        let compaction = decode(from)?;
+        let (last_request_at, request_rate) = decode(from)?;
 
-        let received = Codec::take(from)?;
-        let peer_filter = Codec::take(from)?;
-        let health = Codec::take(from)?;
-        let failover = Codec::take(from)?;
-        let confirmation = Codec::take(from)?;
+        let received = decode(from)?;
+        let peer_filter = decode(from)?;
+        let health = decode(from)?;
+        let failover = decode(from)?;
+        let confirmation = decode(from)?;
 
         let (state, credentials, awaiting_token) =
             restore_state(reader, id, cluster_id, log_id, from)?;
 
-        let ids = Codec::take(from)?;
-        let proposals = Codec::take(from)?;
-        let forwarded = Codec::take(from)?;
-        let changes = Codec::take(from)?;
-        let reads = Codec::take(from)?;
-        let (large_reads, readers) = LargeReads::resume(Codec::take(from)?);
-        let transfers = Codec::take(from)?;
-        let key_limits = Codec::take(from)?;
-        let waits = Codec::take(from)?;
-        let peers = Codec::take(from)?;
+        let ids = decode(from)?;
+        let proposals = decode(from)?;
+        let forwarded = decode(from)?;
+        let changes = decode(from)?;
+        let reads = decode(from)?;
+        let (large_reads, readers) = LargeReads::resume(decode(from)?);
+        let transfers = decode(from)?;
+        let key_limits = decode(from)?;
+        let waits = decode(from)?;
+        let peers = decode(from)?;
 
         let watchers = config.watchers().resume(from)?;
-        let compactor = Codec::take(from)?;
-        let outbox = Codec::take(from)?;
-        let catch_up = Codec::take(from)?;
-        let exports = Codec::take(from)?;
-        let images = Codec::take(from)?;
-        let publish = Codec::take(from)?;
-        let (is_serving, ticks_advanced) = Codec::take(from)?;
-        let (next_scan, next_version_check, next_downgrade_check) = Codec::take(from)?;
-        let (last_leader, leader_elected_at, keys_compacted) = Codec::take(from)?;
+        let compactor = decode(from)?;
+        let outbox = decode(from)?;
+        let catch_up = decode(from)?;
+        let exports = decode(from)?;
+        let images = decode(from)?;
+        let publish = decode(from)?;
+        let (is_serving, ticks_advanced) = decode(from)?;
+        let (next_scan, next_version_check, next_downgrade_check) = decode(from)?;
+        let (last_leader, leader_elected_at, keys_compacted) = decode(from)?;
         check_consumed(from)?;
 
         let mut node = Node {
@@ -285,7 +285,7 @@ impl<R: Reader> Node<R> {
 
 fn check_consumed(from: &Bytes) -> Result<(), DecodeError> {
     if !from.is_empty() {
-        return Err(DecodeError(format!("{} trailing bytes after the image", from.len())));
+        return Err(DecodeError::DeserializeBadEncoding);
     }
     Ok(())
 }
@@ -300,15 +300,15 @@ fn restore_state<R: Reader>(
     from: &mut Bytes,
 ) -> Result<(State<R>, Credentials, CallsAwaitingToken), DecodeError> {
     let backend = Backend::resume(reader, from)?;
-    let store = Codec::take(from)?;
-    let lessor = Codec::take(from)?;
-    let members = Codec::take(from)?;
+    let store = decode(from)?;
+    let lessor = decode(from)?;
+    let members = decode(from)?;
     let auth = restore_auth(&backend.log, from)?;
-    let credentials = Codec::take(from)?;
-    let awaiting_token = Codec::take(from)?;
-    let alarms = Codec::take(from)?;
-    let (applied, applied_term, replay_until) = Codec::take(from)?;
-    let cluster_version = Codec::take(from)?;
+    let credentials = decode(from)?;
+    let awaiting_token = decode(from)?;
+    let alarms = decode(from)?;
+    let (applied, applied_term, replay_until) = decode(from)?;
+    let cluster_version = decode(from)?;
 
     let state = State {
         id,
@@ -339,8 +339,8 @@ fn restore_auth<R: Reader>(
         values(Table::AuthUsers),
         values(Table::AuthRoles),
     )
-    .map_err(DecodeError)?;
+    .map_err(|_| DecodeError::DeserializeBadEncoding)?;
 
-    auth.resume_tokens(Codec::take(from)?);
+    auth.resume_tokens(decode(from)?);
     Ok(auth)
 }

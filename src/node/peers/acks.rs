@@ -8,11 +8,12 @@
 //! the next probe cannot advance the commit index again.
 
 use norn_raft::{Index, Message, MessageKind, NodeId, RawNode, Term};
+use serde::{Deserialize, Serialize};
 
 /// The leader, its term, and the index up to which the logs match.
 type Ack = (NodeId, Term, Index);
 
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct AckFilter {
     last: Option<Ack>,
     /// The acknowledgement that the latest commit notification will cause.

@@ -20,6 +20,7 @@ use norn_raft::{
     Entry, Index, Message, MessageKind, NodeId, Progress, ProgressState, RawNode, codec,
 };
 use norn_storage::wal::{WalCursor, WalEntry, WalError, WalRead};
+use serde::{Deserialize, Serialize};
 
 use crate::log::Log;
 use crate::peers::health::Report;
@@ -38,7 +39,7 @@ const ANY_MEMBER_BYTES_MIN: Knob<u64> = Knob::new(0, 8_000..=30_000);
 /// Reads per member and turn. Four fill a turn's bytes with messages of the usual size.
 const READS_PER_TURN_MAX: u64 = 4;
 
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct WalCatchUp {
     /// The members that were sent a snapshot and have not caught up.
     after_snapshot: BTreeMap<NodeId, SentSnapshot>,
@@ -55,7 +56,7 @@ pub(crate) struct WalCatchUp {
     pub(crate) read_errors: u64,
 }
 
-#[derive(Clone, Copy, Debug, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct SentSnapshot {
     index: Index,
     /// Whether the member has installed the snapshot. Until then, it accepts only the entries that
@@ -64,7 +65,7 @@ struct SentSnapshot {
 }
 
 /// The state of reading the WAL for one member.
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 struct WalReader {
     /// Cursors at or before the entries with these indexes. There is one for each message in
     /// flight, so that a retransmission does not search its segment again.

@@ -5,6 +5,7 @@
 //! `docs/internals/failover.md` explains why this is safe if the leader is in fact running.
 
 use norn_raft::{Message, MessageKind, NodeId, RawNode, Role, Term};
+use serde::{Deserialize, Serialize};
 
 use crate::Time;
 use crate::members::quorum;
@@ -18,7 +19,7 @@ const SLOTS_PER_TICK: u64 = 5;
 const REASON_VALID_TIMEOUTS: u64 = 3;
 
 /// Why the leader changed, as far as this member can tell.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Reason {
     Startup,
     ElectionTimeout,
@@ -45,7 +46,7 @@ const REASON_NAMES: [&str; 9] = [
 ];
 
 /// The pre-votes of a member whose leader seems to be down.
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 struct EarlyElection {
     term: Term,
     leader: NodeId,
@@ -57,7 +58,7 @@ struct EarlyElection {
     ends: Time,
 }
 
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Failover {
     election: Option<EarlyElection>,
     /// The likely reason for the next leader change, and when it arose.
@@ -67,7 +68,7 @@ pub(crate) struct Failover {
     /// When this member, as a learner, last received a message from its leader.
     learner_heard_at: Option<Time>,
     /// Leader changes by [`Reason`].
-    #[codec(skip)]
+    #[serde(skip)]
     counts: [u64; REASON_NAMES.len()],
 }
 

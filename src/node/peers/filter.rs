@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use norn_knobs::sometimes;
 use norn_raft::{EntryKind, Index, Message, MessageKind, NodeId, RawNode, Role};
 use norn_storage::REMEDY;
+use serde::{Deserialize, Serialize};
 
 use crate::Reader;
 use crate::log::BOOTSTRAP_TERM;
@@ -15,7 +16,7 @@ use crate::state::State;
 use crate::turn::Turn;
 use crate::turn::dropped::DropReason;
 
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct PeerFilter {
     /// Whether the log was complete at startup, so that it does not come from a restore.
     was_bootstrapped_here: bool,

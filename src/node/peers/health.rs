@@ -18,6 +18,7 @@ pub(crate) use condition::{Condition, Report};
 pub(crate) use disk::DiskMonitor;
 
 use norn_raft::{Index, Message, MessageKind, NodeId, RawNode};
+use serde::{Deserialize, Serialize};
 
 use self::followers::Followers;
 use self::policy::Leader;
@@ -40,7 +41,7 @@ const DOUBLINGS_MAX: u32 = 3;
 /// Election timeouts after the end of a probation at which its doubling is reset.
 const BACKOFF_RESET_TIMEOUTS: u64 = 1_000;
 
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Health {
     pub(crate) disk: DiskMonitor,
     pub(crate) space: SpaceMonitor,

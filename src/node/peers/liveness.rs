@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use norn_raft::{NodeId, RawNode, Role};
+use serde::{Deserialize, Serialize};
 
 use crate::input::NodeEvent;
 use crate::members::{Member, Members, quorum};
@@ -30,7 +31,7 @@ pub(crate) struct PeerLiveness {
 }
 
 /// The leader's proof, from ReadIndex rounds, that it had no successor at some recent time.
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Confirmation {
     /// A request id and the time when it was drawn. A round with a higher id began later.
     requested: Option<(u64, Time)>,
@@ -53,7 +54,7 @@ impl Confirmation {
 }
 
 /// What is known about one peer.
-#[derive(Clone, Copy, Debug, Default, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct PeerInfo {
     pub(crate) active_since: Option<Time>,
     pub(crate) version: Option<(u64, u64)>,

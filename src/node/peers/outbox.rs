@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use norn_knobs::Knob;
 use norn_raft::{Index, Message, MessageKind, NodeId, RawNode};
+use serde::{Deserialize, Serialize};
 
 use crate::Time;
 use crate::members::Members;
@@ -46,7 +47,7 @@ const LARGE_APPEND_BYTES: Knob<u64> = Knob::new(8 << 10, 100..=1_000);
 const REPEAT_TIMEOUTS_MAX: u64 = 8;
 
 /// The last large append to a member, which has not responded to any append since.
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 struct LargeAppend {
     index: Index,
     /// When it was last sent, or last reported to be arriving.
@@ -55,7 +56,7 @@ struct LargeAppend {
 }
 
 /// The messages queued for one member.
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 struct PeerQueue {
     messages: VecDeque<Message>,
     /// Payload bytes of `messages`.
@@ -171,7 +172,7 @@ impl PeerQueue {
 }
 
 /// The per-member send queues.
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Outbox {
     queues: BTreeMap<NodeId, PeerQueue>,
     /// Payload bytes of all entries that this member has appended since startup.

@@ -11,6 +11,7 @@ use norn_raft::{
 };
 use norn_storage::revlog::Table;
 use prost::Message as _;
+use serde::{Deserialize, Serialize};
 
 use crate::calls::{has_room_for, is_applying_change};
 use crate::ids::CallId;
@@ -35,7 +36,7 @@ const HELD_MAX: usize = 64;
 const CHANGE_OVERHEAD_BYTES: u64 = 32;
 
 /// Membership changes requested by this member's clients.
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct PendingChanges {
     /// Changes not yet submitted to a leader.
     held: Vec<QueuedChange>,
@@ -46,7 +47,7 @@ pub(crate) struct PendingChanges {
     pub(crate) replacements: u64,
 }
 
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 struct QueuedChange {
     call_id: CallId,
     started: Time,

@@ -4,6 +4,7 @@
 use norn_proto::membershippb;
 use norn_raft::{EntryKind, Index, RawNode};
 use norn_storage::revlog::Table;
+use serde::{Deserialize, Serialize};
 
 use crate::calls::Proposals;
 use crate::command::{Command, published_attributes};
@@ -16,7 +17,7 @@ use crate::turn::Turn;
 use crate::{Reader, Time};
 
 /// State of publishing this member's name and client URLs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum PublishState {
     Wanted,
     Proposed { id: u64, again_at: Time },

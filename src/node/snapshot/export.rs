@@ -17,6 +17,7 @@ use norn_knobs::Knob;
 use norn_raft::{Message, NodeId, RawNode};
 use norn_storage::revlog::TransferId;
 use norn_storage::{DiskOp, FileName};
+use serde::{Deserialize, Serialize};
 
 use self::job::{ExportJob, Recipient, Request, Stage};
 use self::output::Format;
@@ -61,11 +62,11 @@ pub(crate) struct DiskSpace {
     pub(crate) spare_bytes: u64,
 }
 
-#[derive(Default, norn_words::Codec)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Exports {
-    #[codec(skip)]
+    #[serde(skip)]
     queue: VecDeque<Request>,
-    #[codec(skip)]
+    #[serde(skip)]
     job: Option<ExportJob>,
     files: u64,
     pace: Pacer,

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use norn_raft::NodeId;
+use serde::{Deserialize, Serialize};
 
 use crate::Time;
 
@@ -14,7 +15,7 @@ const BACKOFF_FACTOR_MAX: u64 = 9;
 /// The longest pause. Without it, one export on a hung disk would delay the next for very long.
 const PAUSE_MS_MAX: u64 = 60_000;
 
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct ExportPauses {
     last_duration_ms: u64,
     last_end: Time,

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use norn_knobs::sometimes;
 use norn_raft::{Index, Message, NodeId};
 use norn_storage::{DiskOp, DiskRead, FileName, snap_file};
+use serde::{Deserialize, Serialize};
 
 use crate::log::Log;
 use crate::log::writes::{BulkPart, PendingInstall, WriteQueues};
@@ -17,7 +18,7 @@ use crate::{Config, Reader};
 /// raft. More would fill a stalled disk while leaders keep sending.
 pub(crate) const WAITING_MAX: usize = 2;
 
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ReceivedDatabases {
     /// Pending databases by the index of their snapshot.
     pub(crate) waiting: BTreeMap<u64, FileName>,

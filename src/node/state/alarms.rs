@@ -7,6 +7,7 @@ use norn_proto::etcdserverpb as pb;
 use norn_raft::NodeId;
 use norn_storage::revlog::Table;
 use prost::Message;
+use serde::{Deserialize, Serialize};
 
 use crate::backend::Backend;
 use crate::command::Command;
@@ -31,7 +32,7 @@ pub(crate) struct AlarmCause {
     pub(crate) is_disk_full: bool,
 }
 
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Alarms {
     pub(crate) raised: BTreeSet<Alarm>,
     /// Activations minus deactivations of each alarm since startup. As in etcd, raising an active

@@ -10,6 +10,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use norn_knobs::{Knob, sometimes};
+use serde::{Deserialize, Serialize};
 
 use crate::Time;
 
@@ -31,7 +32,7 @@ pub(crate) const CHECKPOINT_INTERVAL_MS: Knob<u64> = Knob::new(300_000, 500..=3_
 pub(crate) const CHECKPOINTS_MAX: Knob<usize> = Knob::new(1000, 1..=4);
 
 /// Whether a successor could restart a lease's timer with less than its TTL.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum CheckpointState {
     None,
     /// A checkpoint was proposed or applied.
@@ -40,7 +41,7 @@ enum CheckpointState {
     Resetting,
 }
 
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Lease {
     /// Time to live, in seconds.
     ttl: i64,
@@ -83,7 +84,7 @@ pub struct LeaseTime {
     pub granted: i64,
 }
 
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Lessor {
     ttl_min: i64,
     leases: BTreeMap<i64, Lease>,

@@ -16,7 +16,7 @@ use crate::log::BOOTSTRAP_TERM;
 use crate::members::id_from_digest;
 
 /// The ID of the committed log. `None` until its first request is committed, or if it is unknown.
-#[derive(Clone, Copy, Debug, Default, Deserialize, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Default, serde::Serialize, Deserialize)]
 pub(crate) struct LogId {
     #[serde(rename = "NornLogID")]
     committed: Option<u64>,

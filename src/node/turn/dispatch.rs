@@ -1,6 +1,7 @@
 //! The result of dispatching a call: a response, or what must happen first.
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::command::Command;
 use crate::ids::LeaseId;
@@ -26,7 +27,7 @@ pub(crate) enum Dispatch {
 }
 
 /// What a read does once its barrier is passed.
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum ReadKind {
     Range(norn_mvcc::RangeRequest),
     Txn(norn_mvcc::TxnRequest),
@@ -53,7 +54,7 @@ pub(crate) enum ReadKind {
 }
 
 /// A validated downgrade request. The numbers are the major and minor of the target version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Downgrade {
     Validate((u64, u64)),
     Enable((u64, u64)),

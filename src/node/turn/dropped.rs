@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use crate::Time;
 
 /// Time between two log lines for one cause. Heartbeats alone arrive ten times a second.
@@ -46,7 +48,7 @@ impl DropReason {
 }
 
 /// For each cause: when it was last logged, and the number of drops since then.
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct DropCounts(BTreeMap<u8, (Time, u64)>);
 
 impl DropCounts {

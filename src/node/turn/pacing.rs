@@ -1,6 +1,8 @@
 //! Pacing of background work. It runs in steps, with a pause after each while clients are active,
 //! so that it takes only a small share of the thread and the disk.
 
+use serde::{Deserialize, Serialize};
+
 use crate::Time;
 use crate::turn::Turn;
 
@@ -9,7 +11,7 @@ use crate::turn::Turn;
 const PAUSE_AFTER_TURN_MS_MAX: u64 = 100;
 
 /// Paces one background task.
-#[derive(Clone, Copy, Debug, Default, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Pacer {
     /// When the last step ran.
     stepped_at: Time,

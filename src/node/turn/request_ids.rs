@@ -8,7 +8,9 @@
 //! from that run could then be mistaken for a new request, whose caller would get a response before
 //! anything was done.
 
-#[derive(Clone, Copy, Debug, norn_words::Codec)]
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct RequestIds {
     prefix: u64,
     suffix: u64,

@@ -1,6 +1,7 @@
 //! The rate of client requests, by which background work is paced.
 
 use norn_knobs::Knob;
+use serde::{Deserialize, Serialize};
 
 use crate::Time;
 
@@ -10,7 +11,7 @@ const WINDOW_MS: u64 = 100;
 const LOADED_REQUESTS: Knob<u64> = Knob::new(1_000, 1..=10);
 
 /// Counts client requests in the current window and the one before.
-#[derive(Clone, Copy, Debug, Default, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct RequestRate {
     /// Number of the window of the last request.
     window: u64,

@@ -3,16 +3,17 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use super::streamed::StreamedResponse;
 
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) enum QueuedResponse {
     Encoded(Bytes),
     Streamed(Box<StreamedResponse>),
 }
 
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Backlog {
     /// Responses with the ids of their watchers, oldest first.
     queue: VecDeque<(i64, QueuedResponse)>,

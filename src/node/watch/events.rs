@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use norn_knobs::Knob;
 use norn_mvcc::{Change, Event, KeyRange, KeyValue, Revision, Store, Values};
+use serde::{Deserialize, Serialize};
 
 use crate::Error;
 use crate::encoding::wire::{Writer, field_bytes};
@@ -15,7 +16,7 @@ use crate::watch::limits::WatchLimits;
 pub(super) const CATCH_UP_RECORDS_MAX: Knob<usize> = Knob::new(4096, 1..=16);
 
 /// The events that a watcher wants.
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct EventFilter {
     pub(super) range: KeyRange,
     pub(super) no_put: bool,
@@ -33,12 +34,15 @@ impl EventFilter {
 }
 
 /// An event with its encodings, each computed at most once for all watchers.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct EncodedEvent {
     pub(crate) event: Event,
+    #[serde(skip)]
     plain: Option<Bytes>,
+    #[serde(skip)]
     with_prev: Option<Bytes>,
     /// Whether its previous value has missed the page cache.
+    #[serde(skip)]
     would_block: bool,
 }
 

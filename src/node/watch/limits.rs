@@ -1,12 +1,14 @@
 //! Limits on what is buffered for slow watchers.
 
+use serde::{Deserialize, Serialize};
+
 /// Maximum number of responses per stream that the connection has not consumed. Beyond it, the
 /// stream's watchers fall back to reading history. The parts of one large response count
 /// separately, so a stream can hold twice as many.
 pub const RESPONSES_IN_FLIGHT_MAX: usize = 128;
 
 /// Limits on what is buffered for the watchers of one stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatchLimits {
     /// Responses in flight: see [`RESPONSES_IN_FLIGHT_MAX`].
     pub responses_in_flight: usize,

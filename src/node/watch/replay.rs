@@ -7,6 +7,8 @@
 //!
 //! A compaction must not cancel a replay only because it was paced. So it gets a [`Grace`].
 
+use serde::{Deserialize, Serialize};
+
 /// The largest quantum of a stream with a synced watcher. Sending two quanta takes a third of a
 /// second at 50 Mbit/s.
 const LIVE_QUANTUM_BYTES: usize = 1 << 20;
@@ -21,7 +23,7 @@ const GRACE_STEPS_MAX: usize = 64;
 
 /// Lets a stream fill itself from history that is compacted, but not removed yet. The grace ends
 /// when the stream is full.
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Grace {
     /// The compacted revision before the grace began.
     pub(super) compacted: i64,
@@ -34,7 +36,7 @@ impl Grace {
     }
 }
 
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct ReplayPacer {
     /// Bytes of history that were sent in this quantum.
     bytes: usize,

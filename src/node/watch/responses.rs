@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::encoding::wire::{Header, Writer, field_bytes, varint_len};
 
@@ -23,7 +24,7 @@ pub(super) fn encode_response(header: &Header, id: i64, rest: impl FnOnce(&mut W
 }
 
 /// Encodes event responses for many watchers. The shared header is encoded once.
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct EventResponseEncoder {
     header: Header,
     /// `header`, encoded.

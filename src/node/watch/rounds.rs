@@ -12,6 +12,8 @@
 //! A single revision is never delayed by its own fan-out, and a few lagging watchers cause no
 //! pause.
 
+use serde::{Deserialize, Serialize};
+
 use crate::Time;
 
 /// Responses per millisecond at which rounds follow each other. Python's gRPC client processes
@@ -23,7 +25,7 @@ const ROUND_MS_MAX: u64 = 400;
 /// rounds, such a stream would carry 40,000 responses a second or more.
 const BATCH_EVENTS_MIN: u64 = 4;
 
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Rounds {
     current: Option<Round>,
     /// The end of the pause after the last round, until it has passed.
@@ -32,7 +34,7 @@ pub(super) struct Rounds {
     has_large_batches: bool,
 }
 
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Round {
     began: Time,
     /// The revision up to which it feeds the watchers.

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 /// An event's main and sub revision, and whether its encoding has the previous value.
 pub(super) type EventId = (i64, i64, bool);
@@ -12,7 +13,7 @@ pub(super) type EventId = (i64, i64, bool);
 const EVENTS_MAX: usize = 16;
 
 /// The most recently encoded events, oldest first.
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct SplitEvents {
     events: VecDeque<(EventId, Bytes)>,
 }

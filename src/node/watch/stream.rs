@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use norn_knobs::Knob;
+use serde::{Deserialize, Serialize};
 
 use super::backlog::{Backlog, QueuedResponse};
 use super::events::EventFilter;
@@ -38,7 +39,7 @@ const WATCHER_BYTES: usize = 600;
 /// Id of a watcher: its stream, and its number there.
 pub(super) type WatcherId = (StreamId, i64);
 
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Watcher {
     pub(super) filter: EventFilter,
     /// Length of the keys that delimit its range.
@@ -65,7 +66,7 @@ impl Watcher {
     }
 }
 
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct WatchStream {
     pub(super) credentials: Credentials,
     /// Who the client has proved to be. A token proves that when it creates a watcher.
@@ -102,7 +103,7 @@ impl WatchStream {
 }
 
 /// The responses of one stream that are not consumed yet.
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct StreamResponses {
     /// Lengths of the responses that the host has, oldest first.
     in_flight: VecDeque<usize>,

@@ -10,6 +10,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use norn_knobs::{Knob, sometimes};
 use norn_mvcc::{Event, Revision, Store, Values};
+use serde::{Deserialize, Serialize};
 
 use super::events::{EventFilter, encode_event, encoded_len, previous_revision, storage_error};
 use super::part::{WatchOutput, WatchPart};
@@ -23,7 +24,7 @@ const STEP_RECORDS_MAX: Knob<usize> = Knob::new(1_000, 1..=8);
 /// An event is split into at most this many parts, because each may have to read it again.
 const PARTS_PER_EVENT_MAX: usize = 16;
 
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct StreamedResponse {
     encoder: EventResponseEncoder,
     filter: EventFilter,
@@ -46,7 +47,7 @@ pub(super) struct StreamedResponse {
     is_compacted: bool,
 }
 
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Message {
     /// Sub revision at which the next fragment begins. `None` in the last one.
     end: Option<i64>,

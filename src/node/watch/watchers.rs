@@ -22,7 +22,7 @@ use bytes::Bytes;
 use norn_knobs::sometimes;
 use norn_mvcc::KeyRange;
 use norn_proto::etcdserverpb as pb;
-use norn_words::{Codec, DecodeError, Image};
+use norn_words::{DecodeError, Image, decode};
 
 use super::part::WatchOutput;
 use crate::auth::{Credentials, Login};
@@ -559,18 +559,18 @@ impl Watchers {
     /// Restores the streams and watchers from an image, keeping the settings of `self`.
     pub(crate) fn resume(self, from: &mut Bytes) -> Result<Watchers, DecodeError> {
         let mut watchers = self;
-        watchers.streams = Codec::take(from)?;
-        watchers.catching_up = Codec::take(from)?;
-        watchers.event_count = Codec::take(from)?;
-        watchers.can_catch_up = Codec::take(from)?;
-        (watchers.last_caught_up, watchers.last_streamed, watchers.outbox.now) = Codec::take(from)?;
-        watchers.outbox.backlogged = Codec::take(from)?;
-        watchers.outbox.runnable = Codec::take(from)?;
-        watchers.caught_up_at = Codec::take(from)?;
-        watchers.split = Codec::take(from)?;
-        watchers.graces = Codec::take(from)?;
-        watchers.paused = Codec::take(from)?;
-        watchers.large_revision = Codec::take(from)?;
+        watchers.streams = decode(from)?;
+        watchers.catching_up = decode(from)?;
+        watchers.event_count = decode(from)?;
+        watchers.can_catch_up = decode(from)?;
+        (watchers.last_caught_up, watchers.last_streamed, watchers.outbox.now) = decode(from)?;
+        watchers.outbox.backlogged = decode(from)?;
+        watchers.outbox.runnable = decode(from)?;
+        watchers.caught_up_at = decode(from)?;
+        watchers.split = decode(from)?;
+        watchers.graces = decode(from)?;
+        watchers.paused = decode(from)?;
+        watchers.large_revision = decode(from)?;
 
         // The outbox's byte count and the index of synced watchers follow from the streams.
         for (stream, state) in &watchers.streams {

@@ -2,6 +2,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use norn_knobs::sometimes;
+use serde::{Deserialize, Serialize};
 
 use crate::disk::{DiskOp, DiskRead, FileName};
 
@@ -432,7 +433,7 @@ impl<R: DiskRead> RevisionLog<R> {
 }
 
 /// An index image being written incrementally, under a temporary name that the next open removes.
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct IndexWriter {
     name: FileName,
     dead_count: u64,

@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
+
 use super::sealed;
 use crate::disk::FileName;
 
 /// A checkpoint whose operations have not completed.
-#[derive(norn_words::Codec)]
+#[derive(Serialize, Deserialize)]
 pub(super) struct PendingCheckpoint {
     pub(super) ticket: u64,
     pub(super) applied_index: u64,
@@ -20,7 +22,7 @@ pub(super) struct PendingCheckpoint {
     pub(super) synced: BTreeSet<u64>,
 }
 
-#[derive(norn_words::Codec)]
+#[derive(Serialize, Deserialize)]
 pub(super) struct PendingSegment {
     pub(super) dead_count: u64,
     pub(super) live_version: u32,
@@ -28,7 +30,7 @@ pub(super) struct PendingSegment {
 }
 
 /// A `.live` file that is being written incrementally, ahead of the next checkpoint.
-#[derive(norn_words::Codec)]
+#[derive(Serialize, Deserialize)]
 pub(super) struct LiveFileWrite {
     pub(super) uid: u64,
     pub(super) version: u32,
@@ -42,7 +44,7 @@ pub(super) struct LiveFileWrite {
 }
 
 /// Index images on the disk.
-#[derive(Default, norn_words::Codec)]
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct IndexImages {
     /// Oldest first; all but the last are removed with the next checkpoint.
     pub(super) files: Vec<FileName>,

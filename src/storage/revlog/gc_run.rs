@@ -1,12 +1,14 @@
 //! What the log remembers of a garbage collection between its steps. `gc` runs those steps.
 
+use serde::{Deserialize, Serialize};
+
 use super::record::Slot;
 use super::sealed;
 use super::segment::SegmentName;
 use crate::disk::FileName;
 
 /// A garbage collection run in progress.
-#[derive(norn_words::Codec)]
+#[derive(Serialize, Deserialize)]
 pub(super) struct GcRun {
     /// Uids of the segments being replaced, with their dead-record counts at the start of the run.
     pub(super) sources: Vec<(u64, u64)>,
@@ -25,7 +27,7 @@ pub(super) struct GcRun {
     pub(super) waiting: Option<u64>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum GcStage {
     Copying,
     /// All records are copied. The target's `.live` file is being written.

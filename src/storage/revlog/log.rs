@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use norn_knobs::{Knob, sometimes};
-use norn_words::Codec;
+use serde::{Deserialize, Serialize};
 
 use crate::disk::{DiskOp, DiskRead, FileName};
 use crate::gather::GatherBuffer;
@@ -146,7 +146,7 @@ pub enum ReadOutcome {
 }
 
 /// An emitted write. Reads use its bytes until it completes.
-#[derive(Codec)]
+#[derive(Serialize, Deserialize)]
 struct PendingWrite {
     id: u64,
     uid: u64,

@@ -126,6 +126,7 @@ mod verify;
 use std::fmt;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::disk::{DiskError, FileName};
 
@@ -149,7 +150,7 @@ enum OnMiss {
 }
 
 /// The small tables: etcd's buckets other than `key`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum Table {
     /// Store metadata, such as the compacted revision.
@@ -208,7 +209,7 @@ impl Table {
 
 /// One revision; `value` is the encoded mvccpb.KeyValue, opaque here. `main` >= 0, `sub` in
 /// `0..2^32`.
-#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevisionRecord {
     /// The main revision.
     pub main: i64,
@@ -221,7 +222,7 @@ pub struct RevisionRecord {
 }
 
 /// One change of a table; `value: None` removes the key.
-#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableRecord {
     /// The table to change.
     pub table: Table,
@@ -246,7 +247,7 @@ pub struct Batch<'a> {
 }
 
 /// Size limits of a revision log.
-#[derive(Clone, Copy, Debug, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct RevLogOptions {
     /// A segment takes no more batches once it has this length. At most 1 GiB.
     pub segment_bytes: u64,
@@ -296,17 +297,17 @@ pub struct TornTail {
 
 /// Identifies an append. IDs ascend. Pass the newest completed one to
 /// [`RevisionLog::mark_written`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AppendId(pub u64);
 
 /// Identifies a checkpoint in flight.
 #[must_use]
-#[derive(Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckpointTicket(u64);
 
 /// Identifies a GC step in flight.
 #[must_use]
-#[derive(Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GcTicket(u64);
 
 /// The result of [`RevisionLog::collect_garbage`].

@@ -1,6 +1,7 @@
 //! Encoding of batches and records.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
 
 use crate::gather::{GatherBuffer, SHARED_BYTES_MIN};
 
@@ -17,7 +18,7 @@ pub const VALUE_BYTES_MAX: usize = DEAD as usize - 1;
 
 /// The location of a revision in its segment. It is packed into 20 bytes, because every revision
 /// has one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Slot {
     main_high: u32,
     main_low: u32,

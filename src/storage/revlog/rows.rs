@@ -9,6 +9,7 @@ use std::ops::Bound;
 
 use bytes::{Bytes, BytesMut};
 use norn_knobs::Knob;
+use serde::{Deserialize, Serialize};
 
 use super::Table;
 use super::record::{TABLE_HEADER_BYTES, decode_table_record, encode_table_record};
@@ -17,7 +18,7 @@ use super::record::{TABLE_HEADER_BYTES, decode_table_record, encode_table_record
 const CHUNK_BYTES: Knob<usize> = Knob::new(4096, 64..=256);
 
 /// The contents of one table: an ordered map that is cheap to clone.
-#[derive(Clone, Debug, norn_words::Codec)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Rows {
     table: Table,
     /// Chunks of encoded rows. A chunk's key is not greater than any key in it, and greater than

@@ -1,6 +1,7 @@
 //! Sealed files: a magic, a length and a checksum, followed by the body.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
 
 use crate::disk::{DiskOp, DiskRead, FileName};
 
@@ -55,7 +56,7 @@ pub(super) fn write(
 }
 
 /// Writes a sealed file incrementally, with the header last.
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct SealedWriter {
     file: FileName,
     /// Length of the body so far.

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use norn_knobs::Knob;
+use serde::{Deserialize, Serialize};
 
 use crate::disk::FileName;
 
@@ -19,7 +20,7 @@ const LIVE_HEAD_BYTES: usize = 40;
 
 /// Name of a segment file: the segments whose records it holds, and how often they have been
 /// collected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct SegmentName {
     pub(super) first: u64,
     pub(super) last: u64,
@@ -90,7 +91,7 @@ const LIVE_CHUNK_SLOTS: Knob<usize> = Knob::new(3_000, 1..=16);
 /// The version that means that no `.live` file has been written.
 pub(super) const NO_VERSION: u32 = u32::MAX;
 
-#[derive(norn_words::Codec)]
+#[derive(Serialize, Deserialize)]
 pub(super) struct Segment {
     pub(super) name: SegmentName,
     pub(super) file: FileName,
@@ -106,7 +107,7 @@ pub(super) struct Segment {
     /// Slots by revision. Dead ones are dropped when the next `.live` file is written. An
     /// [`Image`](norn_words::Image) of the log shares this list until the log or its copy changes
     /// it. It is written separately, because it may have millions of slots.
-    #[codec(skip)]
+    #[serde(skip)]
     pub(super) slots: Arc<Vec<Slot>>,
     pub(super) live_records: u64,
     pub(super) live_bytes: u64,
@@ -127,7 +128,7 @@ pub(super) struct Segment {
     /// Whether the file is damaged outside its live records, so that the collector must copy it.
     pub(super) needs_rewrite: bool,
     /// Index of the slot found last. Callers often want the next one.
-    #[codec(skip)]
+    #[serde(skip)]
     last_found: AtomicU32,
 }
 

@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 
 use bytes::{Buf, Bytes};
 use norn_knobs::{Knob, sometimes};
+use serde::{Deserialize, Serialize};
 
 use super::frame::{self, FRAME_HEADER_BYTES, FrameHeader, RecordKind};
 use super::log::Wal;
@@ -14,7 +15,7 @@ use crate::disk::{DiskRead, FileName};
 const STEP_BYTES: Knob<usize> = Knob::new(128 << 10, 64..=2_000);
 
 /// The position of a record in a WAL. Later positions are greater.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct WalCursor {
     sequence: u64,
     offset: u64,

@@ -2,6 +2,7 @@
 
 use bytes::{BufMut, Bytes};
 use norn_words::read_varint;
+use serde::{Deserialize, Serialize};
 
 use crate::gather::{GatherBuffer, SHARED_BYTES_MIN};
 use crate::wire::{self, Field, Fields};
@@ -43,16 +44,16 @@ impl RecordKind {
 pub(super) const FRAME_HEADER_BYTES: u64 = 8;
 
 /// Collects framed records.
-#[derive(norn_words::Codec)]
+#[derive(Serialize, Deserialize)]
 pub(super) struct Encoder {
     /// Checksum of all data so far.
     pub(super) crc: u32,
     /// Length of the last frame, with header and padding.
     pub(super) last_frame_bytes: u64,
-    #[codec(skip)]
+    #[serde(skip)]
     pub(super) buffer: GatherBuffer,
     /// Data of small records, kept for its capacity.
-    #[codec(skip)]
+    #[serde(skip)]
     scratch: Vec<u8>,
 }
 

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use norn_knobs::{Knob, sometimes};
+use serde::{Deserialize, Serialize};
 
 use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
 use crate::quarantine;
@@ -30,7 +31,7 @@ use super::{
 ///
 /// The operations of `append` go to the Log queue, those of `prepare` and `purge` to the Bulk
 /// queue, each in the order emitted. Operations that ran out of space are resubmitted unchanged.
-#[derive(norn_words::Codec)]
+#[derive(Serialize, Deserialize)]
 pub struct Wal {
     dir: FileName,
     opts: WalOptions,
@@ -62,7 +63,7 @@ pub struct Wal {
     spares: u64,
 }
 
-#[derive(norn_words::Codec)]
+#[derive(Serialize, Deserialize)]
 enum SpareSegment {
     Absent,
     /// Making the spare failed. The next attempt takes the same name, and empties the file first.

@@ -60,6 +60,7 @@ mod term_check;
 use std::fmt;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::REMEDY;
 use crate::disk::{DiskError, FileName};
@@ -73,7 +74,7 @@ pub(crate) use scan::{SegmentEnd, verify_segment};
 pub use synced::SyncedWal;
 
 /// Segment size and preallocation of a WAL.
-#[derive(Clone, Copy, Debug, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct WalOptions {
     /// A segment is cut once this many bytes are written to it.
     pub segment_bytes: u64,
@@ -101,7 +102,7 @@ pub struct WalPosition {
 
 /// Identifies a record, and through its running checksum everything before it. A WAL that lacks a
 /// record which was once synced is damaged, or is an older copy, or is another WAL.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WalMark {
     pub(crate) sequence: u64,
     /// Offset of the record's frame in its segment.
@@ -116,7 +117,7 @@ impl fmt::Display for WalMark {
 }
 
 /// raftpb.HardState.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WalHardState {
     /// The current term.
     pub term: u64,
@@ -159,7 +160,7 @@ impl UnencodedEntry<'_> {
 }
 
 /// walpb.Snapshot; `conf_state` is an encoded raftpb.ConfState.
-#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WalSnapshot {
     /// Index of the snapshot's last entry.
     pub index: u64,

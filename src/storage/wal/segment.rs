@@ -1,11 +1,13 @@
 //! Names of segments, and which of them to read.
 
+use serde::{Deserialize, Serialize};
+
 use crate::disk::{DiskRead, FileName};
 
 use super::WalError;
 
 /// `<sequence>-<index>.wal`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct SegmentName {
     pub(super) sequence: u64,
     /// First raft index that may be in the file.

@@ -1,7 +1,9 @@
 //! Images: a complete state that is captured quickly and written later. Small parts are encoded
 //! immediately, and large parts are kept as references to their current state.
 
-use crate::Codec;
+use serde::Serialize;
+
+use crate::encode;
 
 type DeferredEncoder = Box<dyn FnOnce(&mut Vec<u8>) + Send>;
 
@@ -18,18 +20,18 @@ pub struct Image {
 
 impl Image {
     /// Encodes a value immediately.
-    pub fn push(&mut self, value: &impl Codec) {
+    pub fn push(&mut self, value: &impl Serialize) {
         if !matches!(self.segments.last(), Some(Segment::Encoded(_))) {
             self.segments.push(Segment::Encoded(Vec::new()));
         }
         if let Some(Segment::Encoded(bytes)) = self.segments.last_mut() {
-            value.put(bytes);
+            encode(value, bytes);
         }
     }
 
     /// Adds a value that is encoded during [`Image::write`], on the thread that calls it.
-    pub fn push_deferred(&mut self, value: impl Codec + Send + 'static) {
-        self.segments.push(Segment::Deferred(Box::new(move |out| value.put(out))));
+    pub fn push_deferred(&mut self, value: impl Serialize + Send + 'static) {
+        self.segments.push(Segment::Deferred(Box::new(move |out| encode(&value, out))));
     }
 
     /// Passes the encoded bytes to `sink`, one segment at a time.

@@ -1,9 +1,10 @@
 //! A member's condition, and how it is reported to the leader.
 
 use norn_raft::{Index, Message, MessageKind};
+use serde::{Deserialize, Serialize};
 
 /// A member's fitness to lead, from best to worst. The numbers are sent to peers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Condition {
     #[default]
     Healthy = 1,
@@ -19,7 +20,7 @@ pub(crate) enum Condition {
 
 /// What a follower says about itself. It travels in two fields of a heartbeat response that raft
 /// does not use, so etcd ignores it.
-#[derive(Clone, Copy, Debug, Default, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Report {
     /// `None` from etcd, and from builds that do not report.
     pub(super) condition: Option<Condition>,

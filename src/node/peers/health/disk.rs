@@ -7,6 +7,7 @@
 
 use norn_raft::{Index, RawNode};
 use norn_storage::BatchId;
+use serde::{Deserialize, Serialize};
 
 use crate::Time;
 use crate::log::{Log, writes};
@@ -39,7 +40,7 @@ const SLOW_FOR_TIMEOUTS: u64 = 2;
 /// Election timeouts without a write after which the slow ones are forgotten.
 const SLOW_EXPIRY_TIMEOUTS: u64 = 3;
 
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct DiskMonitor {
     /// Since when the disk is full, and when the spare WAL segment is preallocated again.
     full: Option<(Time, Time)>,
@@ -62,7 +63,7 @@ pub(crate) struct DiskMonitor {
 }
 
 /// The entry whose write is being timed.
-#[derive(Debug, norn_words::Codec)]
+#[derive(Debug, Serialize, Deserialize)]
 struct TimedWrite {
     index: Index,
     appended_at: Time,
@@ -70,7 +71,7 @@ struct TimedWrite {
 }
 
 /// The current run of slow writes.
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 struct SlowWrites {
     count: u32,
     /// Their total duration.
@@ -79,7 +80,7 @@ struct SlowWrites {
 }
 
 /// The batch of a queue that was in flight at the last tick, and for how many ticks it has been.
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 struct WriteTimer {
     batch: Option<BatchId>,
     ticks: u32,

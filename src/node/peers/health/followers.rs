@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use norn_raft::{Index, Message, NodeId, Progress, ProgressState, RawNode, Term};
+use serde::{Deserialize, Serialize};
 
 use super::condition::Report;
 use super::policy::Voter;
 use crate::peers::liveness::PeerLiveness;
 
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Followers {
     term: Term,
     /// The commit index at the last tick.
@@ -18,7 +19,7 @@ pub(crate) struct Followers {
     voters: BTreeMap<NodeId, Follower>,
 }
 
-#[derive(Clone, Copy, Debug, Default, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct Follower {
     report: Report,
     matched: Index,

@@ -5,6 +5,8 @@
 //! when that memory is about to run out, or the space that is free or preallocated. The unwritten
 //! data counts against that space: no deletion frees anything before it is written.
 
+use serde::{Deserialize, Serialize};
+
 use crate::log::Log;
 use crate::state::State;
 use crate::turn::Turn;
@@ -16,14 +18,14 @@ const RESERVE_DIVISOR: u64 = 8;
 /// Time for which a measurement of the free space counts. The server measures every 2 s.
 const MEASUREMENT_VALID_MS: u64 = 5_000;
 
-#[derive(Debug, Default, norn_words::Codec)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct SpaceMonitor {
     measurement: Option<Measurement>,
     is_out: bool,
     is_low: bool,
 }
 
-#[derive(Clone, Copy, Debug, norn_words::Codec)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Measurement {
     taken_at: Time,
     /// Bytes that were free or preallocated, and not needed for unwritten data.

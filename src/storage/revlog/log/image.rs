@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use norn_words::{Codec, DecodeError, Image};
+use norn_words::{DecodeError, Image, decode};
 
 use super::RevisionLog;
 use crate::disk::DiskRead;
@@ -86,34 +86,34 @@ impl<R: DiskRead> RevisionLog<R> {
     /// # Errors
     /// If the bytes are malformed.
     pub fn resume(reader: R, from: &mut Bytes) -> Result<RevisionLog<R>, DecodeError> {
-        let (dir, opts) = Codec::take(from)?;
+        let (dir, opts) = decode(from)?;
         let mut log = RevisionLog::empty(reader, dir, opts);
 
-        log.salt = Codec::take(from)?;
-        log.segments = Codec::take(from)?;
+        log.salt = decode(from)?;
+        log.segments = decode(from)?;
 
         for segment in &mut log.segments {
-            segment.slots = Codec::take(from)?;
+            segment.slots = decode(from)?;
         }
         for rows in &mut log.tables {
-            *rows = Codec::take(from)?;
+            *rows = decode(from)?;
         }
 
-        (log.applied_index, log.term, log.last) = Codec::take(from)?;
-        (log.dead_count, log.checkpoint_dead_count, log.next_uid) = Codec::take(from)?;
-        log.tail = Codec::take(from)?;
-        (log.tail_bytes, log.appends, log.appended_bytes) = Codec::take(from)?;
-        log.dirty = Codec::take(from)?;
-        (log.durable_index, log.durable_segment, log.checkpoint_bytes) = Codec::take(from)?;
+        (log.applied_index, log.term, log.last) = decode(from)?;
+        (log.dead_count, log.checkpoint_dead_count, log.next_uid) = decode(from)?;
+        log.tail = decode(from)?;
+        (log.tail_bytes, log.appends, log.appended_bytes) = decode(from)?;
+        log.dirty = decode(from)?;
+        (log.durable_index, log.durable_segment, log.checkpoint_bytes) = decode(from)?;
 
-        log.pending = Codec::take(from)?;
-        log.live_file_write = Codec::take(from)?;
-        log.images = Codec::take(from)?;
-        log.gc_run = Codec::take(from)?;
-        log.garbage = Codec::take(from)?;
-        (log.tickets, log.should_roll, log.is_gc_aggressive) = Codec::take(from)?;
-        log.is_gc_eager = Codec::take(from)?;
-        log.gc_bytes_max = Codec::take(from)?;
+        log.pending = decode(from)?;
+        log.live_file_write = decode(from)?;
+        log.images = decode(from)?;
+        log.gc_run = decode(from)?;
+        log.garbage = decode(from)?;
+        (log.tickets, log.should_roll, log.is_gc_aggressive) = decode(from)?;
+        log.is_gc_eager = decode(from)?;
+        log.gc_bytes_max = decode(from)?;
 
         log.on_segments_changed();
         Ok(log)
