@@ -11,7 +11,7 @@ use bytes::Bytes;
 use norn_archive::Timestamp;
 use norn_archive::ports::{Host, Level, LocalBoxFuture, RandomAccessFile};
 use norn_ctl::progress::Progress;
-use rand::RngCore as _;
+use rand::Rng as _;
 
 pub(crate) struct RealHost {
     start: Instant,

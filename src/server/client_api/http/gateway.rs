@@ -236,7 +236,9 @@ fn check_binary(name: &HeaderName, value: &HeaderValue) -> Result<(), MetadataEr
 
     let at = match engine.decode(value.as_bytes()) {
         Ok(_) => return Ok(()),
-        Err(DecodeError::InvalidByte(at, _) | DecodeError::InvalidLastSymbol(at, _)) => at,
+        Err(
+            DecodeError::InvalidByte(at, _) | DecodeError::InvalidLastSymbol { offset: at, .. },
+        ) => at,
         Err(_) => value.len(),
     };
     // The error names the header as Go does, with each word capitalized.
