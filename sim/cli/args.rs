@@ -242,7 +242,7 @@ impl Selection {
             Command::Mutants | Command::Flight => vec![case],
             Command::Bugs => {
                 let file = seed_file.unwrap_or_else(|| "sim/seeds.txt".to_owned());
-                let text = norn_text::read_text_file(&file)
+                let text = norn_go::text::read_file(&file)
                     .or_else(|error| reject(format!("{file}: {error}")))?;
                 let all = parse_seed_file(&text).map_err(UsageError::Rejected)?;
 

@@ -15,7 +15,7 @@ use crate::run_plan::reductions::Reductions;
 /// Checks the cases of `file`, or only those of one mutant, and replaces the stale ones.
 pub(crate) fn refresh(args: &Args, file: &str) -> Result<RunStatus, String> {
     let with_path = |error: std::io::Error| format!("{file}: {error}");
-    let text = norn_text::read_text_file(file).map_err(with_path)?;
+    let text = norn_go::text::read_file(file).map_err(with_path)?;
     let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
 
     // Each is the index of a line, and its case.

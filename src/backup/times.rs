@@ -43,7 +43,7 @@ pub(crate) fn parse_target(
     now: Timestamp,
     local_zone: impl FnOnce() -> Result<TimeZone, jiff::Error>,
 ) -> Result<Target, TimeError> {
-    let words: Vec<&str> = norn_text::trim(text).split_whitespace().collect();
+    let words: Vec<&str> = norn_go::text::trim(text).split_whitespace().collect();
     let text = words.join(" ").to_lowercase();
 
     if text == "latest" {
@@ -125,7 +125,7 @@ fn is_zone_offset(seconds: i32) -> bool {
 
 /// Parses a positive duration. A day has 24 hours.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, TimeError> {
-    let span = norn_text::trim(text).parse::<Span>().ok();
+    let span = norn_go::text::trim(text).parse::<Span>().ok();
     let duration = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
     let duration = duration.and_then(|duration| Duration::try_from(duration).ok());
     let duration = duration.filter(|duration| !duration.is_zero());

@@ -620,33 +620,13 @@ async fn send_request(
 impl ClientInner {
     async fn token(&self, connection: &Connection) -> Result<Option<HeaderValue>, AttemptError> {
         let fetch =
-            async |name: &str, password: &str| self.log_in(connection, name, password).await;
+            async |name: &str, password: &str| self.authenticate(connection, name, password).await;
         select! {
             biased;
             token = self.tokens.get(&connection.token_fetch_lock, fetch) => token,
             () = connection.keepalive.wait_unresponsive(), if self.pool.addresses.len() > 1 => {
                 Err(AttemptError::not_sent(UNRESPONSIVE))
             }
-        }
-    }
-
-    /// Fetches a token with a password that may have been copied from a file, with its byte order
-    /// mark or line ending. A member drops those when it reads the same file. The password is tried
-    /// unchanged first, because a user may have been created with exactly these characters.
-    async fn log_in(
-        &self,
-        connection: &Connection,
-        name: &str,
-        password: &str,
-    ) -> Result<String, AttemptError> {
-        let failure = match self.authenticate(connection, name, password).await {
-            Err(failure) if failure.status.etcd_error() == Some(EtcdError::AuthFailed) => failure,
-            result => return result,
-        };
-
-        match norn_text::single_line(password) {
-            Some(line) if line != password => self.authenticate(connection, name, line).await,
-            _ => Err(failure),
         }
     }
 

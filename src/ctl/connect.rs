@@ -9,11 +9,11 @@ use norn_client::method::{AUTHENTICATE, Method};
 use norn_client::{Code, Endpoints, Error, Options, Status};
 use norn_command::exit::{self, CommandError, CommandResult};
 use norn_command::flags::CommandLine;
+use norn_command::stdin::read_password;
 use norn_go as go;
-use norn_text::hide_user_info;
+use norn_go::hide_user_info;
 use prost::Message;
 
-use crate::password_prompt::read_password;
 use crate::tls::TlsFiles;
 pub use norn_command::log::json_string as log_string;
 pub use norn_command::log::line as log;

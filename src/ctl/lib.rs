@@ -8,7 +8,6 @@ pub mod commands;
 pub mod connect;
 pub mod context;
 pub mod flag_defaults;
-pub mod password_prompt;
 pub mod print;
 pub mod progress;
 pub mod tls;

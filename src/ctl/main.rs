@@ -85,6 +85,6 @@ fn without_secret(flag: &str, value: &str) -> String {
     match (flag, value.split_once(':')) {
         ("password" | "auth-jwt-token", _) if !value.is_empty() => "***".to_owned(),
         ("user", Some((name, _))) => format!("{name}:***"),
-        _ => norn_text::hide_user_info(value),
+        _ => norn_go::hide_user_info(value),
     }
 }

@@ -1,14 +1,6 @@
 //! Lines that a user types into a command: transactions, and interactive watches.
 
-use std::io::{self, BufRead};
-
 use norn_go as go;
-
-/// Returns the input as UTF-8. A file that was saved on Windows may begin with a byte order mark,
-/// and may be UTF-16.
-pub fn decode_to_utf8(input: &mut dyn BufRead) -> io::Result<Box<dyn BufRead + '_>> {
-    Ok(Box::new(norn_text::TextReader::new(input)))
-}
 
 /// Splits a line into words. Each is in double quotes with escapes, in single quotes without, or
 /// bare. Only ASCII whitespace separates words: a key may contain a no-break space.

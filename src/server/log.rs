@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use norn_text::hide_user_info;
+use norn_go::hide_user_info;
 use tracing::dispatcher::with_default;
 use tracing::{Dispatch, event};
 use tracing_subscriber::Registry;

@@ -4,6 +4,7 @@
 mod container;
 
 use norn_go as go;
+use norn_go::hide_user_info;
 use norn_server::config::file::{self as config_file, ConfigFileError};
 use norn_server::config::flags::removed::removed_flag_advice;
 use norn_server::config::flags::{self, FlagValues, FlagsError, ParseArgsError};
@@ -13,7 +14,6 @@ use norn_server::panic_hook;
 use norn_server::platform::open_files;
 use norn_server::proxies::{grpc_proxy, tcp_gateway};
 use norn_server::serve::{self, ProcessExit};
-use norn_text::hide_user_info;
 
 /// Requests make many small allocations of mixed sizes on one thread. glibc's allocator takes an
 /// eighth of the server's time for them, and this one a third of that.

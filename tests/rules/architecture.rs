@@ -41,7 +41,6 @@ const SOURCES: &[CrateSource] = &[
     CrateSource { root: "src/mvcc", excluded: &["tests"], state: "Store" },
     CrateSource { root: "src/storage", excluded: &["tests"], state: "RevisionLog" },
     CrateSource { root: "src/support/net", excluded: &["tests"], state: "" },
-    CrateSource { root: "src/support/text", excluded: &[], state: "" },
     CrateSource { root: "src/flight", excluded: &[], state: "" },
     CrateSource { root: "src/support/words", excluded: &[], state: "" },
     CrateSource { root: "src/support/go", excluded: &[], state: "" },

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use norn_archive::{ExpiredLeases, History, UndoPlan};
 use norn_command::exit::{self, CommandResult};
-use norn_command::prompt::confirm;
+use norn_command::stdin::confirm;
 use norn_go as go;
 
 use super::print;

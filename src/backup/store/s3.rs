@@ -146,7 +146,7 @@ fn key_prefix(path: &Path) -> Option<String> {
 /// from a file.
 fn variable(name: &str) -> Option<String> {
     let value = std::env::var(name).ok()?;
-    let value = norn_text::trim(&value);
+    let value = norn_go::text::trim(&value);
 
     (!value.is_empty()).then(|| value.to_owned())
 }
@@ -237,7 +237,7 @@ fn describe(error: &Error) -> io::Error {
 
     // The text may quote a response.
     let text = without_details(&text).replace(char::is_control, " ");
-    io::Error::new(kind, norn_text::hide_user_info(&text))
+    io::Error::new(kind, norn_go::hide_user_info(&text))
 }
 
 /// Cuts an S3 error after its code and its message. The details repeat the request's headers, and

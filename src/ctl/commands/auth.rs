@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use norn_command::exit::{CommandResult, bad_args};
+use norn_command::stdin::read_password;
 use norn_go as go;
 use norn_proto::authpb;
 use norn_proto::etcdserverpb as pb;
 
 use crate::context::Context;
-use crate::password_prompt::read_password;
 use crate::print::{Reply, prefix_end};
 use norn_client::{EtcdError, method};
 
@@ -116,10 +116,7 @@ fn new_password(context: &Context, name: &str) -> CommandResult<String> {
         return piped_password();
     }
 
-    let ask = |prompt: String| -> CommandResult<String> {
-        let line = read_password(&prompt).or_else(bad_args)?;
-        Ok(norn_text::single_line(&line).unwrap_or_default().to_owned())
-    };
+    let ask = |prompt: String| read_password(&prompt).or_else(bad_args);
     let first = ask(format!("Password of {name}: "))?;
     if first.is_empty() {
         return bad_args("empty password");
@@ -132,8 +129,7 @@ fn new_password(context: &Context, name: &str) -> CommandResult<String> {
 
 /// Reads a line of standard input as a password.
 fn piped_password() -> CommandResult<String> {
-    let line = norn_text::read_stdin_line().or_else(bad_args)?;
-    let password = norn_text::single_line(&line).unwrap_or_default();
+    let password = norn_command::stdin::read_line().or_else(bad_args)?;
 
     if password.is_empty() {
         return bad_args(EMPTY_PASSWORD);

@@ -28,7 +28,7 @@ enum InputError {
     #[error(transparent)]
     Read(#[from] std::io::Error),
     #[error(transparent)]
-    Encoding(#[from] norn_text::DecodeError),
+    Encoding(#[from] norn_go::text::DecodeError),
     #[error("{0}: expected the output of `get --write-out=json`")]
     Syntax(#[from] serde_json::Error),
     #[error("it has no \"kvs\": expected the output of a `get --write-out=json` that found keys")]
@@ -104,12 +104,12 @@ fn read(path: &str) -> Result<Vec<pb::PutRequest>, InputError> {
         return parse(&std::fs::read(path)?);
     }
     let mut text = Vec::new();
-    std::io::stdin().read_to_end(&mut text)?;
+    norn_command::stdin::bytes().reader.read_to_end(&mut text)?;
     parse(&text)
 }
 
 fn parse(file: &[u8]) -> Result<Vec<pb::PutRequest>, InputError> {
-    let text = norn_text::decode(file)?;
+    let text = norn_go::text::decode(file)?;
     let response: Value = serde_json::from_str(&text)?;
     if response["more"] == true {
         return Err(InputError::Truncated);

@@ -192,7 +192,8 @@ pub fn put_request(line: &CommandLine, stdin: bool) -> CommandResult<pb::PutRequ
         None => {
             let mut value = Vec::new();
             if stdin {
-                std::io::stdin()
+                norn_command::stdin::bytes()
+                    .reader
                     .read_to_end(&mut value)
                     .map_err(|error| CommandError::new(exit::BAD_ARGS, error))?;
             }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use http::Uri;
 use norn_command::exit::{CommandError, CommandResult, bad_args, failed};
-use norn_command::prompt;
+use norn_command::stdin;
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
 use tokio::net::TcpStream;
@@ -225,7 +225,7 @@ fn format_members(members: &[MemberStatus]) -> String {
 }
 
 fn confirm() -> CommandResult<bool> {
-    prompt::confirm("Type yes to do this: ").or_else(failed)
+    stdin::confirm("Type yes to do this: ").or_else(failed)
 }
 
 /// The flags that the new member needs. All others are the operator's choice.

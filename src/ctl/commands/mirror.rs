@@ -6,12 +6,12 @@ use bytes::Bytes;
 use norn_client::method::{self, Idempotency};
 use norn_client::{Client, Error, ResumedWatch};
 use norn_command::exit::{CommandError, CommandResult, bad_args};
+use norn_command::stdin::read_password;
 use norn_proto::{etcdserverpb as pb, mvccpb};
 use pb::request_op::Request;
 
 use crate::connect::{self, CallFailure, Config};
 use crate::context::Context;
-use crate::password_prompt::read_password;
 use crate::print::prefix_end;
 use crate::tls::TlsFiles;
 

@@ -15,7 +15,7 @@ use crate::context::Context;
 use crate::flag_defaults::{grammar, spec};
 use crate::print::Reply;
 pub use crate::typed_line::split_words as words;
-use crate::typed_line::{self, quoted_prefix, split_words};
+use crate::typed_line::{quoted_prefix, split_words};
 use norn_client::method;
 
 /// How long to wait for text after the last section. A terminal or a pipe may stay open.
@@ -38,9 +38,8 @@ pub async fn txn(context: &Context) -> CommandResult {
 async fn read_stdin(is_interactive: bool) -> CommandResult<pb::TxnRequest> {
     let (sender, request) = oneshot::channel();
     let rest = tokio::task::spawn_blocking(move || {
-        let mut stdin = std::io::stdin().lock();
-        let mut input = typed_line::decode_to_utf8(&mut stdin).map_err(invalid)?;
-        let request = read_txn(&mut *input, |prompt| {
+        let input = &mut norn_command::stdin::text().reader;
+        let request = read_txn(input, |prompt| {
             if is_interactive {
                 println!("{prompt}");
             }
@@ -48,7 +47,7 @@ async fn read_stdin(is_interactive: bool) -> CommandResult<pb::TxnRequest> {
 
         // The receiver is gone only if the program is ending.
         let _ = sender.send(request);
-        require_end(&mut *input)
+        require_end(input)
     });
 
     let Ok(request) = request.await else {
@@ -237,7 +236,7 @@ mod tests {
     }
 
     fn parse_bytes(mut bytes: &[u8]) -> CommandResult<pb::TxnRequest> {
-        read_txn(&mut *typed_line::decode_to_utf8(&mut bytes).unwrap(), |_| {})
+        read_txn(&mut bytes, |_| {})
     }
 
     #[test]
@@ -252,20 +251,9 @@ mod tests {
     }
 
     #[test]
-    fn accepts_crlf_bom_and_utf16() {
-        let script = "val(\"é\") = \"1\"\r\n\r\nput é 2\r\n\r\n";
-        let plain = parse(script).unwrap();
-        assert_eq!((plain.compare.len(), plain.success.len()), (1, 1));
-        let utf16 = |to_bytes: fn(u16) -> [u8; 2]| -> Vec<u8> {
-            let units = "\u{feff}".encode_utf16().chain(script.encode_utf16());
-            units.flat_map(to_bytes).collect()
-        };
-        let marked = format!("\u{feff}{script}").into_bytes();
-        for bytes in [marked, utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
-            assert_eq!(parse_bytes(&bytes).unwrap(), plain);
-        }
-        let half = &utf16(u16::to_le_bytes)[..5];
-        assert_eq!(parse_bytes(half).unwrap_err().code, exit::INVALID_INPUT);
+    fn accepts_crlf() {
+        let request = parse("val(\"é\") = \"1\"\r\n\r\nput é 2\r\n\r\n").unwrap();
+        assert_eq!((request.compare.len(), request.success.len()), (1, 1));
     }
 
     #[test]

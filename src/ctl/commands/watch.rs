@@ -14,7 +14,6 @@ use norn_command::exit::{self, CommandError, CommandResult, bad_args, failed};
 use norn_command::flags::{CliSpec, CommandLine};
 use norn_go as go;
 use norn_proto::{etcdserverpb as pb, mvccpb};
-use norn_text::TextReader;
 use tokio::sync::mpsc;
 
 use crate::connect::{CallFailure, Client};
@@ -184,7 +183,7 @@ fn read_lines_in_background() -> mpsc::Receiver<io::Result<String>> {
     let (sender, receiver) = mpsc::channel(1);
 
     tokio::task::spawn_blocking(move || {
-        for line in TextReader::new(io::stdin().lock()).lines() {
+        for line in (&mut norn_command::stdin::text().reader).lines() {
             let is_last = line.is_err();
             if sender.blocking_send(line).is_err() || is_last {
                 break;

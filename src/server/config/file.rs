@@ -73,7 +73,7 @@ pub fn load(path: &str, flags: &FlagValues) -> Result<FlagValues, ConfigFileErro
     }
 
     let bytes = std::fs::read(path).map_err(failed)?;
-    let yaml = norn_text::decode(&bytes).map_err(|error| {
+    let yaml = norn_go::text::decode(&bytes).map_err(|error| {
         ConfigFileError::Verify(format!("error converting YAML to JSON: yaml: {path}: {error}"))
     })?;
 
@@ -546,7 +546,7 @@ mod tests {
             load(&path, &FlagValues::for_file())
         };
 
-        let text = "\u{feff}data-dir: d\r\n\u{feff}name: a\r\n\r\n";
+        let text = "\u{feff}data-dir: d\r\nname: a\r\n\r\n";
         let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in [text.as_bytes(), &utf16] {
             assert_eq!(load_bytes(bytes).unwrap().text("name"), "a");

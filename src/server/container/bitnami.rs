@@ -85,7 +85,7 @@ pub(super) fn read_variable_file(
     let value = read_value(files, &file_variable, path)?;
 
     // Spaces may belong to a password.
-    let value = if name == ROOT_PASSWORD { &value } else { norn_text::trim(&value) };
+    let value = if name == ROOT_PASSWORD { &value } else { norn_go::text::trim(&value) };
     variables.set(name, value);
     variables.remove(&file_variable);
     Ok(())
@@ -93,14 +93,14 @@ pub(super) fn read_variable_file(
 
 fn read_value(files: &dyn FileSystem, variable: &str, path: PathBuf) -> Result<String, Refusal> {
     let variable = variable.to_owned();
-    let read_text = || -> io::Result<String> { Ok(norn_text::decode(&files.read(&path)?)?) };
+    let read_text = || -> io::Result<String> { Ok(norn_go::text::decode(&files.read(&path)?)?) };
 
     let text = match read_text() {
         Ok(text) => text,
         Err(source) => return Err(Refusal::UnreadableVariableFile { variable, path, source }),
     };
 
-    let line = norn_text::single_line(&text).ok_or(Refusal::SeveralLines { variable, path })?;
+    let line = norn_go::text::single_line(&text).ok_or(Refusal::SeveralLines { variable, path })?;
     Ok(line.to_owned())
 }
 

@@ -127,6 +127,6 @@ fn read_file(path: &Path, files: &dyn FileSystem) -> Option<FlagValues> {
     }
 
     let bytes = files.read(path).ok()?;
-    let yaml = norn_text::decode(&bytes).ok()?;
+    let yaml = norn_go::text::decode(&bytes).ok()?;
     config_file::read(&yaml).ok()
 }

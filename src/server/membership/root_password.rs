@@ -27,7 +27,7 @@ pub(crate) enum Problem {
     #[error("{0}; name a readable text file")]
     Unreadable(#[from] io::Error),
     #[error(transparent)]
-    Encoding(#[from] norn_text::DecodeError),
+    Encoding(#[from] norn_go::text::DecodeError),
     #[error("it must have one line, with a password of 1 to {PASSWORD_BYTES_MAX} bytes, but {0}")]
     Malformed(Malformed),
     #[error("{}", .0.message)]
@@ -40,9 +40,7 @@ pub(crate) enum Malformed {
     Empty,
     #[error("it has text after the first line")]
     SeveralLines,
-    #[error(
-        "it has control characters, as UTF-16 without a byte order mark does; save it as UTF-8"
-    )]
+    #[error("it has control characters; save it as UTF-8")]
     ControlCharacters,
     #[error("its line has {0} bytes")]
     LongLine(usize),
@@ -69,7 +67,7 @@ pub(crate) fn read_text(path: &Path) -> Result<String, Problem> {
         return Err(Problem::Malformed(Malformed::LongFile));
     }
 
-    Ok(norn_text::decode_verbatim(&bytes)?)
+    Ok(norn_go::text::decode(&bytes)?)
 }
 
 fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
@@ -99,7 +97,7 @@ pub(crate) fn parse_password(text: &str) -> Result<&str, Malformed> {
         return Err(Malformed::ControlCharacters);
     }
 
-    let line = norn_text::single_line(text).ok_or(Malformed::SeveralLines)?;
+    let line = norn_go::text::single_line(text).ok_or(Malformed::SeveralLines)?;
     if line.contains('\r') {
         return Err(Malformed::SeveralLines);
     }

@@ -177,7 +177,7 @@ pub(crate) fn run(
     match flags.map_err(ProxyError::from).and_then(serve) {
         Ok(()) => 0,
         Err(error) => {
-            eprintln!("Error: {}", norn_text::hide_user_info(&error.to_string()));
+            eprintln!("Error: {}", norn_go::hide_user_info(&error.to_string()));
             1
         }
     }

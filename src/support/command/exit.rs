@@ -24,7 +24,7 @@ pub type CommandResult<T = ()> = Result<T, CommandError>;
 
 impl CommandError {
     pub fn new(code: i32, message: impl fmt::Display) -> Self {
-        let message = norn_text::hide_user_info(&message.to_string());
+        let message = norn_go::hide_user_info(&message.to_string());
         Self { code, message, after: String::new() }
     }
 }

@@ -441,6 +441,8 @@ impl CliSpec {
                 return Err(CommandError::new(exit::ERROR, ""));
             }
 
+            // A Kubernetes secret passes on a whole file, with its line ending.
+            let value = go::text::single_line(value).unwrap_or(value);
             if !value.is_empty() {
                 line.set(flag, value).map_err(|error| {
                     CommandError::new(

@@ -9,7 +9,7 @@ pub mod flags;
 pub mod log;
 mod os;
 pub mod program;
-pub mod prompt;
+pub mod stdin;
 pub mod table;
 pub mod temporary;
 

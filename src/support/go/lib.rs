@@ -9,8 +9,10 @@ mod numbers;
 mod quoting;
 mod signals;
 mod sizes;
+pub mod text;
 mod timestamps;
 pub mod urls;
+mod user_info;
 
 pub use args::{
     NotUtf8Error, env_vars, escape_bytes, escaped_arguments, unescape_bytes, utf8_arguments,
@@ -26,3 +28,4 @@ pub use quoting::{json_string, quote, quote_byte, unquote};
 pub use signals::{Handled, exit_on_signals_as_init, ignore_unused_signals, signal_name};
 pub use sizes::format_size;
 pub use timestamps::{parse_timestamp, timestamp};
+pub use user_info::hide_user_info;

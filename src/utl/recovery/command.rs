@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use norn_command::exit::{CommandResult, bad_args, failed};
 use norn_command::flags::CommandLine;
-use norn_command::prompt::confirm;
+use norn_command::stdin::confirm;
 
 use super::arguments::{Arguments, open_earlier};
 use super::copies::Copies;

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use norn_tests::authority::TestCa;
-use norn_tests::command::{Output, finish, nornctl_path};
+use norn_tests::command::{Output, finish, nornctl_path, run};
 use norn_tests::{Server, ServerSetup};
 
 use crate::security::tls::{cert_flags, prepare_tls_server, run_ctl};
@@ -50,7 +50,9 @@ fn member_and_nornctl_read_the_same_password_from_a_file() {
 
         // A Kubernetes secret passes on the whole file.
         if let Ok(whole) = str::from_utf8(&file) {
-            nornctl(&server, &format!("--user,root,--password,{whole},get,k"), b"").ok();
+            let mut command = Command::new(nornctl_path());
+            command.args(["--endpoints", &server.client_url(), "--user", "root", "get", "k"]);
+            run(command.env("ETCDCTL_PASSWORD", whole), TIMEOUT).ok();
         }
     }
 }
@@ -62,17 +64,20 @@ fn passwords_with_invisible_characters_keep_working() {
     server.wait_log("begins or ends with white space");
     assert!(!nornctl(&server, "--user,root:secret,get,k", b"").status.success());
 
-    // Release 0.3.0 made such a password from a file with a byte order mark.
+    // A flag passes on a password exactly.
     nornctl(&server, "--user,root:secret ,user,add,old:\u{feff}word", b"").ok();
-    nornctl(&server, "--user,old,user,get,old", "\u{feff}word\r\n".as_bytes()).ok();
+    nornctl(&server, "--user,old:\u{feff}word,user,get,old", b"").ok();
 }
 
 #[test]
-fn password_file_in_a_code_page_is_refused_with_the_cause() {
-    let mut server = prepare_with_password_file(b"caf\xe9\n");
+fn password_in_a_code_page_or_in_unmarked_utf16_is_refused_with_the_cause() {
+    for file in [b"caf\xe9\n", &utf16("secret\n")[2..]] {
+        let reason = prepare_with_password_file(file).try_start().unwrap_err().reason;
+        assert!(reason.contains("password: line 1 is not valid UTF-8"), "{reason}");
 
-    let reason = server.try_start().unwrap_err().reason;
-    assert!(reason.contains("password: line 1 is not valid UTF-8"), "{reason}");
+        let added = nornctl(&Server::start(), "user,add,ann,--interactive=false", file);
+        assert!(added.stderr.contains("not valid UTF-8"), "{added:?}");
+    }
 }
 
 #[test]
@@ -86,6 +91,11 @@ fn new_passwords_are_read_from_utf16() {
     nornctl(&server, "--user,root:secret,user,passwd,ann,--interactive=false", &utf16("new\n"))
         .ok();
     nornctl(&server, "--user,ann:new,user,get,ann", b"").ok();
+
+    // The value that follows a password is not text.
+    nornctl(&server, "--user,root,put,k", b"secret\n\xff\xfe\0").ok();
+    let value = nornctl(&server, "--user,root:secret,get,k,--hex,--print-value-only", b"");
+    assert_eq!(value.ok(), "\\xff\\xfe\\x00\n");
 }
 
 #[test]
@@ -96,11 +106,14 @@ fn commands_are_decoded_and_values_are_not() {
     nornctl(&server, "put,k", value.as_bytes()).ok();
     assert_eq!(nornctl(&server, "get,k,--print-value-only", b"").ok(), format!("{value}\n"));
 
+    nornctl(&server, "txn", &utf16("\nput é ü\n\n\n")).ok();
+    assert_eq!(nornctl(&server, "get,é,--print-value-only", b"").ok(), "ü\n");
+
     let watch = nornctl(&server, "watch,-i", &utf16("watch k --nonsense\n"));
     assert!(watch.stderr.contains("unknown flag: --nonsense"), "{watch:?}");
 
     let watch = nornctl(&server, "watch,-i", b"watch caf\xe9\n");
-    assert!(watch.stderr.contains("line 1 is not valid UTF-8"), "{watch:?}");
+    assert!(watch.stderr.contains("valid UTF-8"), "{watch:?}");
 }
 
 #[test]

@@ -86,7 +86,7 @@ fn unusable_file_refuses_the_start() {
     assert!(server.try_start().unwrap_err().reason.contains("name a readable text file"));
 
     // The Cyrillic letters are in UTF-16 without a byte order mark.
-    let cyrillic = "\x04\x3f\x04\x30\0\n";
+    let cyrillic = "\x04\x3f\x04\x30";
     for text in ["", "\n", "two\nlines\n", "two\rlines\r", cyrillic, &"x".repeat(73)] {
         std::fs::write(&file, text).unwrap();
         let reason = server.try_start().unwrap_err().reason;

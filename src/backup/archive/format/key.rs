@@ -4,7 +4,6 @@ use aws_lc_rs::aead::{AES_256_GCM_SIV, LessSafeKey, UnboundKey};
 use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use norn_text::DecodeError;
 
 const SECRET_BYTES: usize = 32;
 pub(super) const KEY_ID_BYTES: usize = 8;
@@ -19,19 +18,20 @@ pub struct Key {
 /// The content of a key file is not a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "expected 32 random bytes, as 64 hex digits or in base64: `openssl rand -hex 32` makes them"
+    "expected 32 random bytes, as 64 hex digits or in base64, in a UTF-8 file: `openssl rand -hex 32` makes them"
 )]
 pub struct InvalidKey;
 
 impl Key {
-    /// Parses a key file: hex or base64, in UTF-8 or UTF-16. White space is ignored.
+    /// Parses a key file: hex or base64, in UTF-8, or in UTF-16 with a byte order mark. White space is ignored.
     ///
     /// # Errors
     /// The content is anything else. A passphrase is rejected, because it could be guessed.
     pub fn parse(file: &[u8]) -> Result<Key, InvalidKey> {
-        let text = decode_text(file).ok_or(InvalidKey)?;
+        // A stray last byte is not part of the key, and archives exist that such a file encrypted.
+        let text = norn_go::text::decode_lossy(file);
         let text: String =
-            text.chars().filter(|c| !c.is_whitespace() && *c != '\u{feff}').collect();
+            text.trim_end_matches(char::REPLACEMENT_CHARACTER).split_whitespace().collect();
 
         let digits: Option<Vec<u32>> = text.chars().map(|c| c.to_digit(16)).collect();
         let secret = match digits.filter(|digits| digits.len() == 2 * SECRET_BYTES) {
@@ -48,14 +48,6 @@ impl Key {
         let id = hmac::sign(&secret, b"nornbackup 1 id");
         let id = *id.as_ref().first_chunk().expect("a tag has 32 bytes");
         Ok(Key { cipher: LessSafeKey::new(cipher), id })
-    }
-}
-
-fn decode_text(file: &[u8]) -> Option<String> {
-    match norn_text::decode(file) {
-        // A stray last byte is not part of the key, and archives exist that such a file encrypted.
-        Err(DecodeError::TruncatedUtf16) => norn_text::decode(&file[..file.len() - 1]).ok(),
-        text => text.ok(),
     }
 }
 

@@ -1,9 +1,10 @@
 //! Parses PEM as leniently as Go: text around blocks, empty lines and truncated blocks are skipped,
 //! and CRLF is accepted. The available libraries fail on one of these or do not return a block's
-//! label. Unlike Go, it also finds the blocks after a byte order mark, and those in UTF-16.
+//! label. Unlike Go, it also finds the blocks after a byte order mark, and those of a file in UTF-16.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use norn_go::text;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Block {
@@ -17,11 +18,11 @@ pub struct Block {
 
 pub fn blocks(file: &[u8]) -> Vec<Block> {
     // If a file lacks its last line ending, `cat` joins its last marker with the next file's first.
-    let text = norn_text::decode_ascii(file).replace("----------BEGIN ", "-----\n-----BEGIN ");
+    let text = text::decode_lossy(file).replace("----------BEGIN ", "-----\n-----BEGIN ");
 
     let mut blocks = Vec::new();
     let mut open: Option<(Block, String)> = None;
-    for line in text.lines().map(str::trim_end) {
+    for line in text.split(['\n', text::BYTE_ORDER_MARK]).map(str::trim_end) {
         if let Some(label) = marker(line, "-----BEGIN ") {
             open = Some((Block { label: label.to_owned(), ..Block::default() }, String::new()));
         } else if let Some(label) = marker(line, "-----END ") {
@@ -68,19 +69,15 @@ mod tests {
     fn concatenated_files_keep_all_their_blocks() {
         let plain = "-----BEGIN A-----\nAQID\n-----END A-----";
         let marked = format!("\u{feff}{}\r\n", plain.replace('\n', "\r\n"));
-        let files: [Vec<u8>; 5] = [
-            plain.into(),
-            plain.replace('\n', "\r").into(),
-            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-            marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-            marked.into(),
-        ];
 
-        for first in &files {
-            for second in &files {
-                let found = blocks(&[&first[..], &second[..]].concat());
-                let contents: Vec<&[u8]> = found.iter().map(|block| &block.bytes[..]).collect();
-                assert_eq!(contents, [[1, 2, 3]; 2], "{first:?} {second:?}");
+        for text in [[plain, plain], [plain, &marked], [&marked, plain], [&marked, &marked]] {
+            let text = text.concat();
+            let utf16 = "\u{feff}".encode_utf16().chain(text.encode_utf16());
+
+            for file in [utf16.flat_map(u16::to_le_bytes).collect(), text.clone().into_bytes()] {
+                let contents: Vec<Vec<u8>> =
+                    blocks(&file).into_iter().map(|block| block.bytes).collect();
+                assert_eq!(contents, [[1, 2, 3]; 2], "{text:?}");
             }
         }
     }
