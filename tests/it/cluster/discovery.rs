@@ -159,6 +159,8 @@ fn serve_dns(socket: &UdpSocket, ports: &[u16]) {
         let Ok(request) = Packet::parse(&bytes[..length]) else { continue };
         let mut response = Packet::new_reply(request.id());
         let Some(query) = request.questions.first() else { continue };
+        response.questions.push(query.clone());
+
         let name = query.qname.to_string();
         let service = name.strip_suffix("._tcp.example.test").unwrap_or_default();
         if ["_etcd-server", "_etcd-client", "_etcd-server-blue", "_etcd-client-blue"]
