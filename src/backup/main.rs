@@ -8,7 +8,6 @@ mod flags;
 mod host;
 mod metrics;
 mod store;
-mod time_spellings;
 mod times;
 
 use norn_command::completion;

@@ -4,22 +4,44 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use jiff::civil::DateTime;
-use jiff::fmt::temporal::Pieces;
+use jiff::fmt::strtime::BrokenDownTime;
 use jiff::tz::TimeZone;
 use jiff::{Span, SpanRelativeTo};
 use norn_archive::{Target, Timestamp};
 
-use crate::time_spellings::{self, SpellingError};
+/// The forms of a time, for `strptime`, in which a space also stands for none. Each has one of
+/// [`CLOCKS`] and one of [`ZONES`]. A date of numbers begins with the year, because 01/02/2026 has
+/// two readings.
+const LAYOUTS: [&str; 9] = [
+    "%Y-%m-%dT{clock}{zone}",
+    "%Y-%m-%d {clock}{zone}",
+    "%Y/%m/%d {clock}{zone}",
+    "%Y%m%dT%H%M%S{zone}",
+    // These are printed by `date` in English locales, by `date -R`, by git and by systemd.
+    "%a %b %d {clock}{zone} %Y",
+    "%a %d %b %Y {clock}{zone}",
+    "%a, %d %b %Y {clock}{zone}",
+    "%a %b %d {clock} %Y{zone}",
+    "%a %Y-%m-%d {clock}{zone}",
+];
+/// Those with AM or PM come first, because `%Q` would take that word for a zone.
+const CLOCKS: [&str; 5] = ["%I:%M:%S %p", "%I:%M %p", "%H:%M:%S%.f", "%H:%M:%S,%f", "%H:%M"];
+/// `%Q` is any name. Go prints it after the offset, or the offset again if the zone has no name.
+const ZONES: [&str; 7] = ["", " %z", " %:::z", " %Q", "[%Q]", " %z %Q", " %z %z"];
+const UTC_NAMES: [&str; 3] = ["Z", "UTC", "GMT"];
 
+/// An earlier year is a day or a month in the wrong place.
+const FIRST_YEAR: i16 = 1970;
 /// The offsets of all time zones, in seconds. Any other is a mistyped time, as in `14:05-18`.
 const OFFSETS: RangeInclusive<i32> = -12 * 3600..=14 * 3600;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TimeError {
-    #[error(transparent)]
-    Spelling(#[from] SpellingError),
-    #[error("the time of day is missing, as in `2026-12-25 14:05`")]
-    NoTimeOfDay,
+    #[error(
+        "expected a revision, `latest`, `10m ago`, or a date and a time of day, such as \
+         `2026-12-25T14:05:00Z` or `2026-12-25 14:05`"
+    )]
+    UnknownForm,
     #[error("{0}; add an offset, such as Z or +01:00")]
     UnknownZone(#[source] jiff::Error),
     #[error("the local clock skipped or repeated this time: add an offset, such as Z or +01:00")]
@@ -51,7 +73,7 @@ pub(crate) fn parse_target(
     }
     if text.bytes().all(|byte| byte.is_ascii_digit()) {
         let revision = text.parse().ok().filter(|revision| *revision > 0);
-        return revision.map(Target::Revision).ok_or(SpellingError::UnknownForm.into());
+        return revision.map(Target::Revision).ok_or(TimeError::UnknownForm);
     }
     if let Some(age) = text.strip_suffix(" ago") {
         let age = u64::try_from(parse_duration(age)?.as_millis()).unwrap_or(u64::MAX);
@@ -66,29 +88,52 @@ fn parse_time(
     text: &str,
     local_zone: impl FnOnce() -> Result<TimeZone, jiff::Error>,
 ) -> Result<jiff::Timestamp, TimeError> {
-    let iso = time_spellings::to_iso(text)?;
-    let pieces = Pieces::parse(&iso.text).map_err(|_| SpellingError::UnknownForm)?;
-    let time = pieces.time().ok_or(TimeError::NoTimeOfDay)?;
-    let datetime = pieces.date().to_datetime(time);
+    let mut parsed = parse_fields(text).ok_or(TimeError::UnknownForm)?;
 
-    let weekday = datetime.weekday().to_monday_zero_offset() as usize;
-    if iso.weekday.is_some_and(|typed| typed != weekday) {
+    // jiff would report a wrong weekday like any other invalid date.
+    let weekday = parsed.weekday();
+    parsed.set_weekday(None);
+    let datetime = parsed.to_datetime().map_err(|_| TimeError::UnknownForm)?;
+    if weekday.is_some_and(|typed| typed != datetime.weekday()) {
         return Err(TimeError::WrongWeekday);
     }
 
-    let zone = match (pieces.to_numeric_offset(), pieces.to_time_zone()) {
+    let name = parsed.iana_time_zone();
+    let is_utc = name.is_some_and(|name| UTC_NAMES.contains(&name));
+    let zone = match (parsed.offset(), name) {
+        (Some(offset), _) if is_utc && !offset.is_zero() => return Err(TimeError::UnknownForm),
         (Some(offset), _) if is_zone_offset(offset.seconds()) => Ok(offset.to_time_zone()),
         (Some(_), _) => return Err(TimeError::ImpossibleOffset),
-        (None, Ok(Some(zone))) => Ok(zone),
-        (None, Ok(None)) => local_zone(),
-        (None, Err(error)) => Err(error),
+        (None, _) if is_utc => Ok(TimeZone::UTC),
+        (None, Some(name)) if name.contains('/') => TimeZone::get(name),
+        (None, Some(abbreviation)) => {
+            let zone = local_zone().map_err(TimeError::UnknownZone)?;
+            return resolve_abbreviation(&zone, datetime, abbreviation.to_owned());
+        }
+        (None, None) => local_zone(),
     };
-    let zone = zone.map_err(TimeError::UnknownZone)?;
 
-    match iso.abbreviation {
-        Some(abbreviation) => resolve_abbreviation(&zone, datetime, abbreviation),
-        None => zone.to_ambiguous_timestamp(datetime).unambiguous().or(Err(TimeError::Ambiguous)),
-    }
+    let zone = zone.map_err(TimeError::UnknownZone)?;
+    zone.to_ambiguous_timestamp(datetime).unambiguous().or(Err(TimeError::Ambiguous))
+}
+
+fn parse_fields(text: &str) -> Option<BrokenDownTime> {
+    // Go appends a reading of the monotonic clock.
+    let text = text.split(" m=").next()?.to_uppercase();
+
+    // A zone without a name is printed as its hours, such as `+03`. `%z` needs minutes too.
+    let is_hours = |word: &str| word.len() == 3 && word.starts_with(['+', '-']);
+    let words = text
+        .split(' ')
+        .map(|word| if is_hours(word) { format!("{word}00") } else { word.to_owned() });
+    let text = words.collect::<Vec<_>>().join(" ");
+
+    let with_clocks = |layout: &'static str| CLOCKS.map(|clock| layout.replace("{clock}", clock));
+    let with_zones = |layout: String| ZONES.map(|zone| layout.replace("{zone}", zone));
+    let mut patterns = LAYOUTS.into_iter().flat_map(with_clocks).flat_map(with_zones);
+
+    let parsed = patterns.find_map(|pattern| BrokenDownTime::parse(pattern, &text).ok())?;
+    parsed.year().is_some_and(|year| year >= FIRST_YEAR).then_some(parsed)
 }
 
 /// Finds the instant at which the clock of `zone` showed `datetime` with this abbreviation. That
@@ -176,7 +221,6 @@ mod tests {
             "Fri Dec 25 14:05:00 2026 +0100",
             "Fri, 25 Dec 2026 13:05:00 GMT",
             "Fri 2026-12-25 14:05:00 CET",
-            "December 25, 2026, 14:05",
             "10m ago",
             "10 Minutes Ago",
             "9m60s ago",
@@ -196,8 +240,6 @@ mod tests {
         for (text, iso) in [
             ("2020-3-2 9:05", "2020-03-02T08:05Z"),
             ("Mon Mar  2 12:05:00 AM UTC 2020", "2020-03-02T00:05Z"),
-            ("2020-03-02 9am", "2020-03-02T08:00Z"),
-            ("2020-03-02T09-05:00", "2020-03-02T14:00Z"),
             ("2026-10-25 02:30 CEST", "2026-10-25T00:30Z"),
             ("2026-10-25 02:30 CET", "2026-10-25T01:30Z"),
         ] {
@@ -210,20 +252,21 @@ mod tests {
         for (text, problem) in [
             ("2026-10-25 02:30", "skipped or repeated"),
             ("2026-03-29 02:30", "skipped or repeated"),
-            ("2026-12-25", "time of day is missing"),
-            ("14:05", "date is missing"),
+            ("2026-12-25", "a date and a time of day"),
+            ("14:05", "a date and a time of day"),
             ("01/02/2026 14:05", "expected a revision"),
-            ("2026-12-25 14:05 pm", "expected a revision"),
+            ("2026-12-25 14:05 pm", "PM is not the local time zone"),
             ("2026-12-25 14:05 +0100 UTC", "expected a revision"),
-            ("2026-12-25 14:05 UTC+1", "expected a revision"),
+            ("2026-12-25 14:05 UTC+1", "UTC+1 is not the local time zone"),
             ("2026-12-25 14.05", "expected a revision"),
+            ("25-12-26 14:05", "expected a revision"),
             ("Dec 25 14:05:00", "expected a revision"),
             ("2026-12-25 14:05 CST", "CST is not the local time zone"),
             ("2026-12-25 14:05 CEST", "CEST is not the local time zone"),
             ("2026-03-29 02:30 CET", "skipped or repeated"),
-            ("2026-12-25 15-18", "use a colon"),
-            ("2026-12-25 09-05", "use a colon"),
-            ("2026-12-25T09-05-00Z", "use a colon"),
+            ("2026-12-25 15-18", "expected a revision"),
+            ("2026-12-25 09-05", "expected a revision"),
+            ("2026-12-25T09-05-00Z", "expected a revision"),
             ("2026-12-25 14:05-18", "no time zone has this offset"),
             ("2026-12-25 09:05-10:05", "no time zone has this offset"),
             ("Mon Dec 25 13:05:00 UTC 2026", "another day of the week"),
