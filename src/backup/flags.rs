@@ -3,27 +3,25 @@
 use norn_command::flags::FlagKind::{Bool, Int, Repeated, Text};
 use norn_command::flags::{CliSpec, CommandSpec, Flag, flag, with_short};
 
-const BACKUP: &str = "Commands (TARGET is a directory, or s3://BUCKET/PREFIX)";
-const UTILITY: &str = "Utility commands";
-
 pub(crate) fn cli_spec(program: &str) -> CliSpec {
     // The connection flags of `nornctl` precede its output flags.
     let mut globals = norn_ctl::flag_defaults::GLOBALS.split(|flag| flag.name == "write-out");
     CliSpec {
         program: program.to_owned(),
+        about: "Backs up etcd and Norn continuously. TARGET is a directory, or s3://BUCKET/PREFIX",
         commands: COMMANDS,
         globals: globals.next().unwrap_or_default(),
         env_prefix: "ETCDCTL_",
-        groups: &[BACKUP, UTILITY],
+        examples: include_str!("examples.txt"),
     }
 }
 
 const fn command(name: &'static str, about: &'static str, flags: &'static [Flag]) -> CommandSpec {
-    CommandSpec { name, usage: "TARGET", about, group: BACKUP, flags, subs: &[] }
+    CommandSpec { name, usage: "TARGET", about, flags, subs: &[] }
 }
 
 const fn utility(name: &'static str, usage: &'static str, about: &'static str) -> CommandSpec {
-    CommandSpec { name, usage, about, group: UTILITY, flags: &[], subs: &[] }
+    CommandSpec { name, usage, about, flags: &[], subs: &[] }
 }
 
 const KEY_FILE: Flag =

@@ -10,7 +10,6 @@ mod metrics;
 mod store;
 mod times;
 
-use norn_command::completion;
 use norn_command::exit::{self, CommandError, CommandResult};
 use norn_command::flags::ParseOutcome;
 use norn_go as go;
@@ -24,15 +23,9 @@ fn main() {
 
 fn run(program: &str, args: &[String]) -> CommandResult {
     let spec = flags::cli_spec(program);
-    if let [first, rest @ ..] = args
-        && first == completion::COMPLETE_COMMAND
-    {
-        print!("{}", completion::candidates(&spec, rest));
-        return Ok(());
-    }
 
     let env = spec.env_vars()?;
-    let line = match spec.parse_with_examples(args, &env, include_str!("examples.txt"))? {
+    let line = match spec.parse(args, &env)? {
         ParseOutcome::Run(line) => line,
         ParseOutcome::Help(text) => {
             print!("{text}");

@@ -3,26 +3,19 @@
 use norn_command::flags::FlagKind::{Bool, Int, List, Text, Time};
 use norn_command::flags::{CliSpec, CommandSpec, Flag, flag};
 
-const LOAD: &str = "Workloads";
-const OTHER: &str = "Other commands";
-
 pub(crate) fn grammar() -> CliSpec {
     CliSpec {
         program: "nornbench".into(),
+        about: "Measures etcd and Norn",
         commands: COMMANDS,
         globals: GLOBALS,
         env_prefix: "NORNBENCH_",
-        groups: &[LOAD, OTHER],
+        examples: "",
     }
 }
 
-const fn spec(
-    group: &'static str,
-    name: &'static str,
-    about: &'static str,
-    flags: &'static [Flag],
-) -> CommandSpec {
-    CommandSpec { name, usage: "", about, group, flags, subs: &[] }
+const fn spec(name: &'static str, about: &'static str, flags: &'static [Flag]) -> CommandSpec {
+    CommandSpec { name, usage: "", about, flags, subs: &[] }
 }
 
 static GLOBALS: &[Flag] = &[
@@ -76,7 +69,6 @@ const REPORT: Flag = flag(
 
 static COMMANDS: &[CommandSpec] = &[
     spec(
-        OTHER,
         "large-store",
         "Starts each server and measures whether costs follow the work or the size of the store",
         &[
@@ -93,7 +85,6 @@ static COMMANDS: &[CommandSpec] = &[
         ],
     ),
     spec(
-        OTHER,
         "availability",
         "Starts each server and measures the effects of failed leaders and of heavy clients",
         &[
@@ -136,7 +127,6 @@ static COMMANDS: &[CommandSpec] = &[
         ],
     ),
     spec(
-        OTHER,
         "beside",
         "Starts each server and measures put latency during long operations",
         &[
@@ -154,7 +144,6 @@ static COMMANDS: &[CommandSpec] = &[
         ],
     ),
     spec(
-        OTHER,
         "chart",
         "Prints an SVG of the ratios in the JSON results of a comparison",
         &[
@@ -164,7 +153,6 @@ static COMMANDS: &[CommandSpec] = &[
         ],
     ),
     spec(
-        OTHER,
         "compare",
         "Benchmarks each server and prints a table of ratios",
         &[
@@ -189,9 +177,8 @@ static COMMANDS: &[CommandSpec] = &[
             ),
         ],
     ),
-    spec(LOAD, "defrag", "Defragments while one client writes, and reports the write latency", &[]),
+    spec("defrag", "Defragments while one client writes, and reports the write latency", &[]),
     spec(
-        LOAD,
         "expire",
         "Lets many leases, with one key each, expire together",
         &[
@@ -199,10 +186,9 @@ static COMMANDS: &[CommandSpec] = &[
             flag("ttl", Int, "10", "TTL in seconds; all must be granted within it"),
         ],
     ),
-    spec(OTHER, "fill", "Writes all keys once, in large transactions", &[]),
-    spec(LOAD, "grant", "Grants leases", &[flag("ttl", Int, "3600", "TTL in seconds")]),
+    spec("fill", "Writes all keys once, in large transactions", &[]),
+    spec("grant", "Grants leases", &[flag("ttl", Int, "3600", "TTL in seconds")]),
     spec(
-        OTHER,
         "growth",
         "Starts each server and measures how costs grow with keys and revisions",
         &[
@@ -213,9 +199,8 @@ static COMMANDS: &[CommandSpec] = &[
             flag("revision-counts", List, "1,100,10000", "revisions of each of 100 keys"),
         ],
     ),
-    spec(LOAD, "keepalive", "Renews leases on one stream per client", &[]),
+    spec("keepalive", "Renews leases on one stream per client", &[]),
     spec(
-        LOAD,
         "kube",
         "Sends kube-apiserver's requests, with its watches and compactions",
         &[flag(
@@ -225,16 +210,15 @@ static COMMANDS: &[CommandSpec] = &[
             "simulate this many nodes at their real request rate (0: closed loop)",
         )],
     ),
-    spec(LOAD, "list", "Reads ranges of many keys", &[SERIALIZABLE, LIMIT, COUNT_ONLY, KEYS_ONLY]),
-    spec(LOAD, "mixed", "Three reads of a key to one put", &[SERIALIZABLE]),
-    spec(LOAD, "overwrite", "Writes one key repeatedly", &[]),
-    spec(LOAD, "put", "Writes random keys", &[]),
-    spec(LOAD, "range", "Reads random keys, one by one", &[SERIALIZABLE]),
-    spec(LOAD, "read-all", "Reads all keys once, as kube-apiserver does at its start", &[]),
-    spec(LOAD, "snapshot", "Fetches the whole database once", &[]),
-    spec(LOAD, "stream", "Reads ranges of many keys in chunks (RangeStream)", &[LIMIT]),
+    spec("list", "Reads ranges of many keys", &[SERIALIZABLE, LIMIT, COUNT_ONLY, KEYS_ONLY]),
+    spec("mixed", "Three reads of a key to one put", &[SERIALIZABLE]),
+    spec("overwrite", "Writes one key repeatedly", &[]),
+    spec("put", "Writes random keys", &[]),
+    spec("range", "Reads random keys, one by one", &[SERIALIZABLE]),
+    spec("read-all", "Reads all keys once, as kube-apiserver does at its start", &[]),
+    spec("snapshot", "Fetches the whole database once", &[]),
+    spec("stream", "Reads ranges of many keys in chunks (RangeStream)", &[LIMIT]),
     spec(
-        OTHER,
         "strain",
         "Starts each server and measures latency at half its peak throughput, and overload at twice it",
         &[
@@ -245,9 +229,8 @@ static COMMANDS: &[CommandSpec] = &[
             flag("same-load", Bool, "false", "also give every server the load of the first etcd"),
         ],
     ),
-    spec(LOAD, "txn", "One comparison and one put", &[]),
+    spec("txn", "One comparison and one put", &[]),
     spec(
-        LOAD,
         "watch",
         "Keys watched many times; counts events",
         &[

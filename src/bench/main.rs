@@ -155,7 +155,7 @@ fn run_command(args: &[String]) -> CommandResult {
     let grammar = commands::grammar();
     let line = match grammar.parse(args, &[])? {
         ParseOutcome::Help(text) => {
-            print!("{text}\n{}", grammar.global_options_help());
+            print!("{text}");
             return Ok(());
         }
         ParseOutcome::Run(line) => line,

@@ -28,7 +28,6 @@ pub mod txn;
 mod usage;
 pub mod watch;
 
-use norn_command::completion;
 use norn_command::exit::{self, CommandError, CommandResult};
 pub use norn_command::{API_VERSION, VERSION};
 
@@ -85,11 +84,6 @@ pub async fn run(context: Context) -> CommandResult {
         ["role", action] => auth::role(context, action).await,
         ["version"] => {
             println!("{} version: {VERSION}\nAPI version: {API_VERSION}", context.grammar.program);
-            Ok(())
-        }
-        ["completion"] => completion::run(&context.grammar, &context.line),
-        ["options"] => {
-            print!("{}", context.grammar.global_options_help());
             Ok(())
         }
         other => Err(CommandError::new(

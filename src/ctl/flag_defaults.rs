@@ -7,10 +7,11 @@ use norn_command::flags::{CliSpec, CommandSpec, Flag, flag, with_short};
 pub fn grammar(program: &str) -> CliSpec {
     CliSpec {
         program: program.to_owned(),
+        about: "Reads, writes and administers etcd and Norn",
         commands: COMMANDS,
         globals: GLOBALS,
         env_prefix: "ETCDCTL_",
-        groups: &[KEYS, CLUSTER, CONCURRENCY, AUTH, UTILITY],
+        examples: include_str!("examples.txt"),
     }
 }
 
@@ -18,32 +19,21 @@ pub fn spec(name: &str) -> &'static CommandSpec {
     COMMANDS.iter().find(|command| command.name == name).expect("a command of the table below")
 }
 
-const KEYS: &str = "Key-value commands";
-const CLUSTER: &str = "Cluster maintenance commands";
-const CONCURRENCY: &str = "Concurrency commands";
-const AUTH: &str = "Authentication commands";
-const UTILITY: &str = "Utility commands";
-
 const fn leaf_command(
     name: &'static str,
     usage: &'static str,
     about: &'static str,
     flags: &'static [Flag],
 ) -> CommandSpec {
-    CommandSpec { name, usage, about, group: "", flags, subs: &[] }
-}
-
-const fn top_level(group: &'static str, spec: CommandSpec) -> CommandSpec {
-    CommandSpec { group, ..spec }
+    CommandSpec { name, usage, about, flags, subs: &[] }
 }
 
 const fn command_group(
-    group: &'static str,
     name: &'static str,
     about: &'static str,
     subs: &'static [CommandSpec],
 ) -> CommandSpec {
-    CommandSpec { name, usage: "", about, group, flags: &[], subs }
+    CommandSpec { name, usage: "", about, flags: &[], subs }
 }
 
 /// Lets flags that all commands of a group have precede the command's name.
@@ -98,7 +88,6 @@ pub static GLOBALS: &[Flag] = &[
 
 pub static COMMANDS: &[CommandSpec] = &[
     command_group(
-        CLUSTER,
         "alarm",
         "Lists and disarms alarms",
         &[
@@ -107,7 +96,6 @@ pub static COMMANDS: &[CommandSpec] = &[
         ],
     ),
     command_group(
-        AUTH,
         "auth",
         "Turns authentication on and off",
         &[
@@ -116,40 +104,25 @@ pub static COMMANDS: &[CommandSpec] = &[
             leaf_command("status", "", "Shows whether authentication is on", &[]),
         ],
     ),
-    top_level(
-        KEYS,
-        leaf_command(
-            "compaction",
-            "[options] <revision>",
-            "Drops history before a revision",
-            &[flag("physical", Bool, "false", "wait until the old revisions are gone from disk")],
-        ),
+    leaf_command(
+        "compaction",
+        "[options] <revision>",
+        "Drops history before a revision",
+        &[flag("physical", Bool, "false", "wait until the old revisions are gone from disk")],
     ),
-    top_level(
-        CLUSTER,
-        leaf_command(
-            "defrag",
-            "",
-            "Defragments the members at the given endpoints",
-            &[ALL_MEMBERS],
-        ),
-    ),
-    top_level(
-        KEYS,
-        leaf_command(
-            "del",
-            "[options] <key> [range_end]",
-            "Removes a key or the keys [key, range_end)",
-            &[
-                PREFIX,
-                FROM_KEY,
-                PREV_KV,
-                flag("range", Bool, "false", "delete a range without the warning delay"),
-            ],
-        ),
+    leaf_command("defrag", "", "Defragments the members at the given endpoints", &[ALL_MEMBERS]),
+    leaf_command(
+        "del",
+        "[options] <key> [range_end]",
+        "Removes a key or the keys [key, range_end)",
+        &[
+            PREFIX,
+            FROM_KEY,
+            PREV_KV,
+            flag("range", Bool, "false", "delete a range without the warning delay"),
+        ],
     ),
     command_group(
-        CLUSTER,
         "downgrade",
         "Downgrade related commands",
         &[
@@ -163,19 +136,15 @@ pub static COMMANDS: &[CommandSpec] = &[
             ),
         ],
     ),
-    top_level(
-        CONCURRENCY,
-        leaf_command(
-            "elect",
-            "<election-name> [proposal]",
-            "Takes part in or observes an election",
-            &[with_short('l', flag("listen", Bool, "false", "observe only"))],
-        ),
+    leaf_command(
+        "elect",
+        "<election-name> [proposal]",
+        "Takes part in or observes an election",
+        &[with_short('l', flag("listen", Bool, "false", "observe only"))],
     ),
     with_shared_flags(
         &[ALL_MEMBERS],
         command_group(
-            CLUSTER,
             "endpoint",
             "Health, status, hash and version of endpoints",
             &[
@@ -196,51 +165,44 @@ pub static COMMANDS: &[CommandSpec] = &[
             ],
         ),
     ),
-    top_level(
-        KEYS,
-        leaf_command(
-            "get",
-            "[options] <key> [range_end]",
-            "Gets a key or the keys [key, range_end)",
-            &[
-                CONSISTENCY,
-                flag("order", Text, "", "ASCEND or DESCEND"),
-                flag("sort-by", Text, "", "CREATE, KEY, MODIFY, VALUE or VERSION"),
-                flag("limit", Int, "0", "maximum number of results"),
-                PREFIX,
-                FROM_KEY,
-                flag("rev", Int, "0", "at this revision"),
-                flag("keys-only", Bool, "false", "keys without values"),
-                flag("count-only", Bool, "false", "only the count"),
-                flag("print-value-only", Bool, "false", "values without keys (simple output)"),
-                flag("min-create-rev", Int, "0", "lowest create revision"),
-                flag("max-create-rev", Int, "0", "highest create revision"),
-                flag("min-mod-rev", Int, "0", "lowest modification revision"),
-                flag("max-mod-rev", Int, "0", "highest modification revision"),
-                flag("stream", Bool, "false", "use the RangeStream RPC"),
-            ],
-        ),
+    leaf_command(
+        "get",
+        "[options] <key> [range_end]",
+        "Gets a key or the keys [key, range_end)",
+        &[
+            CONSISTENCY,
+            flag("order", Text, "", "ASCEND or DESCEND"),
+            flag("sort-by", Text, "", "CREATE, KEY, MODIFY, VALUE or VERSION"),
+            flag("limit", Int, "0", "maximum number of results"),
+            PREFIX,
+            FROM_KEY,
+            flag("rev", Int, "0", "at this revision"),
+            flag("keys-only", Bool, "false", "keys without values"),
+            flag("count-only", Bool, "false", "only the count"),
+            flag("print-value-only", Bool, "false", "values without keys (simple output)"),
+            flag("min-create-rev", Int, "0", "lowest create revision"),
+            flag("max-create-rev", Int, "0", "highest create revision"),
+            flag("min-mod-rev", Int, "0", "lowest modification revision"),
+            flag("max-mod-rev", Int, "0", "highest modification revision"),
+            flag("stream", Bool, "false", "use the RangeStream RPC"),
+        ],
     ),
-    top_level(UTILITY, leaf_command("help", "[command]", "Help about any command", &[])),
-    top_level(
-        KEYS,
-        leaf_command(
-            "import",
-            "[options] <file, or - for stdin>",
-            "Creates the keys that get --write-out=json has printed, unless they exist",
-            &[
-                flag(
-                    "detach-expired-leases",
-                    Bool,
-                    "false",
-                    "create a key without its lease if that has expired, instead of skipping it",
-                ),
-                flag("empty-values", Bool, "false", "accept a file in which all values are empty"),
-            ],
-        ),
+    leaf_command("help", "[command]", "Help about any command", &[]),
+    leaf_command(
+        "import",
+        "[options] <file, or - for stdin>",
+        "Creates the keys that get --write-out=json has printed, unless they exist",
+        &[
+            flag(
+                "detach-expired-leases",
+                Bool,
+                "false",
+                "create a key without its lease if that has expired, instead of skipping it",
+            ),
+            flag("empty-values", Bool, "false", "accept a file in which all values are empty"),
+        ],
     ),
     command_group(
-        KEYS,
         "lease",
         "Grants, renews, lists and revokes leases",
         &[
@@ -261,17 +223,13 @@ pub static COMMANDS: &[CommandSpec] = &[
             ),
         ],
     ),
-    top_level(
-        CONCURRENCY,
-        leaf_command(
-            "lock",
-            "<lockname> [exec-command arg1 arg2 ...]",
-            "Acquires a named lock. A command is killed if the lock is lost",
-            &[flag("ttl", Int, "10", "timeout for session")],
-        ),
+    leaf_command(
+        "lock",
+        "<lockname> [exec-command arg1 arg2 ...]",
+        "Acquires a named lock. A command is killed if the lock is lost",
+        &[flag("ttl", Int, "10", "timeout for session")],
     ),
     command_group(
-        CLUSTER,
         "member",
         "Membership of the cluster",
         &[
@@ -308,32 +266,25 @@ pub static COMMANDS: &[CommandSpec] = &[
             ),
         ],
     ),
-    top_level(
-        CLUSTER,
-        leaf_command(
-            "move-leader",
-            "<transferee-member-id>",
-            "Transfers leadership to another member",
-            &[],
-        ),
+    leaf_command(
+        "move-leader",
+        "<transferee-member-id>",
+        "Transfers leadership to another member",
+        &[],
     ),
-    top_level(UTILITY, leaf_command("options", "", "Shows the global options", &[])),
-    top_level(
-        KEYS,
-        leaf_command(
-            "put",
-            "[options] <key> <value> (<value> can also be given from stdin)",
-            "Stores a key",
-            &[
-                flag("lease", Text, "0", "lease ID (in hexadecimal) to attach to the key"),
-                PREV_KV,
-                flag("ignore-value", Bool, "false", "keep the current value"),
-                flag("ignore-lease", Bool, "false", "keep the current lease"),
-            ],
-        ),
+    leaf_command("options", "", "Shows the global options", &[]),
+    leaf_command(
+        "put",
+        "[options] <key> <value> (<value> can also be given from stdin)",
+        "Stores a key",
+        &[
+            flag("lease", Text, "0", "lease ID (in hexadecimal) to attach to the key"),
+            PREV_KV,
+            flag("ignore-value", Bool, "false", "keep the current value"),
+            flag("ignore-lease", Bool, "false", "keep the current lease"),
+        ],
     ),
     command_group(
-        AUTH,
         "role",
         "Roles and their permissions",
         &[
@@ -355,87 +306,64 @@ pub static COMMANDS: &[CommandSpec] = &[
             ),
         ],
     ),
-    top_level(
-        KEYS,
-        leaf_command(
-            "ls",
-            "[prefix]",
-            "Lists the keys and directories one level below a prefix",
-            &[flag("rev", Int, "0", "revision to list; 0: the current one")],
-        ),
+    leaf_command(
+        "ls",
+        "[prefix]",
+        "Lists the keys and directories one level below a prefix",
+        &[flag("rev", Int, "0", "revision to list; 0: the current one")],
     ),
-    top_level(
-        CLUSTER,
-        leaf_command(
-            "diagnose",
-            "",
-            "Checks all members of the cluster, and names a remedy for each problem",
-            &[flag("html", Text, "", "also write the report to this file, as a page with charts")],
-        ),
+    leaf_command(
+        "diagnose",
+        "",
+        "Checks all members of the cluster, and names a remedy for each problem",
+        &[flag("html", Text, "", "also write the report to this file, as a page with charts")],
     ),
-    top_level(
-        CLUSTER,
-        leaf_command(
-            "du",
-            "[prefix]",
-            "Shows the number of keys and their size, by prefix",
-            &[
-                flag("depth", Int, "1", "number of path segments below the prefix to group by"),
-                flag("limit", Int, "20", "number of prefixes to show, largest first"),
-            ],
-        ),
+    leaf_command(
+        "du",
+        "[prefix]",
+        "Shows the number of keys and their size, by prefix",
+        &[
+            flag("depth", Int, "1", "number of path segments below the prefix to group by"),
+            flag("limit", Int, "20", "number of prefixes to show, largest first"),
+        ],
     ),
-    top_level(
-        CLUSTER,
-        leaf_command(
-            "init",
-            "",
-            "Creates a new, empty cluster from members that wait with the state join",
-            &[],
-        ),
+    leaf_command(
+        "init",
+        "",
+        "Creates a new, empty cluster from members that wait with the state join",
+        &[],
     ),
-    top_level(
-        CLUSTER,
-        leaf_command(
-            "scrub",
-            "",
-            "Verifies the files of the members at the given endpoints, and repairs them",
-            &[ALL_MEMBERS],
-        ),
+    leaf_command(
+        "scrub",
+        "",
+        "Verifies the files of the members at the given endpoints, and repairs them",
+        &[ALL_MEMBERS],
     ),
     command_group(
-        CLUSTER,
         "snapshot",
         "Saves snapshots of a member",
         &[leaf_command("save", "<filename>", "Stores a snapshot of the backend in a file", &[])],
     ),
-    top_level(
-        CLUSTER,
-        leaf_command(
-            "top",
-            "",
-            "Shows which clients, users and key prefixes load the members at the given endpoints",
-            &[
-                ALL_MEMBERS,
-                flag("count", Int, "0", "number of samples; 0: until interrupted"),
-                flag("depth", Int, "2", "number of path segments in a key prefix"),
-                flag("interval", Time, "1s", "duration of a sample, at most 1m"),
-                flag("limit", Int, "5", "number of rows in each list"),
-                flag("sort", Text, "cost", "order of the rows: cost, requests or bytes"),
-            ],
-        ),
+    leaf_command(
+        "top",
+        "",
+        "Shows which clients, users and key prefixes load the members at the given endpoints",
+        &[
+            ALL_MEMBERS,
+            flag("count", Int, "0", "number of samples; 0: until interrupted"),
+            flag("depth", Int, "2", "number of path segments in a key prefix"),
+            flag("interval", Time, "1s", "duration of a sample, at most 1m"),
+            flag("limit", Int, "5", "number of rows in each list"),
+            flag("sort", Text, "cost", "order of the rows: cost, requests or bytes"),
+        ],
     ),
-    top_level(
-        KEYS,
-        leaf_command(
-            "txn",
-            "[options]",
-            "Runs several requests as one transaction",
-            &[with_short('i', flag("interactive", Bool, "false", "prompt for each section"))],
-        ),
+    leaf_command(
+        "txn",
+        "[options]",
+        "Runs several requests as one transaction",
+        &[with_short('i', flag("interactive", Bool, "false", "prompt for each section"))],
     ),
     command_group(
-        AUTH,
         "user",
         "Users and their roles",
         &[
@@ -477,27 +405,23 @@ pub static COMMANDS: &[CommandSpec] = &[
             ),
         ],
     ),
-    top_level(
-        CLUSTER,
-        leaf_command(
-            "migrate",
-            "<old member> <name of the new one> --peer-urls={URLs} [options]",
-            "Replaces an etcd member with a Norn member, or the reverse",
-            &[
-                PEER_URLS,
-                flag("yes", Bool, "false", "skip the confirmation prompt"),
-                flag("wait", Time, "1h", "timeout of each step"),
-                flag(
-                    "stop-within",
-                    Time,
-                    "30s",
-                    "how long to wait for you to stop the old member, before it is removed while it runs",
-                ),
-            ],
-        ),
+    leaf_command(
+        "migrate",
+        "<old member> <name of the new one> --peer-urls={URLs} [options]",
+        "Replaces an etcd member with a Norn member, or the reverse",
+        &[
+            PEER_URLS,
+            flag("yes", Bool, "false", "skip the confirmation prompt"),
+            flag("wait", Time, "1h", "timeout of each step"),
+            flag(
+                "stop-within",
+                Time,
+                "30s",
+                "how long to wait for you to stop the old member, before it is removed while it runs",
+            ),
+        ],
     ),
     command_group(
-        UTILITY,
         "check",
         "Checks whether a cluster can sustain a load",
         &[
@@ -535,65 +459,47 @@ pub static COMMANDS: &[CommandSpec] = &[
             ),
         ],
     ),
-    top_level(
-        UTILITY,
-        leaf_command(
-            "completion",
-            "bash|fish|powershell|zsh",
-            "Prints a shell completion script",
-            &[],
-        ),
+    leaf_command("completion", "bash|fish|powershell|zsh", "Prints a shell completion script", &[]),
+    leaf_command(
+        "make-mirror",
+        "[options] <destination>",
+        "Copies keys to another cluster, and then every change to them",
+        &[
+            flag("prefix", Text, "", "only keys with this prefix"),
+            flag("rev", Int, "0", "only changes from this revision on"),
+            flag("dest-prefix", Text, "", "prefix of the copies, instead of --prefix"),
+            flag("no-dest-prefix", Bool, "false", "the copies have no prefix"),
+            flag(
+                "max-txn-ops",
+                Int,
+                "128",
+                "maximum number of operations per transaction (0: no limit)",
+            ),
+            flag("dest-cert", Text, "", "client certificate file for the destination"),
+            flag("dest-key", Text, "", "client key file for the destination"),
+            flag("dest-cacert", Text, "", "CA bundle for the destination's certificate"),
+            flag("dest-insecure-transport", Bool, "true", "no TLS for the destination"),
+            flag("dest-user", Text, "", "name[:password] at the destination"),
+            flag("dest-password", Text, "", "password at the destination"),
+        ],
     ),
-    top_level(
-        UTILITY,
-        leaf_command(
-            "make-mirror",
-            "[options] <destination>",
-            "Copies keys to another cluster, and then every change to them",
-            &[
-                flag("prefix", Text, "", "only keys with this prefix"),
-                flag("rev", Int, "0", "only changes from this revision on"),
-                flag("dest-prefix", Text, "", "prefix of the copies, instead of --prefix"),
-                flag("no-dest-prefix", Bool, "false", "the copies have no prefix"),
-                flag(
-                    "max-txn-ops",
-                    Int,
-                    "128",
-                    "maximum number of operations per transaction (0: no limit)",
-                ),
-                flag("dest-cert", Text, "", "client certificate file for the destination"),
-                flag("dest-key", Text, "", "client key file for the destination"),
-                flag("dest-cacert", Text, "", "CA bundle for the destination's certificate"),
-                flag("dest-insecure-transport", Bool, "true", "no TLS for the destination"),
-                flag("dest-user", Text, "", "name[:password] at the destination"),
-                flag("dest-password", Text, "", "password at the destination"),
-            ],
-        ),
-    ),
-    top_level(UTILITY, leaf_command("version", "", "Prints the version", &[])),
-    top_level(
-        KEYS,
-        leaf_command(
-            "watch",
-            "[options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]",
-            "Watches keys",
-            &[
-                with_short(
-                    'i',
-                    flag("interactive", Bool, "false", "read watch requests from stdin"),
-                ),
-                PREFIX,
-                flag("rev", Int, "0", "start at this revision"),
-                PREV_KV,
-                flag("progress-notify", Bool, "false", "receive periodic progress notifications"),
-            ],
-        ),
+    leaf_command("version", "", "Prints the version", &[]),
+    leaf_command(
+        "watch",
+        "[options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]",
+        "Watches keys",
+        &[
+            with_short('i', flag("interactive", Bool, "false", "read watch requests from stdin")),
+            PREFIX,
+            flag("rev", Int, "0", "start at this revision"),
+            PREV_KV,
+            flag("progress-notify", Bool, "false", "receive periodic progress notifications"),
+        ],
     ),
 ];
 
 #[cfg(test)]
 mod tests {
-    use norn_command::completion;
     use norn_command::exit::CommandResult;
     use norn_command::flags::{CommandLine, ParseOutcome};
 
@@ -615,21 +521,6 @@ mod tests {
         }
     }
 
-    fn complete(line: &str) -> Vec<String> {
-        let text = completion::candidates(&grammar("nornctl"), &split_args(line));
-        text.lines().map(|line| line.split('\t').next().unwrap_or_default().to_owned()).collect()
-    }
-
-    #[test]
-    fn commands_flags_and_shells_are_completed() {
-        assert_eq!(complete("mem"), ["member"]);
-        assert_eq!(complete("member pro"), ["promote"]);
-        assert_eq!(complete("-w json member add --lea"), ["--learner"]);
-        assert_eq!(complete("get --keys"), ["--keys-only"]);
-        assert_eq!(complete("completion "), completion::SHELLS);
-        assert!(complete("get ke").is_empty());
-    }
-
     #[test]
     fn flags_are_accepted_anywhere_and_commands_can_be_abbreviated() {
         let l =
@@ -640,17 +531,22 @@ mod tests {
         assert_eq!((l.text("lease"), l.text("write-out"), l.bool("prev-kv")), ("1f", "json", true));
         let l = parse_line("watch foo --rev=3 -- echo --prefix x");
         assert_eq!((l.args.len(), l.dash_at, l.bool("prefix")), (4, Some(1), false));
+        let l = parse_line("--rev 3 get --prefix=false --user -x -- -k");
+        assert_eq!((l.int("rev"), l.bool("prefix"), l.text("user")), (3, false, "-x"));
+        assert_eq!(l.args, ["-k"]);
+        assert_eq!(parse_line("watch k --").dash_at, Some(1));
         assert_eq!(parse_line("member l -wtable").text("write-out"), "table");
     }
 
     #[test]
     fn invalid_command_lines_are_rejected() {
         let message = |text: &str| parse(text, &[]).unwrap_err().message;
-        assert_eq!(message("nothing"), "unknown command \"nothing\" for \"etcdctl\"");
+        assert_eq!(message("nothing"), "unknown command \"nothing\"");
+        assert_eq!(message("member nothing"), "unknown command \"nothing\"");
         assert_eq!(message("get a --nope"), "unknown flag: --nope");
-        assert_eq!(message("get -x a"), "unknown shorthand flag: 'x' in -x");
-        assert_eq!(message("get a --limit"), "flag needs an argument: --limit");
-        assert_eq!(message("get a -w"), "flag needs an argument: 'w' in -w");
+        assert_eq!(message("--lease 1 get a"), "unknown flag: --lease");
+        assert_eq!(message("get -x a"), "unknown flag: -x");
+        assert!(message("get a --limit").contains("a value is required for '--limit"));
         assert_eq!(
             message("get a --rev x"),
             "invalid argument \"x\" for \"--rev\" flag: strconv.ParseInt: parsing \"x\": invalid syntax"

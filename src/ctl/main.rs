@@ -2,7 +2,6 @@
 
 mod moved_commands;
 
-use norn_command::completion;
 use norn_command::exit::{CommandError, CommandResult};
 use norn_command::flags::ParseOutcome;
 use norn_ctl::commands::{Context, grammar, run};
@@ -33,15 +32,8 @@ fn main() {
 
 fn run_command(program: &str, args: &[String]) -> CommandResult {
     let grammar = grammar(program);
-    if let [first, rest @ ..] = args
-        && first == completion::COMPLETE_COMMAND
-    {
-        print!("{}", completion::candidates(&grammar, rest));
-        return Ok(());
-    }
 
-    let parsed =
-        grammar.parse_with_examples(args, &grammar.env_vars()?, include_str!("examples.txt"));
+    let parsed = grammar.parse(args, &grammar.env_vars()?);
     if !matches!(parsed, Ok(ParseOutcome::Run(_))) {
         moved_commands::forward(&grammar, args)?;
     }

@@ -31,7 +31,7 @@ const fn command(
     flags: &'static [Flag],
     subs: &'static [CommandSpec],
 ) -> CommandSpec {
-    CommandSpec { name, usage: "", about: "", group: "", flags, subs }
+    CommandSpec { name, usage: "", about: "", flags, subs }
 }
 
 /// They are kept out of `nornctl`'s own table, where they would appear in the help and make the

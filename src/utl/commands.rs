@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use norn_command::completion;
 use norn_command::exit::{CommandResult, bad_args, failed};
 use norn_command::flags::{CliSpec, CommandLine};
 use norn_command::{API_VERSION, VERSION};
@@ -34,7 +33,7 @@ pub struct Context {
 /// Message and exit code for the user.
 pub fn run(context: &Context) -> CommandResult {
     let format = OutputFormat::parse(context.line.text("write-out"))?;
-    if matches!(context.line.path[..], ["defrag" | "export" | "migrate" | "options" | "version"]) {
+    if matches!(context.line.path[..], ["defrag" | "export" | "migrate" | "version"]) {
         context.line.limit_arguments(0)?;
     }
 
@@ -47,11 +46,6 @@ pub fn run(context: &Context) -> CommandResult {
         ["export"] => export(&context.line),
         ["recover"] => crate::recovery::run(&context.line),
         ["salvage"] => crate::salvage::run(&context.line),
-        ["completion"] => completion::run(&context.grammar, &context.line),
-        ["options"] => {
-            print!("{}", context.grammar.global_options_help());
-            Ok(())
-        }
         ["version"] => {
             let program = &context.grammar.program;
             println!("{program} version: {VERSION}\nAPI version: {API_VERSION}");

@@ -1,6 +1,5 @@
 //! `nornutl`: etcdutl's commands, flags, output and exit codes, for data of Norn and of etcd.
 
-use norn_command::completion;
 use norn_command::exit::CommandResult;
 use norn_command::flags::ParseOutcome;
 use norn_utl::cli::flag_defaults::cli_spec;
@@ -13,13 +12,7 @@ fn main() {
 fn start(program: &str, words: &[String]) -> CommandResult {
     norn_command::temporary::remove_on_abnormal_exit();
     let grammar = cli_spec(program);
-    if let [first, rest @ ..] = words
-        && first == completion::COMPLETE_COMMAND
-    {
-        print!("{}", completion::candidates(&grammar, rest));
-        return Ok(());
-    }
-    match grammar.parse_with_examples(words, &[], include_str!("cli/examples.txt"))? {
+    match grammar.parse(words, &[])? {
         ParseOutcome::Help(text) => {
             print!("{text}");
             Ok(())

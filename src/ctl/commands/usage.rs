@@ -14,7 +14,7 @@ pub(super) fn check(context: &Context) -> CommandResult {
         context.line.uint("rev")?;
     }
 
-    if !matches!(path, ["version" | "options" | "completion", ..]) {
+    if path != ["version"] {
         check_old_variable(context)?;
     }
     check_format(path, context.printer)
@@ -35,7 +35,7 @@ fn check_old_variable(context: &Context) -> CommandResult {
 /// `None`: the command counts its arguments itself, with etcdctl's message.
 fn arguments_max(path: &[&str]) -> Option<usize> {
     match path {
-        ["defrag" | "options" | "version"]
+        ["defrag" | "version"]
         | ["endpoint", _]
         | ["lease" | "member", "list"]
         | ["downgrade", "cancel"] => Some(0),

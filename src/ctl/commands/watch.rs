@@ -284,8 +284,6 @@ fn parse_interactive_command(line: &str) -> CommandResult<InteractiveCommand> {
     let grammar = CliSpec { globals: &[], ..grammar("etcdctl") };
     let parsed = match grammar.parse_command(spec("watch"), &tokens[1..]) {
         Ok(parsed) => parsed,
-        // Only `--help` has no message.
-        Err(error) if error.message.is_empty() => return bad_args("pflag: help requested"),
         Err(error) => return bad_args(error.message),
     };
     if parsed.dash_at == Some(parsed.args.len()) {

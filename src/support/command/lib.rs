@@ -2,8 +2,6 @@
 //! tables and temporary files. It has no network code.
 
 pub mod command_line;
-pub mod completion;
-mod examples;
 pub mod exit;
 pub mod flags;
 pub mod log;

@@ -6,14 +6,13 @@ use norn_command::flags::{CliSpec, CommandSpec, Flag, flag, with_short};
 pub fn cli_spec(program: &str) -> CliSpec {
     CliSpec {
         program: program.to_owned(),
+        about: "Restores, examines and repairs data of etcd and Norn",
         commands: COMMANDS,
         globals: GLOBALS,
         env_prefix: "ETCDUTL_",
-        groups: &[COMMAND_GROUP],
+        examples: include_str!("examples.txt"),
     }
 }
-
-const COMMAND_GROUP: &str = "Available Commands:";
 
 pub static GLOBALS: &[Flag] = &[
     flag(
@@ -34,7 +33,7 @@ const fn command(
     about: &'static str,
     flags: &'static [Flag],
 ) -> CommandSpec {
-    CommandSpec { name, usage, about, group: COMMAND_GROUP, flags, subs: &[] }
+    CommandSpec { name, usage, about, flags, subs: &[] }
 }
 
 const DATA_DIR: Flag = flag("data-dir", Text, "", "the data directory");
@@ -157,7 +156,6 @@ pub static COMMANDS: &[CommandSpec] = &[
         name: "snapshot",
         usage: "",
         about: "Inspects and restores snapshots",
-        group: COMMAND_GROUP,
         flags: &[],
         subs: &[
             command(

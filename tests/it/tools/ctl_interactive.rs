@@ -25,7 +25,7 @@ fn invalid_flags_end_an_interactive_watch() {
     for (line, message) in [
         ("watch k --nonsense", "unknown flag: --nonsense"),
         ("watch k --rev x", r#"invalid argument "x" for "--rev" flag"#),
-        ("watch k -w json", "unknown shorthand flag: 'w' in -w"),
+        ("watch k -w json", "unknown flag: -w"),
         ("watch k --help", "pflag: help requested"),
         ("watch --prefix", "bad number of arguments\n"),
         ("watch k --", "bad number of arguments (found separator --, but no commands)"),

@@ -113,7 +113,7 @@ fn nornutl_accepts_flags_where_etcdutl_does() {
 }
 
 #[test]
-fn help_of_each_program_leads_to_its_global_flags() {
+fn help_of_each_command_has_the_global_flags() {
     use norn_tests::command::{nornbackup_path, nornbench_path, nornctl_path, nornutl_path};
     for (program, command, flag) in [
         (nornctl_path(), "get", "--write-out"),
@@ -125,10 +125,38 @@ fn help_of_each_program_leads_to_its_global_flags() {
             let mut command = std::process::Command::new(program);
             norn_tests::command::run(command.args(args), std::time::Duration::from_secs(30)).ok()
         };
-        let mut help = output(&[command, "--help"]);
-        if help.contains(" options\" for a list") {
-            help = output(&["options"]);
-        }
+        let help = output(&[command, "--help"]);
         assert!(help.contains(flag), "{}: {help}", program.display());
     }
+}
+
+#[test]
+fn completion_and_man_pages_know_the_commands_and_their_flags() {
+    let nornctl = |args: &[&str]| {
+        let args: Vec<String> = args.iter().map(|&word| word.to_owned()).collect();
+        output(norn_tests::command::nornctl_path(), &args).expect("success")
+    };
+
+    let complete = |words: &str| {
+        let script = format!(
+            r#"eval "$1"; COMP_WORDS=({words}); COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1))
+               _nornctl nornctl "${{COMP_WORDS[-1]}}" "${{COMP_WORDS[-2]}}"; echo "${{COMPREPLY[*]}}""#
+        );
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("script"), nornctl(&["completion", "bash"])).unwrap();
+
+        let source = format!("source {}/script", dir.path().display());
+        output(Path::new("/bin/bash"), &["-c".to_owned(), script, "-".to_owned(), source]).unwrap()
+    };
+    assert_eq!(complete("nornctl member pro"), "promote\n");
+    assert_eq!(complete("nornctl get --keys"), "--keys-only\n");
+
+    for shell in ["fish", "powershell", "zsh"] {
+        assert!(nornctl(&["completion", shell]).contains("keys-only"), "{shell}");
+    }
+
+    let pages = tempfile::tempdir().unwrap();
+    nornctl(&["__man", pages.path().to_str().unwrap()]);
+    let page = std::fs::read_to_string(pages.path().join("nornctl-member-add.1")).unwrap();
+    assert!(page.contains("learner") && page.contains("nornctl member add"), "{page}");
 }

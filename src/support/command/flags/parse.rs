@@ -1,0 +1,183 @@
+//! Parses a command line, and runs the commands that only describe the tool.
+
+use clap::error::{ContextKind, ErrorKind};
+use clap::{ArgMatches, Command};
+use clap_complete::Shell;
+use norn_go as go;
+
+use super::grammar::{ARGUMENTS, HELP, Purpose, TRAILING_ARGUMENTS, describe_flag};
+use super::line::CommandLine;
+use super::spec::{CliSpec, CommandSpec};
+use crate::exit::{self, CommandError, CommandResult};
+
+/// The hidden command that writes the man pages to a directory, for the packages.
+const MAN_COMMAND: &str = "__man";
+
+#[derive(Debug)]
+pub enum ParseOutcome {
+    Run(CommandLine),
+    /// A help text or a completion script, for stdout. The exit code is 0.
+    Help(String),
+}
+
+impl CliSpec {
+    /// Parses the arguments of a program, and applies its environment variables.
+    ///
+    /// # Errors
+    /// The command or a flag is unknown, or a value is invalid.
+    pub fn parse(&self, words: &[String], env: &[(String, String)]) -> CommandResult<ParseOutcome> {
+        if let [first, directory] = words
+            && first == MAN_COMMAND
+        {
+            clap_mangen::generate_to(self.documentation(), directory).or_else(exit::failed)?;
+            return Ok(ParseOutcome::Help(String::new()));
+        }
+
+        let root = self.root();
+        let (spec, mut line) = self.read(&root, Vec::new(), words)?;
+
+        let text = match line.path[..] {
+            _ if line.bool(HELP.name) || !spec.subs.is_empty() => self.help(spec, &line.path),
+            ["help"] => {
+                let (spec, line) = self.read(&root, Vec::new(), &line.args)?;
+                self.help(spec, &line.path)
+            }
+            ["options"] => line.limit_arguments(0).map(|()| self.global_options_help())?,
+            ["completion"] => self.completion(&line)?,
+            _ => {
+                line.reject_repeated(spec)?;
+                self.apply_env(&mut line, env)?;
+                return Ok(ParseOutcome::Run(line));
+            }
+        };
+        Ok(ParseOutcome::Help(text))
+    }
+
+    /// Parses the arguments of a known command, for transactions and interactive watches. Ignores
+    /// the environment.
+    ///
+    /// # Errors
+    /// A flag is unknown or asks for help, or a value is invalid.
+    pub fn parse_command(
+        &self,
+        spec: &CommandSpec,
+        words: &[String],
+    ) -> CommandResult<CommandLine> {
+        let (_, line) = self.read(spec, vec![spec.name], words)?;
+        if line.bool(HELP.name) {
+            return exit::failed("pflag: help requested");
+        }
+
+        line.reject_repeated(spec)?;
+        Ok(line)
+    }
+
+    /// Parses the words that follow the command at `path`. Also returns the command that they name.
+    fn read<'a>(
+        &self,
+        mut spec: &'a CommandSpec,
+        mut path: Vec<&'static str>,
+        words: &[String],
+    ) -> CommandResult<(&'a CommandSpec, CommandLine)> {
+        let purpose =
+            if path.is_empty() { Purpose::Parsing(words) } else { Purpose::Documentation };
+        let matches = self.describe(spec, &path, purpose).try_get_matches_from(words);
+        let matches = matches.map_err(|error| usage_error(&error))?;
+
+        let mut last = &matches;
+        let mut levels = vec![last];
+        while let Some((name, below)) = last.subcommand() {
+            spec = spec.subs.iter().find(|sub| sub.name == name).expect("a described command");
+            path.push(spec.name);
+            levels.push(below);
+            last = below;
+        }
+
+        let flags = self.flags_of(spec);
+        let mut line = CommandLine::new(path, &flags);
+        for level in levels {
+            let names = level.ids().map(clap::Id::as_str);
+            for name in names.filter(|name| ![ARGUMENTS, TRAILING_ARGUMENTS].contains(name)) {
+                // The flag preceded the command's name, and belongs to another command.
+                let Some(flag) = flags.iter().find(|flag| flag.name == name) else {
+                    return exit::failed(format!("unknown flag: --{name}"));
+                };
+
+                for value in values(level, name) {
+                    line.set(flag, &value).or_else(|error| {
+                        let short =
+                            flag.short.map_or(String::new(), |letter| format!("-{letter}, "));
+                        let value = go::quote(value.as_bytes());
+                        exit::failed(format!(
+                            "invalid argument {value} for \"{short}--{name}\" flag: {error}"
+                        ))
+                    })?;
+                }
+            }
+        }
+
+        if spec.subs.is_empty() {
+            line.args = values(last, ARGUMENTS);
+
+            let trailing = values(last, TRAILING_ARGUMENTS);
+            let has_dash = !trailing.is_empty() || words.last().is_some_and(|word| word == "--");
+            line.dash_at = has_dash.then_some(line.args.len());
+            line.args.extend(trailing);
+        }
+        Ok((spec, line))
+    }
+
+    fn help(&self, spec: &CommandSpec, path: &[&str]) -> String {
+        self.describe(spec, path, Purpose::Documentation).render_help().to_string()
+    }
+
+    fn global_options_help(&self) -> String {
+        Command::new(&self.program)
+            .args(self.globals.iter().map(describe_flag))
+            .disable_help_flag(true)
+            .term_width(0)
+            .help_template("The following options can be passed to any command:\n\n{options}")
+            .render_help()
+            .to_string()
+    }
+
+    fn documentation(&self) -> Command {
+        self.describe(&self.root(), &[], Purpose::Documentation)
+    }
+
+    fn completion(&self, line: &CommandLine) -> CommandResult<String> {
+        line.limit_arguments(1)?;
+        let Some(Ok(shell)) = line.args.first().map(|name| name.parse::<Shell>()) else {
+            return exit::failed("completion needs a shell: bash, fish, powershell or zsh");
+        };
+
+        let mut script = Vec::new();
+        clap_complete::generate(shell, &mut self.documentation(), &self.program, &mut script);
+        Ok(String::from_utf8(script).expect("a script is text"))
+    }
+}
+
+fn values(matches: &ArgMatches, id: &str) -> Vec<String> {
+    matches.get_many::<String>(id).into_iter().flatten().cloned().collect()
+}
+
+/// clap's tips and usage follow the message. Scripts may look for etcdctl's words for an unknown
+/// flag or command, so those are kept.
+fn usage_error(error: &clap::Error) -> CommandError {
+    let text = error.to_string();
+    let (first_line, after) = text.split_once('\n').unwrap_or((&text, ""));
+
+    let named = error.get(ContextKind::InvalidArg).or(error.get(ContextKind::InvalidSubcommand));
+    let message = match (error.kind(), named.map(ToString::to_string)) {
+        (ErrorKind::UnknownArgument, Some(flag)) if flag.starts_with('-') => {
+            format!("unknown flag: {flag}")
+        }
+        (ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand, Some(word)) => {
+            format!("unknown command {}", go::quote(word.as_bytes()))
+        }
+        _ => first_line.trim_start_matches("error: ").to_owned(),
+    };
+
+    let after = go::hide_user_info(after.trim_end());
+    CommandError { after, ..CommandError::new(exit::ERROR, message) }
+}
