@@ -4,7 +4,7 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use bytes::Bytes;
-use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{Criterion, Throughput, criterion_group};
 use norn_mvcc::KeyValue;
 use norn_node::{Command, CommandHeader, Header, Writer};
 use norn_proto::etcdserverpb as pb;
@@ -277,4 +277,3 @@ criterion_group! {
     config = Criterion::default().measurement_time(Duration::from_secs(3));
     targets = bench_request_decode, bench_reply_encode, bench_log_records, bench_revlog_batches, bench_peer_stream
 }
-criterion_main!(benches);

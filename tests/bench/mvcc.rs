@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use criterion::{
-    BatchSize, BenchmarkGroup, Criterion, Throughput, criterion_group, criterion_main,
-    measurement::WallTime,
+    BatchSize, BenchmarkGroup, Criterion, Throughput, criterion_group, measurement::WallTime,
 };
 use norn_mvcc::{
     CompactProgress, Compare, CompareOp, CompareTarget, KeyIndex, KeyRange, Op, PutRequest,
@@ -16,8 +15,6 @@ use norn_mvcc::{
 use norn_tests::rng::Rng;
 
 use crate::records::{Records, key, store, value};
-
-mod records;
 
 /// Number of keys that are drawn before the measurement: too many for the CPU cache.
 const SAMPLE_KEYS: u64 = 100_000;
@@ -184,4 +181,3 @@ criterion_group! {
     config = Criterion::default().measurement_time(Duration::from_secs(3));
     targets = bench_store, bench_compaction, bench_index
 }
-criterion_main!(benches);

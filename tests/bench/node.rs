@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{Criterion, Throughput, criterion_group};
 use norn_node::{
     CallId, Config, Credentials, Error, Host, LargeRange, Member, Method, Node, NodeEvent,
     NodeInput, Ports, RangeStep, Start, StreamId, Time,
@@ -16,8 +16,6 @@ use norn_tests::rng::Rng;
 use prost::Message as _;
 
 use crate::records::{key, value};
-
-mod records;
 
 const KEYS: u64 = 10_000;
 /// Number of requests in a turn under load.
@@ -160,4 +158,3 @@ criterion_group! {
         .measurement_time(Duration::from_secs(2));
     targets = bench_turns
 }
-criterion_main!(benches);

@@ -5,7 +5,7 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use bytes::Bytes;
-use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{Criterion, Throughput, criterion_group};
 use norn_raft::{
     ConfState, Config, Entry, HardState, Index, MemStorage, Message, MessageKind, NodeId, RawNode,
     Ready, Snapshot, Term,
@@ -148,4 +148,3 @@ criterion_group! {
     config = Criterion::default().measurement_time(Duration::from_secs(3));
     targets = bench_leader, bench_follower
 }
-criterion_main!(benches);

@@ -5,7 +5,7 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use bytes::Bytes;
-use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{Criterion, Throughput, criterion_group};
 use norn_storage::wal::{Save, Wal, WalEntry, WalHardState, WalOptions};
 use norn_storage::{Disk, DiskOp, FileName, MemDisk};
 
@@ -90,4 +90,3 @@ criterion_group! {
     config = Criterion::default().measurement_time(Duration::from_secs(3));
     targets = bench_append
 }
-criterion_main!(benches);

@@ -5,14 +5,12 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use bytes::Bytes;
-use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{BatchSize, Criterion, Throughput, criterion_group};
 use norn_mvcc::{Change, KeyValue, Revision, Store};
 use norn_node::{Credentials, Header, StreamId, Time, WatchLimits, Watchers};
 use norn_proto::etcdserverpb as pb;
 
 use crate::records::{Records, key, store, value};
-
-mod records;
 
 const WATCHERS: u64 = 1000;
 const FRAGMENT_BYTES: usize = 2 << 20;
@@ -151,4 +149,3 @@ criterion_group! {
     config = Criterion::default().measurement_time(Duration::from_secs(3));
     targets = bench_fan_out, bench_catch_up
 }
-criterion_main!(benches);

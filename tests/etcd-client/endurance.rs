@@ -1,5 +1,5 @@
 //! Locks, watches and leases that the `etcd-client` crate holds while members are killed, written
-//! as its documentation recommends. `norn-endurance` does the same with `norn-client`.
+//! as its documentation recommends. `norn-check endurance` does the same with `norn-client`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -15,7 +15,7 @@ const TTL: i64 = 10;
 const PAUSE: Duration = Duration::from_millis(2);
 const PUTS: usize = 40_000;
 const TASKS: usize = 16;
-/// Number of events that the watches get, as in `norn-endurance`.
+/// Number of events that the watches get, as in `norn-check endurance`.
 const EVENTS: usize = 5_000;
 const COST_WATCHES: usize = 20;
 

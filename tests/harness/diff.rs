@@ -4,19 +4,13 @@ use std::iter::Sum;
 use std::path::PathBuf;
 use std::sync::Mutex;
 
-use crate::program::{CommandLine, UsageError};
-
 /// The programs of the two servers.
-#[derive(Debug)]
+#[derive(Debug, clap::Args)]
 pub struct Servers {
+    #[arg(long)]
     pub etcd: PathBuf,
+    #[arg(long)]
     pub norn: PathBuf,
-}
-
-impl Servers {
-    pub fn parse(args: &mut CommandLine) -> Result<Servers, UsageError> {
-        Ok(Servers { etcd: args.path("--etcd")?, norn: args.path("--norn")? })
-    }
 }
 
 /// How many results were compared, and how many of them differ.

@@ -7,6 +7,7 @@ pub mod flags;
 pub mod log;
 mod os;
 pub mod program;
+pub mod range;
 pub mod stdin;
 pub mod table;
 pub mod temporary;

@@ -1,4 +1,4 @@
-//! `nornctl scrub` on one member. `norn-chaos --profile corruption` tests repairs under load.
+//! `nornctl scrub` on one member. `norn-check chaos --profile corruption` tests repairs under load.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;

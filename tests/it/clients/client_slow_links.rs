@@ -72,6 +72,10 @@ async fn command_timeout_does_not_limit_locks_and_renewals() {
 
 #[test]
 fn short_endurance_run_with_a_slow_link_passes() {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_norn-endurance"));
-    run(command.args(["--slow", "--seconds", "6", "--server"]).arg(server_path()), TIMEOUT).ok();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_norn-check"));
+    run(
+        command.args(["endurance", "--slow", "--seconds", "6", "--server"]).arg(server_path()),
+        TIMEOUT,
+    )
+    .ok();
 }

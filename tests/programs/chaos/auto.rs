@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use crate::problem::{Problem, member_name};
-use crate::run::Run;
+use crate::chaos::problem::{Problem, member_name};
+use crate::chaos::run::Run;
 
 /// Log messages of a member that joins, in order, which also occur if it has restarted meanwhile.
 pub(crate) const JOIN_STEPS: [&str; 5] = [

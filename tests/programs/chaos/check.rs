@@ -11,7 +11,7 @@ use norn_tests::mvccpb::KeyValue;
 use norn_tests::pb::WatchCreateRequest;
 use norn_tests::req::{bytes, get};
 
-use crate::clients::counters::{ClientLog, PREFIX, parse_value};
+use crate::chaos::clients::counters::{ClientLog, PREFIX, parse_value};
 
 /// Key and value of every revision, as the watch of one member reports them.
 pub(crate) type Events = BTreeMap<i64, (String, u64)>;

@@ -15,11 +15,11 @@ use norn_tests::rng::Rng;
 use norn_tests::{Client, Server, poll};
 use tonic::{Code, Status};
 
-use crate::damage::{self, Damage};
-use crate::members::Members;
-use crate::problem::{Problem, eventually, member_name};
-use crate::run::Run;
-use crate::tool;
+use crate::chaos::damage::{self, Damage};
+use crate::chaos::members::Members;
+use crate::chaos::problem::{Problem, eventually, member_name};
+use crate::chaos::run::Run;
+use crate::chaos::tool;
 
 /// Time for a member to exit after its scrub has failed.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(6);

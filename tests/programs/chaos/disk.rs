@@ -13,9 +13,9 @@ use norn_faults::disk::{DiskFault, SYNCS};
 use norn_tests::skip;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
-use crate::problem::{Problem, TIMEOUT};
-use crate::schedule::DiskState;
-use crate::tool;
+use crate::chaos::problem::{Problem, TIMEOUT};
+use crate::chaos::schedule::DiskState;
+use crate::chaos::tool;
 
 /// Holds two WAL segments of 64 MiB, and the copies that a repair keeps.
 const TMPFS_OPTIONS: &str = "size=400m,mode=700";

@@ -4,13 +4,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use norn_tests::Server;
 
-use crate::auto::JoinKill;
-use crate::members::{Members, System};
-use crate::problem::Problem;
-use crate::run::Run;
-use crate::schedule::{Action, Episode, Schedule};
-use crate::verdict::Step;
-use crate::{auto, corruption, faults, overlap, procedures};
+use crate::chaos::auto::JoinKill;
+use crate::chaos::members::{Members, System};
+use crate::chaos::problem::Problem;
+use crate::chaos::run::Run;
+use crate::chaos::schedule::{Action, Episode, Schedule};
+use crate::chaos::verdict::Step;
+use crate::chaos::{auto, corruption, faults, overlap, procedures};
 
 pub(crate) struct Outcome {
     pub steps: Vec<Step>,

@@ -6,12 +6,12 @@ use norn_tests::req::put;
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use crate::disk::ActiveFault;
-use crate::problem::Problem;
-use crate::profiles::Profile;
-use crate::run::Run;
-use crate::schedule::{DiskFault, DiskState, ELECTION_TIMEOUT, Load, Targets, minority};
-use crate::verdict::Impact;
+use crate::chaos::disk::ActiveFault;
+use crate::chaos::problem::Problem;
+use crate::chaos::profiles::Profile;
+use crate::chaos::run::Run;
+use crate::chaos::schedule::{DiskFault, DiskState, ELECTION_TIMEOUT, Load, Targets, minority};
+use crate::chaos::verdict::Impact;
 
 /// Writes at the start of a disk fault, without which an idle cluster would not notice it. They
 /// exceed the free pages of etcd's database, and are below every `--max-request-bytes`.

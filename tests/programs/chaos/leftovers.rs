@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use norn_tests::{Server, files, poll};
 
-use crate::problem::Problem;
+use crate::chaos::problem::Problem;
 
 /// Time for a checkpoint or a transfer that is in progress to end.
 const GRACE: Duration = Duration::from_secs(5);

@@ -7,12 +7,12 @@ use norn_tests::pb::{MemberListRequest, StatusResponse};
 use norn_tests::{Client, Cluster, Server, ServerSetup};
 use rustix::process::Signal;
 
-use crate::clients::CALL_TIMEOUT;
-use crate::disk::Tmpfs;
-use crate::problem::{Problem, eventually, member_name};
-use crate::profiles::Profile;
-use crate::proxy::{Isolated, Partition, PeerProxy};
-use crate::schedule::{Schedule, Settings};
+use crate::chaos::clients::CALL_TIMEOUT;
+use crate::chaos::disk::Tmpfs;
+use crate::chaos::problem::{Problem, eventually, member_name};
+use crate::chaos::profiles::Profile;
+use crate::chaos::proxy::{Isolated, Partition, PeerProxy};
+use crate::chaos::schedule::{Schedule, Settings};
 
 /// Deadline of a Status call, which a running member serves without its peers.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);

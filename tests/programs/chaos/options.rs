@@ -4,16 +4,37 @@ use std::fmt::{self, Display};
 use std::ops::Range;
 use std::path::PathBuf;
 
-use norn_tests::program::{self, CommandLine, UsageError};
+use clap::error::ErrorKind;
+use norn_tests::program;
 
-use crate::members::System;
-use crate::profiles::{Profile, Size};
+use crate::chaos::members::System;
+use crate::chaos::profiles::{Profile, Size};
 
-pub(crate) const USAGE: &str = "\
-usage: norn-chaos [COMMON] [--etcd PATH] [--upgrade-from PATH]
-       norn-chaos [COMMON] --profile heavy|auto|kubernetes [--faults N] [--clients N]
-       norn-chaos [COMMON] --profile corruption [--faults N] [--clients N] [--megabytes N]
-COMMON: [--server PATH] [--seeds A..B] [--jobs N] [--verbose] [--flag --SERVER-FLAG=V]...";
+#[derive(clap::Args)]
+pub(crate) struct Flags {
+    #[command(flatten)]
+    server: program::ServerFlag,
+    /// A flag for the server, as in `--flag --name=value`. Repeatable
+    #[arg(long, allow_hyphen_values = true)]
+    flag: Vec<String>,
+    #[arg(long, default_value = "mixed")]
+    profile: Profile,
+    #[command(flatten)]
+    size: Size,
+    /// An etcd that runs the same schedules (mixed)
+    #[arg(long)]
+    etcd: Option<PathBuf>,
+    /// A server that the members run first (mixed)
+    #[arg(long)]
+    upgrade_from: Option<PathBuf>,
+    #[arg(long, value_parser = program::parse_range::<u64>)]
+    seeds: Option<Range<u64>>,
+    #[arg(long)]
+    jobs: Option<usize>,
+    /// Prints the details of schedules that pass, too
+    #[arg(long)]
+    verbose: bool,
+}
 
 /// In a mixed schedule the members mostly wait, so two cores carry this many. The other profiles
 /// run one schedule by default.
@@ -33,39 +54,31 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    pub(crate) fn parse(args: &mut CommandLine) -> Result<Options, UsageError> {
-        let flags = args.values("--flag")?;
-        let profile = args.value_with("--profile", Profile::parse)?.unwrap_or(Profile::Mixed);
-        let is_verbose = args.flag("--verbose");
+    pub(crate) fn new(given: Flags) -> Result<Options, clap::Error> {
+        let Flags { profile, size, etcd, upgrade_from: old_binary, verbose: is_verbose, .. } =
+            given;
+        let refuse =
+            |reason| Err(clap::Error::raw(ErrorKind::ArgumentConflict, format!("{reason}\n")));
+
+        let has_foreign_flag = match profile {
+            Profile::Mixed => size.faults.or(size.clients).is_some(),
+            _ => etcd.is_some() || old_binary.is_some(),
+        };
+        if has_foreign_flag || (size.megabytes.is_some() && profile != Profile::Corruption) {
+            return refuse("a flag is for another profile: see --help");
+        }
 
         let default_jobs = if profile == Profile::Mixed { MIXED_JOBS } else { 1 };
-        let seeds = args.range("--seeds")?.unwrap_or(1..1 + default_jobs as u64);
-        let jobs = args.number("--jobs", default_jobs)?;
-
-        // A flag that the profile does not have stays unconsumed, and is rejected as unknown.
-        let mut size = Size::default();
-        let mut etcd: Option<PathBuf> = None;
-        let mut old_binary: Option<PathBuf> = None;
-        if profile == Profile::Mixed {
-            etcd = args.value("--etcd")?;
-            old_binary = args.value("--upgrade-from")?;
-        } else {
-            size.faults = args.value("--faults")?;
-            size.clients = args.value("--clients")?;
-        }
-        if profile == Profile::Corruption {
-            size.megabytes = args.value("--megabytes")?;
-        }
-
+        let seeds = given.seeds.unwrap_or(1..1 + default_jobs as u64);
+        let jobs = given.jobs.unwrap_or(default_jobs);
         if seeds.is_empty() || jobs == 0 || size.clients == Some(0) {
-            let reason = "--seeds, --jobs and --clients must each allow at least one";
-            return Err(UsageError::Rejected(reason.to_owned()));
+            return refuse("--seeds, --jobs and --clients must each allow at least one");
         }
 
-        let binary = program::server(args)?;
+        let binary = given.server.path();
         let is_upgrade = old_binary.is_some();
         let first_binary = old_binary.unwrap_or_else(|| binary.clone());
-        let subject = System { binary, first_binary, flags };
+        let subject = System { binary, first_binary, flags: given.flag };
         let reference =
             etcd.map(|binary| System { first_binary: binary.clone(), binary, flags: Vec::new() });
         Ok(Options { profile, size, subject, reference, is_upgrade, seeds, jobs, is_verbose })

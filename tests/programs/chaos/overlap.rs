@@ -5,11 +5,11 @@ use std::fs;
 
 use norn_tests::req::put;
 
-use crate::faults::{end_disk_fault, inject_disk_fault};
-use crate::problem::{Problem, eventually};
-use crate::run::Run;
-use crate::schedule::{Degradation, DiskFault, minority};
-use crate::verdict::Impact;
+use crate::chaos::faults::{end_disk_fault, inject_disk_fault};
+use crate::chaos::problem::{Problem, eventually};
+use crate::chaos::run::Run;
+use crate::chaos::schedule::{Degradation, DiskFault, minority};
+use crate::chaos::verdict::Impact;
 
 /// Entries that a follower misses. With the small values of `--snapshot-count`, it then needs a
 /// snapshot.

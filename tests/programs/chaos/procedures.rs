@@ -8,13 +8,13 @@ use norn_tests::req::get;
 use norn_tests::rng::Rng;
 use tonic::{Code, Status};
 
-use crate::damage;
-use crate::faults::{kill_minority, stop_impact};
-use crate::problem::{Problem, eventually, member_name};
-use crate::run::Run;
-use crate::schedule::{ELECTION_TIMEOUT, Role, Settings, Targets};
-use crate::tool;
-use crate::verdict::Impact;
+use crate::chaos::damage;
+use crate::chaos::faults::{kill_minority, stop_impact};
+use crate::chaos::problem::{Problem, eventually, member_name};
+use crate::chaos::run::Run;
+use crate::chaos::schedule::{ELECTION_TIMEOUT, Role, Settings, Targets};
+use crate::chaos::tool;
+use crate::chaos::verdict::Impact;
 
 /// A member that finds damage may exit once, and repair it at the next start.
 const STARTS_AFTER_DAMAGE: usize = 2;

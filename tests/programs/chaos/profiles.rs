@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use norn_tests::rng::Rng;
 
-use crate::auto::{JOIN_STEPS, JoinKill};
-use crate::clients::Workload;
-use crate::corruption::{MARKER_FILES, Preload};
-use crate::problem::TIMEOUT;
-use crate::schedule::{Action, Episode, Role, Schedule, Targets, draw_duration};
+use crate::chaos::auto::{JOIN_STEPS, JoinKill};
+use crate::chaos::clients::Workload;
+use crate::chaos::corruption::{MARKER_FILES, Preload};
+use crate::chaos::problem::TIMEOUT;
+use crate::chaos::schedule::{Action, Episode, Role, Schedule, Targets, draw_duration};
 
 /// Deadline of each wait for a cluster that may share its machine with a build.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,7 +32,7 @@ const KUBERNETES_FIRST_LEAD_IN: Duration = Duration::from_secs(20);
 const KUBERNETES_LEAD_IN: Duration = Duration::from_secs(14);
 const KUBERNETES_DOWN: Duration = Duration::from_secs(5);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Profile {
     /// Faults of processes, links and disks, and procedures, under light loads.
     Mixed,
@@ -47,27 +47,20 @@ pub(crate) enum Profile {
 }
 
 /// The size of a schedule. `None` selects the default of the profile.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub(crate) struct Size {
-    /// The number of faults of the kind that the profile is about.
+    /// The number of faults of the kind that the profile is about (not mixed)
+    #[arg(long)]
     pub faults: Option<usize>,
+    /// The number of clients (not mixed)
+    #[arg(long)]
     pub clients: Option<usize>,
-    /// The data that is stored before the corruption.
+    /// The data that is stored first (corruption)
+    #[arg(long)]
     pub megabytes: Option<usize>,
 }
 
 impl Profile {
-    pub(crate) fn parse(name: &str) -> Option<Profile> {
-        match name {
-            "mixed" => Some(Profile::Mixed),
-            "heavy" => Some(Profile::Heavy),
-            "auto" => Some(Profile::Auto),
-            "corruption" => Some(Profile::Corruption),
-            "kubernetes" => Some(Profile::Kubernetes),
-            _ => None,
-        }
-    }
-
     /// Whether outages, lease expiries and the removal of temporary files are timed. That needs an
     /// idle machine, so a schedule that must pass on a busy one has no such checks.
     pub(crate) fn is_timed(self) -> bool {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::execute::Outcome;
-use crate::verdict::{self, Step};
+use crate::chaos::execute::Outcome;
+use crate::chaos::verdict::{self, Step};
 
 /// A lost write makes many checks fail. The first few findings show the cause.
 const VIOLATIONS_PRINTED_MAX: usize = 10;

@@ -6,20 +6,20 @@ use norn_tests::Client;
 use norn_tests::req::get;
 use tokio::task::JoinSet;
 
-use crate::check;
-use crate::clients::counters::ClientLog;
-use crate::clients::leases::{GrantedLease, Leases};
-use crate::clients::probe::AvailabilityProber;
-use crate::clients::watches::Watches;
-use crate::clients::{Clients, Workload};
-use crate::corruption::Tally;
-use crate::leftovers;
-use crate::members::{Leadership, Members};
-use crate::problem::{Problem, eventually};
-use crate::profiles::Profile;
-use crate::schedule::{Load, Targets};
-use crate::stalls::Stalls;
-use crate::verdict::{Impact, RESOLUTION, Step};
+use crate::chaos::check;
+use crate::chaos::clients::counters::ClientLog;
+use crate::chaos::clients::leases::{GrantedLease, Leases};
+use crate::chaos::clients::probe::AvailabilityProber;
+use crate::chaos::clients::watches::Watches;
+use crate::chaos::clients::{Clients, Workload};
+use crate::chaos::corruption::Tally;
+use crate::chaos::leftovers;
+use crate::chaos::members::{Leadership, Members};
+use crate::chaos::problem::{Problem, eventually};
+use crate::chaos::profiles::Profile;
+use crate::chaos::schedule::{Load, Targets};
+use crate::chaos::stalls::Stalls;
+use crate::chaos::verdict::{Impact, RESOLUTION, Step};
 
 /// Time between the requests of the client that overwrites and reads its keys. Many clusters share
 /// the machine.

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use norn_tests::rng::Rng;
 
-use crate::auto::JoinKill;
-use crate::clients::Workload;
-use crate::corruption::Preload;
-use crate::problem::member_name;
-use crate::profiles::Profile;
+use crate::chaos::auto::JoinKill;
+use crate::chaos::clients::Workload;
+use crate::chaos::corruption::Preload;
+use crate::chaos::problem::member_name;
+use crate::chaos::profiles::Profile;
 
 /// The default of both servers. A shorter one would make a loaded machine cause elections.
 pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);

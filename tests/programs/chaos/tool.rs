@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use norn_tests::command::try_finish;
 
-use crate::problem::Problem;
+use crate::chaos::problem::Problem;
 
 pub(crate) fn run(command: &mut Command, timeout: Duration) -> Result<(), Problem> {
     let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();

@@ -8,7 +8,7 @@
 use std::fmt::{self, Display};
 use std::time::{Duration, Instant};
 
-use crate::schedule::ELECTION_TIMEOUT;
+use crate::chaos::schedule::ELECTION_TIMEOUT;
 
 /// The longest time between two responses while a cluster serves: some of the probe's requests go
 /// to faulty members.

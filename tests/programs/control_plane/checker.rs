@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use crate::api::{ApiClient, ApiserverAccess, Watch};
+use crate::control_plane::api::{ApiClient, ApiserverAccess, Watch};
 
 const WRITERS: usize = 4;
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -296,11 +296,14 @@ async fn read_stored_numbers(
     let mut numbers = Vec::new();
     for writer in 0..WRITERS {
         let path = format!("{CONFIG_MAPS}/{}", object_name(label, writer));
-        let counter =
-            crate::wait_for("a response from the apiserver", SETTLE_TIMEOUT, async || {
+        let counter = crate::control_plane::wait_for(
+            "a response from the apiserver",
+            SETTLE_TIMEOUT,
+            async || {
                 let response = api.get(&path).await?;
                 parse_counter(&response.body).ok_or_else(|| response.message().to_owned())
-            });
+            },
+        );
 
         let (number, _) = counter.await?;
         numbers.push(number);

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 
-use crate::Report;
-use crate::control_plane::ControlPlane;
-use crate::features::{require_success, scale};
+use crate::control_plane::Report;
+use crate::control_plane::features::{require_success, scale};
+use crate::control_plane::processes::ControlPlane;
 
 const IDLE_DURATION: Duration = Duration::from_secs(60);
 /// Kinds with fewer requests are not shown.

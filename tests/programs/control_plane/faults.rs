@@ -7,11 +7,11 @@ use serde_json::json;
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 
-use crate::Report;
-use crate::checker::{self, Summary};
-use crate::control_plane::{ControlPlane, QUOTA_BYTES};
-use crate::features::{require_success, scale};
-use crate::machines::COUNT;
+use crate::control_plane::Report;
+use crate::control_plane::checker::{self, Summary};
+use crate::control_plane::features::{require_success, scale};
+use crate::control_plane::machines::COUNT;
+use crate::control_plane::processes::{ControlPlane, QUOTA_BYTES};
 
 /// How long a member is down: several election timeouts.
 const DOWNTIME: Duration = Duration::from_secs(6);

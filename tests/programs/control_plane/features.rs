@@ -6,10 +6,12 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::task::block_in_place;
 
-use crate::api::{ApiResponse, Watch};
-use crate::control_plane::{COMPACTION_SECONDS, ControlPlane, EVENT_SECONDS, SETTLE_TIMEOUT};
-use crate::store::POD_TEMPLATES_MAX;
-use crate::{Report, nodes as fake_nodes, wait_for};
+use crate::control_plane::api::{ApiResponse, Watch};
+use crate::control_plane::processes::{
+    COMPACTION_SECONDS, ControlPlane, EVENT_SECONDS, SETTLE_TIMEOUT,
+};
+use crate::control_plane::store::POD_TEMPLATES_MAX;
+use crate::control_plane::{Report, nodes as fake_nodes, wait_for};
 
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 const PODS: &str = "/api/v1/namespaces/default/pods";

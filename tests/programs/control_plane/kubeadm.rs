@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use norn_tests::command::run;
 
-use crate::machines::{self, address};
+use crate::control_plane::machines::{self, address};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

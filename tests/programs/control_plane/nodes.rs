@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde_json::{Value, json};
 use tokio::time::{interval, sleep};
 
-use crate::api::{ApiClient, ApiserverAccess, Watch};
+use crate::control_plane::api::{ApiClient, ApiserverAccess, Watch};
 
 /// Time between two renewals of a node's lease, as for real kubelets.
 const RENEW_INTERVAL: Duration = Duration::from_secs(10);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use norn_tests::poll;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::machines;
+use crate::control_plane::machines;
 
 /// Time allowed from SIGKILL to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(60);

@@ -8,10 +8,12 @@ use norn_tests::page::{Page, Terminal};
 use serde_json::{Value, json};
 use tokio::task::block_in_place;
 
-use crate::control_plane::{COMPONENTS, ControlPlane, SETTLE_TIMEOUT};
-use crate::features::{create_deployment, deployment, require_success, scale, wait_deployment};
-use crate::machines::{COUNT, address};
-use crate::{Report, wait_for};
+use crate::control_plane::features::{
+    create_deployment, deployment, require_success, scale, wait_deployment,
+};
+use crate::control_plane::machines::{COUNT, address};
+use crate::control_plane::processes::{COMPONENTS, ControlPlane, SETTLE_TIMEOUT};
+use crate::control_plane::{Report, wait_for};
 
 /// The examples in the page.
 const TIME: &str = "2026-12-25 14:05";
@@ -51,7 +53,7 @@ impl Operator {
         page.run("export BACKUP");
         let follower = page.spawn(&format!(
             "nornbackup follow $BACKUP --encryption-key-file $KEY --endpoints {} {}",
-            crate::store::endpoints(),
+            crate::control_plane::store::endpoints(),
             cluster.store.credentials.join(" ")
         ));
         follower.wait_for("saved a snapshot");
@@ -269,7 +271,7 @@ async fn restore_cluster(
 /// A client that resumes its watch is told to relist.
 async fn check_old_watch_is_rejected(cluster: &ControlPlane, revision: &str) -> Result<(), String> {
     let path = format!("/api/v1/namespaces/default/pods?watch=1&resourceVersion={revision}");
-    let first = match &mut crate::api::Watch::open(&cluster.access, &path).await {
+    let first = match &mut crate::control_plane::api::Watch::open(&cluster.access, &path).await {
         Ok(watch) => {
             watch.next().await.map_or_else(String::new, |event| event["object"]["code"].to_string())
         }

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use norn_tests::command::{Output, run};
 use serde_json::Value;
 
-use crate::kubeadm::Kubeadm;
-use crate::machines::{self, address};
-use crate::programs::Program;
+use crate::control_plane::kubeadm::Kubeadm;
+use crate::control_plane::machines::{self, address};
+use crate::control_plane::programs::Program;
 
 const KEY_LIMIT_FLAG: &str = "--max-keys-per-prefix";
 /// The limit for a resource that nothing else in the cluster creates.

@@ -23,7 +23,7 @@ impl Environment {
     pub(crate) fn new() -> Self {
         let port = || Port::reserve().expect("a free port");
         let ports = (0..MEMBERS).map(|_| (port(), port())).collect();
-        Self { ports, dir: TempDir::with_prefix("norn-ctldiff-").expect("a directory") }
+        Self { ports, dir: TempDir::with_prefix("norn-check ctldiff-").expect("a directory") }
     }
 
     pub(crate) fn client_address(&self, member: usize) -> String {

@@ -6,8 +6,8 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use crate::side::{CommandOutput, RunResult};
-use crate::{AllowedVariation, Scenario};
+use crate::ctldiff::side::{CommandOutput, RunResult};
+use crate::ctldiff::{AllowedVariation, Scenario};
 
 /// Patterns for the output of every command.
 static ALWAYS: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {

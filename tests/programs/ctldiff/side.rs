@@ -11,9 +11,11 @@ use norn_tests::command::try_finish;
 use norn_tests::{Client, Server, ServerSetup};
 use tokio::runtime::Runtime;
 
-use crate::background::BackgroundCommand;
-use crate::environment::{Environment, MEMBERS, wait_for_storage_version, wait_until_applied};
-use crate::script::{ScriptLine, Step, UtlChoice};
+use crate::ctldiff::background::BackgroundCommand;
+use crate::ctldiff::environment::{
+    Environment, MEMBERS, wait_for_storage_version, wait_until_applied,
+};
+use crate::ctldiff::script::{ScriptLine, Step, UtlChoice};
 
 /// Timeout for a command or a condition.
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -4,8 +4,8 @@
 use norn_tests::pb::*;
 use norn_tests::rng::Rng;
 
-use crate::normal::render_normalized;
-use crate::pair::{OpResult, ServerUnderTest};
+use crate::differential::normal::render_normalized;
+use crate::differential::pair::{OpResult, ServerUnderTest};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum TargetMember {

@@ -14,7 +14,7 @@ use std::fmt;
 
 use norn_tests::rng::Rng;
 
-use crate::members::MemberChange;
+use crate::differential::members::MemberChange;
 
 /// Bytes that print as truncated text.
 #[derive(Clone, PartialEq)]

@@ -9,9 +9,9 @@ use norn_tests::pb::*;
 use norn_tests::req;
 use norn_tests::{Client, Server, ServerSetup};
 
-use crate::normal::{Normalize, render_normalized};
-use crate::ops::{self, CompareOperand, Op, Rev, STREAMS, TxnOp};
-use crate::watches::{Received, RecordedWatchStream, catch_up};
+use crate::differential::normal::{Normalize, render_normalized};
+use crate::differential::ops::{self, CompareOperand, Op, Rev, STREAMS, TxnOp};
+use crate::differential::watches::{Received, RecordedWatchStream, catch_up};
 
 /// A difference between the two servers.
 #[derive(Debug)]

@@ -24,10 +24,12 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tonic::{Response, Status};
 
-use crate::normal::{Normalize, render_normalized};
-use crate::ops::{AuthChange, Op, STREAMS, User};
-use crate::pair::{self, Difference, OPS_PER_WATCH_CHECK, ReachedRevisions, WATCH_TIMEOUT};
-use crate::watches::{CANCELED, Received, RecordedWatchStream, catch_up};
+use crate::differential::normal::{Normalize, render_normalized};
+use crate::differential::ops::{AuthChange, Op, STREAMS, User};
+use crate::differential::pair::{
+    self, Difference, OPS_PER_WATCH_CHECK, ReachedRevisions, WATCH_TIMEOUT,
+};
+use crate::differential::watches::{CANCELED, Received, RecordedWatchStream, catch_up};
 
 /// A token expires when it has not been used for this long.
 const TOKEN_TTL: Duration = Duration::from_secs(3);
@@ -251,7 +253,7 @@ impl Run {
             .map(|result| result.unwrap_or_else(|status| render_refusal(status.message())))
     }
 
-    async fn create_watch(&mut self, watch: &crate::ops::Watch) -> [String; 2] {
+    async fn create_watch(&mut self, watch: &crate::differential::ops::Watch) -> [String; 2] {
         let request = pair::watch_request(watch, &self.reached);
 
         let mut results = Vec::new();

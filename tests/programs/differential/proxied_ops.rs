@@ -8,7 +8,7 @@
 
 use norn_tests::rng::Rng;
 
-use crate::ops::{self, AuthChange, Op, Range, STREAMS, Txn, TxnOp, User};
+use crate::differential::ops::{self, AuthChange, Op, Range, STREAMS, Txn, TxnOp, User};
 
 /// Number of operations that are sent while Alice's token is expired.
 const OPS_WHILE_EXPIRED: usize = 25;

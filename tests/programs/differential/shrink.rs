@@ -1,9 +1,9 @@
 //! Shrinking: searches for a shorter list of operations that still differs, by removing chunks,
 //! largest first, until the budget of runs is spent. Each run needs two new servers.
 
-use crate::Options;
-use crate::ops::Op;
-use crate::pair::Difference;
+use crate::differential::Options;
+use crate::differential::ops::Op;
+use crate::differential::pair::Difference;
 
 pub(crate) async fn shrink(
     options: &Options,

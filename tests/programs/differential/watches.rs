@@ -9,7 +9,7 @@ use norn_tests::pb::*;
 use norn_tests::{WatchStream, req};
 use tokio::sync::mpsc;
 
-use crate::normal::Normalize;
+use crate::differential::normal::Normalize;
 
 /// Received responses by watch ID, in order. Responses that violate a rule of the stream are
 /// recorded under [`BROKEN`].

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use norn_client::Client;
 
-use crate::EVENTS;
+use crate::endurance::EVENTS;
 
 const PUTS: usize = 40_000;
 const TASKS: usize = 16;

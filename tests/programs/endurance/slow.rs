@@ -12,7 +12,7 @@ use norn_tests::{Cluster, ServerSetup, program};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::steady::Workload;
+use crate::endurance::steady::Workload;
 
 const TOKEN_TTL: &str = "3s";
 const ROUND_TRIP: Duration = Duration::from_millis(200);

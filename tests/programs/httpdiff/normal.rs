@@ -4,7 +4,7 @@
 use norn_tests::http::HttpResponse;
 use serde_json::Value;
 
-use crate::requests::TestRequest;
+use crate::httpdiff::requests::TestRequest;
 
 /// Headers that clients depend on.
 const HEADERS: &[&str] = &[

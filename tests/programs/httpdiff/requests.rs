@@ -5,7 +5,7 @@ use std::fmt;
 
 use norn_tests::rng::Rng;
 
-use crate::pieces::JSON_FRAGMENTS;
+use crate::httpdiff::pieces::JSON_FRAGMENTS;
 
 #[derive(Clone, Debug)]
 pub(crate) struct TestRequest {

@@ -1,5 +1,5 @@
 //! The requests of kube-apiserver, with checks of what it relies on. A real apiserver hides the
-//! store's responses from its clients, so `norn-control-plane` cannot make these checks.
+//! store's responses from its clients, so `norn-check control-plane` cannot make these checks.
 //!
 //! Each apiserver has a cache of every resource ([`cacher`]): a list (streamed or in pages), then a
 //! watch with previous values, and progress requests while a reader waits. Each writes with the

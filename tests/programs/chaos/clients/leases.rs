@@ -13,9 +13,9 @@ use norn_tests::req::put;
 use tonic::Status;
 
 use super::watches::Watches;
-use crate::problem::{POLL, Problem};
-use crate::schedule::ELECTION_TIMEOUT;
-use crate::stalls::Stalls;
+use crate::chaos::problem::{POLL, Problem};
+use crate::chaos::schedule::ELECTION_TIMEOUT;
+use crate::chaos::stalls::Stalls;
 
 /// The shortest TTL that the servers grant.
 const TTL: Duration = Duration::from_secs(2);

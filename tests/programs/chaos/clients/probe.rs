@@ -13,9 +13,9 @@ use tokio::time::MissedTickBehavior;
 use tonic::Status;
 
 use super::counters::{ClientLog, PREFIX, Write};
-use crate::problem::{Problem, TIMEOUT};
-use crate::schedule::Load;
-use crate::verdict::{self, RESOLUTION};
+use crate::chaos::problem::{Problem, TIMEOUT};
+use crate::chaos::schedule::Load;
+use crate::chaos::verdict::{self, RESOLUTION};
 
 /// Two of five members may be faulty, so at least every third request succeeds.
 const INTERVAL: Duration = RESOLUTION.checked_div(3).expect("3 is not 0");

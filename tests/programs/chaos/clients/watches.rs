@@ -14,8 +14,8 @@ use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use crate::check::{Events, key_and_value, watch_all};
-use crate::problem::{Problem, TIMEOUT, eventually, member_name};
+use crate::chaos::check::{Events, key_and_value, watch_all};
+use crate::chaos::problem::{Problem, TIMEOUT, eventually, member_name};
 
 /// The revision of the first write.
 const FIRST_REVISION: i64 = 2;

@@ -18,7 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Status, Streaming};
 
-use crate::clients::{FailoverClient, LoadState};
+use crate::chaos::clients::{FailoverClient, LoadState};
 
 /// The page size of a list, as in the client libraries.
 const PAGE_SIZE: i64 = 500;
@@ -458,7 +458,7 @@ mod tests {
     use norn_tests::pb::ResponseHeader;
 
     use super::*;
-    use crate::clients::kube::history::{Change, WriteHistory, WriterLog};
+    use crate::chaos::clients::kube::history::{Change, WriteHistory, WriterLog};
 
     fn key_value(key: &str, value: &str, created: i64, revision: i64) -> KeyValue {
         KeyValue {

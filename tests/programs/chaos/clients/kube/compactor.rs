@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use norn_tests::pb::compare::{CompareResult, TargetUnion};
 use norn_tests::req::{compare, get, op_get, op_put, put, txn};
 
-use crate::clients::{FailoverClient, LoadState};
+use crate::chaos::clients::{FailoverClient, LoadState};
 
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(20);
 const KEY: &str = "compact_rev_key";

@@ -12,7 +12,7 @@ use norn_tests::req::{compare, del, get, op_del, op_get, op_put, put, txn};
 use norn_tests::rng::Rng;
 
 use super::history::{Change, WriterLog};
-use crate::clients::{FailoverClient, LoadState};
+use crate::chaos::clients::{FailoverClient, LoadState};
 
 const WRITE_INTERVAL: Duration = Duration::from_millis(20);
 /// Number of objects of one writer.

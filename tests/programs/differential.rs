@@ -1,8 +1,8 @@
-//! norn-diff: sends the same operations to a real etcd and to nornd, and compares every response
+//! norn-check diff: sends the same operations to a real etcd and to nornd, and compares every response
 //! field by field.
 //!
 //! ```text
-//! norn-diff --etcd /path/to/etcd --norn /path/to/nornd --seeds 1..20 --ops 300 --jobs 4
+//! norn-check diff --etcd /path/to/etcd --norn /path/to/nornd --seeds 1..20 --ops 300 --jobs 4
 //! ```
 //!
 //! With `--all`, a run continues after a difference as long as both servers have the same keys, and
@@ -28,16 +28,26 @@ use std::fmt::Write;
 use std::process::ExitCode;
 
 use norn_tests::diff::{self, Counts, Servers};
-use norn_tests::program::{self, CommandLine, UsageError};
+use norn_tests::program;
 
-struct Options {
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    #[command(flatten)]
     servers: Servers,
+    #[arg(long, default_value = "1..11", value_parser = program::parse_range::<u64>)]
     seeds: std::ops::Range<u64>,
+    #[arg(long, default_value_t = 300)]
     ops: usize,
+    #[arg(long = "shrink", default_value_t = 150)]
     shrink_runs: usize,
+    /// Continues after a difference, and shrinks nothing
+    #[arg(long)]
     all: bool,
+    /// Sends the operations through each server's grpc-proxy
+    #[arg(long)]
     proxy: bool,
-    /// Number of seeds that run in parallel. Most of the time, they wait.
+    /// Number of seeds that run in parallel. Most of the time, they wait
+    #[arg(long, default_value_t = 1)]
     jobs: usize,
 }
 
@@ -52,21 +62,20 @@ impl Options {
     }
 }
 
-const USAGE: &str = "usage: norn-diff --etcd PATH --norn PATH [--seeds A..B] [--ops N] [--shrink RUNS] [--jobs N] [--all] [--proxy]";
-
-fn main() -> ExitCode {
-    let options = program::parse_options(USAGE, parse_options);
+pub(crate) fn main(options: &Options) -> ExitCode {
     let runtime = program::runtime();
 
     let Counts { compared, differing } =
         diff::compare_all(options.seeds.clone(), options.jobs, |seed| {
-            let (report, differs) = runtime.block_on(run_seed(&options, seed));
+            let (report, differs) = runtime.block_on(run_seed(options, seed));
             print!("{report}");
             Counts { compared: 1, differing: differs.into() }
         });
 
     let ops = options.ops;
-    println!("norn-diff: {compared} seeds of {ops} operations, {differing} with a difference");
+    println!(
+        "norn-check diff: {compared} seeds of {ops} operations, {differing} with a difference"
+    );
     program::exit_code(differing == 0)
 }
 
@@ -98,16 +107,4 @@ async fn run_seed(options: &Options, seed: u64) -> (String, bool) {
     }
     let _ = writeln!(report, "  at {}: {}\n", last.at, last.text);
     (report, true)
-}
-
-fn parse_options(args: &mut CommandLine) -> Result<Options, UsageError> {
-    Ok(Options {
-        servers: Servers::parse(args)?,
-        seeds: args.range("--seeds")?.unwrap_or(1..11),
-        ops: args.number("--ops", 300)?,
-        shrink_runs: args.number("--shrink", 150)?,
-        all: args.flag("--all"),
-        proxy: args.flag("--proxy"),
-        jobs: args.number("--jobs", 1)?,
-    })
 }

@@ -1,8 +1,8 @@
-//! norn-chaos: real processes under load and faults.
+//! norn-check chaos: real processes under load and faults.
 //!
 //! ```text
-//! norn-chaos --server /path/to/nornd --etcd /path/to/etcd --seeds 1..101 --jobs 4
-//! norn-chaos --server /path/to/nornd --profile heavy --faults 12
+//! norn-check chaos --server /path/to/nornd --etcd /path/to/etcd --seeds 1..101 --jobs 4
+//! norn-check chaos --server /path/to/nornd --profile heavy --faults 12
 //! ```
 //!
 //! Each seed draws a [`schedule`] of one of the [`profiles`]. [`mod@execute`] runs it on a cluster
@@ -44,6 +44,7 @@ use norn_tests::program;
 
 use disk::Capabilities;
 use execute::{Outcome, execute};
+pub(crate) use options::Flags;
 use options::Options;
 use profiles::Profile;
 use verdict::Step;
@@ -55,13 +56,13 @@ struct SeedResult {
     steps: Vec<(Step, Step)>,
 }
 
-fn main() -> ExitCode {
-    let options = program::parse_options(options::USAGE, Options::parse);
+pub(crate) fn main(flags: Flags) -> ExitCode {
+    let options = Options::new(flags).unwrap_or_else(|error| error.exit());
     let capabilities = match options.profile {
         Profile::Mixed => Capabilities::acquire(),
         _ => Capabilities::NONE,
     };
-    println!("norn-chaos: {options}");
+    println!("norn-check chaos: {options}");
 
     let start = Instant::now();
     let results = run_seeds(&options, capabilities);
@@ -71,14 +72,17 @@ fn main() -> ExitCode {
 
     if options.reference.is_some() {
         let steps: Vec<_> = results.into_iter().flat_map(|result| result.steps).collect();
-        println!("norn-chaos: {}", report::comparison(&steps));
+        println!("norn-check chaos: {}", report::comparison(&steps));
         if let Some(line) = report::failover(&steps) {
-            println!("norn-chaos: {line}");
+            println!("norn-check chaos: {line}");
         }
     }
 
     let seconds = start.elapsed().as_secs();
-    println!("norn-chaos: {count} schedules in {seconds} s, {} failed {failed:?}", failed.len());
+    println!(
+        "norn-check chaos: {count} schedules in {seconds} s, {} failed {failed:?}",
+        failed.len()
+    );
     program::exit_code(failed.is_empty())
 }
 
@@ -144,7 +148,7 @@ fn run_seed(options: &Options, capabilities: Capabilities, seed: u64) -> SeedRes
 
 /// Returns a line with the paths.
 fn save_logs(seed: u64, subject: &Outcome, reference: Option<&Outcome>) -> String {
-    let dir = tempfile::Builder::new().prefix(&format!("norn-chaos-{seed}-")).tempdir();
+    let dir = tempfile::Builder::new().prefix(&format!("norn-check chaos-{seed}-")).tempdir();
     let dir = dir.expect("a directory for the logs").keep();
 
     let mut names = Vec::new();

@@ -1,7 +1,7 @@
-//! norn-ctldiff: compares etcdctl's output verbatim between a real etcd and nornd.
+//! norn-check ctldiff: compares etcdctl's output verbatim between a real etcd and nornd.
 //!
 //! ```text
-//! norn-ctldiff --etcd PATH/etcd --norn PATH/nornd --utl PATH/etcdutl \
+//! norn-check ctldiff --etcd PATH/etcd --norn PATH/nornd --utl PATH/etcdutl \
 //!     --ctl 3.7=PATH/etcdctl --ctl 3.5=PATH2/etcdctl
 //! ```
 //!
@@ -20,12 +20,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use norn_tests::diff::{self, Counts, Servers};
-use norn_tests::program::{self, CommandLine, UsageError};
+use norn_tests::program;
 
-use crate::environment::Environment;
-use crate::normal::normalize_output;
-use crate::script::ScriptLine;
-use crate::side::{ScriptRunner, Tools};
+use crate::ctldiff::environment::Environment;
+use crate::ctldiff::normal::normalize_output;
+use crate::ctldiff::script::ScriptLine;
+use crate::ctldiff::side::{ScriptRunner, Tools};
 
 /// Parts of the output that may differ between two runs of a scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,7 +49,7 @@ struct Scenario {
 type Scripts = &'static [(&'static str, &'static str)];
 
 macro_rules! scripts {
-    ($($name:literal),*) => { &[$(($name, include_str!($name))),*] };
+    ($($name:literal),*) => { &[$(($name, include_str!(concat!("ctldiff/", $name)))),*] };
 }
 
 const COMMON: Scripts = scripts![
@@ -103,16 +103,42 @@ const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-struct Options {
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    #[command(flatten)]
     servers: Servers,
-    tools: Vec<Tools>,
+    /// A client to compare, with a name for it. Repeatable
+    #[arg(long, required = true, value_name = "NAME=PATH", value_parser = parse_client)]
+    ctl: Vec<(String, PathBuf)>,
+    /// etcdutl. Without it, its lines in the scripts are skipped
+    #[arg(long)]
+    utl: Option<PathBuf>,
+    #[arg(long, default_value_t = 2)]
     jobs: usize,
+    /// Runs only the scenario of this name
+    #[arg(long)]
     only: Option<String>,
+    /// Prints the outputs that agree, too
+    #[arg(long)]
     show: bool,
 }
 
-const USAGE: &str = "usage: norn-ctldiff --etcd PATH --norn PATH --ctl NAME=PATH... [--utl PATH] [--jobs N] \
-                     [--only SCENARIO] [--show]";
+impl Options {
+    fn tools(&self) -> Vec<Tools> {
+        let with_client = |(label, ctl): &(String, PathBuf)| Tools {
+            label: label.clone(),
+            ctl: ctl.clone(),
+            utl: self.utl.clone().filter(|path| path.exists()),
+            norn_utl: self.servers.norn.with_file_name("nornutl"),
+        };
+        self.ctl.iter().map(with_client).collect()
+    }
+}
+
+fn parse_client(text: &str) -> Result<(String, PathBuf), &'static str> {
+    let (label, path) = text.split_once('=').ok_or("expected NAME=PATH")?;
+    Ok((label.to_owned(), path.into()))
+}
 
 /// Makes SIGINT effective in child processes. A process started in the background by a shell script
 /// ignores it, and its children inherit that, whereas a handler is not inherited.
@@ -124,20 +150,20 @@ fn install_sigint_handler() {
     }
 }
 
-fn main() -> ExitCode {
+pub(crate) fn main(options: &Options) -> ExitCode {
     install_sigint_handler();
-    let options = program::parse_options(USAGE, parse_options);
 
+    let all_tools = options.tools();
     let cases = SCENARIOS
         .iter()
         .filter(|scenario| options.only.as_ref().is_none_or(|only| only == scenario.name))
-        .flat_map(|scenario| options.tools.iter().map(move |tools| (tools, scenario)));
+        .flat_map(|scenario| all_tools.iter().map(move |tools| (tools, scenario)));
     let Counts { compared, differing } =
         diff::compare_all(cases, options.jobs, |(tools, scenario)| {
-            compare(&options, tools, scenario)
+            compare(options, tools, scenario)
         });
 
-    println!("norn-ctldiff: {compared} outputs compared, {differing} differ");
+    println!("norn-check ctldiff: {compared} outputs compared, {differing} differ");
     program::exit_code(differing == 0 && compared > 0)
 }
 
@@ -204,34 +230,4 @@ fn compare(options: &Options, tools: &Tools, scenario: &Scenario) -> Counts {
 
     println!("{report}{title}: {compared} outputs, {differing} differ");
     Counts { compared, differing }
-}
-
-fn parse_options(args: &mut CommandLine) -> Result<Options, UsageError> {
-    // Without etcdutl, its lines in the scripts are skipped.
-    let utl = args.value::<PathBuf>("--utl")?.filter(|path| path.exists());
-    let servers = Servers::parse(args)?;
-    let norn_utl = servers.norn.with_file_name("nornutl");
-
-    let tool = |text: &String| {
-        let invalid = || UsageError::InvalidValue { flag: "--ctl", value: text.clone() };
-        let (label, ctl) = text.split_once('=').ok_or_else(invalid)?;
-        Ok(Tools {
-            label: label.to_owned(),
-            ctl: ctl.into(),
-            utl: utl.clone(),
-            norn_utl: norn_utl.clone(),
-        })
-    };
-    let tools = args.values("--ctl")?.iter().map(tool).collect::<Result<Vec<_>, UsageError>>()?;
-    if tools.is_empty() {
-        return Err(UsageError::MissingFlag("--ctl"));
-    }
-
-    Ok(Options {
-        servers,
-        tools,
-        jobs: args.number("--jobs", 2)?,
-        only: args.value("--only")?,
-        show: args.flag("--show"),
-    })
 }

@@ -1,4 +1,4 @@
-//! norn-endurance: checks that clients keep their locks, watches and leases while members are
+//! norn-check endurance: checks that clients keep their locks, watches and leases while members are
 //! killed, and measures a client library's CPU cost.
 //!
 //! A client program holds 20 locks, 20 elections, 1,000 watches and 50 leases while the members are
@@ -8,9 +8,9 @@
 //! With `--slow`, no member is killed. Instead the client has short-lived auth tokens, a slow link
 //! and a stalled reader.
 
-mod cost;
+pub(crate) mod cost;
 mod slow;
-mod steady;
+pub(crate) mod steady;
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
@@ -18,71 +18,47 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 use norn_client::Client;
-use norn_tests::program::{self, CommandLine, UsageError};
+use norn_tests::program;
 use norn_tests::{Cluster, ServerSetup};
-
-const USAGE: &str =
-    "usage: norn-endurance [--seconds N] [--client PROGRAM] [--cost | --slow [--proxy]] [--server PROGRAM]
-  --seconds N       how long faults are injected (default 60)
-  --client PROGRAM  another program that takes `endure ENDPOINTS SECONDS` and `cost ENDPOINTS`
-  --cost            measures CPU time per put and per event instead
-  --slow            3 s tokens, 200 ms round trips, a stalled reader and resets instead of kills
-  --proxy           with --slow: connects through the server's grpc-proxy
-  --server PROGRAM  the server, if not the one of the tests";
 
 /// Number of events that the watches of `--cost` get.
 pub const EVENTS: usize = 5_000;
 /// How long all members run before the next one is killed.
 const KILL_INTERVAL: Duration = Duration::from_secs(2);
 
-struct Options {
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// How long faults are injected
+    #[arg(long, default_value_t = 60)]
     seconds: u64,
+    /// Another program that takes `endure ENDPOINTS SECONDS` and `cost ENDPOINTS`
+    #[arg(long)]
     client: Option<PathBuf>,
+    /// Measures CPU time per put and per event instead
+    #[arg(long = "cost")]
     is_cost: bool,
+    /// 3 s tokens, 200 ms round trips, a stalled reader and resets instead of kills
+    #[arg(long = "slow", conflicts_with_all = ["is_cost", "client"])]
     is_slow: bool,
+    /// Connects through the server's grpc-proxy
+    #[arg(long = "proxy", requires = "is_slow")]
     uses_proxy: bool,
-    server: PathBuf,
+    #[command(flatten)]
+    server: program::ServerFlag,
 }
 
-fn parse_options(args: &mut CommandLine) -> Result<Options, UsageError> {
-    let options = Options {
-        seconds: args.number("--seconds", 60)?,
-        client: args.value("--client")?,
-        is_cost: args.flag("--cost"),
-        is_slow: args.flag("--slow"),
-        uses_proxy: args.flag("--proxy"),
-        server: program::server(args)?,
-    };
-    if options.uses_proxy && !options.is_slow {
-        return Err(UsageError::Rejected("--proxy needs --slow".to_owned()));
+pub(crate) fn main(options: &Options) -> ExitCode {
+    if options.is_slow {
+        let time = Duration::from_secs(options.seconds);
+        return slow::run(&options.server.path(), time, options.uses_proxy);
     }
-    if options.is_slow && (options.is_cost || options.client.is_some()) {
-        return Err(UsageError::Rejected("--slow excludes --cost and --client".to_owned()));
-    }
-    Ok(options)
-}
-
-fn main() -> ExitCode {
-    let args: Vec<String> = std::env::args().skip(1).collect();
-    match &args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        ["endure", endpoints, seconds] => {
-            let time = Duration::from_secs(seconds.parse().expect("a number of seconds"));
-            program::runtime().block_on(steady::run(endpoints, time))
-        }
-        ["cost", endpoints] => program::runtime().block_on(cost::run(endpoints)),
-        _ => match program::parse_options(USAGE, parse_options) {
-            Options { is_slow: true, server, seconds, uses_proxy, .. } => {
-                slow::run(&server, Duration::from_secs(seconds), uses_proxy)
-            }
-            options => run_driver(&options),
-        },
-    }
+    run_driver(options)
 }
 
 fn run_driver(options: &Options) -> ExitCode {
     let this_program = std::env::current_exe().expect("this program");
     let client = options.client.as_ref().unwrap_or(&this_program);
-    let mut cluster = Cluster::start_with(3, &ServerSetup::with_binary(&options.server));
+    let mut cluster = Cluster::start_with(3, &ServerSetup::with_binary(&options.server.path()));
     let endpoints = cluster.urls().join(",");
 
     let mut command = Command::new(client);

@@ -1,4 +1,4 @@
-//! norn-control-plane: runs a real Kubernetes control plane on three members, through everyday
+//! norn-check control-plane: runs a real Kubernetes control plane on three members, through everyday
 //! operations and store faults.
 //!
 //! ```text
@@ -22,13 +22,13 @@
 
 mod api;
 mod checker;
-mod control_plane;
 mod count;
 mod faults;
 mod features;
 mod kubeadm;
 mod machines;
 mod nodes;
+mod processes;
 mod programs;
 mod recovery;
 mod store;
@@ -38,47 +38,50 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use norn_tests::command::nornctl_path;
-use norn_tests::program::{self, CommandLine, UsageError};
+use norn_tests::program;
 use tokio::time::sleep;
 
-use control_plane::ControlPlane;
+use processes::ControlPlane;
 
-const USAGE: &str = "usage: norn-control-plane --kubernetes DIR [--server PATH] [--ctl PATH] [--nodes N] [--rounds N] [--only TEXT] [--count PODS]";
 /// Pause between two checks of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Number of initial steps that always run, because all others need them.
 const SETUP_STEPS: usize = 3;
 
-pub struct Options {
-    /// The directory with kube-apiserver and the others.
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// The directory with kube-apiserver and the others
+    #[arg(long)]
     kubernetes: PathBuf,
-    store: store::Programs,
+    #[command(flatten)]
+    server: program::ServerFlag,
+    /// The command line client, if not the nornctl of the tests
+    #[arg(long)]
+    ctl: Option<PathBuf>,
+    #[arg(long, default_value_t = 20)]
     nodes: usize,
-    /// Number of rounds of all faults. 0: none.
+    /// Number of rounds of all faults. 0: none
+    #[arg(long, default_value_t = 1)]
     rounds: usize,
-    /// After the setup, only steps whose name contains this text run. If empty, all run.
+    /// After the setup, only steps whose name contains this text run
+    #[arg(long, default_value = "")]
     only: String,
-    /// Pods whose requests are counted, instead of all other steps. 0: none.
+    /// Pods whose requests are counted, instead of all other steps. 0: none
+    #[arg(long, default_value_t = 0)]
     count: usize,
 }
 
-fn main() -> ExitCode {
-    let options = program::parse_options(USAGE, parse_options);
-    let problems = program::runtime().block_on(run(options));
-    program::report_problems(&problems)
+impl Options {
+    fn store(&self) -> store::Programs {
+        let ctl = self.ctl.clone().unwrap_or_else(|| nornctl_path().to_owned());
+        store::Programs { server: self.server.path(), ctl }
+    }
 }
 
-fn parse_options(args: &mut CommandLine) -> Result<Options, UsageError> {
-    let kubernetes = args.path("--kubernetes")?;
-    let nodes = args.number("--nodes", 20)?;
-    let rounds = args.number("--rounds", 1)?;
-    let count = args.number("--count", 0)?;
-    let only = args.value("--only")?.unwrap_or_default();
-    let ctl = args.value("--ctl")?;
-    let server = program::server(args)?;
-    let ctl = ctl.unwrap_or_else(|| nornctl_path().to_owned());
-    Ok(Options { kubernetes, store: store::Programs { server, ctl }, nodes, rounds, only, count })
+pub(crate) fn main(options: Options) -> ExitCode {
+    let problems = program::runtime().block_on(run(options));
+    program::report_problems(&problems)
 }
 
 async fn run(options: Options) -> Vec<String> {
@@ -114,7 +117,11 @@ async fn run(options: Options) -> Vec<String> {
     if !report.problems.is_empty() {
         println!("{}", cluster.log_tails());
     }
-    println!("norn-control-plane: {} steps, {} problems", report.steps, report.problems.len());
+    println!(
+        "norn-check control-plane: {} steps, {} problems",
+        report.steps,
+        report.problems.len()
+    );
     report.problems
 }
 

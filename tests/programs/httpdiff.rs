@@ -1,8 +1,8 @@
-//! norn-httpdiff: sends the same HTTP requests to a real etcd and to nornd, and compares status,
+//! norn-check httpdiff: sends the same HTTP requests to a real etcd and to nornd, and compares status,
 //! headers and bodies. At the end, it compares their metric names.
 //!
 //! ```text
-//! norn-httpdiff --etcd /path/to/etcd --norn /path/to/nornd --seeds 1..5 --requests 400
+//! norn-check httpdiff --etcd /path/to/etcd --norn /path/to/nornd --seeds 1..5 --requests 400
 //! ```
 //!
 //! Each seed yields a list of requests ([`requests`]), fixed ones and then generated ones, which
@@ -23,27 +23,30 @@ use std::time::Duration;
 use norn_tests::diff::{self, Counts, Servers};
 use norn_tests::http::{HttpResponse, exchange_with, get};
 use norn_tests::poll::until;
-use norn_tests::program::{self, CommandLine, UsageError};
+use norn_tests::program;
 use norn_tests::rng::Rng;
 use norn_tests::{Server, ServerSetup};
 
-use crate::requests::TestRequest;
+use crate::httpdiff::requests::TestRequest;
 
-struct Options {
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    #[command(flatten)]
     servers: Servers,
+    #[arg(long, default_value = "1..4", value_parser = program::parse_range::<u64>)]
     seeds: std::ops::Range<u64>,
+    #[arg(long, default_value_t = 300)]
     requests: usize,
+    /// Counts the metrics that Norn lacks as differences
+    #[arg(long)]
     metrics: bool,
 }
 
-const USAGE: &str =
-    "usage: norn-httpdiff --etcd PATH --norn PATH [--seeds A..B] [--requests N] [--metrics]";
 const VERSIONS_TIMEOUT: Duration = Duration::from_secs(60);
 /// Number of differences that are printed per seed. Others are only counted.
 const PRINTED_MAX: usize = 40;
 
-fn main() -> ExitCode {
-    let options = program::parse_options(USAGE, parse_options);
+pub(crate) fn main(options: &Options) -> ExitCode {
     let missing = Mutex::new(Vec::new());
 
     let Counts { compared, differing } = diff::compare_all(options.seeds.clone(), 1, |seed| {
@@ -62,7 +65,7 @@ fn main() -> ExitCode {
     }
 
     println!(
-        "norn-httpdiff: {compared} requests, {differing} with different responses, {} metrics lacking",
+        "norn-check httpdiff: {compared} requests, {differing} with different responses, {} metrics lacking",
         missing.len()
     );
     program::exit_code(differing == 0 && (missing.is_empty() || !options.metrics))
@@ -109,13 +112,4 @@ fn send(server: &Server, request: &TestRequest) -> HttpResponse {
     let headers: Vec<(&str, &str)> =
         request.headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
     exchange_with(&server.client_address(), request.method, &request.path, &headers, &request.body)
-}
-
-fn parse_options(args: &mut CommandLine) -> Result<Options, UsageError> {
-    Ok(Options {
-        servers: Servers::parse(args)?,
-        seeds: args.range("--seeds")?.unwrap_or(1..4),
-        requests: args.number("--requests", 300)?,
-        metrics: args.flag("--metrics"),
-    })
 }

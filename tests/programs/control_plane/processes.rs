@@ -8,11 +8,11 @@ use std::time::Duration;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::api::{ApiClient, ApiserverAccess};
-use crate::kubeadm::Kubeadm;
-use crate::programs::Program;
-use crate::store::{self, StoreCluster};
-use crate::{Options, machines, wait_for};
+use crate::control_plane::api::{ApiClient, ApiserverAccess};
+use crate::control_plane::kubeadm::Kubeadm;
+use crate::control_plane::programs::Program;
+use crate::control_plane::store::{self, StoreCluster};
+use crate::control_plane::{Options, machines, wait_for};
 
 /// Time allowed for the apiserver to pass /readyz, with a store that starts at the same time.
 const READY_TIMEOUT: Duration = Duration::from_secs(90);
@@ -59,7 +59,7 @@ impl ControlPlane {
 
         let kubeadm = Kubeadm::prepare(&options.kubernetes, dir.path());
         let flags = [format!("--quota-backend-bytes={QUOTA_BYTES}")];
-        let store = StoreCluster::new(options.store, &kubeadm, dir.path(), &logs, &flags);
+        let store = StoreCluster::new(options.store(), &kubeadm, dir.path(), &logs, &flags);
 
         let program = |name: &str| {
             let binary = options.kubernetes.join(name);
