@@ -2,9 +2,7 @@
 
 use std::process::ExitCode;
 
-use norn_sim::cli::args::USAGE;
 use norn_sim::cli::command;
-use norn_sim::event_log::report::RunStatus;
 
 /// An allocator that is fast for small allocations: a run makes millions of them.
 #[global_allocator]
@@ -16,22 +14,6 @@ fn main() -> ExitCode {
         println!("norn-sim version: {}", env!("CARGO_PKG_VERSION"));
         return ExitCode::SUCCESS;
     }
-    if std::env::args().skip(1).any(|arg| arg == "--help" || arg == "-h") {
-        println!("{USAGE}");
-        return ExitCode::SUCCESS;
-    }
-    // Half of the checks in a run are the debug assertions of the server's own code.
-    if !cfg!(debug_assertions) {
-        eprintln!(
-            "built without debug assertions, so fewer bugs are found: use `cargo sim` in a checkout, or `cargo install --profile sim`"
-        );
-    }
 
-    match command::execute_line(std::env::args().skip(1).collect()) {
-        Ok(exit) => exit.into(),
-        Err(error) => {
-            eprintln!("{error}");
-            RunStatus::Harness.into()
-        }
-    }
+    command::execute_line(std::env::args()).into()
 }

@@ -3,9 +3,9 @@
 
 use std::process::ExitCode;
 
-use norn_command::command_line::{CommandLine, UsageError};
+use clap::Parser;
 
-use crate::cli::args::read_case;
+use crate::cli::args::CaseFlags;
 use crate::cli::command::print_result;
 use crate::cli::coverage::with_facts;
 use crate::cli::runner::CaseResult;
@@ -26,34 +26,32 @@ pub fn main() -> ExitCode {
     }
 }
 
+/// Runs one case of the cluster tier, for `cargo sim --tier cluster`
+#[derive(Parser)]
 struct Flags {
-    case: Case,
-    /// The file to write the run's recording to.
+    /// The file to write the run's recording to
+    #[arg(long)]
     recording: Option<String>,
+    /// Prints what the run has reached
+    #[arg(long = "coverage")]
     prints_coverage: bool,
+    #[command(flatten)]
+    case: CaseFlags,
 }
 
-fn read_flags(mut line: CommandLine) -> Result<Flags, UsageError> {
-    let case = read_case(&mut line)?;
-    let recording = line.value("--recording")?;
-    let prints_coverage = line.flag("--coverage");
-    line.check_empty()?;
-    Ok(Flags { case, recording, prints_coverage })
-}
+fn read_flags_and_enable_mutant() -> Result<(Case, Flags), String> {
+    let flags = Flags::try_parse().map_err(|error| error.to_string())?;
+    let case = flags.case.to_case()?;
 
-fn read_flags_and_enable_mutant() -> Result<Flags, String> {
-    let flags = read_flags(CommandLine::from_env())
-        .map_err(|error| format!("{error}; this program is run by `cargo sim --tier cluster`"))?;
-
-    crate::cli::mutant_list::enable(flags.case.mutant.as_deref())?;
-    Ok(flags)
+    crate::cli::mutant_list::enable(case.mutant.as_deref())?;
+    Ok((case, flags))
 }
 
 fn run_case() -> Result<RunStatus, String> {
     // The seed determines this thread's hash maps only if none exists before the run. Looking up a
     // mutant creates some.
     let flags = std::thread::spawn(read_flags_and_enable_mutant).join();
-    let Flags { case, recording, prints_coverage } =
+    let (case, Flags { recording, prints_coverage, .. }) =
         flags.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
     crate::cli::launch::limit_cpu_time()?;
 

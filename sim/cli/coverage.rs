@@ -154,7 +154,7 @@ fn all_fields() -> BTreeSet<String> {
 }
 
 /// Runs the cases, and prints the report. A gap without a reason is the simulator's own failure.
-pub fn report(args: &Args) -> Result<RunStatus, String> {
+pub(crate) fn report(args: &Args) -> Result<RunStatus, String> {
     let is_cluster = args.cases.iter().any(|case| case.tier == Tier::Cluster);
     let launcher = is_cluster.then(|| Launcher::build(false)).transpose()?;
     let run = |case: &Case| match &launcher {

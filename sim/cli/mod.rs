@@ -1,6 +1,6 @@
 //! The commands of `norn-sim`: finding failing seeds, and shrinking them.
 
-pub mod args;
+mod args;
 pub mod case_result;
 #[cfg(madsim)]
 pub mod cluster_program;

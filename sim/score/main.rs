@@ -9,44 +9,34 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use anyhow::anyhow;
-use norn_command::command_line::{CommandLine, UsageError};
+use clap::Parser;
+use norn_command::range::parse_range;
 
 use crate::sample::{CRATES, DRAWN_PER_CRATE, Mutant};
 use crate::trial::{Trials, Verdict};
 
-const USAGE: &str = "\
-usage: cargo score [OPTIONS]
-
-  --sample N      selects the mutants and the seeds (1); another sample needs another build
-  --ranks A..B    which mutants of each crate to try, of the 200 that a build has (0..20)
-  --only ID,...   try these mutants instead
-  --budget-s N    CPU seconds per mutant (40)
-  --jobs N        number of concurrent trials (2)";
-
 /// Distance between the first seeds of two samples.
 const SEEDS_PER_SAMPLE: u64 = 1_000_000;
 
+/// Measures how many mechanically generated mutants the simulator finds
+#[derive(Parser)]
+#[command(bin_name = "cargo score")]
 struct Args {
+    /// Selects the mutants and the seeds; another sample needs another build
+    #[arg(long, default_value_t = 1)]
     sample: u32,
+    /// Which mutants of each crate to try, of the 200 that a build has
+    #[arg(long, default_value = "0..20", value_parser = parse_range::<usize>)]
     ranks: Range<usize>,
+    /// Try the mutants with these IDs instead
+    #[arg(long, value_delimiter = ',')]
     only: Option<Vec<usize>>,
+    /// CPU seconds per mutant
+    #[arg(long, default_value_t = 40)]
     budget_s: u32,
+    /// Number of concurrent trials
+    #[arg(long, default_value_t = 2, value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..))]
     jobs: usize,
-}
-
-fn parse_args(mut line: CommandLine) -> Result<Args, UsageError> {
-    let args = Args {
-        sample: line.number("--sample", 1)?,
-        ranks: line.range("--ranks")?.unwrap_or(0..20),
-        only: line
-            .value_with("--only", |ids| ids.split(',').map(|id| id.parse().ok()).collect())?,
-        budget_s: line.number("--budget-s", 40)?,
-        jobs: line.number::<usize>("--jobs", 2)?.max(1),
-    };
-
-    line.check_empty()?;
-    Ok(args)
 }
 
 /// Root of the checkout that this program was built from.
@@ -55,12 +45,7 @@ fn workspace() -> &'static Path {
 }
 
 fn main() -> anyhow::Result<()> {
-    let line = CommandLine::from_env();
-    if line.has("--help") || line.has("-h") {
-        println!("{USAGE}");
-        return Ok(());
-    }
-    let args = parse_args(line).map_err(|error| anyhow!("{error}\n{USAGE}"))?;
+    let args = Args::parse();
 
     let target =
         std::env::var_os("CARGO_TARGET_DIR").map_or(workspace().join("target"), PathBuf::from);

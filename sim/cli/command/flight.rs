@@ -17,7 +17,7 @@ pub(super) fn flight(args: &Args) -> Result<RunStatus, String> {
     }
     mutant_list::enable(args.mutant())?;
 
-    let members = args.dirs.iter().map(|dir| norn_flight::find_members(Path::new(dir)));
+    let members = args.paths.iter().map(|dir| norn_flight::find_members(Path::new(dir)));
     let members = members.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
     let dirs = members.concat();
 
@@ -42,9 +42,9 @@ pub(super) fn flight(args: &Args) -> Result<RunStatus, String> {
 
 fn write_page(args: &Args, summary: &Summary, path: &str) -> Result<(), String> {
     let header = page::PageHeader {
-        title: format!("recorded: {}", args.dirs.join(", ")),
+        title: format!("recorded: {}", args.paths.join(", ")),
         commit: git_commit(),
-        replay: format!("norn-sim flight {}", args.dirs.join(" ")),
+        replay: format!("norn-sim flight {}", args.paths.join(" ")),
     };
     let html = page::render(&summary.recording, &header);
 

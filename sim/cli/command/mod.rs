@@ -9,7 +9,7 @@ mod shrink;
 mod sweep;
 mod tla;
 
-use crate::cli::args::{Args, Command, parse};
+use crate::cli::args::{Args, Command};
 use crate::cli::failure_file::SavedFailure;
 use crate::cli::runner::{CaseResult, Runner};
 use crate::cli::{coverage, mutants, regressions};
@@ -20,26 +20,35 @@ use crate::run_plan::fault::FaultKind;
 
 pub use one::print_result;
 
-/// Runs a command line, without the program's name.
-///
-/// # Errors
-/// The command line is invalid, or the simulator itself could not run it.
-pub fn execute_line(mut words: Vec<String>) -> Result<RunStatus, String> {
-    // `coverage` selects its cases as a sweep does.
-    let is_coverage = words.first().is_some_and(|word| word == "coverage");
-    if is_coverage {
-        "sweep".clone_into(&mut words[0]);
+/// Runs a command line that begins with the program's name, and prints its errors.
+pub fn execute_line(words: impl IntoIterator<Item = String>) -> RunStatus {
+    let args = match Args::read(words) {
+        Ok(args) => args,
+        Err(error) => {
+            // The reader of the help may have gone.
+            let _ = error.print();
+            return if error.use_stderr() { RunStatus::Harness } else { RunStatus::Pass };
+        }
+    };
+
+    // Half of the checks in a run are the debug assertions of the server's own code.
+    if !cfg!(debug_assertions) {
+        eprintln!(
+            "built without debug assertions, so fewer bugs are found: use `cargo sim` in a checkout, or `cargo install --profile sim`"
+        );
     }
 
-    let args = parse(words.into_iter()).map_err(|error| format!("{error}\nsee --help"))?;
-    if is_coverage { coverage::report(&args) } else { execute(&args) }
+    execute(&args).unwrap_or_else(|error| {
+        eprintln!("{error}");
+        RunStatus::Harness
+    })
 }
 
 fn execute(args: &Args) -> Result<RunStatus, String> {
     if let Some(dir) = &args.tla {
         return tla::write(args, dir);
     }
-    let is_sweep = matches!(args.command, Command::Sweep | Command::Bugs);
+    let is_sweep = matches!(args.command(), Command::Sweep | Command::Bugs);
     if is_sweep && args.trace.is_some() {
         eprintln!("--trace has no effect on a sweep: use it with `run` or `replay`");
     }
@@ -47,13 +56,14 @@ fn execute(args: &Args) -> Result<RunStatus, String> {
         eprintln!("--keep has no effect on a single run: use it with `sweep` or `bugs`");
     }
 
-    match args.command {
+    match args.command() {
         Command::Run => run::run(args),
         Command::Sweep | Command::Bugs => sweep::sweep(args),
+        Command::Coverage => coverage::report(args),
         Command::Shrink => shrink::shrink(args),
         Command::Replay => replay::replay(args),
         Command::Report => page::write_report(args),
-        Command::Mutants => match &args.file {
+        Command::Mutants => match args.file() {
             Some(file) => regressions::refresh(args, file),
             None => mutants::search(args),
         },
@@ -65,7 +75,7 @@ fn execute(args: &Args) -> Result<RunStatus, String> {
 
 /// The case in the file that the command line names, or else the one that its flags describe.
 fn selected_case(args: &Args) -> Result<Case, String> {
-    match &args.file {
+    match args.file() {
         Some(file) => SavedFailure::read(file.as_ref())?.case(),
         None => Ok(args.cases.first().ok_or("no case")?.clone()),
     }

@@ -8,7 +8,7 @@ use crate::event_log::report::RunStatus;
 
 pub(super) fn write_report(args: &Args) -> Result<RunStatus, String> {
     let case = selected_case(args)?;
-    let replay = match &args.file {
+    let replay = match args.file() {
         Some(file) => format!("cargo sim replay {file}"),
         None => case.command_line(),
     };

@@ -10,7 +10,7 @@ use crate::cli::runner::Runner;
 use crate::event_log::report::RunStatus;
 
 pub(super) fn replay(args: &Args) -> Result<RunStatus, String> {
-    let file = args.file.as_ref().ok_or("no file")?;
+    let file = args.file().ok_or("no file")?;
     let saved = SavedFailure::read(Path::new(file))?;
     let case = saved.case().map_err(|error| format!("{file}: {error}"))?;
     let runner = Runner::new([&case])?;

@@ -114,7 +114,7 @@ fn report_case(args: &Args, case: &Case, ran: &CaseResult) -> Result<(), String>
     if !args.is_quiet || has_failed {
         print!("{}", format_result(case, ran));
     }
-    if args.command == Command::Bugs && has_failed {
+    if args.command() == Command::Bugs && has_failed {
         println!("(seed {} of the {} tier had failed before)", case.seed, case.tier.name());
     }
 

@@ -1,7 +1,6 @@
 //! Code shared by the command line tools: flags and help, exit codes, shell completion, log lines,
 //! tables and temporary files. It has no network code.
 
-pub mod command_line;
 pub mod exit;
 pub mod flags;
 pub mod log;
