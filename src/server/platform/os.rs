@@ -14,6 +14,7 @@ mod linux {
     use std::os::linux::net::SocketAddrExt as _;
     use std::os::unix::net::SocketAddr;
     use std::path::Path;
+    use std::time::Duration;
 
     use rustix::fs::{Advice, Mode, OFlags};
     use rustix::io::{Errno, ReadWriteFlags, retry_on_intr};
@@ -37,9 +38,19 @@ mod linux {
         mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE)
     }
 
-    /// Gives the calling thread the lowest priority, if the system allows that.
-    pub(crate) fn lower_thread_priority() {
-        let _ = rustix::process::nice(19);
+    /// How long the calling thread has waited for a CPU since it began. Zero if that is unknown.
+    pub(crate) fn run_queue_wait() -> Duration {
+        thread_local! {
+            static STATISTICS: Option<File> = File::open("/proc/thread-self/schedstat").ok();
+        }
+
+        // The file has the nanoseconds on a CPU, those in the run queue, and a count.
+        let nanoseconds = STATISTICS.with(|file| {
+            let mut text = [0; 64];
+            let len = rustix::io::pread(file.as_ref()?, &mut text, 0).ok()?;
+            str::from_utf8(&text[..len]).ok()?.split(' ').nth(1)?.parse().ok()
+        });
+        Duration::from_nanos(nanoseconds.unwrap_or(0))
     }
 
     /// Opens a file for reads that bypass the page cache. `INVAL` if its file system cannot.
@@ -93,6 +104,7 @@ mod macos {
     use std::os::unix::net::SocketAddr;
     use std::path::Path;
     use std::process::Command;
+    use std::time::Duration;
 
     use rustix::fs::{Mode, OFlags};
     use rustix::io::{Errno, retry_on_intr};
@@ -117,8 +129,10 @@ mod macos {
         Err(Errno::NOSYS)
     }
 
-    /// `nice` would slow down the whole server.
-    pub(crate) fn lower_thread_priority() {}
+    /// The system does not report it.
+    pub(crate) fn run_queue_wait() -> Duration {
+        Duration::ZERO
+    }
 
     /// Such reads do not fill the cache, but may still be served from it.
     pub(crate) fn open_uncached(path: &Path) -> Result<File, Errno> {

@@ -30,6 +30,9 @@ const RETRY_PAUSE_MS: u64 = 2_000;
 /// comparisons of a large store take a thousandth of the time, and those with a cause a fiftieth.
 const ROUTINE_PAUSE_FACTOR: u64 = 1_000;
 const URGENT_PAUSE_FACTOR: u64 = 50;
+/// The longest of those pauses. A comparison may have taken long only because its host was busy.
+const ROUTINE_PAUSE_MS_MAX: u64 = 24 * 3_600_000;
+const URGENT_PAUSE_MS_MAX: u64 = 600_000;
 /// Largest store that is hashed in so little time that a comparison only waits for the network.
 const SMALL_STORE_BYTES: u64 = 4 << 20;
 /// Pause after an attempt to replace the store, which costs a peer a snapshot.
@@ -53,6 +56,15 @@ struct History {
     cost_ms: u64,
 }
 
+/// The pauses before an urgent and before a routine comparison, if the last has taken `cost_ms`.
+fn pauses_after(cost_ms: u64) -> (u64, u64) {
+    let urgent_ms = (cost_ms * URGENT_PAUSE_FACTOR).min(URGENT_PAUSE_MS_MAX);
+    let routine_ms =
+        (cost_ms * ROUTINE_PAUSE_FACTOR).clamp(COMPARE_INTERVAL_MS, ROUTINE_PAUSE_MS_MAX);
+
+    (urgent_ms, routine_ms)
+}
+
 impl History {
     fn is_due(&self, core: &Core, peers: &[Peer]) -> bool {
         let is_leader = core.with_node(|node| node.is_leader());
@@ -67,8 +79,7 @@ impl History {
         };
         let is_settled = peers.iter().all(is_known) && !has_stopped;
 
-        let urgent_ms = self.cost_ms * URGENT_PAUSE_FACTOR;
-        let routine_ms = COMPARE_INTERVAL_MS.max(self.cost_ms * ROUTINE_PAUSE_FACTOR);
+        let (urgent_ms, routine_ms) = pauses_after(self.cost_ms);
         let pause_ms = match self.verdict {
             // A wrong member serves until the second verdict.
             Some(Verdict::Contradicted(_)) if !has_stopped => 0,
@@ -198,4 +209,15 @@ pub(crate) async fn verify_rebuilt_store(core: &Rc<Core>) -> bool {
     );
     core.enqueue(NodeInput::DataLost { reason });
     false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_stalled_comparison_does_not_postpone_the_next_for_weeks() {
+        assert_eq!(pauses_after(100), (5_000, COMPARE_INTERVAL_MS));
+        assert_eq!(pauses_after(3_600_000), (600_000, 86_400_000));
+    }
 }

@@ -17,27 +17,30 @@ use norn_storage::{Disk, DiskError, DiskRead, FileName, quarantine};
 use rustix::io::Errno;
 use tokio::sync::oneshot;
 
-use super::{FileDisk, FileReader};
+use super::{FileDisk, FileReader, cpu_yield};
 use crate::platform::os;
 use crate::platform::supervisor::supervise_thread;
 
 /// Bytes per read, unless a page is larger. A sync of the WAL waits for at most one such read.
 const READ_BYTES: usize = 64 << 10;
 /// A scrub pauses for this many times the duration of each read and its verification. It thus takes
-/// a tenth of the disk and of a core, and less of a busy disk.
+/// a tenth of the disk and of a core, and less of a busy disk. A wait for a CPU costs nobody
+/// anything, so it does not count.
 const PAUSE_FACTOR: u32 = 9;
 /// Longest pause, so that one slow read does not stop the scrub.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// Runs blocking work on a new thread at the lowest priority. The work can check whether its result
-/// is still wanted.
+/// Runs blocking work on a new thread. The work can check whether its result is still wanted.
+///
+/// The thread pauses for the others, but has the normal priority. With a lower one, any busy program
+/// on the host would delay it many times over, while an operator or a repair waits.
 pub(crate) async fn in_background<T: Send + 'static>(
     work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
 ) -> Result<T, DiskError> {
     let (sender, result) = oneshot::channel();
     let name = FileName::new("norn-scrub");
     let run = supervise_thread(move || {
-        os::lower_thread_priority();
+        cpu_yield::enable();
         let result = work(&|| !sender.is_closed());
         let _ = sender.send(result);
     });
@@ -185,8 +188,8 @@ struct DeviceReader<'a> {
     page_bytes: usize,
     is_wanted: &'a dyn Fn() -> bool,
     bytes: Cell<u64>,
-    /// End of the last pause.
-    resumed: Cell<Instant>,
+    /// End of the last pause, and the thread's wait for a CPU until then.
+    resumed: Cell<(Instant, Duration)>,
 }
 
 impl<'a> DeviceReader<'a> {
@@ -202,14 +205,25 @@ impl<'a> DeviceReader<'a> {
             page_bytes,
             is_wanted,
             bytes: Cell::new(0),
-            resumed: Cell::new(Instant::now()),
+            resumed: Cell::new((Instant::now(), os::run_queue_wait())),
         }
+    }
+
+    fn pause(&self) {
+        let (resumed, waited_before) = self.resumed.get();
+        let elapsed = resumed.elapsed();
+        let waited = os::run_queue_wait().saturating_sub(waited_before);
+
+        let worked = elapsed.saturating_sub(waited);
+        std::thread::sleep((worked * PAUSE_FACTOR).min(PAUSE_MAX));
+
+        let waited_before = os::run_queue_wait();
+        self.resumed.set((Instant::now(), waited_before));
     }
 
     /// Pauses, and then reads one aligned buffer.
     fn read_aligned(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        std::thread::sleep((self.resumed.get().elapsed() * PAUSE_FACTOR).min(PAUSE_MAX));
-        self.resumed.set(Instant::now());
+        self.pause();
 
         loop {
             if !self.is_direct.get() {
@@ -281,6 +295,43 @@ impl DiskRead for DeviceReader<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn background_work_has_the_priority_of_the_server() {
+        let priority = || rustix::process::getpriority_process(None).unwrap();
+
+        assert_eq!(in_background(move |_| priority()).await.unwrap(), priority());
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn wait_for_a_shared_cpu_is_measured() {
+        use std::sync::atomic::{AtomicBool, Ordering};
+
+        let mut one_cpu = rustix::thread::CpuSet::new();
+        one_cpu.set(rustix::thread::sched_getcpu());
+        let has_waited = AtomicBool::new(false);
+
+        let compete = || {
+            rustix::thread::sched_setaffinity(None, &one_cpu).unwrap();
+
+            let began = Instant::now();
+            let before = os::run_queue_wait();
+            while !has_waited.load(Ordering::Relaxed) && began.elapsed() < Duration::from_secs(30) {
+                has_waited.fetch_or(
+                    os::run_queue_wait() > before + Duration::from_millis(5),
+                    Ordering::Relaxed,
+                );
+            }
+        };
+        std::thread::scope(|scope| {
+            scope.spawn(compete);
+            scope.spawn(compete);
+        });
+
+        let is_reported = Path::new("/proc/thread-self/schedstat").exists();
+        assert_eq!(has_waited.into_inner(), is_reported);
+    }
 
     #[test]
     fn unaligned_reads_return_the_bytes_of_the_file() {
