@@ -77,7 +77,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/setup
-      - run: .ci/runner/as-root .ci/run playground application raft-rs rustdoc
+      - run: .ci/runner/as-root .ci/run playground application raft-rs score rustdoc
 
   msrv:
     name: minimum Rust version

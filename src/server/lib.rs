@@ -4,8 +4,7 @@
 //! (`event_loop`). When it is busy, I/O threads take over connections (see
 //! [`connections::threads`]). Two more threads write and sync (see [`platform::disk`]).
 //!
-//! Other programs run a server with [`embed`]. `docs/internals/modules.md` lists the private
-//! modules too.
+//! Other programs run a server with [`embed`].
 
 mod admission;
 pub mod client_api;

@@ -14,6 +14,7 @@ mod observability;
 mod overload;
 mod proxies;
 mod security;
+mod source_rules;
 mod storage;
 mod support;
 mod tools;

@@ -1,6 +1,6 @@
 //! Rules for the source that rustfmt and clippy do not check.
 
-use crate::sources;
+use super::sources;
 
 /// rustfmt's `max_width`. It does not wrap comments.
 const COLUMNS_MAX: usize = 100;

@@ -1,4 +1,4 @@
-//! Rules for the source of the whole workspace. They are here because this crate builds in seconds.
+//! Rules for the source of the whole workspace.
 
 mod architecture;
 mod file_operations;
@@ -8,7 +8,7 @@ mod style;
 use std::path::{Path, PathBuf};
 
 fn repository_root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
 /// The Rust files below `dir`, by their paths from the repository's root, with their contents.

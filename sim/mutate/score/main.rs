@@ -41,7 +41,7 @@ struct Args {
 
 /// Root of the checkout that this program was built from.
 fn workspace() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the crate is in sim/score")
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the crate is in sim/mutate")
 }
 
 fn main() -> anyhow::Result<()> {

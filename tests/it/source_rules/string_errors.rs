@@ -1,6 +1,6 @@
 //! Errors are typed.
 
-use crate::{is_within, sources};
+use super::{is_within, sources};
 
 /// Lower this with every one that is removed.
 const STRING_ERRORS: usize = 9;

@@ -1,6 +1,6 @@
 //! Only `norn-files` makes the system calls that shares and mounted buckets lack or restrict.
 
-use crate::{is_within, sources};
+use super::{is_within, sources};
 
 const CALLS: [&str; 8] = [
     "fs::rename(",

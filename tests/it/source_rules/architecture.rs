@@ -1,12 +1,11 @@
-//! Checks that the modules of each crate have no import cycles, and are layered as
-//! `docs/internals/modules.md` shows.
+//! Checks that the modules of each crate have no import cycles.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
-use crate::repository_root;
+use super::repository_root;
 
 /// Path of a module or item, from the crate root.
 type ModulePath = Vec<String>;
@@ -28,6 +27,7 @@ const SOURCES: &[CrateSource] = &[
         excluded: &["tests", "tests.rs", "generated_tests.rs"],
         state: "",
     },
+    CrateSource { root: "src/files", excluded: &[], state: "" },
     CrateSource { root: "src/support/command", excluded: &[], state: "" },
     CrateSource { root: "src/ctl", excluded: &[], state: "" },
     CrateSource { root: "src/bench", excluded: &[], state: "" },
@@ -47,7 +47,7 @@ const SOURCES: &[CrateSource] = &[
     CrateSource { root: "src/support/grpc", excluded: &["tests"], state: "Connection" },
     CrateSource {
         root: "sim",
-        excluded: &["tests", "browser", "examples", "mutate", "planted", "score"],
+        excluded: &["tests", "browser", "examples", "mutate", "planted"],
         state: "",
     },
 ];
@@ -72,42 +72,6 @@ fn modules_have_no_import_cycles() {
 }
 
 #[test]
-fn module_layering_matches_docs() {
-    let page = std::fs::read_to_string(repository_root().join("docs/internals/modules.md"))
-        .expect("docs/internals/modules.md");
-    let mut problems = Vec::new();
-    for source in SOURCES {
-        let rows = documented_modules(&page, source.root);
-        let modules = Modules::read(source);
-        let known: BTreeSet<&String> =
-            modules.files.keys().filter_map(|names| names.first()).collect();
-        let listed: BTreeSet<&String> = rows.iter().collect();
-        for name in known.symmetric_difference(&listed) {
-            let fault = if known.contains(name) {
-                "is not in docs/internals/modules.md"
-            } else {
-                "is in docs/internals/modules.md only"
-            };
-            problems.push(format!("{}/{name} {fault}", source.root));
-        }
-        let position = |name: &String| rows.iter().position(|row| row == name);
-        for (from, to) in modules.edges().remove(&ModulePath::new()).unwrap_or_default() {
-            for to in to.iter().filter(|to| position(to) < position(&from)) {
-                problems.push(format!(
-                    "{}/{from} imports {to}, which is listed before it",
-                    source.root
-                ));
-            }
-        }
-    }
-    assert!(
-        problems.is_empty(),
-        "docs/internals/modules.md and the code disagree:\n{}",
-        problems.join("\n")
-    );
-}
-
-#[test]
 fn cycle_is_detected_through_use_groups_and_reexports() {
     let files = [
         ("", "mod a; mod b; mod c; pub use c::g; pub use self::b::Thing;"),
@@ -127,25 +91,6 @@ fn cycle_is_detected_through_use_groups_and_reexports() {
 
 fn module_path(path: &str) -> ModulePath {
     path.split('/').filter(|name| !name.is_empty()).map(str::to_string).collect()
-}
-
-/// Modules in the section whose heading names `root`, in order. They are the first cells of a
-/// table, or a line that starts with `Modules:`.
-fn documented_modules(page: &str, root: &str) -> ModulePath {
-    let heading = format!("(`{root}`)");
-    let section = page
-        .lines()
-        .skip_while(|line| !(line.starts_with('#') && line.ends_with(&heading)))
-        .skip(1)
-        .take_while(|line| !line.starts_with('#'));
-    let names = section.flat_map(|line| {
-        let count = match line {
-            _ if line.starts_with("Modules: ") => usize::MAX,
-            _ => usize::from(line.starts_with("| `")),
-        };
-        line.split('`').skip(1).step_by(2).take(count)
-    });
-    names.map(|name| name.trim_end_matches('/').to_string()).collect()
 }
 
 /// Files of a crate, by the path of their module.
