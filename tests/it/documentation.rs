@@ -8,3 +8,4 @@ pub(crate) mod manual;
 pub(crate) mod pages;
 pub(crate) mod playground;
 pub(crate) mod production_clients;
+mod rust_blocks;
